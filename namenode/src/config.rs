@@ -176,10 +176,10 @@ pub struct RaftSettings {
     /// Leader to followers. Default 100ms.
     #[serde(with = "cairn_daemon::config::duration")]
     pub heartbeat_interval: Duration,
-    /// A follower that hears nothing for a random time between this (default 500ms) …
+    /// An election without a winner is repeated after a random time between this (default 500ms) …
     #[serde(with = "cairn_daemon::config::duration")]
     pub election_timeout_min: Duration,
-    /// … and this (default 900ms) stands for election.
+    /// … and this (default 900ms), which is also how long a leader may be silent before its followers stand.
     #[serde(with = "cairn_daemon::config::duration")]
     pub election_timeout_max: Duration,
     /// A snapshot after so many log entries. Default 50000, at least 100.

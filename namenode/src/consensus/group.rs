@@ -14,10 +14,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use openraft::{Raft, SnapshotPolicy};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+use super::elections::Elections;
 use super::flusher;
 use super::incoming;
 use super::log_store::LogStore;
@@ -38,20 +39,14 @@ pub(super) type RaftHandle = Raft<TypeConfig, StateMachine>;
 /// A read waits this long for its quorum and for apply at most.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// When a member that has just started stands for election, each time a little later (below [`STAGGER`]): if all have started, none
-/// hears a leader, and a whole election timeout would pass before the first one stands. A leader without a quorum, which this member
-/// would give it, has time for two heartbeats before.
-const FIRST_ELECTIONS: [Duration; 2] = [Duration::from_millis(220), Duration::from_millis(380)];
-const STAGGER: Duration = Duration::from_millis(120);
-
 /// How the group behaves. The defaults suit a data centre; all members use the same ones.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
     /// Leader to followers.
     pub heartbeat_interval: Duration,
-    /// A follower that hears nothing for a random time between this …
+    /// An election without a winner is repeated after a random time between this …
     pub election_timeout_min: Duration,
-    /// … and this stands for election.
+    /// … and this, which is also how long a leader may be silent before its followers stand.
     pub election_timeout_max: Duration,
     /// A snapshot (and a purge of the log) after so many entries.
     pub snapshot_every_entries: u64,
@@ -178,9 +173,14 @@ impl Group {
         tasks.component("room", |stop| {
             watched.watch(room_options, move || other_voters(id, &members), stop)
         });
-        tasks.component("first-elections", |stop| {
-            stand_after_start(id, raft.clone(), stop)
-        });
+        let heard = Arc::new(watch::Sender::new(Instant::now()));
+        let elections = Elections {
+            id,
+            raft: raft.clone(),
+            options,
+            heard: heard.subscribe(),
+        };
+        tasks.component("elections", |stop| elections.run(stop));
         let (sender, leadership) = watch::channel(Leadership::default());
         tasks.component("leadership", |stop| {
             watch_leadership(id, raft.clone(), sender, stop)
@@ -195,7 +195,7 @@ impl Group {
             leadership,
             receiver: Arc::default(),
             room,
-            heard: Arc::new(watch::Sender::new(Instant::now())),
+            heard,
         })
     }
 
@@ -421,43 +421,6 @@ fn other_voters(id: NodeId, raft: &RaftHandle) -> Vec<NodeId> {
     let metrics = metrics.borrow_watched();
     let voters = metrics.membership_config.membership().voter_ids();
     voters.filter(|voter| *voter != id).collect()
-}
-
-/// Stands for election a few times soon after the start, and disturbs no leader that has a quorum: first it asks whether a quorum would
-/// vote for this member, and nobody would who hears a leader, or has more of the log.
-async fn stand_after_start(
-    id: NodeId,
-    raft: RaftHandle,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
-    let term = raft.metrics().borrow_watched().current_term;
-    let began = Instant::now();
-    for (attempt, after) in (0..).zip(FIRST_ELECTIONS) {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return Ok(()),
-            () = sleep_until(began + after + stagger(id, term, attempt)) => {}
-        }
-        if let Err(fatal) = raft.trigger().elect(true).await {
-            if stop.is_cancelled() {
-                return Ok(());
-            }
-            anyhow::bail!("raft stopped: {fatal}");
-        }
-    }
-    stop.cancelled().await;
-    Ok(())
-}
-
-/// Another one for each member, term and attempt, so that members do not stand at the same time again and again. SplitMix64 (Steele, Lea
-/// and Flood, "Fast splittable pseudorandom number generators", 2014).
-fn stagger(id: NodeId, term: u64, attempt: u64) -> Duration {
-    let mut mixed =
-        (id ^ term.rotate_left(32)).wrapping_add((attempt + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^= mixed >> 31;
-    Duration::from_millis(mixed % STAGGER.as_millis() as u64)
 }
 
 /// Follows the library's metrics and tells the rest of the process who leads. Ends when the library does: a stopped library

@@ -1,9 +1,11 @@
 //! Consensus: the only place that knows the Raft library.
 //!
 //! `log_store` keeps the log, `state` and `state_machine` the replicated state, `snapshot` carries it to members that lag,
-//! `network` carries everything else between members, and `incoming` checks it where it arrives. [`group::Group`] is what the rest of the namenode sees: propose a command,
+//! `network` carries everything else between members, and `incoming` checks it where it arrives;
+//! `elections` decides when this member stands. [`group::Group`] is what the rest of the namenode sees: propose a command,
 //! wait for a linearizable read, watch leadership, change members.
 
+mod elections;
 pub mod feed;
 mod flusher;
 pub mod group;
