@@ -51,6 +51,9 @@ const STREAMED_MIN: u64 = 1 << 20;
 /// An answer about the root is waited for no longer than this if it was seen before: longer than an election takes.
 const ROOT_WITHIN: Duration = Duration::from_secs(3);
 
+/// So long the kernel keeps attributes with a promised modification time: the commit will move the time of change without telling it.
+const KEEP_PROMISED: Duration = Duration::from_millis(50);
+
 /// After which the log has the same failure again.
 const TOLD_AGAIN: Duration = Duration::from_secs(10);
 
@@ -157,10 +160,15 @@ impl MountedFs {
         // What changes of an own inode is told by whoever changes it: the kernel.
         let own = self.behind.attributes(attributes.inode).is_some();
         if own || self.inodes.is_settled(attributes) {
-            answer.attributes(attributes.inode, attributes.version)
-        } else {
-            Duration::ZERO
+            return answer.attributes(attributes.inode, attributes.version);
         }
+        let file = self.inodes.file(attributes.inode);
+        if file.is_some_and(|file| file.has_promised(attributes.mtime_ns)) {
+            return answer
+                .attributes(attributes.inode, attributes.version)
+                .min(KEEP_PROMISED);
+        }
+        Duration::ZERO
     }
 
     /// A number for one more open file, which the kernel tells us when it locks and when it closes it.
@@ -191,11 +199,10 @@ impl MountedFs {
         }
     }
 
-    /// Commits what an open file has gathered: only then are its times and its space known, and what is told of them now
-    /// stays true. Whether it works is for flush, fsync and close to tell.
-    async fn commit_gathered(&self, inode: u64) {
+    /// Decides the times of what an open file has gathered, so that what is told of them now stays true.
+    async fn decide_times(&self, inode: u64) {
         if let Some(file) = self.inodes.file(inode) {
-            file.try_commit().await;
+            file.decide_times().await;
         }
     }
 
@@ -256,7 +263,7 @@ impl MountedFs {
         }
         let gathers = self.inodes.file(found.inode).is_some_and(|f| f.is_dirty());
         if gathers {
-            self.commit_gathered(found.inode).await;
+            self.decide_times(found.inode).await;
             return self.ask(entry(parent, name)).await;
         }
         Ok(found)
@@ -308,7 +315,7 @@ impl MountedFs {
         }
         let asked = self.told.asked();
         self.let_common(inode).await?;
-        self.commit_gathered(inode).await;
+        self.decide_times(inode).await;
         let attributes = self.ask(InodeId(inode).into()).await?;
         if attributes.kind == InodeKind::Directory as i32 {
             self.told.remember(&attributes, asked);

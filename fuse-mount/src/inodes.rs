@@ -24,6 +24,17 @@ pub(crate) fn add_dirty(attributes: &mut Attributes, file: &OpenFile) {
     attributes.allocated = (attributes.allocated + file.dirty_bytes()).min(most);
 }
 
+/// Shows the time that was promised for what is not committed yet, if there is one.
+fn add_pending_mtime(attributes: &mut Attributes, file: &OpenFile) {
+    if let Some(mtime_ns) = file.pending_mtime_ns() {
+        // If more was written since, these may be the attributes after its commit already.
+        if file.has_promised(mtime_ns) || attributes.mtime_ns < mtime_ns {
+            attributes.mtime_ns = mtime_ns;
+        }
+        attributes.ctime_ns = attributes.ctime_ns.max(mtime_ns);
+    }
+}
+
 /// All of them. Locks are held for look-ups alone.
 #[derive(Debug, Default)]
 pub(crate) struct Inodes(Mutex<State>);
@@ -218,6 +229,8 @@ impl Inodes {
                 .is_none_or(|closed| closed.newest <= attributes.version)
                 .then_some(attributes);
         };
+        // In this order: if a commit has just taken the promise away, the attributes are found to be older.
+        add_pending_mtime(&mut attributes, &open.file);
         attributes.size = open.file.observe(&attributes)?;
         add_dirty(&mut attributes, &open.file);
         open.mode = attributes.mode;
@@ -228,6 +241,7 @@ impl Inodes {
     /// The same of attributes that are a little old: another commit is always on its way. At least the size is right.
     pub(crate) fn see_old(&self, mut attributes: Attributes) -> Attributes {
         if let Some(file) = self.file(attributes.inode) {
+            add_pending_mtime(&mut attributes, &file);
             attributes.size = file.size();
             add_dirty(&mut attributes, &file);
         }

@@ -388,7 +388,8 @@ impl Engine {
                 location: Location::inode(file.inode),
                 extents: pieces.collect::<Vec<CommitExtent>>(),
                 place: CommitPlace::At as i32,
-                written_ms: lock(&file.state).written_ms(),
+                written_ms: file.written_ms(),
+                mtime_ns: file.mtime_ns(),
                 ..Commit::default()
             };
             attempts += 1;

@@ -8,6 +8,7 @@
 //! | `overlay` | the bytes that are written and not yet committed |
 //! | `state` | what handles share: the overlay, its memory, who waits |
 //! | `engine` | the task that writes and commits them |
+//! | `mtime` | their modification time, for those who ask before the commit |
 //! | `custody` | commits that somebody else sees to |
 //! | `doubt` | finds out whether a commit happened whose answer never came |
 //! | `reads`, `ahead` | committed bytes below the overlay; read-ahead |
@@ -19,6 +20,7 @@ mod ahead;
 mod custody;
 mod doubt;
 mod engine;
+mod mtime;
 mod opened;
 mod overlay;
 mod reads;
@@ -151,6 +153,10 @@ impl Follower for Inner {
 
     fn written_ms(&self) -> u64 {
         lock(&self.state).written_ms()
+    }
+
+    fn mtime_ns(&self) -> u64 {
+        lock(&self.state).mtime.promised_ns().unwrap_or(0)
     }
 
     fn committed(&self, last: u64, outcome: &InodeOutcome) {
@@ -381,7 +387,7 @@ impl OpenFile {
     }
 
     /// Commits all that was written before, as [`OpenFile::flush`] does, or tries to: whether it worked is for the next flush
-    /// to tell. For those who ask for times and sizes, which only a commit decides. Cancel-safe.
+    /// to tell. Cancel-safe.
     pub async fn try_commit(&self) {
         let inner = self.inner();
         let answered = {
@@ -396,6 +402,25 @@ impl OpenFile {
         Engine::wake(inner);
         // An engine that ended has tried.
         let _ = unless_given_up(answered).await;
+    }
+
+    /// Decides the times of what was written before, for somebody who asks for attributes: by [`OpenFile::try_commit`], or, if that is asked
+    /// again and again, by promising a modification time that the commit will carry ([`OpenFile::pending_mtime_ns`]). Cancel-safe.
+    pub async fn decide_times(&self) {
+        let is_decided = lock(&self.inner().state).ask_times(Instant::now());
+        if !is_decided {
+            self.try_commit().await;
+        }
+    }
+
+    /// The modification time that was promised last for bytes that are not committed, in ns since 1970; `None` if the cluster's counts.
+    pub fn pending_mtime_ns(&self) -> Option<u64> {
+        lock(&self.inner().state).mtime.shown_ns()
+    }
+
+    /// True if the file will have this modification time after its commit, unless it is changed again.
+    pub fn has_promised(&self, mtime_ns: u64) -> bool {
+        lock(&self.inner().state).mtime.promised_ns() == Some(mtime_ns)
     }
 
     /// Begins to commit all that was written before, as [`OpenFile::try_commit`] does, and returns at once.
@@ -494,6 +519,9 @@ impl OpenFile {
         let (newer, size) = {
             let mut state = lock(&inner.state);
             let newer = attributes.version > state.version();
+            if newer && state.is_settled() {
+                state.mtime.set_by_others(attributes.mtime_ns);
+            }
             (newer, state.learn(attributes).then(|| state.size()))
         };
         if newer {

@@ -11,6 +11,7 @@ use cairn_protocol::messages::operation::InodeOutcome;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
+use super::mtime::Mtime;
 use super::overlay::{Overlay, Taken};
 use crate::error::{Error, Result};
 use crate::sync::SyncedVersion;
@@ -80,6 +81,7 @@ pub(super) struct State {
     /// Of the attributes last heard of.
     version: u64,
     pub(super) committed_size: u64,
+    pub(super) mtime: Mtime,
     /// How often the committed file has changed, or the overlay in step with it.
     changes: u64,
     /// How often others were said to have changed the file.
@@ -151,6 +153,7 @@ impl State {
             all: None,
             version: attributes.version,
             committed_size: attributes.size,
+            mtime: Mtime::default(),
             changes: 0,
             invalidations: 0,
             refreshed: 0,
@@ -240,6 +243,7 @@ impl State {
     /// Others have changed the file: what is known of it must be asked for again.
     pub(super) fn invalidate(&mut self) {
         self.changes += 1;
+        self.mtime.forget();
         self.invalidations += 1;
         self.unversioned += 1;
     }
@@ -302,9 +306,16 @@ impl State {
         oldest.map_or(self.gathered_since_ms, |sent| sent.written_ms)
     }
 
+    /// Somebody asks for the file's times. True if they can be told without a commit.
+    pub(super) fn ask_times(&mut self, now: Instant) -> bool {
+        let gathered_at = self.has_gathered().then_some(self.written_at);
+        !self.is_dirty() || self.mtime.ask(now, gathered_at)
+    }
+
     /// Takes a write over. True if the engine should look.
     pub(super) fn write(&mut self, offset: u64, bytes: Bytes, room: Room) -> bool {
         self.unwanted = false;
+        self.mtime.written();
         self.overlay.write(offset, bytes);
         match &mut self.own {
             Some(own) => own.merge(room.own),
@@ -421,6 +432,10 @@ impl State {
         self.changes += 1;
         self.learn(attributes);
         self.unreported = Some(attributes.clone());
+        self.mtime.stamped(attributes.ctime_ns, Instant::now());
+        if !self.is_dirty() {
+            self.mtime.forget();
+        }
         self.release();
     }
 
@@ -428,6 +443,7 @@ impl State {
     pub(super) fn changed(&mut self, attributes: &Attributes) {
         self.changes += 1;
         self.learn(attributes);
+        self.mtime.forget();
         if let Some(unreported) = &mut self.unreported {
             unreported.clone_from(attributes);
         }
@@ -498,6 +514,7 @@ impl State {
 
     /// Bytes were given up: every open file is told once, as Linux does it since `errseq_t`.
     fn lost(&mut self, error: &Error) {
+        self.mtime.forget();
         let number = self.losses() + 1;
         let error = error.clone();
         self.loss = Some(Loss { number, error });

@@ -137,6 +137,9 @@ pub(crate) trait Follower: Send + Sync {
     /// When the first byte of the next commit was written: as [`Commit::written_ms`].
     fn written_ms(&self) -> u64;
 
+    /// The modification time that the next commit is to leave: as [`Commit::mtime_ns`].
+    fn mtime_ns(&self) -> u64;
+
     /// Units up to `last` are committed, and the file is as that left it.
     fn committed(&self, last: u64, outcome: &InodeOutcome);
 }
@@ -543,6 +546,7 @@ impl Stream {
             extents,
             place: self.target.place as i32,
             written_ms: self.follower.as_ref().map_or(0, |told| told.written_ms()),
+            mtime_ns: self.follower.as_ref().map_or(0, |told| told.mtime_ns()),
             ..Commit::default()
         };
         let sessions = self.core.sessions.clone();

@@ -819,3 +819,30 @@ async fn what_the_kernel_could_not_write_back_is_no_hole() {
         assert_eq!(found, if refused { Err(libc::EIO) } else { Ok(4096) });
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_asks_after_each_write_causes_few_commits_and_is_told_times_that_stay() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let (mount, _forgets) = mount(cluster.client().await.unwrap());
+    // With other files' bytes, and through a stream.
+    for (name, piece) in [("small", 100), ("large", 70_000)] {
+        let inode = make(&mount, name).await;
+        let bytes = content(1, 200 * piece);
+        let (mut versions, mut mtime_ns) = (BTreeSet::new(), 0);
+        for at in (0..bytes.len()).step_by(piece) {
+            let written = mount.write(inode, at as u64, bytes.slice(at..at + piece), false);
+            written.await.unwrap();
+            let told = mount.attributes(inode).await.unwrap();
+            assert_eq!(told.size, (at + piece) as u64);
+            assert!(told.mtime_ns > mtime_ns, "each write shows");
+            mtime_ns = told.mtime_ns;
+            versions.insert(told.version);
+        }
+        assert!(versions.len() < 100, "{} commits", versions.len());
+        mount.release(inode).await.unwrap();
+        let path = format!("/{name}");
+        assert_eq!(fs.stat(path.as_str()).await.unwrap().mtime_ns, mtime_ns);
+        assert!(fs.read_file(path.as_str()).await.unwrap() == bytes);
+    }
+}

@@ -278,7 +278,16 @@ impl Place<'_> {
                 Ok(())
             },
         )?;
-        for name in ["reads", "writes"] {
+        let table = File::create(self.directory.join("table"))?;
+        self.rate("write 8 KiB and ask for the size", 1, 4096, |_, index| {
+            table.write_all_at(&piece[..2 * PAGE], index * 2 * PAGE as u64)?;
+            ensure!(
+                table.metadata()?.len() == (index + 1) * 2 * PAGE as u64,
+                "wrong size"
+            );
+            Ok(())
+        })?;
+        for name in ["reads", "writes", "table"] {
             fs::remove_file(self.directory.join(name))?;
         }
         Ok(())
