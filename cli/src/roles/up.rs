@@ -276,6 +276,8 @@ struct Datanodes {
     new: Vec<Role>,
     /// Those that the cluster would refuse, because it has forgotten their numbers; what to say about each.
     forgotten: Vec<String>,
+    /// What to say about those of the cluster that are not in the layout.
+    strangers: Vec<String>,
 }
 
 impl Datanodes {
@@ -286,6 +288,7 @@ impl Datanodes {
             .map(|datanode| datanode.address.datanode)
             .collect();
         let (mut known, mut new, mut forgotten) = (Vec::new(), Vec::new(), Vec::new());
+        let strangers = strangers(&roles, status);
         for role in roles {
             let volume = folder.join(&role.name);
             // Of what cannot be read, or is another cluster's, its start says what is wrong and what to do.
@@ -308,12 +311,26 @@ impl Datanodes {
             known,
             new,
             forgotten,
+            strangers,
         }
     }
 
     fn started(&self) -> impl Iterator<Item = &Role> {
         self.known.iter().chain(&self.new)
     }
+}
+
+/// A line for each datanode that somebody has added by hand: its replicas are away until it is started so again.
+fn strangers(roles: &[Role], status: &StatusReply) -> Vec<String> {
+    let all = status.datanodes.iter().map(|datanode| &datanode.address);
+    all.filter(|one| roles.iter().all(|role| role.address != one.address))
+        .map(|one| {
+            format!(
+                "Datanode {} ({}) was added by hand, and `dfs up` does not start it: if it does not run, start it as before",
+                one.datanode, one.address
+            )
+        })
+        .collect()
 }
 
 /// Its tasks are its own: one that the cluster forgets ends alone. Whatever else ends it ends all.
@@ -557,7 +574,7 @@ fn welcome(
     processes: &[String],
     missing: &[String],
 ) -> String {
-    let forgotten = &datanodes.forgotten;
+    let (forgotten, strangers) = (&datanodes.forgotten, &datanodes.strangers);
     let (namenodes, datanodes) = (layout.namenodes.len(), datanodes.started().count());
     let how = if up.processes {
         "in processes of their own"
@@ -573,6 +590,7 @@ fn welcome(
     )];
     lines.extend(processes.iter().map(|process| format!("  {process}")));
     lines.extend_from_slice(forgotten);
+    lines.extend_from_slice(strangers);
     lines.extend_from_slice(missing);
     if !layout.http.is_empty() {
         let scheme = if layout.secure { "https" } else { "http" };

@@ -255,11 +255,22 @@ impl Download {
         };
         match done {
             Err(_) if self.is_there(&found, local.path()).await => {
-                self.progress.file_done();
+                self.count_as_done(&found.attributes);
                 Ok(())
             }
             done => done,
         }
+    }
+
+    /// Of what was there already. Links are not counted, and the bytes of a small file were when it was read.
+    fn count_as_done(&self, attributes: &Attributes) {
+        if kind(attributes) != InodeKind::File {
+            return;
+        }
+        if attributes.size > SMALL_BYTES {
+            self.progress.advance(attributes.size);
+        }
+        self.progress.file_done();
     }
 
     /// Whether the copy of something in a tree is there already: so a run goes on where an earlier one was interrupted.

@@ -161,6 +161,22 @@ fn a_cluster_on_one_machine_starts_without_a_datanode_that_was_forgotten() {
 }
 
 #[test]
+fn a_datanode_that_was_added_by_hand_is_named_when_the_others_start() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &["--datanodes", "4"]);
+    assert!(!cluster.said.contains("by hand"), "{}", cluster.said);
+    let path = cluster.directory().join("up.toml");
+    assert_eq!(cluster.stop(), Some(0));
+    // The cluster knows it, and the layout does not.
+    let mut layout: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
+    let address = layout["datanodes"].as_array_mut().unwrap().pop().unwrap();
+    std::fs::write(&path, layout.to_string()).unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    let line = format!("({}) was added by hand", address.as_str().unwrap());
+    assert!(cluster.said.contains(&line), "{}", cluster.said);
+}
+
+#[test]
 fn a_datanode_that_cannot_leave_says_what_it_waits_for() {
     let work = tempdir().unwrap();
     let cluster = Cluster::up(&work, &[]);
