@@ -32,7 +32,7 @@ use crate::metrics::Metrics;
 const HEADERS_READ_MAX: usize = 1000;
 
 /// For a head of a request, and for what is read of a body at once.
-const BUFFER_BYTES: usize = 512 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// After accept failed: too many open files, for example.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -79,6 +79,26 @@ struct Since {
     is_seen: bool,
 }
 
+/// The most that there was to do of the work that runs: progress is measured from there.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Peaks {
+    /// Chunks that lacked replicas.
+    pub(crate) lacking: u64,
+    /// Replicas of each datanode that leaves.
+    pub(crate) leaving: BTreeMap<u64, u64>,
+    /// See [`spread_permille`].
+    pub(crate) spread_permille: u64,
+}
+
+/// How much fuller the fullest datanode is than the emptiest.
+pub(crate) fn spread_permille(status: &StatusReply) -> u64 {
+    let counts = &status.counts;
+    counts
+        .fill_max_permille
+        .saturating_sub(counts.fill_min_permille)
+        .into()
+}
+
 /// What is known now.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
@@ -92,8 +112,7 @@ pub(crate) struct View {
     pub(crate) since_seen: bool,
     /// Time until all replicas are there, at the speed of the last minutes.
     pub(crate) mended_in: Option<Duration>,
-    /// Replicas that datanodes had when they were first seen leaving.
-    pub(crate) leaving: BTreeMap<u64, u64>,
+    pub(crate) peaks: Peaks,
     /// In order of time.
     pub(crate) samples: Vec<SpaceSample>,
 }
@@ -112,7 +131,9 @@ struct Seen {
     status: Option<Arc<StatusReply>>,
     failure: Option<String>,
     troubles: BTreeMap<Trouble, Since>,
-    leaving: BTreeMap<u64, u64>,
+    peaks: Peaks,
+    /// When balancing was last seen: it rests between two batches.
+    balanced_at: Option<Instant>,
     /// Of now.
     space: SpaceSample,
     samples: VecDeque<SpaceSample>,
@@ -261,8 +282,10 @@ impl Seen {
         let lacking = status.counts.chunks_under_replicated;
         if lacking == 0 {
             self.lacking.clear();
+            self.peaks.lacking = 0;
         } else {
             self.lacking.push_back((now, lacking));
+            self.peaks.lacking = self.peaks.lacking.max(lacking);
         }
         while self.lacking.len() > PROGRESS_MAX
             || self
@@ -272,15 +295,25 @@ impl Seen {
         {
             self.lacking.pop_front();
         }
+        if status.counts.moves_running > 0 {
+            let before = self.balanced_at.replace(now);
+            let goes_on = before.is_some_and(|at| now - at <= PROGRESS_KEPT);
+            let known = if goes_on {
+                self.peaks.spread_permille
+            } else {
+                0
+            };
+            self.peaks.spread_permille = known.max(spread_permille(status));
+        }
         let mut leaving = BTreeMap::new();
         for datanode in &status.datanodes {
             if datanode.state == DatanodeAdminState::Decommissioning as i32 {
                 let id = datanode.address.datanode;
-                let known = self.leaving.get(&id).copied().unwrap_or(0);
+                let known = self.peaks.leaving.get(&id).copied().unwrap_or(0);
                 leaving.insert(id, known.max(datanode.replica_count));
             }
         }
-        self.leaving = leaving;
+        self.peaks.leaving = leaving;
     }
 
     fn mended_in(&self) -> Option<Duration> {
@@ -306,7 +339,7 @@ impl Seen {
             since_ms: since.map_or(0, |since| since.ms),
             since_seen: since.is_some_and(|since| since.is_seen),
             mended_in: self.mended_in(),
-            leaving: self.leaving.clone(),
+            peaks: self.peaks.clone(),
             samples: self.samples.iter().copied().collect(),
         }
     }
@@ -385,9 +418,11 @@ mod tests {
         let view = seen.view();
         assert_eq!((view.since_ms, view.since_seen), (11_000, true));
         assert_eq!(view.mended_in, Some(Duration::from_secs(30)));
+        assert_eq!(view.peaks.lacking, 40);
         seen.note(Ok(status(0)), start + Duration::from_secs(30), 31_000);
         assert_eq!(seen.view().mended_in, None);
         assert_eq!(seen.view().since_ms, 31_000);
+        assert_eq!(seen.view().peaks.lacking, 0);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use cairn_protocol::messages::datanode::VolumeReport;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::lookout::{SpaceSample, View};
+use crate::lookout::{Peaks, SpaceSample, View, spread_permille};
 use crate::server::Shared;
 use crate::slow::SlowRequest;
 use crate::status::Status;
@@ -108,7 +108,7 @@ pub(crate) struct Work {
     /// `re-replication`, `decommission`, `balance`, `surplus`, `deletion` or `sweep`.
     kind: &'static str,
     text: String,
-    /// How much is left.
+    /// How much is left. Of `balance`: by how many thousandths the fullest datanode is fuller than the emptiest; it ends before they are equal.
     left: u64,
     /// Of how much; null if that is not known.
     #[schema(required)]
@@ -127,7 +127,7 @@ pub(crate) async fn of(shared: &Shared, who: Option<&Who>) -> Overview {
         work: view
             .status
             .as_deref()
-            .map_or_else(Vec::new, |status| work(status, &view.leaving)),
+            .map_or_else(Vec::new, |status| work(status, &view.peaks)),
         slow: who.map_or_else(Vec::new, |who| shared.slow().seen_by(who)),
         user: who.map(|who| who.name.clone()),
         gateway: shared.place(),
@@ -380,7 +380,7 @@ fn full_in(samples: &[SpaceSample]) -> Option<u64> {
     u64::try_from(seconds).ok()
 }
 
-fn work(status: &StatusReply, leaving: &BTreeMap<u64, u64>) -> Vec<Work> {
+fn work(status: &StatusReply, peaks: &Peaks) -> Vec<Work> {
     let counts = &status.counts;
     let mut all = Vec::new();
     let mut at = |kind, left: u64, of: Option<u64>, text: String| {
@@ -399,10 +399,10 @@ fn work(status: &StatusReply, leaving: &BTreeMap<u64, u64>) -> Vec<Work> {
         counted(lacking, "chunk lacks", "chunks lack"),
         counted(counts.copies_running, "copy is", "copies are")
     );
-    at("re-replication", lacking, Some(counts.chunks), text);
+    at("re-replication", lacking, Some(peaks.lacking), text);
     for datanode in &status.datanodes {
         let (id, left) = (datanode.address.datanode, datanode.replica_count);
-        if let Some(of) = leaving.get(&id) {
+        if let Some(of) = peaks.leaving.get(&id) {
             let address = &datanode.address.address;
             let waits = match counts.chunks_staying {
                 0 => "",
@@ -423,7 +423,14 @@ fn work(status: &StatusReply, leaving: &BTreeMap<u64, u64>) -> Vec<Work> {
         f64::from(counts.fill_min_permille) / 10.0,
         f64::from(counts.fill_max_permille) / 10.0
     );
-    at("balance", moves, None, text);
+    if moves > 0 {
+        at(
+            "balance",
+            spread_permille(status),
+            Some(peaks.spread_permille),
+            text,
+        );
+    }
     let surplus = counts.chunks_over_replicated;
     let text = counted(surplus, "chunk has", "chunks have") + " surplus replicas";
     at("surplus", surplus, None, text);
@@ -453,7 +460,7 @@ mod tests {
     use cairn_protocol::messages::datanode::VolumeReport;
 
     use super::{Level, RepairState, full_in, repair, safety, work};
-    use crate::lookout::{SpaceSample, View};
+    use crate::lookout::{Peaks, SpaceSample, View};
 
     fn status(alive: usize, dead: usize) -> StatusReply {
         let mut status = StatusReply::default();
@@ -568,18 +575,29 @@ mod tests {
     #[test]
     fn progress_is_counted_from_where_it_began() {
         let mut status = status(3, 0);
-        assert!(work(&status, &[].into()).is_empty());
+        assert!(work(&status, &Peaks::default()).is_empty());
+        let peaks = Peaks {
+            lacking: 4,
+            leaving: [(1, 20)].into(),
+            spread_permille: 600,
+        };
         status.counts.chunks_dead = 2;
-        let all = work(&status, &[(1, 20)].into());
+        let all = work(&status, &peaks);
         assert_eq!(
             (all[0].kind, all[0].left, all[0].of),
             ("decommission", 5, Some(20))
         );
         assert_eq!((all[1].kind, all[1].left), ("deletion", 2));
         status.counts.chunks_staying = 5;
-        let all = work(&status, &[(1, 20)].into());
+        let all = work(&status, &peaks);
         assert!(all[0].text.ends_with("wait for another datanode"));
         assert_eq!(repair(&status, None, 3).state, RepairState::Person);
+        let counts = &mut status.counts;
+        (counts.chunks_under_replicated, counts.moves_running) = (3, 1);
+        (counts.fill_min_permille, counts.fill_max_permille) = (100, 500);
+        let all = work(&status, &peaks);
+        assert_eq!((all[0].left, all[0].of), (3, Some(4)));
+        assert_eq!((all[2].left, all[2].of), (400, Some(600)));
     }
 
     #[test]

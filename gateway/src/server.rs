@@ -66,7 +66,7 @@ const READ_AHEAD_BYTES: usize = 2 << 20;
 const WHOLE_BODIES_BYTES_MAX: usize = 64 << 20;
 
 /// Uploaded and not yet part of a file, over all uploads.
-const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 24 << 20;
 
 /// In flight in one upload's pipeline.
 const WRITE_WINDOW_BYTES: usize = 4 << 20;

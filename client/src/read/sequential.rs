@@ -31,6 +31,8 @@ pub struct ReadStream {
     asked_to: u64,
     /// Where the caller is.
     offset: u64,
+    /// First byte that is not wanted.
+    end: u64,
 }
 
 /// A range that was asked for: where it begins, and what came.
@@ -48,7 +50,16 @@ impl ReadStream {
             depth,
             asked_to: offset,
             offset,
+            end: u64::MAX,
         }
+    }
+
+    /// The same, ending before the byte at `end` if the file is longer: nothing beyond is read ahead.
+    #[must_use]
+    pub fn up_to(mut self, end: u64) -> Self {
+        self.ahead = FuturesOrdered::new();
+        self.end = end;
+        self
     }
 
     /// Where in the file the next piece begins.
@@ -68,7 +79,7 @@ impl ReadStream {
             Some(data) => data - data % READ_BYTES,
             None => self.reader.attributes().size,
         };
-        self.offset = end.max(begin);
+        self.offset = end.min(self.end).max(begin);
         self.asked_to = self.asked_to.max(self.offset);
         Ok(self.offset - begin)
     }
@@ -112,7 +123,7 @@ impl ReadStream {
     }
 
     async fn ask_ahead(&mut self) -> Result<()> {
-        while self.ahead.len() < self.depth {
+        while self.ahead.len() < self.depth && self.asked_to < self.end {
             let size = if self.ahead.is_empty() {
                 self.reader.size_at(self.asked_to).await?
             } else {
@@ -121,7 +132,7 @@ impl ReadStream {
             if self.asked_to >= size {
                 return Ok(());
             }
-            let (start, length) = (self.asked_to, READ_BYTES.min(size - self.asked_to));
+            let (start, length) = (self.asked_to, size.min(self.end) - self.asked_to);
             // At multiples of 1 MiB requests coincide with packets and with the datanodes' own buffers.
             let length = length.min(READ_BYTES - start % READ_BYTES);
             let reader = self.reader.clone();

@@ -216,3 +216,15 @@ async fn a_read_sees_each_commit_wholly_or_not_at_all_however_many_pages_it_take
     expected[15] = expected[0];
     assert_eq!(expected, vec![expected[0]; 40]);
 }
+
+#[tokio::test]
+async fn a_stream_with_an_end_reads_nothing_beyond_it() {
+    let content = pattern(9 << 20, 1);
+    let (cluster, fs) = with_file(&content).await;
+    let reader = fs.open("/file").await.unwrap();
+    let mut stream = reader.stream(100).up_to(5000);
+    assert_eq!(stream.next().await.unwrap().unwrap(), content[100..5000]);
+    assert_eq!(stream.next().await.unwrap(), None);
+    assert!(cluster.state().reads <= 3, "one, and hedges");
+    assert_eq!(reader.stream(7).up_to(3).next().await.unwrap(), None);
+}

@@ -97,7 +97,7 @@ async fn respond(
     let body = if call.method == Method::HEAD || length == 0 {
         Body::empty()
     } else {
-        let mut stream = reader.stream(range.start);
+        let mut stream = reader.stream(range.start).up_to(range.end);
         let first = stream.next().await.map_err(|error| call.fail(error))?;
         let download = Download {
             first,
@@ -137,7 +137,7 @@ impl Download {
             Some(first) => Ok(Some(first)),
             None => self.stream.next().await,
         };
-        let mut bytes = match next {
+        let bytes = match next {
             Ok(Some(bytes)) => bytes,
             Ok(None) => return Err(Broken::Shorter),
             Err(error) => {
@@ -145,8 +145,6 @@ impl Download {
                 return Err(error.into());
             }
         };
-        let wanted = usize::try_from(self.left).unwrap_or(usize::MAX);
-        bytes.truncate(wanted);
         self.left -= bytes.len() as u64;
         self.shared.metrics().sent.inc_by(bytes.len() as u64);
         Ok(Some((bytes, self)))

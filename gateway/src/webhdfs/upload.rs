@@ -52,7 +52,8 @@ async fn receive(call: &Call, body: &mut Upload, mut writer: Writer) -> Result<(
     let received = &call.shared.metrics().received;
     while let Some(bytes) = body.next().await? {
         received.inc_by(bytes.len() as u64);
-        let written = writer.write_bytes(bytes).await;
+        // Copied: a piece that was kept until its commit would hold all of the connection's buffer, uncounted.
+        let written = writer.write(&bytes).await;
         written.map_err(|error| call.fail(error))?;
     }
     let closed = writer.close().await;

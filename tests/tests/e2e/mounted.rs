@@ -11,11 +11,17 @@ use crate::program::{Cluster, Finished, eventually, finish, signal};
 /// How long the process of a mount may take to end by itself.
 const ENDING: Duration = Duration::from_secs(20);
 
-/// False, with a word about it, where nothing can be mounted: not root, or no `/dev/fuse`.
+/// No test may be left out, as in CI.
+fn is_required() -> bool {
+    std::env::var("CAIRN_TOOLS").is_ok_and(|tools| tools == "required")
+}
+
+/// False, with a word about it, where nothing can be mounted: not root, or no `/dev/fuse`. In CI that is a failure.
 pub(crate) fn can_mount() -> bool {
     let root = rustix::process::geteuid().is_root();
     let possible = root && Path::new("/dev/fuse").exists();
     if !possible {
+        assert!(!is_required(), "a mount needs root and /dev/fuse");
         eprintln!("not tested: a mount needs root and /dev/fuse");
     }
     possible
@@ -29,8 +35,7 @@ pub(crate) const LISTING: &str = "find . -mindepth 1 -not -path './.git/*' -prin
 pub(crate) fn has(program: &str) -> bool {
     let found = tool("sh", &["-c", &format!("command -v {program}")]).status == Some(0);
     if !found {
-        let required = std::env::var("CAIRN_TOOLS").is_ok_and(|tools| tools == "required");
-        assert!(!required, "there is no {program} here");
+        assert!(!is_required(), "there is no {program} here");
         eprintln!("not tested: there is no {program} here");
     }
     found

@@ -230,6 +230,21 @@ fn http_wants_tokens_too(cluster: &Cluster, ca: &Path, http: &str) {
             let (status, body) = curl(ca, &["-X", "DELETE", &format!("{delete}&{proof}")]);
             assert_eq!(status, "401", "{gateway}, {proof}: {body}");
         }
+        let foreign = format!("https://{gateway}/webhdfs/v1/secret?op=DELETE");
+        let (status, body) = curl(ca, &["-X", "DELETE", "-H", &bearer, &foreign]);
+        assert_eq!(status, "403", "{gateway}: {body}");
+        let append = format!("https://{gateway}/api/v1/files/append?path=/secret");
+        for (token, wanted) in [
+            ("", "401"),
+            (&forged, "401"),
+            (&expired, "401"),
+            (&token, "403"),
+        ] {
+            let bearer = format!("Authorization: Bearer {token}");
+            let kind = "Content-Type: application/octet-stream";
+            let (status, body) = curl(ca, &["-H", &bearer, "-H", kind, "-d", "x", &append]);
+            assert_eq!(status, wanted, "{gateway}: {body}");
+        }
     }
 
     let (status, body) = curl(ca, &["-H", &bearer, &url("/of-ada", "OPEN")]);
@@ -404,7 +419,7 @@ fn a_mount_acts_as_its_token(cluster: &Cluster, ca: &Path, work: &Path) {
 fn refusals_are_in_the_audit_log(cluster: &Cluster) {
     let logs = cluster.directory().join("logs");
     let mut text = String::new();
-    for entry in fs::read_dir(logs).unwrap() {
+    for entry in fs::read_dir(&logs).unwrap() {
         text += &fs::read_to_string(entry.unwrap().path()).unwrap();
     }
     let audit = |word: &str| {
@@ -428,7 +443,15 @@ fn refusals_are_in_the_audit_log(cluster: &Cluster) {
     }
     // What comes over HTTP has lines of its own.
     let refused = "\"operation\":\"DELETE\",\"path\":\"/of-ada\",\"status\":401";
-    assert!(text.contains(refused), "{refused}");
+    let foreign = "\"operation\":\"DELETE\",\"path\":\"/secret\",\"status\":403";
+    for role in ["namenode", "datanode"] {
+        let read = |number| fs::read_to_string(logs.join(format!("{role}-{number}.audit.log")));
+        let own: String = (1..=3).flat_map(read).collect();
+        assert!(
+            own.contains(refused) && own.contains(foreign),
+            "{role}: {own}"
+        );
+    }
     // And so has what does not.
     let denied = ["\"unlink\"", "\"outcome\":\"NotPermitted\""];
     let mut lines = text.lines();
