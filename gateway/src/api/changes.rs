@@ -115,9 +115,7 @@ impl From<&Told> for Change {
 pub(super) async fn changes(asker: Asker) -> Answer<Response> {
     let permit = permit(&asker.shared)?;
     let scope = scope(&asker).await?;
-    let resumed = asker.headers.get("last-event-id");
-    let resumed = resumed.and_then(|id| id.to_str().ok()?.parse().ok());
-    let after = resumed.or(asker.params.number("after")?);
+    let after = last_event_id(&asker)?.or(asker.params.number("after")?);
     let options = WatchOptions {
         scope,
         others_only: false,
@@ -131,7 +129,25 @@ pub(super) async fn changes(asker: Asker) -> Answer<Response> {
         Some(true) => watch.with_paths(),
         _ => watch,
     };
-    Ok(feed(&asker.shared, permit, feed_of(watch)))
+    // No event, only a position: who is cut off before the first change goes on from here.
+    let begin = Event::default().id(watch.index().to_string());
+    let events = stream::iter([begin]).chain(feed_of(watch));
+    Ok(feed(&asker.shared, permit, events.boxed()))
+}
+
+fn last_event_id(asker: &Asker) -> Answer<Option<u64>> {
+    let Some(id) = asker
+        .headers
+        .get("last-event-id")
+        .filter(|id| !id.is_empty())
+    else {
+        return Ok(None);
+    };
+    let index = id.to_str().ok().and_then(|id| id.parse().ok());
+    index.map(Some).ok_or_else(|| {
+        let text = format!("Last-Event-ID {id:?} is no number: send an id of this feed, or none");
+        Problem::new(ErrorCode::InvalidArgument, text)
+    })
 }
 
 /// All that the console shows, live.

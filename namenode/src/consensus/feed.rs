@@ -5,10 +5,10 @@
 //! Changes arrive before the batch is written that makes them, so whoever sees a change in the state finds it here;
 //! readers of the feed look no further than what is applied.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cairn_protocol::ids::SessionId;
+use cairn_protocol::ids::{InodeId, SessionId};
 
 use crate::store::ChangeSet;
 
@@ -23,6 +23,8 @@ pub struct Feed(Mutex<Ring>);
 
 struct Ring {
     sets: VecDeque<Arc<ChangeSet>>,
+    /// An index of `sets`: by directory and entry, the parent that it left first in that entry.
+    departures: BTreeMap<(InodeId, u64), InodeId>,
     bytes: usize,
     bytes_max: usize,
     /// All changes of entries above this one are here.
@@ -51,6 +53,7 @@ impl Feed {
     fn with_bytes_max(floor: u64, bytes_max: usize) -> Self {
         Self(Mutex::new(Ring {
             sets: VecDeque::new(),
+            departures: BTreeMap::new(),
             bytes: 0,
             bytes_max,
             floor,
@@ -105,6 +108,16 @@ impl Feed {
         })
     }
 
+    /// The parent that a directory had after the entry `index`, if it has left it since.
+    pub fn parent_left_after(&self, directory: InodeId, index: u64) -> Option<InodeId> {
+        let later = (directory, index.saturating_add(1))..=(directory, u64::MAX);
+        self.lock()
+            .departures
+            .range(later)
+            .next()
+            .map(|(_, parent)| *parent)
+    }
+
     /// All changes of entries above this one are known.
     pub fn floor(&self) -> u64 {
         self.lock().floor
@@ -134,6 +147,11 @@ impl Ring {
         }
         self.last = (set.index, set.session);
         self.bytes += set.bytes();
+        for left in set.changes.iter().filter(|change| change.is_departure()) {
+            self.departures
+                .entry((left.inode, set.index))
+                .or_insert(left.parent);
+        }
         self.sets.push_back(Arc::new(set));
     }
 
@@ -145,6 +163,9 @@ impl Ring {
             let index = oldest.index;
             while let Some(set) = self.sets.pop_front_if(|set| set.index == index) {
                 self.bytes -= set.bytes();
+                for left in set.changes.iter().filter(|change| change.is_departure()) {
+                    self.departures.remove(&(left.inode, index));
+                }
             }
             self.floor = index;
         }

@@ -101,7 +101,9 @@ impl NamenodeService {
         }
         let store = self.group.state().store();
         let snapshot = store.snapshot();
-        let mut onlooker = Onlooker::new(&snapshot, caller, interest);
+        let feed = self.group.state().feed();
+        let left_later = |directory| feed.parent_left_after(directory, page.reached);
+        let mut onlooker = Onlooker::new(&snapshot, caller, interest).knowing(&left_later);
         let sets = onlooker.see(page.sets.iter().map(AsRef::as_ref));
         sets.map_err(internal)
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use cairn_protocol::ids::{InodeId, SessionId};
+use cairn_protocol::messages::common::InodeKind;
 
 /// What happened to an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +37,13 @@ pub struct Change {
     pub what: What,
     /// Which name; empty if this is not about a name.
     pub name: Bytes,
+}
+
+impl Change {
+    /// A directory has left its parent: moved, or removed.
+    pub fn is_departure(&self) -> bool {
+        self.what == What::Unnamed && self.kind == InodeKind::Directory as i32
+    }
 }
 
 /// What one command changed.

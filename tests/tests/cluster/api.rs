@@ -324,12 +324,13 @@ async fn feeds_tell_what_changes_and_what_changed_before() {
     let before = root.get("/api/v1/status").await["applied_index"]
         .as_u64()
         .unwrap();
-    let feed = root
+    let mut feed = root
         .request(Method::GET, "/api/v1/changes?path=/")
         .send()
         .await
         .unwrap();
     assert_eq!(feed.headers()["content-type"], "text/event-stream");
+    assert!(feed.chunk().await.unwrap().unwrap().starts_with(b"id: "));
     root.put("/named-now", "x").await;
     hears(feed, "changes", "named-now").await;
     let resumed = root.request(Method::GET, "/api/v1/changes");
@@ -466,6 +467,7 @@ async fn requests_that_make_no_sense_are_told_why() {
         (get("/api/v1/files?path=/none"), 404),
         (get("/api/v1/files/details?path=/%00"), 400),
         (get("/api/v1/files/details?path=/&offset=x"), 400),
+        (get("/api/v1/changes").header("last-event-id", "x"), 400),
         (get("/api/v1/none"), 404),
         (root.request(Method::DELETE, "/api/v1/status"), 405),
         (root.request(Method::PUT, "/api/v1/locks/x"), 404),

@@ -256,3 +256,35 @@ async fn what_is_replayed_at_a_start_is_told_to_those_who_missed_it() {
     let names: Vec<String> = told.into_iter().map(|(_, name)| name).collect();
     assert_eq!(names, ["d0000", "d0001", "d0002", "d0003", "d0004", "last"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_watch_hears_what_was_below_its_directory_at_the_time() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    // The moves come in the same page of the feed, and in a later one.
+    for between in [0, 600] {
+        let at = |path: &str| format!("/{between}/{path}");
+        let top = fs.mkdir_all(at("top"), 0o755).await.unwrap().inode;
+        let options = WatchOptions {
+            scope: WatchScope::Below(InodeId(top)),
+            others_only: false,
+        };
+        let mut watch = fs.watch(options).await.unwrap();
+        for path in ["top/job", "top/job/inside", "else", "else/outside"] {
+            fs.mkdir(at(path), 0o755).await.unwrap();
+        }
+        make_directories(&fs, 0, between).await;
+        for (from, to) in [("top/job", "done"), ("else", "top/in")] {
+            fs.rename(at(from), at(to), RenameMode::Replace)
+                .await
+                .unwrap();
+            fs.mkdir(at(&format!("{to}/after")), 0o755).await.unwrap();
+        }
+        fs.rename(at("top"), at("old"), RenameMode::Replace)
+            .await
+            .unwrap();
+        let told = told_until(&mut watch, top, "top").await;
+        let names: Vec<String> = told.into_iter().map(|(_, name)| name).collect();
+        assert_eq!(names, ["job", "inside", "job", "in", "after", "top"]);
+    }
+}

@@ -1,7 +1,7 @@
 //! Which changes somebody is told. Ids tell nothing about what they belong to, so everybody may hear them; a name is for those who
 //! may list its directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use cairn_protocol::ids::{InodeId, SessionId};
@@ -29,7 +29,7 @@ pub struct Interest {
 /// Changes of one answer whose paths are looked for, the last ones.
 const PATHS_MAX: usize = 64;
 
-/// Looks at changes for one caller, as the tree is now: what was inside of a directory may have moved since.
+/// Looks at changes for one caller: with the permissions of now, and with directories where they were at the time of each change.
 pub struct Onlooker<'a, R: Read> {
     read: &'a R,
     caller: &'a Caller,
@@ -42,6 +42,10 @@ pub struct Onlooker<'a, R: Read> {
     inside: BTreeMap<InodeId, bool>,
     /// Where directories were that may be gone by now.
     former: BTreeMap<InodeId, InodeId>,
+    /// The parents that directories leave in the sets that are still to be looked at, in order.
+    leaving: BTreeMap<InodeId, VecDeque<InodeId>>,
+    /// The first parent that a directory has left after those sets.
+    left_later: &'a dyn Fn(InodeId) -> Option<InodeId>,
 }
 
 impl<'a, R: Read> Onlooker<'a, R> {
@@ -55,7 +59,14 @@ impl<'a, R: Read> Onlooker<'a, R> {
             searchable: BTreeMap::new(),
             inside: BTreeMap::new(),
             former: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            left_later: &|_| None,
         }
+    }
+
+    /// The same for sets that are not the newest: `left_later` tells the parent that a directory had after them, if it has left it since.
+    pub fn knowing(self, left_later: &'a dyn Fn(InodeId) -> Option<InodeId>) -> Self {
+        Self { left_later, ..self }
     }
 
     /// What the caller is told of some sets.
@@ -63,10 +74,14 @@ impl<'a, R: Read> Onlooker<'a, R> {
         &mut self,
         sets: impl Iterator<Item = &'s ChangeSet> + Clone,
     ) -> Result<Vec<feed::ChangeSet>, StoreError> {
-        let lost_names = sets.clone().flat_map(|set| &set.changes);
-        let directory = InodeKind::Directory as i32;
-        let lost_names = lost_names.filter(|c| c.kind == directory && c.what == What::Unnamed);
-        self.former.extend(lost_names.map(|c| (c.inode, c.parent)));
+        let changes = sets.clone().flat_map(|set| &set.changes);
+        for left in changes.filter(|change| change.is_departure()) {
+            self.former.insert(left.inode, left.parent);
+            self.leaving
+                .entry(left.inode)
+                .or_default()
+                .push_back(left.parent);
+        }
         let mut seen = Vec::new();
         for set in sets.clone() {
             seen.extend(self.see_one(set)?);
@@ -107,13 +122,15 @@ impl<'a, R: Read> Onlooker<'a, R> {
 
     fn see_one(&mut self, set: &ChangeSet) -> Result<Option<feed::ChangeSet>, StoreError> {
         let own = self.interest.without_session;
-        if own.0 != 0 && set.session == own {
-            return Ok(None);
-        }
+        let is_own = own.0 != 0 && set.session == own;
         let mut changes = Vec::new();
         for change in &set.changes {
-            if self.is_wanted(change)? {
+            if !is_own && self.is_wanted(change)? {
                 changes.push(self.tell(change)?);
+            }
+            if change.is_departure() {
+                self.leaving.entry(change.inode).or_default().pop_front();
+                self.inside.clear();
             }
         }
         Ok((!changes.is_empty()).then_some(feed::ChangeSet {
@@ -131,6 +148,10 @@ impl<'a, R: Read> Onlooker<'a, R> {
         let Some(root) = interest.below else {
             return Ok(interest.inodes.is_empty());
         };
+        // Also its own names: who knows it by a path has to hear that the path means something else.
+        if change.inode == root {
+            return Ok(true);
+        }
         // A directory is below itself; whether its name is, its parent says.
         let directory = change.kind == InodeKind::Directory as i32;
         let named = matches!(change.what, What::Named | What::Unnamed);
@@ -156,11 +177,7 @@ impl<'a, R: Read> Onlooker<'a, R> {
             if outside {
                 break false;
             }
-            let parent = match store::inode::get(self.read, id)? {
-                Some(inode) => Some(InodeId(inode.parent)),
-                None => self.former.get(&id).copied(),
-            };
-            let Some(parent) = parent else {
+            let Some(parent) = self.parent_then(id)? else {
                 break false;
             };
             passed.push(id);
@@ -169,6 +186,18 @@ impl<'a, R: Read> Onlooker<'a, R> {
         self.inside
             .extend(passed.into_iter().map(|id| (id, answer)));
         Ok(answer)
+    }
+
+    /// The parent of a directory at the time of the change that is looked at: the next one that it leaves, or the one that it still has.
+    fn parent_then(&self, directory: InodeId) -> Result<Option<InodeId>, StoreError> {
+        let next = self.leaving.get(&directory).and_then(VecDeque::front);
+        if let Some(left) = next.copied().or_else(|| (self.left_later)(directory)) {
+            return Ok(Some(left));
+        }
+        Ok(match store::inode::get(self.read, directory)? {
+            Some(inode) => Some(InodeId(inode.parent)),
+            None => self.former.get(&directory).copied(),
+        })
     }
 
     fn tell(&mut self, change: &Change) -> Result<feed::Change, StoreError> {
