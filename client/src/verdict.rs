@@ -80,7 +80,8 @@ fn of_data(status: &StatusReply) -> Verdict {
         let is_heard = |one: &DatanodeStatus| one.alive && !one.late;
         // One damaged file must not hide what else is to be done.
         let stops = cannot_write(status).filter(|_| status.datanodes.iter().any(is_heard));
-        let text = stops.map_or(text.clone(), |stops| format!("{text} {stops}"));
+        let all = [Some(text), stops, cannot_leave(status)];
+        let text = Vec::from_iter(all.into_iter().flatten()).join(" ");
         return judged(Safety::Bad, text);
     }
     if let Some(text) = no_room(status) {
@@ -338,7 +339,7 @@ fn lost(status: &StatusReply) -> Option<String> {
         return None;
     }
     if counts.chunks_unavailable > 0 {
-        let damaged = "whatever of it can be read moves to a sound chunk by itself, within minutes; then `dfs fsck` names the files that \
+        let damaged = "only files whose bytes are all on some replica can be rescued; `dfs fsck` says whether that is over, and names the files that \
             are lost: write them anew, or remove them";
         let dead = status
             .datanodes
@@ -631,6 +632,11 @@ mod tests {
         status.counts.chunks_under_replicated = 4;
         says(&status, Safety::Warned, "All data can be read; 4 of 10");
         assert!(verdict(&status).text.contains("Datanode 3 cannot leave"));
+        (
+            status.counts.chunks_staying,
+            status.counts.chunks_unavailable,
+        ) = (0, 1);
+        assert!(verdict(&status).text.contains("3 cannot leave while"));
     }
 
     #[test]

@@ -9,10 +9,10 @@ use std::path::Path;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownName {
     /// No such user.
-    #[error("no user `{0}` on this machine; a number is taken as it is")]
+    #[error("no user `{0}` on this machine; give the numeric id instead")]
     User(String),
     /// No such group.
-    #[error("no group `{0}` on this machine; a number is taken as it is")]
+    #[error("no group `{0}` on this machine; give the numeric id instead")]
     Group(String),
     /// A user whose own group is asked for and unknown.
     #[error("user `{0}` has no group here")]

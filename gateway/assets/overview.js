@@ -213,7 +213,7 @@ export function overviewPage(main) {
     curve.replaceChildren(trend(samples));
     const jobs = overview.work.map((one) => el("li", {}, one.text,
       one.of ? [" ", el("progress", { max: one.of, value: one.of - one.left, "aria-label": one.text })] : null));
-    work.replaceChildren(...(jobs.length ? jobs : [el("li", { class: "quiet" }, "Nothing is to be done.")]));
+    work.replaceChildren(...(jobs.length ? jobs : [el("li", { class: "quiet" }, "None to show: the line at the top says whether anything needs you.")]));
     slow.show(overview.slow);
     setText(noSlow, overview.slow.length ? "" : overview.user ? "No request took over a second." : "Sign in to see yours.");
   }

@@ -31,8 +31,8 @@ use crate::metrics::Metrics;
 /// Header lines that are read of a request. With more it is refused without a word; with more than are allowed, in a sentence.
 const HEADERS_READ_MAX: usize = 1000;
 
-/// For a head of a request, and for what is read of a body at once.
-const BUFFER_BYTES: usize = 256 << 10;
+/// For a head of a request, and for what is read of a body at once. Every upload has one.
+const BUFFER_BYTES: usize = 128 << 10;
 
 /// After accept failed: too many open files, for example.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -478,7 +478,9 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Response {
         Ok(Ok(_)) => "ready\n".into_response(),
         Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
         Err(_) => {
-            let text = format!("no answer within {READY_WITHIN:?}\n");
+            let text = format!(
+                "no answer within {READY_WITHIN:?}: a majority of the namenodes is needed; /api/v1/overview tells which of them answer\n"
+            );
             (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
         }
     }

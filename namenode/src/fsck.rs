@@ -247,7 +247,7 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
         0 if reachable > 0 => (
             "damaged",
             true,
-            "every replica that can be reached is bad, and served as far as it is good",
+            "every replica that can be reached is bad, and served as far as it is good; no rescue is under way: if that stays so for some minutes, write its files anew",
         ),
         0 => (
             "unavailable",

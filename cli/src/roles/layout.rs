@@ -13,6 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use cairn_client::counted;
 use cairn_daemon::config::{self, ByteSize, TracingSettings};
 use cairn_daemon::disk::{Disk, RealDisk};
 use cairn_protocol::net;
@@ -148,8 +149,9 @@ fn existing_layout(up: &Up, path: &Path) -> anyhow::Result<Layout> {
         .is_some_and(|asked| usize::from(asked) != count)
     {
         bail!(
-            "{}: this cluster has {count} namenodes; use another folder for another number",
-            path.display()
+            "{}: this cluster has {}; use another folder for another number",
+            path.display(),
+            counted(count, "namenode", "namenodes")
         );
     }
     if up.secure && !layout.secure {

@@ -227,8 +227,12 @@ impl Processes {
 
     /// One line for each.
     pub(crate) fn list(&self) -> Vec<String> {
-        let line =
-            |(name, running): (&String, &Running)| format!("{name:<12} process {}", running.pid);
+        let line = |(name, running): (&String, &Running)| {
+            format!(
+                "{name:<12} {:<16} process {}",
+                running.role.address, running.pid
+            )
+        };
         self.running.iter().map(line).collect()
     }
 

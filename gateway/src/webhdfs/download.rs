@@ -26,7 +26,13 @@ pub(super) async fn open(call: &Call) -> Answer {
     let size = reader.attributes().size;
     check_offset(call, offset, size)?;
     let asked_in_query = call.params.has("offset") || call.params.has("length");
-    if !asked_in_query && let Some(asked) = call.headers.get(header::RANGE) {
+    // The rest of another file must not be joined to what the client has (RFC 9110 §13.1.5).
+    let known = call.headers.get(header::IF_RANGE);
+    let is_same = known.is_none_or(|known| *known == entity_tag(&reader));
+    if !asked_in_query
+        && is_same
+        && let Some(asked) = call.headers.get(header::RANGE)
+    {
         let asked = asked.to_str().unwrap_or_default();
         return match byte_range(asked, size) {
             Wanted::All => respond(call, &reader, 0..size, size, StatusCode::OK).await,
@@ -42,6 +48,12 @@ pub(super) async fn open(call: &Call) -> Answer {
     let end = offset.saturating_add(length.unwrap_or(u64::MAX)).min(size);
     let range = offset.min(size)..end;
     respond(call, &reader, range, size, StatusCode::OK).await
+}
+
+/// Differs after every change of the file, and for another file under its name.
+fn entity_tag(reader: &Reader) -> String {
+    let attributes = reader.attributes();
+    format!("\"{}-{}\"", attributes.inode, attributes.version)
 }
 
 /// Who has the bytes at `offset`. Fails as the transfer itself would.
@@ -84,6 +96,9 @@ async fn respond(
         header::ACCEPT_RANGES,
         header::HeaderValue::from_static("bytes"),
     );
+    if let Ok(tag) = entity_tag(reader).try_into() {
+        headers.insert(header::ETAG, tag);
+    }
     if status == StatusCode::PARTIAL_CONTENT {
         let text = format!(
             "bytes {}-{}/{size}",

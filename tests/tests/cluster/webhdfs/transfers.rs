@@ -142,6 +142,14 @@ async fn what_is_uploaded_is_downloaded_in_any_part() {
     let middle = ranged("bytes=1000-1999").await.unwrap();
     assert_eq!(middle.status(), StatusCode::PARTIAL_CONTENT);
     assert_eq!(middle.headers()[CONTENT_RANGE], "bytes 1000-1999/21000000");
+    for (known, status) in [
+        (middle.headers()["etag"].to_str().unwrap(), 206),
+        ("\"1-1\"", 200),
+    ] {
+        let resumed = web.client.head(web.url("/large?op=OPEN"));
+        let resumed = resumed.header(RANGE, "bytes=5-").header("if-range", known);
+        assert_eq!(resumed.send().await.unwrap().status().as_u16(), status);
+    }
     assert!(middle.bytes().await.unwrap() == large[1000..2000]);
     let tail = ranged("bytes=-5").await.unwrap();
     assert!(tail.bytes().await.unwrap() == large[20_999_995..]);
