@@ -2,6 +2,8 @@
 # Everything built goes to a cache outside the clone, so that the next checkout starts warm: see scripts/env.sh.
 SHELL := /bin/bash
 ENV := . scripts/env.sh &&
+# With examples cargo chooses the same features of libraries as for tests; without them everything would be compiled twice.
+DEBUG_BUILD := cargo build --workspace --bins --examples
 SEEDS ?= 60
 OPERATIONS ?= 100000
 
@@ -20,7 +22,7 @@ demo: build ## Starts a cluster, stores a real tree, kills a leader and a datano
 	@$(ENV) scripts/demo
 
 demo-small: bootstrap ## The demo with a small tree and a debug build, in half a minute; part of `make test`.
-	@$(ENV) cargo build --quiet -p cairn-cli && DFS="$$CARGO_TARGET_DIR/debug/dfs" scripts/demo-small
+	@$(ENV) $(DEBUG_BUILD) --quiet && DFS="$$CARGO_TARGET_DIR/debug/dfs" scripts/demo-small
 
 test: bootstrap fmt-check clippy unit demo-small three-machines sim doc ## Everything that guards the project; what CI runs.
 	@echo "all checks passed"
@@ -38,7 +40,7 @@ web-tools: ## Installs the browser and the tools that tests of the console run, 
 	@scripts/web-tools >/dev/null
 
 unit: bootstrap http-clients web-tools
-	@$(ENV) scripts/test-tools && cargo build --workspace --bins && cargo test --workspace
+	@$(ENV) scripts/test-tools && $(DEBUG_BUILD) && cargo test --workspace
 
 sim: bootstrap ## Deterministic simulation: make sim SEEDS=200
 	@$(ENV) scripts/sim $(SEEDS)
@@ -47,7 +49,7 @@ mount-proof: bootstrap ## All tests of the mount with fsx at full length; needs 
 	@$(ENV) scripts/mount-proof $(OPERATIONS)
 
 three-machines: bootstrap ## deploy/README.md on three machines that are network namespaces, with cut networks and power; needs root. Part of `make test`.
-	@$(ENV) cargo build --quiet -p cairn-cli && DFS="$$CARGO_TARGET_DIR/debug/dfs" scripts/three-machines
+	@$(ENV) $(DEBUG_BUILD) --quiet && DFS="$$CARGO_TARGET_DIR/debug/dfs" scripts/three-machines
 
 doc: bootstrap
 	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --quiet
