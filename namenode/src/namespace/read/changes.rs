@@ -130,7 +130,10 @@ impl<'a, R: Read> Onlooker<'a, R> {
             }
             if change.is_departure() {
                 self.leaving.entry(change.inode).or_default().pop_front();
-                self.inside.clear();
+                // Else no walk has passed it.
+                if self.inside.contains_key(&change.inode) {
+                    self.inside.clear();
+                }
             }
         }
         Ok((!changes.is_empty()).then_some(feed::ChangeSet {
