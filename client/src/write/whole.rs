@@ -27,7 +27,7 @@ const ATTEMPTS_MAX: u32 = 8;
 /// How a new file is made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// Permission bits, umask already applied.
+    /// Permission bits. The directory's default access control list, or else the caller's umask, takes some away.
     pub mode: u32,
     /// Replicas; 0 inherits from the directory.
     pub replication: u32,

@@ -83,6 +83,8 @@ enum Kind {
 struct Large {
     inode: InodeId,
     handle: StreamHandle,
+    /// What a new file gets when it is complete.
+    mode: Option<u32>,
 }
 
 impl FileSystem {
@@ -379,7 +381,7 @@ impl Writer {
         let inode = large.inode;
         // Until now only its owner could open it, and no write could clear a bit of its mode.
         let change = AttributeChange {
-            mode: Some(options.mode),
+            mode: large.mode,
             mtime_ns: Some(options.mtime_ns).filter(|&time| time != 0),
             atime_ns: Some(options.atime_ns).filter(|&time| time != 0),
             ..AttributeChange::default()
@@ -518,14 +520,17 @@ impl Writer {
     }
 
     async fn start_stream(&self) -> Result<Large> {
-        let (inode, replication, place) = match &self.kind {
-            Kind::Append { inode, replication } => (*inode, *replication, CommitPlace::Append),
+        let (inode, replication, place, mode) = match &self.kind {
+            Kind::Append { inode, replication } => {
+                (*inode, *replication, CommitPlace::Append, None)
+            }
             Kind::New { place, options } => {
                 let attributes = self.create_orphan(place, options).await?;
                 (
                     InodeId(attributes.inode),
                     attributes.replication,
                     CommitPlace::At,
+                    Some(attributes.mode),
                 )
             }
         };
@@ -538,10 +543,15 @@ impl Writer {
         let window = self.fs.core().config.write_window_bytes;
         let placement = Placement::new(replication, true, window);
         let handle = stream::start(self.fs.core(), target, placement, None);
-        Ok(Large { inode, handle })
+        Ok(Large {
+            inode,
+            handle,
+            mode,
+        })
     }
 
-    /// An unnamed file that our session holds, with the policy of the directory where its name will be.
+    /// An unnamed file that our session holds, with the policy of the directory where its name will be. It has [`ORPHAN_MODE`]; the
+    /// attributes tell the mode that umask or default access control list have left of the one asked for, as they do of a small file's.
     async fn create_orphan(&self, place: &Place, options: &WriteOptions) -> Result<Attributes> {
         let parent = parent(place, &self.subject)?;
         if options.parents {
@@ -553,16 +563,25 @@ impl Writer {
         let create = Create {
             location,
             kind: InodeKind::File as i32,
-            mode: ORPHAN_MODE,
+            mode: options.mode,
             replication: options.replication,
             orphan: true,
             ..Create::default()
         };
-        Ok(self
-            .fs
-            .change(&self.subject, OperationKind::Create(create))
-            .await?
-            .attributes)
+        let made = self.fs.change(&self.subject, OperationKind::Create(create));
+        let made = made.await?.attributes;
+        let inode = InodeId(made.inode);
+        let private = AttributeChange {
+            mode: Some(ORPHAN_MODE),
+            ..AttributeChange::default()
+        };
+        if made.mode != ORPHAN_MODE
+            && let Err(error) = self.fs.set_attributes(inode, private).await
+        {
+            self.release(inode);
+            return Err(error.about(self.subject.clone()));
+        }
+        Ok(made)
     }
 
     /// Gives our claim on the inode up; without a name it then goes.
