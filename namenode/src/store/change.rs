@@ -58,10 +58,13 @@ pub struct ChangeSet {
 }
 
 impl ChangeSet {
-    /// Bytes of memory that it takes, about.
+    /// Bytes of memory that it takes in the feed, about.
     pub fn bytes(&self) -> usize {
         let names: usize = self.changes.iter().map(|change| change.name.len()).sum();
-        size_of::<Self>() + self.changes.len() * size_of::<Change>() + names
+        // Each has three numbers in the feed's index, whose nodes may be half empty.
+        let departures = self.changes.iter().filter(|change| change.is_departure());
+        let indexed = departures.count() * 2 * size_of::<[u64; 3]>();
+        size_of::<Self>() + self.changes.len() * size_of::<Change>() + names + indexed
     }
 }
 
