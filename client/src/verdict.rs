@@ -50,20 +50,20 @@ pub fn verdict(status: &StatusReply) -> Verdict {
     let mut verdict = of_data(status);
     if status.time_ahead_ms > 0 {
         verdict.safety = verdict.safety.max(Safety::Warned);
-        verdict.text = format!("{} {}", verdict.text, time_stands_still(status));
+        verdict.text = format!("{} {}", verdict.text, time_is_ahead(status));
     }
     verdict
 }
 
-/// What is deleted meanwhile fills the disks, and nothing else tells why.
-fn time_stands_still(status: &StatusReply) -> String {
+/// New files bear dates of the future, and nothing else tells why.
+fn time_is_ahead(status: &StatusReply) -> String {
     let ahead = match status.time_ahead_ms / 60_000 {
         minutes @ 0..120 => counted(minutes, "minute", "minutes"),
         minutes @ 120..2_880 => format!("{} hours", minutes / 60),
         minutes => format!("{} days", minutes / 1_440),
     };
     format!(
-        "The cluster's time is {ahead} ahead of the leader's clock, and until that has come there nothing that was deleted is reclaimed: check the clocks of all namenodes."
+        "The cluster's time is {ahead} ahead of the leader's clock, and until that has caught up new files bear such dates, and tokens and deleted data last twice as long: check the clocks of all namenodes."
     )
 }
 
@@ -242,12 +242,13 @@ fn troubles(status: &StatusReply) -> String {
     there.map(|(_, text)| format!(" {text}.")).collect()
 }
 
-/// Whether a datanode is dead, and all that it had is elsewhere.
+/// Whether a datanode is dead though it is meant to run, and all that it had is elsewhere.
 pub fn is_gone(datanode: &DatanodeStatus) -> bool {
     !datanode.alive
         && !is_awaited(datanode)
         && datanode.replica_count == 0
         && datanode.state() != DatanodeAdminState::Maintenance
+        && datanode.state() != DatanodeAdminState::Decommissioned
 }
 
 /// Whether a datanode that is to take new data has no room for any.
@@ -539,6 +540,9 @@ mod tests {
             Safety::Warned,
             "All data is safe: every chunk has all its replicas. 1 of 2 datanodes is dead, and nothing is missed",
         );
+        let mut let_go = status.clone();
+        let_go.datanodes[1].set_state(DatanodeAdminState::Decommissioned);
+        says(&let_go, Safety::Safe, "All data is safe");
         // It has none of what is unavailable.
         status.counts.chunks_unavailable = 1;
         let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; no datanode is dead that has any";
@@ -590,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_stands_still_is_told_whatever_else_is_wrong() {
+    fn a_time_that_is_ahead_is_told_whatever_else_is_wrong() {
         let mut status = status();
         status.time_ahead_ms = 3 * 3_600_000;
         let told = |status: &StatusReply| {

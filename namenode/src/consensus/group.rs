@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+use super::clock::ClusterClock;
 use super::elections::Elections;
 use super::flusher;
 use super::incoming;
@@ -119,6 +120,7 @@ pub struct Group {
     id: NodeId,
     raft: RaftHandle,
     state: Arc<State>,
+    clock: ClusterClock,
     proposer: ProposerHandle,
     reader: ReaderHandle,
     peers: Peers,
@@ -164,7 +166,8 @@ impl Group {
         let network = Network::new(id, peers.clone(), room.clone());
         let machine = StateMachine::new(state.clone());
         let raft = Raft::new(id, config, network, log, machine).await?;
-        let (proposer, handle) = Proposer::new(raft.clone(), clock, room.clone());
+        let clock = ClusterClock::new(clock);
+        let (proposer, handle) = Proposer::new(raft.clone(), clock.clone(), room.clone());
         let (reader, reader_handle) = Reader::new(raft.clone());
         tasks.component("state-flusher", |stop| flusher::run(state.clone(), stop));
         tasks.component("proposer", |stop| proposer.run(stop));
@@ -189,6 +192,7 @@ impl Group {
             id,
             raft,
             state,
+            clock,
             proposer: handle,
             reader: reader_handle,
             peers,
@@ -202,6 +206,11 @@ impl Group {
     /// This member's id.
     pub fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// The cluster's time.
+    pub fn clock(&self) -> &ClusterClock {
+        &self.clock
     }
 
     /// The replicated state.

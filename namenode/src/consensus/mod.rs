@@ -2,9 +2,11 @@
 //!
 //! `log_store` keeps the log, `state` and `state_machine` the replicated state, `snapshot` carries it to members that lag,
 //! `network` carries everything else between members, and `incoming` checks it where it arrives;
-//! `elections` decides when this member stands. [`group::Group`] is what the rest of the namenode sees: propose a command,
+//! `elections` decides when this member stands, `clock` what entries are stamped with.
+//! [`group::Group`] is what the rest of the namenode sees: propose a command,
 //! wait for a linearizable read, watch leadership, change members.
 
+pub mod clock;
 mod elections;
 pub mod feed;
 mod flusher;

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_daemon::clock::Clock;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure};
 use futures::future::BoxFuture;
@@ -21,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::clock::ClusterClock;
 use super::group::RaftHandle;
 use super::room::Room;
 use super::types::{CommandBatch, TypeConfig};
@@ -183,13 +183,13 @@ impl Crowd {
 /// Collects commands into entries.
 pub(super) struct Proposer {
     raft: RaftHandle,
-    clock: Clock,
+    clock: ClusterClock,
     queue: mpsc::Receiver<Waiting>,
     room: Arc<Room>,
 }
 
 impl Proposer {
-    pub fn new(raft: RaftHandle, clock: Clock, room: Arc<Room>) -> (Self, ProposerHandle) {
+    pub fn new(raft: RaftHandle, clock: ClusterClock, room: Arc<Room>) -> (Self, ProposerHandle) {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
         (
             Self {
@@ -240,7 +240,8 @@ impl Proposer {
     /// Answers how many callers have heard what they asked for.
     fn submit(&self, waiting: Vec<Waiting>) -> impl Future<Output = usize> + Send + 'static {
         let raft = self.raft.clone();
-        let stamp_ns = self.clock.now_ns();
+        // Apply takes the last stamp if that is later.
+        let stamp_ns = self.clock.now_ns(0);
         let mut answers = Vec::with_capacity(waiting.len());
         let mut commands = Vec::with_capacity(waiting.len());
         for one in waiting {

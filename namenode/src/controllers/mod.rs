@@ -269,9 +269,9 @@ impl Controllers {
     }
 
     /// By how much the cluster's time is ahead of this machine's date; zero if that is no more than clocks usually differ by. A leader
-    /// whose date was in the future leaves that behind: time stands still until then, and no grace ends.
+    /// whose date was in the future leaves that behind: time passes at half its pace until the date has caught up.
     pub fn time_ahead(&self, cluster: &ClusterRecord) -> Duration {
-        let ahead = cluster.last_stamp_ns.saturating_sub(self.clock.now_ns());
+        let ahead = self.now_ns(cluster).saturating_sub(self.clock.now_ns());
         let ahead = Duration::from_nanos(ahead);
         if ahead < TIME_AHEAD_MIN {
             return Duration::ZERO;
@@ -285,7 +285,7 @@ impl Controllers {
 
     /// The cluster's time: like apply, it never goes back behind the last stamp.
     fn now_ns(&self, cluster: &ClusterRecord) -> u64 {
-        self.clock.now_ns().max(cluster.last_stamp_ns)
+        self.group.clock().now_ns(cluster.last_stamp_ns)
     }
 
     /// The same in milliseconds.

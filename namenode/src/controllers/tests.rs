@@ -53,7 +53,7 @@ use crate::removal::Removed;
 use crate::service::principal::Principal;
 use crate::service::{ClusterCell, NamenodeService, Parts};
 use crate::store::records::{ChunkRecord, ChunkState};
-use crate::store::{StoreOptions, chunk, datanode, session};
+use crate::store::{Read, StoreOptions, chunk, datanode, session};
 
 const LENGTH: u64 = 1000;
 const CLUSTER: [u8; 16] = [7; 16];
@@ -1179,7 +1179,7 @@ async fn a_retry_gets_its_chunk_though_the_cluster_is_full_by_then() {
 }
 
 #[tokio::test]
-async fn a_status_tells_that_time_stands_still_after_a_date_in_the_future() {
+async fn after_a_date_in_the_future_time_goes_on_and_a_status_tells_of_it() {
     let mut world = World::new(3).await;
     let service = world.service();
     let ahead = async || {
@@ -1203,6 +1203,11 @@ async fn a_status_tells_that_time_stands_still_after_a_date_in_the_future() {
     world.clock.jump_backwards(hour);
     let minutes = ahead().await / 60_000;
     assert!((50..=60).contains(&minutes), "{minutes}");
+    let store = world.controllers.store();
+    let stamp = || store.snapshot().cluster_record().unwrap().last_stamp_ns;
+    let before = stamp();
+    world.write_file("/later").await;
+    assert!(stamp() > before);
     world.clock.jump_forwards(hour);
     assert_eq!(ahead().await, 0);
     world.stop().await;

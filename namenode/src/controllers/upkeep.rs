@@ -23,10 +23,10 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) -> Result<(), StoreError> {
     until_stopped(stop, async {
-        let mut stands_still = false;
+        let mut told = false;
         loop {
             tokio::time::sleep(controllers.options.interval * INTERVALS).await;
-            watch_time(&controllers, &mut stands_still)?;
+            watch_time(&controllers, &mut told)?;
             decommission(&controllers).await;
             rotate_keys(&controllers).await?;
         }
@@ -34,20 +34,20 @@ pub(super) async fn run(
     .await
 }
 
-/// Tells once when the cluster's time begins to stand still under this leader.
-fn watch_time(controllers: &Controllers, stands_still: &mut bool) -> Result<(), StoreError> {
+/// Tells once when the cluster's time is ahead under this leader. On every member this shows the last stamp to the cluster's clock.
+fn watch_time(controllers: &Controllers, told: &mut bool) -> Result<(), StoreError> {
     let cluster = controllers.store().snapshot().cluster_record()?;
     let ahead = controllers.time_ahead(&cluster);
     let leads = controllers.leading_term().is_some();
-    let still = leads && !ahead.is_zero();
-    if still && !*stands_still {
+    let is_ahead = leads && !ahead.is_zero();
+    if is_ahead && !*told {
         tracing::warn!(
             ahead_s = ahead.as_secs(),
-            "the cluster's time is ahead of this machine's date and stands still until then: nothing that was deleted is reclaimed; \
+            "the cluster's time is ahead of this machine's date, and passes at half its pace until that has caught up; \
              check the clocks of all namenodes"
         );
     }
-    *stands_still = still;
+    *told = is_ahead;
     Ok(())
 }
 

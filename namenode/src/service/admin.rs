@@ -247,7 +247,7 @@ impl NamenodeService {
         counts.chunk_bytes = cluster.chunk_bytes;
         let settings = cluster.settings.as_ref();
         let replication = settings.map_or(0, |settings| settings.replication);
-        let time_ms = grants::cluster_time_ms(&self.clock, &cluster);
+        let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
         let time_ahead = self.controllers.time_ahead(&cluster);
         Ok(Reply::new(&StatusReply {
             cluster_id: cluster.cluster_id,

@@ -47,7 +47,7 @@ impl NamenodeService {
     pub(super) fn cluster_info(&self) -> Result<Reply, RpcError> {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        let time_ms = grants::cluster_time_ms(&self.clock, &cluster);
+        let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
         let Some(settings) = cluster.settings else {
             return Err(RpcError::new(
                 ErrorCode::Unavailable,
@@ -309,7 +309,7 @@ impl NamenodeService {
         }) = value
         {
             let store = self.group.state().store();
-            grants::complete_chunk_grant(&store.snapshot(), &self.clock, grant)?;
+            grants::complete_chunk_grant(&store.snapshot(), self.group.clock(), grant)?;
             self.controllers.limit_grant(grant);
         }
         Ok(())
@@ -399,7 +399,7 @@ impl NamenodeService {
                 );
                 if !bare {
                     let order = |id| self.controllers.order_replicas(&snapshot, id);
-                    grants::complete_extents(&snapshot, &self.clock, located, order)?;
+                    grants::complete_extents(&snapshot, self.group.clock(), located, order)?;
                 }
             }
             QueryResult::Space(space) => {

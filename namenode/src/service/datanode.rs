@@ -106,7 +106,7 @@ impl NamenodeService {
     fn directions(&self, term: u64, report_replicas: bool) -> Result<ClusterDirections, RpcError> {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        let time_ms = grants::cluster_time_ms(&self.clock, &cluster);
+        let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
         let namenodes = self
             .group
             .members()

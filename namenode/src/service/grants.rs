@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use cairn_daemon::Clock;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch};
 use cairn_protocol::messages::common::DatanodeAddress;
@@ -13,6 +12,7 @@ use cairn_protocol::rpc::RpcError;
 use cairn_protocol::token::{self, Grant, GrantKind};
 
 use super::internal;
+use crate::consensus::clock::ClusterClock;
 use crate::keys::key_ring;
 use crate::store::records::{ClusterRecord, DatanodeRecord};
 use crate::store::{Read, StoreError, datanode};
@@ -22,9 +22,9 @@ const READ_TOKEN_LIFE_MS: u64 = 15 * 60 * 1000;
 /// How long an append token is good for opening a stream.
 const APPEND_TOKEN_LIFE_MS: u64 = 5 * 60 * 1000;
 
-/// The cluster's time: this machine's clock, but never before what the log has stamped already.
-pub(super) fn cluster_time_ms(clock: &Clock, cluster: &ClusterRecord) -> u64 {
-    clock.now_ns().max(cluster.last_stamp_ns) / 1_000_000
+/// The cluster's time, in milliseconds since 1970.
+pub(super) fn cluster_time_ms(clock: &ClusterClock, cluster: &ClusterRecord) -> u64 {
+    clock.now_ns(cluster.last_stamp_ns) / 1_000_000
 }
 
 /// What every answer to a datanode carries.
@@ -78,7 +78,7 @@ fn address_of(read: &impl Read, id: DatanodeId) -> Result<Option<DatanodeAddress
 /// Completes a chunk to append to: addresses and the append token, neither of which is replicated with the outcome.
 pub(super) fn complete_chunk_grant(
     read: &impl Read,
-    clock: &Clock,
+    clock: &ClusterClock,
     grant: &mut ChunkGrant,
 ) -> Result<(), RpcError> {
     let cluster = read.cluster_record().map_err(internal)?;
@@ -114,7 +114,7 @@ pub(super) fn complete_chunk_grant(
 /// that of the committed set; with it come those that are known bad.
 pub(super) fn complete_extents(
     read: &impl Read,
-    clock: &Clock,
+    clock: &ClusterClock,
     located: &mut LocatedExtents,
     order: impl Fn(ChunkId) -> Result<Option<Vec<(DatanodeId, bool)>>, StoreError>,
 ) -> Result<(), RpcError> {

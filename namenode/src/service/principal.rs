@@ -229,7 +229,7 @@ impl NamenodeService {
                 None => return Ok(Known::Nothing),
             }
         }
-        if grants::cluster_time_ms(&self.clock, &cluster) >= record.expires_at_ms {
+        if grants::cluster_time_ms(self.group.clock(), &cluster) >= record.expires_at_ms {
             return Ok(Known::Expired(id));
         }
         Ok(Known::Good(id, record))

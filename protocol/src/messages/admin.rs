@@ -249,7 +249,7 @@ pub struct StatusReply {
     /// one that it follows, 0 if there is none.
     #[prost(bool, tag = "11")]
     pub local: bool,
-    /// By how much the cluster's time is ahead of this namenode's clock: it stands still until the clock has come there. 0 if it is
+    /// By how much the cluster's time is ahead of this namenode's clock: it passes at half its pace until that has caught up. 0 if it is
     /// no more than clocks usually differ by.
     #[prost(uint64, tag = "12")]
     pub time_ahead_ms: u64,
