@@ -1,6 +1,8 @@
 //! Accepts connections and serves HTTP/1.1 on them, within limits: connections in all and from one address, size and number of
 //! headers, and time without progress.
 
+mod heads;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,25 +12,31 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
+use axum::http::StatusCode;
 use cairn_daemon::Tasks;
 use cairn_daemon::config::GatewaySettings;
 use cairn_protocol::limits::HANDSHAKE_TIMEOUT;
 use cairn_protocol::net::{self, Stream, TcpListener, TcpStream, Tls};
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::heads::bounded_head;
+use self::heads::{Answers, last_words};
 use crate::error::GatewayError;
 use crate::metrics::Metrics;
 
-/// Header lines that are read of a request. With more it is refused without a word; with more than are allowed, in a sentence.
+/// Header lines that are read of a request. More than are allowed, so that the audit log can say what was refused.
 const HEADERS_READ_MAX: usize = 1000;
 
 /// For a head of a request, and for what is read of a body at once. Every upload has one.
@@ -40,8 +48,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A body may rest for so long at least: who uploads may compute between two writes, and who downloads between two reads.
 const BODY_PATIENCE_MIN: Duration = Duration::from_secs(600);
 
-/// For the answer to a connection too many.
+/// For the last answer on a connection that is refused.
 const FAREWELL: Duration = Duration::from_secs(1);
+
+/// Connections too many that are told so at a time; more are closed at once.
+const FAREWELLS_MAX: usize = 128;
 
 /// How long a body may rest where a connection between two requests may for `idle`.
 pub(crate) fn body_patience(idle: Duration) -> Duration {
@@ -59,6 +70,7 @@ pub(crate) async fn serve(
 ) -> Result<(), GatewayError> {
     let stop = tasks.shutdown_token();
     let places = Arc::new(Places::new(&settings, metrics));
+    let farewells = Arc::new(Semaphore::new(FAREWELLS_MAX));
     let idle = settings.idle_timeout;
     loop {
         let accepted = tokio::select! {
@@ -87,11 +99,19 @@ pub(crate) async fn serve(
                     Ok::<(), GatewayError>(())
                 });
             }
-            Err(why) => tasks.request("http farewell", async move {
-                // It may be gone already.
-                let _ = timeout(FAREWELL, farewell(stream, "503 Service Unavailable", why)).await;
-                Ok::<(), GatewayError>(())
-            }),
+            Err(why) => {
+                let Ok(place) = Arc::clone(&farewells).try_acquire_owned() else {
+                    continue;
+                };
+                let secured = timeout(FAREWELL, secure(stream, from, tls.clone()));
+                tasks.request("http farewell", async move {
+                    if let Ok(Some(stream)) = secured.await {
+                        farewell(stream, StatusCode::SERVICE_UNAVAILABLE, &why).await;
+                    }
+                    drop(place);
+                    Ok::<(), GatewayError>(())
+                });
+            }
         }
     }
 }
@@ -105,8 +125,8 @@ async fn secure(mut stream: TcpStream, from: SocketAddr, tls: Option<Tls>) -> Op
         if Tls::is_spoken(&mut stream).await? {
             return tls.accept_http(stream).await.map(Some);
         }
-        let why = "this port speaks HTTPS only\n".to_owned();
-        farewell(stream, "400 Bad Request", why).await?;
+        let why = "this port speaks HTTPS only\n";
+        farewell(Stream::Plain(stream), StatusCode::BAD_REQUEST, why).await;
         Ok(None)
     };
     match timeout(HANDSHAKE_TIMEOUT, handshake).await {
@@ -127,47 +147,63 @@ async fn connection(
     idle: Duration,
     stop: CancellationToken,
 ) {
+    let stream = Watched::new(stream, body_patience(idle));
     let service = From {
         inner: TowerToHyperService::new(router),
         from,
+        answers: stream.answers.clone(),
     };
-    let mut serving = std::pin::pin!(
-        http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(idle)
-            .max_headers(HEADERS_READ_MAX)
-            .max_buf_size(BUFFER_BYTES)
-            .serve_connection(
-                TokioIo::new(Watched::new(stream, body_patience(idle))),
-                service
-            )
-    );
+    let mut serving = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(idle)
+        .max_headers(HEADERS_READ_MAX)
+        .max_buf_size(BUFFER_BYTES)
+        .serve_connection(TokioIo::new(stream), service);
     let ended = tokio::select! {
         biased;
         () = stop.cancelled() => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
+            Pin::new(&mut serving).graceful_shutdown();
+            (&mut serving).await
         }
-        ended = serving.as_mut() => ended,
+        ended = &mut serving => ended,
     };
     if let Err(error) = ended {
         tracing::debug!(%from, %error, "HTTP connection ended");
+        let parts = serving.into_parts();
+        let stream = parts.io.into_inner();
+        if stream.answers.are_sent()
+            && let Some((status, why)) = last_words(&error, &parts.read_buf, idle)
+        {
+            farewell(stream.inner, status, &why).await;
+        }
     }
 }
 
-async fn farewell(mut stream: TcpStream, status: &str, why: String) -> io::Result<()> {
-    let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nRetry-After: 1\r\nConnection: close\r\n\r\n{why}",
+/// The last answer on a connection.
+async fn farewell(mut stream: Stream, status: StatusCode, why: &str) {
+    let again = match status {
+        StatusCode::SERVICE_UNAVAILABLE => "Retry-After: 1\r\n",
+        _ => "",
+    };
+    let answer = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n{again}Connection: close\r\n\r\n{why}",
         why.len()
     );
-    stream.write_all(head.as_bytes()).await?;
-    stream.shutdown().await
+    let said = async {
+        stream.write_all(answer.as_bytes()).await?;
+        stream.shutdown().await?;
+        // To close with unread bytes resets the connection, and the answer may be lost (RFC 9112, 9.6).
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    // It may be gone already.
+    let _ = timeout(FAREWELL, said).await;
 }
 
-/// Tells requests where they come from.
+/// Tells requests where they come from, and the connection while they are being answered.
 struct From {
     inner: TowerToHyperService<Router>,
     from: SocketAddr,
+    answers: Answers,
 }
 
 /// Where a request comes from, among its extensions.
@@ -182,7 +218,17 @@ impl Service<Request<Incoming>> for From {
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         request.extensions_mut().insert(ClientAddress(self.from));
-        self.inner.call(request).boxed()
+        let open = self.answers.begin();
+        // Of the ways to wrap a body, this one keeps its length known.
+        let holding = move |error| {
+            let _open = &open;
+            error
+        };
+        let held = |body: Body| Body::new(body.map_err(holding));
+        self.inner
+            .call(request)
+            .map_ok(|answer| answer.map(held))
+            .boxed()
     }
 }
 
@@ -272,6 +318,9 @@ struct Watched<S> {
     idle: Duration,
     stalled: Pin<Box<Sleep>>,
     waiting: bool,
+    answers: Answers,
+    /// A refusal of hyper's was held back: the stream stays open for ours.
+    owes_refusal: bool,
 }
 
 impl<S> Watched<S> {
@@ -282,6 +331,8 @@ impl<S> Watched<S> {
             idle,
             stalled,
             waiting,
+            answers: Answers::default(),
+            owes_refusal: false,
         }
     }
 
@@ -317,12 +368,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
-        self.watch(written, cx)
+        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -330,6 +380,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         cx: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if let [only] = pieces
+            && self.answers.is_wordless_refusal(only)
+        {
+            self.owes_refusal = true;
+            return Poll::Ready(Ok(only.len()));
+        }
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, pieces);
         self.watch(written, cx)
     }
@@ -339,11 +395,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.answers.flushed();
         let flushed = Pin::new(&mut self.inner).poll_flush(cx);
         self.watch(flushed, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.owes_refusal {
+            return Poll::Ready(Ok(()));
+        }
         let closed = Pin::new(&mut self.inner).poll_shutdown(cx);
         self.watch(closed, cx)
     }
@@ -380,6 +440,21 @@ mod tests {
         assert!(why.contains("gateway.connections_max"), "{why}");
         drop(first);
         assert!(take("10.0.0.1").is_ok());
+    }
+
+    #[tokio::test]
+    async fn nothing_of_an_answer_is_held_back_whatever_it_looks_like() {
+        let mut watched = Watched::new(Vec::new(), Duration::from_secs(5));
+        let like_a_refusal = b"HTTP/1.1 414 URI Too Long\r\n\r\n";
+        let open = watched.answers.begin();
+        watched.flush().await.unwrap();
+        watched.write_all(like_a_refusal).await.unwrap();
+        drop(open);
+        watched.write_all(like_a_refusal).await.unwrap();
+        watched.flush().await.unwrap();
+        assert!(!watched.owes_refusal);
+        watched.write_all(like_a_refusal).await.unwrap();
+        assert_eq!(watched.inner, like_a_refusal.repeat(2));
     }
 
     #[tokio::test(start_paused = true)]

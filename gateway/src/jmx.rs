@@ -8,6 +8,7 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use cairn_client::has_quorum;
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
 use cairn_protocol::messages::datanode::VolumeSpace;
 use serde_json::{Map, Value, json};
@@ -140,6 +141,8 @@ fn count(status: &StatusReply, which: impl Fn(&DatanodeStatus) -> bool) -> usize
 
 fn beans(status: &StatusReply, leads: bool, secured: bool, own: &str) -> Vec<Value> {
     let space = Space::of_all(status);
+    // Who has lost its majority still takes itself for the leader, and serves nothing.
+    let leads = leads && has_quorum(status);
     vec![
         name_node_status(leads, secured, own),
         name_node_info(status, &space),
@@ -323,6 +326,16 @@ mod tests {
         StatusReply {
             datanodes: vec![datanode(1, true), datanode(2, true), datanode(3, false)],
             ..StatusReply::default()
+        }
+    }
+
+    #[test]
+    fn nobody_is_active_without_a_majority() {
+        let mut status = status();
+        status.namenodes = vec![Default::default(); 3];
+        for (index, state) in ["standby", "active"].into_iter().enumerate() {
+            status.namenodes[index].reachable = true;
+            assert_eq!(beans(&status, true, false, "x:9870")[0]["State"], state);
         }
     }
 

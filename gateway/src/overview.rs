@@ -271,7 +271,7 @@ fn repair_of_data(status: &StatusReply, mended_in: Option<Duration>, wanted: u32
     let dead = addresses(status);
     if counts.chunks_unavailable > 0 {
         return Repair::person(match dead.as_str() {
-            "" => "No datanode is dead that has them: they are damaged, or their datanodes are starting. Run dfs fsck: if it keeps saying that no rescue is under way, the files that it names are lost; bring them back from elsewhere."
+            "" => "No datanode is dead that has them: they are damaged, or their datanodes are starting. Run dfs fsck: files that it still names when all datanodes run and nothing is being moved are lost; bring them back from elsewhere."
                 .to_owned(),
             dead => format!("Start the datanodes that are dead: {dead}. What is unavailable then is damaged: dfs fsck names the files."),
         });

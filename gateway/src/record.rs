@@ -1,4 +1,4 @@
-//! What is kept of each request: a line in the audit log of what would change something or was denied, and the counters. It lies around everything
+//! What is kept of each request: a line in the audit log of what would change something or was denied, the counters, and that it was slow. It lies around everything
 //! that answers, so that nothing ends without its line: neither what is refused before anybody looked at it, nor a request whose
 //! client goes away before its answer, of which nobody was told what came of it.
 
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::connections::ClientAddress;
 use crate::params::Params;
 use crate::server::Shared;
+use crate::slow::{Asked, SLOW};
 use crate::webhdfs::{Exception, Operation, Redirected};
 use crate::{api, webhdfs, who};
 
@@ -31,18 +32,14 @@ pub(crate) async fn recorded(
     let notes = Notes::default();
     let record = Record::of(shared, &request, notes.clone());
     request.extensions_mut().insert(notes);
-    let mut response = next.run(request).await;
-    record.finish(&mut response);
+    let response = next.run(request).await;
+    record.finish(&response);
     response
 }
 
 /// Why a request failed, as the audit log says it: an extension of answers that are no [`Exception`].
 #[derive(Clone)]
 pub(crate) struct Outcome(pub(crate) String);
-
-/// Who asked, when that is believed: an extension of answers.
-#[derive(Clone)]
-pub(crate) struct Known(pub(crate) String);
 
 /// Of one line. A transaction may have a thousand operations.
 const DETAILS_BYTES_MAX: usize = 16 << 10;
@@ -61,7 +58,7 @@ const TELLING: [&str; 14] = [
     "recursive",
     "overwrite",
     "renameoptions",
-    "policyname",
+    "storagepolicy",
     "doas",
 ];
 
@@ -195,11 +192,8 @@ impl Record {
         }
     }
 
-    fn finish(mut self, response: &mut Response) {
+    fn finish(mut self, response: &Response) {
         self.finished = true;
-        if let Some(user) = self.notes.with(|noted| noted.user.clone()) {
-            response.extensions_mut().insert(Known(user));
-        }
         let status = response.status();
         let failed = response.extensions().get::<Exception>();
         let failed = failed.map(|exception| exception.name());
@@ -212,6 +206,7 @@ impl Record {
         };
         let failed = failed.or_else(|| (outcome != "ok").then_some("Problem"));
         self.count(failed);
+        self.note_if_slow(status.as_u16());
         // The gateway that the client is sent to writes the line.
         if response.extensions().get::<Redirected>().is_none() {
             self.audit(status.as_u16(), outcome);
@@ -223,6 +218,28 @@ impl Record {
             let seconds = self.began.elapsed().as_secs_f64();
             self.shared.metrics().request(operation, failed, seconds);
         }
+    }
+
+    fn note_if_slow(&self, status: u16) {
+        let (shared, took) = (&self.shared, self.began.elapsed());
+        if took < SLOW {
+            return;
+        }
+        let (method, uri) = &self.request;
+        let operation = match self.operation {
+            Some(name) if uri.path().starts_with(webhdfs::PREFIX) => name.to_owned(),
+            _ => format!("{method} {}", uri.path()),
+        };
+        let noted = self.notes.with(|noted| noted.clone());
+        // What a request says of itself proves nothing where there are tokens.
+        let claimed = (!shared.wants_tokens()).then(|| self.user.clone());
+        let asked = Asked {
+            gateway: shared.place(),
+            operation,
+            path: noted.path.unwrap_or_else(|| self.path.clone()),
+            user: noted.user.or(claimed).unwrap_or_default(),
+        };
+        shared.slow().note(asked, status, shared.now_ms(), took);
     }
 
     fn audit(&self, status: u16, outcome: &str) {
@@ -265,6 +282,7 @@ impl Drop for Record {
     fn drop(&mut self) {
         if !self.finished {
             self.count(Some("client gone"));
+            self.note_if_slow(0);
             self.audit(0, "client gone");
         }
     }

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode, Uri, header};
-use axum::middleware::{self, Next};
+use axum::extract::State;
+use axum::http::{StatusCode, Uri, header};
+use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use cairn_client::{ClusterConfig, Error, FileSystem, Subject};
@@ -22,9 +22,9 @@ use cairn_protocol::messages::admin::StatusReply;
 use cairn_protocol::net::{self, TcpListener};
 use cairn_protocol::trace;
 use tokio::sync::{OnceCell, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use crate::api::changes::FEEDS_MAX;
+use crate::api::changes::Feeds;
 use crate::api::locks::Leases;
 use crate::cluster_metrics::ClusterMetrics;
 use crate::datanodes::Datanodes;
@@ -32,13 +32,11 @@ use crate::error::GatewayError;
 use crate::lookout::Lookout;
 use crate::metrics::Metrics;
 use crate::origin::Hosts;
-use crate::params::Params;
 use crate::rates::Rates;
-use crate::record::Known;
-use crate::slow::{Asked, SLOW, SlowRequests};
+use crate::slow::SlowRequests;
 use crate::traced::traced;
 use crate::webhdfs::BriefTokens;
-use crate::who::{self, Names, Tokens};
+use crate::who::{Names, Tokens};
 use crate::{api, connections, console, jmx, origin, record, webhdfs};
 
 /// A cluster that takes longer to answer is not ready.
@@ -52,12 +50,6 @@ const LOCAL_WITHIN: Duration = Duration::from_secs(2);
 
 /// For open chunks to be given back at the end.
 const CLOSE_WITHIN: Duration = Duration::from_secs(2);
-
-/// All lines of a request's head together; its number of lines is limited, too.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-
-/// Header lines of a request.
-const HEADERS_MAX: usize = 100;
 
 /// Read ahead for each download: many run at once.
 const READ_AHEAD_BYTES: usize = 2 << 20;
@@ -137,7 +129,7 @@ pub(crate) struct Shared {
     slow: SlowRequests,
     leases: Leases,
     /// One permit for each feed.
-    feeds: Arc<Semaphore>,
+    feeds: Feeds,
     /// One permit for each byte.
     whole_bodies: Arc<Semaphore>,
     /// Was given out last.
@@ -167,7 +159,7 @@ impl Shared {
             lookout: Lookout::default(),
             slow: SlowRequests::default(),
             leases: Leases::default(),
-            feeds: Arc::new(Semaphore::new(FEEDS_MAX)),
+            feeds: Feeds::new(),
             whole_bodies: Arc::new(Semaphore::new(WHOLE_BODIES_BYTES_MAX)),
             names: Names::default(),
             tokens: Tokens::default(),
@@ -205,7 +197,7 @@ impl Shared {
         &self.leases
     }
 
-    pub(crate) fn feeds(&self) -> &Arc<Semaphore> {
+    pub(crate) fn feeds(&self) -> &Feeds {
         &self.feeds
     }
 
@@ -351,14 +343,10 @@ fn router(shared: Arc<Shared>) -> Router {
             Arc::clone(&shared),
             origin::guard,
         ))
-        .layer(middleware::from_fn(bounded_head))
+        .layer(middleware::from_fn(connections::bounded_head))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&shared),
             record::recorded,
-        ))
-        .layer(middleware::from_fn_with_state(
-            Arc::clone(&shared),
-            observed,
         ));
     // Where nothing is recorded, there is no layer.
     let router = match trace::is_on() {
@@ -376,66 +364,6 @@ async fn nowhere(uri: Uri) -> (StatusCode, String) {
         webhdfs::PREFIX
     );
     (StatusCode::NOT_FOUND, text)
-}
-
-/// Notes requests that take long.
-async fn observed(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
-    let began = Instant::now();
-    let (method, uri) = (request.method().clone(), request.uri().clone());
-    let response = next.run(request).await;
-    let took = began.elapsed();
-    if took >= SLOW {
-        let known = response.extensions().get::<Known>();
-        let asked = asked(&shared, &method, &uri, known);
-        let status = response.status().as_u16();
-        shared.slow.note(asked, status, shared.now_ms(), took);
-    }
-    response
-}
-
-fn asked(shared: &Shared, method: &Method, uri: &Uri, known: Option<&Known>) -> Asked {
-    let params = Params::parse(uri.query().unwrap_or_default()).unwrap_or_default();
-    let path = uri.path();
-    let file = path.strip_prefix(webhdfs::PREFIX);
-    let operation = match (file, params.text("op")) {
-        (Some(_), Some(operation)) => operation.to_uppercase(),
-        _ => format!("{method} {path}"),
-    };
-    let named = params.text("path").map(|path| path.into_owned());
-    let user = match known {
-        Some(Known(user)) => user.clone(),
-        // What a request says of itself proves nothing there.
-        None if shared.wants_tokens() => String::new(),
-        None => who::claimed(shared.settings(), &params),
-    };
-    Asked {
-        gateway: shared.place(),
-        operation,
-        path: named.unwrap_or_else(|| file.unwrap_or_default().to_owned()),
-        user,
-    }
-}
-
-/// Refuses requests whose head is too large.
-async fn bounded_head(request: Request, next: Next) -> Response {
-    let lines = request.headers().iter();
-    let bytes: usize = lines
-        .map(|(name, value)| name.as_str().len() + value.len())
-        .sum();
-    let target = request.uri().path_and_query();
-    let target = target.map_or(0, |target| target.as_str().len());
-    let too_much = if request.headers().len() > HEADERS_MAX {
-        Some(format!("{HEADERS_MAX} header lines"))
-    } else if bytes + target > HEAD_BYTES_MAX {
-        Some(format!("{HEAD_BYTES_MAX} bytes"))
-    } else {
-        None
-    };
-    if let Some(limit) = too_much {
-        let text = format!("the request's head has more than {limit}\n");
-        return (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text).into_response();
-    }
-    next.run(request).await
 }
 
 /// As the leader sees it now, or what members know by themselves while there is none. Learns from other gateways what was slow.

@@ -27,7 +27,7 @@ pub(crate) struct SlowRequest {
     operation: String,
     path: String,
     user: String,
-    /// Of the answer over HTTP; else 0.
+    /// Of the answer over HTTP; 0 for other clients, and for those that gave up waiting.
     status: u32,
     duration_ms: f64,
 }

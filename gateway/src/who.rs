@@ -12,11 +12,11 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::user_token::TokenInfo;
 use cairn_protocol::user_token::UserToken;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::params::Params;
 use crate::server::Shared;
-use crate::webhdfs::{Exception, Refusal};
+use crate::webhdfs::{Exception, Refusal, parse_token};
 
 /// Names are read from the machine's files again after this long.
 const NAMES_KEPT: Duration = Duration::from_secs(10);
@@ -188,8 +188,21 @@ fn presented(headers: &HeaderMap, params: &Params) -> Result<UserToken, Refusal>
             ));
         }
     };
-    text.parse()
-        .map_err(|_| refuse("Authentication failed: that is not a token"))
+    parse_token(&text).ok_or_else(|| refuse("Authentication failed: that is not a token"))
+}
+
+/// Returns when the token that somebody showed has expired or was revoked; never for who showed none. Cancel-safe.
+pub(crate) async fn until_refused(shared: Arc<Shared>, who: Option<Who>) {
+    let Some(Ok(token)) = who.map(|who| UserToken::try_from(who.caller.token)) else {
+        return std::future::pending().await;
+    };
+    loop {
+        sleep(TOKENS_KEPT).await;
+        let known = shared.tokens().look_up(&shared, &token).await;
+        if known.is_err_and(|refusal| refusal.is_about_proof()) {
+            return;
+        }
+    }
 }
 
 /// Whose tokens are, kept for a moment: it is the namenode that lets a token pass, with each request.

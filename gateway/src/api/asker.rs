@@ -20,7 +20,7 @@ use super::problem::{Answer, Problem};
 use crate::params::Params;
 use crate::record::Notes;
 use crate::server::Shared;
-use crate::webhdfs::{DRAINED_BYTES_MAX, Exception, Refusal};
+use crate::webhdfs::{DRAINED_BYTES_MAX, Refusal};
 use crate::who::{self, Who};
 
 /// Of a request in JSON.
@@ -86,11 +86,7 @@ impl FromRequestParts<Arc<Shared>> for Onlooker {
         let who = match who::authenticate(shared, &parts.headers, &params, &users).await {
             Ok(who) => Some(who),
             // Somebody tries a token that is not good, or not any more.
-            Err(refusal)
-                if who::has_token(&parts.headers, &params)
-                    && [Exception::Security, Exception::InvalidToken]
-                        .contains(&refusal.exception) =>
-            {
+            Err(refusal) if who::has_token(&parts.headers, &params) && refusal.is_about_proof() => {
                 return Err(refusal.into());
             }
             // What is shown to everybody is shown to strangers, and while nobody can say who asks.

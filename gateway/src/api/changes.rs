@@ -13,7 +13,7 @@ use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::feed::{Change as Told, ChangeKind, ChangeSet};
 use futures::stream::{self, BoxStream, StreamExt};
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use utoipa::ToSchema;
 
@@ -23,10 +23,13 @@ use super::names::shown;
 use super::problem::{Answer, Problem, ReadProblems};
 use crate::overview;
 use crate::server::Shared;
-use crate::who::Who;
+use crate::who::{Who, until_refused};
 
 /// Feeds of one gateway at a time.
-pub(crate) const FEEDS_MAX: usize = 1024;
+const FEEDS_MAX: usize = 1024;
+
+/// Besides, of those who do not say who they are: they take nobody else's place.
+const ANONYMOUS_FEEDS_MAX: usize = 256;
 
 /// After a question that nobody answered.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
@@ -113,7 +116,7 @@ impl From<&Told> for Change {
     ),
     responses((status = 200, description = "A stream without an end", body = Changes, content_type = "text/event-stream"), ReadProblems))]
 pub(super) async fn changes(asker: Asker) -> Answer<Response> {
-    let permit = permit(&asker.shared)?;
+    let permit = asker.shared.feeds().permit(Some(&asker.who))?;
     let scope = scope(&asker).await?;
     let after = last_event_id(&asker)?.or(asker.params.number("after")?);
     let options = WatchOptions {
@@ -132,7 +135,7 @@ pub(super) async fn changes(asker: Asker) -> Answer<Response> {
     // No event, only a position: who is cut off before the first change goes on from here.
     let begin = Event::default().id(watch.index().to_string());
     let events = stream::iter([begin]).chain(feed_of(watch));
-    Ok(feed(&asker.shared, permit, events.boxed()))
+    Ok(feed(asker.shared, Some(asker.who), permit, events.boxed()))
 }
 
 fn last_event_id(asker: &Asker) -> Answer<Option<u64>> {
@@ -159,33 +162,57 @@ fn last_event_id(asker: &Asker) -> Answer<Option<u64>> {
     responses((status = 200, description = "A stream without an end", body = overview::Overview, content_type = "text/event-stream"), ReadProblems))]
 pub(super) async fn events(onlooker: Onlooker) -> Answer<Response> {
     let Onlooker { shared, who } = onlooker;
-    let permit = permit(&shared)?;
+    let permit = shared.feeds().permit(who.as_ref())?;
     let overviews = overviews(Arc::clone(&shared), who.clone());
-    let all = match who {
+    let all = match who.clone() {
         None => overviews,
         Some(who) => stream::select(overviews, recent(Arc::clone(&shared), who)).boxed(),
     };
-    Ok(feed(&shared, permit, all))
+    Ok(feed(shared, who, permit, all))
 }
 
 type Events = BoxStream<'static, Event>;
 
-fn permit(shared: &Shared) -> Answer<OwnedSemaphorePermit> {
-    let permit = shared.feeds().clone().try_acquire_owned();
-    permit.map_err(|_| {
-        let text = format!("{FEEDS_MAX} feeds are open here, and no more may be");
-        Problem::new(ErrorCode::Overloaded, text)
-    })
+/// Places for feeds.
+pub(crate) struct Feeds {
+    known: Arc<Semaphore>,
+    anonymous: Arc<Semaphore>,
 }
 
-/// A stream until the client goes or the gateway stops.
-fn feed(shared: &Shared, permit: OwnedSemaphorePermit, events: Events) -> Response {
+impl Feeds {
+    pub(crate) fn new() -> Self {
+        Self {
+            known: Arc::new(Semaphore::new(FEEDS_MAX)),
+            anonymous: Arc::new(Semaphore::new(ANONYMOUS_FEEDS_MAX)),
+        }
+    }
+
+    fn permit(&self, who: Option<&Who>) -> Answer<OwnedSemaphorePermit> {
+        let (places, max, whose) = match who {
+            Some(_) => (&self.known, FEEDS_MAX, ""),
+            None => (&self.anonymous, ANONYMOUS_FEEDS_MAX, " without a token"),
+        };
+        Arc::clone(places).try_acquire_owned().map_err(|_| {
+            let text = format!("{max} feeds are open here{whose}, and no more may be");
+            Problem::new(ErrorCode::Overloaded, text)
+        })
+    }
+}
+
+/// A stream until the client goes, its token is good no more, or the gateway stops.
+fn feed(
+    shared: Arc<Shared>,
+    who: Option<Who>,
+    permit: OwnedSemaphorePermit,
+    events: Events,
+) -> Response {
     let stop = shared.tasks().shutdown_token();
     let held = events.map(move |event| {
         let _held = &permit;
         Ok::<Event, std::convert::Infallible>(event)
     });
     let until = held.take_until(stop.cancelled_owned());
+    let until = until.take_until(until_refused(shared, who));
     let headers = [
         (header::CACHE_CONTROL, "no-store"),
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
@@ -285,7 +312,21 @@ mod tests {
     use cairn_protocol::messages::common::InodeKind;
     use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
 
-    use super::Changes;
+    use super::{ANONYMOUS_FEEDS_MAX, Changes, Feeds};
+    use crate::who::Who;
+
+    #[test]
+    fn strangers_do_not_take_the_places_of_users() {
+        let feeds = Feeds::new();
+        let taken: Vec<_> = std::iter::from_fn(|| feeds.permit(None).ok()).collect();
+        assert_eq!(taken.len(), ANONYMOUS_FEEDS_MAX);
+        let user = Who {
+            name: "root".to_owned(),
+            caller: Default::default(),
+            by_proxy: false,
+        };
+        assert!(feeds.permit(Some(&user)).is_ok());
+    }
 
     #[test]
     fn changes_are_told_in_words() {

@@ -58,6 +58,21 @@ impl Call {
         Refusal::of(&error, &self.who.name)
     }
 
+    /// The mode of something new, and the file system to make it in. Hadoop's client sends the mode both with and without its umask:
+    /// that does not count in a directory with a default access control list, and only the namenode knows of one.
+    pub(crate) fn creation(&self, default_mode: u32) -> Result<(FileSystem, u32), Refusal> {
+        let masked = self
+            .params
+            .permission("permission")?
+            .unwrap_or(default_mode);
+        let unmasked = self.params.permission("unmaskedpermission")?;
+        // The owner needs all rights to parents that are made on the way, and others may search them if they may read the file.
+        let taken = unmasked.unwrap_or(masked) & !(masked | (masked & 0o044) >> 2) & 0o077;
+        let mut caller = self.who.caller.clone();
+        caller.umask = (taken | (taken & 0o044) >> 2) & !masked;
+        Ok((self.fs.on_behalf_of(caller), masked | taken))
+    }
+
     /// An absolute path in a parameter.
     pub(crate) fn path_in(&self, name: &str) -> Result<Place, Refusal> {
         let path = self.params.required(name)?;

@@ -13,7 +13,7 @@
 //! | `checksum` | GETFILECHECKSUM |
 //! | `locations` | where a file's bytes are |
 //! | `cluster` | defaults, space, storage policies |
-//! | `tokens` | delegation tokens |
+//! | `tokens`, `hadoop_token` | delegation tokens |
 //! | `absent` | what Cairn has not: snapshots, erasure coding, quotas |
 //!
 //! Nothing is held while a body is read or written. Answers are those of Hadoop 3.
@@ -26,6 +26,7 @@ mod checksum;
 mod cluster;
 mod content;
 mod download;
+mod hadoop_token;
 mod locations;
 mod names;
 mod operation;
@@ -54,6 +55,7 @@ use crate::who::{self, Who};
 
 use call::expect_path;
 pub(crate) use call::{Answer, Call, DRAINED_BYTES_MAX, Upload};
+pub(crate) use hadoop_token::parse_token;
 pub(crate) use operation::Operation;
 pub(crate) use redirect::Redirected;
 pub(crate) use refusal::{Exception, Refusal};

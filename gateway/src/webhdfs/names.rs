@@ -13,12 +13,8 @@ use super::{Answer, Call, Exception, Refusal};
 const DIRECTORY_MODE: u32 = 0o755;
 
 pub(super) async fn mkdirs(call: &Call) -> Answer {
-    let mode = call.params.permission("permission")?;
-    let made = call
-        .fs
-        .mkdir_all(call.place(), mode.unwrap_or(DIRECTORY_MODE))
-        .await;
-    match made {
+    let (fs, mode) = call.creation(DIRECTORY_MODE)?;
+    match fs.mkdir_all(call.place(), mode).await {
         Ok(_) => Ok(boolean(true)),
         Err(error)
             if matches!(

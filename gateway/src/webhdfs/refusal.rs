@@ -151,6 +151,11 @@ impl Refusal {
         Self::new(Exception::Unsupported, what.to_string())
     }
 
+    /// True if who asks is not believed; false also while nobody can say.
+    pub(crate) fn is_about_proof(&self) -> bool {
+        [Exception::Security, Exception::InvalidToken].contains(&self.exception)
+    }
+
     /// A failure of the file system, as `user` is told of it.
     pub(crate) fn of(error: &Error, user: &str) -> Self {
         let exception = exception(error.code());
@@ -161,6 +166,10 @@ impl Refusal {
             }
             Exception::FileNotFound => format!("Path is not a file: {}", error.subject()),
             Exception::AccessControl => format!("Permission denied: user={user}, {error}"),
+            // The last attempt tells of one member alone.
+            _ if matches!(error, Error::Unreachable { .. }) => format!(
+                "{error}; a majority of the namenodes is needed, and /api/v1/overview tells what is missing"
+            ),
             _ => error.to_string(),
         };
         Self { exception, message }

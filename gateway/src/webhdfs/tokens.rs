@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::call::{empty, json_answer};
+use super::hadoop_token::{encode, parse_token};
 use super::{Answer, Call, Exception, Refusal};
 
 /// `dfs.namenode.delegation.token.renew-interval` of HDFS.
@@ -37,10 +38,11 @@ pub(super) async fn get(call: &Call) -> Answer {
         acts_for_others: false,
     };
     let issued = call.fs.issue_token(wish).await;
-    let (token, _) = issued.map_err(|error| call.fail(error))?;
-    Ok(json_answer(
-        json!({ "Token": { "urlString": token.to_string() } }),
-    ))
+    let (token, info) = issued.map_err(|error| call.fail(error))?;
+    let [renewer, service] =
+        ["renewer", "service"].map(|name| call.params.text(name).unwrap_or_default());
+    let text = encode(&token, &info, &renewer, &service);
+    Ok(json_answer(json!({ "Token": { "urlString": text } })))
 }
 
 /// The token that somebody showed, and the user that it was shown for.
@@ -96,7 +98,6 @@ fn named(call: &Call) -> Result<TokenName, Refusal> {
         return Err(Refusal::new(Exception::InvalidToken, message));
     }
     let text = String::from_utf8_lossy(call.params.required("token")?).into_owned();
-    let token = text.parse::<UserToken>();
-    let bad = |_| Refusal::new(Exception::InvalidToken, "that is no token of this cluster");
-    token.map(TokenName::Token).map_err(bad)
+    let bad = || Refusal::new(Exception::InvalidToken, "that is no token of this cluster");
+    parse_token(&text).map(TokenName::Token).ok_or_else(bad)
 }

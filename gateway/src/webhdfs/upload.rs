@@ -21,13 +21,14 @@ const FILE_MODE: u32 = 0o644;
 const WRITE_AND_SEARCH: u32 = 3;
 
 pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
-    let options = write_options(call)?;
+    let (fs, mode) = call.creation(FILE_MODE)?;
+    let options = write_options(call, mode)?;
     body.check_length()?;
     check_target(call, &options).await?;
     if !is_second_step(call) {
         return to_gateway(call, &[]).await;
     }
-    let writer = call.fs.create_writer(call.place(), options);
+    let writer = fs.create_writer(call.place(), options);
     let writer = writer.map_err(|error| call.fail(error))?;
     receive(call, body, writer).await?;
     Ok(created(call))
@@ -85,7 +86,7 @@ fn exists_as_directory(call: &Call) -> Refusal {
     Refusal::new(Exception::FileAlreadyExists, message)
 }
 
-fn write_options(call: &Call) -> Result<WriteOptions, Refusal> {
+fn write_options(call: &Call, mode: u32) -> Result<WriteOptions, Refusal> {
     let params = &call.params;
     let mut overwrite = params.flag("overwrite")?.unwrap_or(false);
     let mut sync = false;
@@ -121,9 +122,8 @@ fn write_options(call: &Call) -> Result<WriteOptions, Refusal> {
     // Chunks have the size that the cluster has chosen; still a number must be one.
     params.number("blocksize")?;
     params.number("buffersize")?;
-    params.permission("unmaskedpermission")?;
     Ok(WriteOptions {
-        mode: params.permission("permission")?.unwrap_or(FILE_MODE),
+        mode,
         replication,
         if_exists: if overwrite {
             IfExists::Replace

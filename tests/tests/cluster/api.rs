@@ -312,6 +312,7 @@ async fn hears(response: Response, name: &str, text: &str) {
                 return;
             }
         }
+        panic!("the feed ended without {name} with {text}: {all}");
     });
     assert!(heard.await.is_ok(), "no {name} with {text}");
 }
@@ -376,6 +377,54 @@ async fn the_overview_says_what_is_at_risk_and_that_it_is_over() {
     assert_eq!(warned["safety"]["since_seen"], true, "{}", warned["safety"]);
     cluster.start_datanode(0).await.unwrap();
     is("safe").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_whose_client_gave_up_is_among_the_slow_ones() {
+    let mut cluster = cluster().await;
+    let root = Api::at(cluster.datanode_http(0).unwrap());
+    root.put("/waited-for", "x").await;
+    cluster.kill_namenode(0).await;
+    let asked = root.request(Method::GET, "/webhdfs/v1/waited-for?op=GETFILESTATUS");
+    asked
+        .timeout(Duration::from_secs(4))
+        .send()
+        .await
+        .unwrap_err();
+    cluster.start_namenode(0).await.unwrap();
+    let noted = async || {
+        let slow = root.get("/api/v1/overview").await["slow"].clone();
+        let is_it =
+            |one: &Value| one["operation"] == "GETFILESTATUS" && one["path"] == "/waited-for";
+        anyhow::ensure!(slow.as_array().unwrap().iter().any(is_it), "{slow}");
+        Ok(())
+    };
+    cluster.until("it is noted", noted).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn too_large_and_too_often_are_refused_with_their_limits() {
+    let options = ClusterOptions {
+        http: Some(GatewaySettings {
+            auth: GatewayAuth::Simple,
+            requests_per_second_max: 1,
+            ..GatewaySettings::default()
+        }),
+        ..ClusterOptions::default()
+    };
+    let cluster = MiniCluster::start(options).await.unwrap();
+    let root = Api::of(&cluster);
+    let large = root
+        .post("/api/v1/transactions", json!("x".repeat(4 << 20)), 413)
+        .await;
+    assert!(large.to_string().contains("4194304 bytes"), "{large}");
+    let refused = async || {
+        let answer = root.request(Method::GET, "/api/v1/overview").send().await?;
+        anyhow::ensure!(answer.status() == 429);
+        anyhow::ensure!(answer.text().await?.contains("requests_per_second_max"));
+        Ok(())
+    };
+    cluster.until("it is too often", refused).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

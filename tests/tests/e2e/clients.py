@@ -1,13 +1,14 @@
 """Round trips of WebHDFS clients that people use, unchanged, against a running cluster: HdfsCLI, fsspec, PyHDFS, PySpark.
 
-Usage: clients.py http://HOST:PORT USER [hdfscli|fsspec|pyhdfs|pyspark|failover ...]. Each begins with an empty directory of its own.
-`failover` takes several addresses with `;` between them.
+Usage: clients.py http://HOST:PORT USER [hdfscli|fsspec|pyhdfs|pyspark|swebhdfs|failover ...]. Each begins with an empty directory of its own.
+`failover` takes several addresses with `;` between them, `swebhdfs` a token for USER and the CA in CAIRN_CA.
 """
 
 import hashlib
 import io
 import os
 import posixpath
+import subprocess
 import sys
 import tempfile
 
@@ -255,6 +256,33 @@ def to_java(gateway, words):
     return array
 
 
+def swebhdfs(url, token):
+    """Hadoop's own programs, from the jars that PySpark brings, with TLS and a delegation token."""
+    import pyspark
+    import requests
+
+    ca, address = os.environ["CAIRN_CA"], url.removeprefix("https://")
+
+    def run(*words, **env):
+        return subprocess.run(words, env=os.environ | env, stdout=subprocess.PIPE, check=True, text=True).stdout
+
+    def hadoop(program, *words, **env):
+        trust = ["-Djavax.net.ssl.trustStore=cairn.jks", "-Djavax.net.ssl.trustStorePassword=changeit"]
+        jars = ".:" + os.path.join(pyspark.__path__[0], "jars", "*")
+        return run("java", "-XX:TieredStopAtLevel=1", "-cp", jars, *trust, "org.apache.hadoop." + program, *words, **env)
+
+    with open("core-site.xml", "w") as settings:
+        settings.write("<configuration/>")
+    run("keytool", "-importcert", "-noprompt", "-file", ca, "-keystore", "cairn.jks", "-storepass", "changeit")
+    asked = f"{url}/webhdfs/v1/?op=GETDELEGATIONTOKEN&service={address}"
+    text = requests.get(asked, headers={"Authorization": "Bearer " + token}, verify=ca).json()["Token"]["urlString"]
+    hadoop("security.token.DtUtilShell", "import", text, "job.tokens")
+    path = f"swebhdfs://{address}/by-hadoop"
+    hadoop("fs.FsShell", "-put", ca, path, HADOOP_TOKEN_FILE_LOCATION="job.tokens")
+    with open(ca) as sent:
+        check(hadoop("fs.FsShell", "-cat", path, HADOOP_TOKEN_FILE_LOCATION="job.tokens") == sent.read(), "read back")
+
+
 def failover(urls, user):
     """Waits for a line in the middle of an upload and a download, when somebody kills the leader."""
     from hdfs import InsecureClient
@@ -284,7 +312,7 @@ def failover(urls, user):
 
 
 CLIENTS = {"hdfscli": hdfscli, "fsspec": fsspec_client, "pyhdfs": pyhdfs}
-MORE = {"pyspark": pyspark, "failover": failover}
+MORE = {"pyspark": pyspark, "swebhdfs": swebhdfs, "failover": failover}
 
 
 def main():

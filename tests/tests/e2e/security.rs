@@ -24,6 +24,7 @@ use tempfile::{TempDir, tempdir};
 
 use super::mounted::{Mounted, can_mount, tool};
 use super::program::{Cluster, Finished, Running, content, eventually, finish, free_ports};
+use super::webhdfs::hadoop_comes_with_a_token;
 
 /// A user whom no machine knows by name.
 const ADA: &str = "4321";
@@ -81,6 +82,9 @@ fn with_security_on_everything_works_and_only_proof_counts() {
     nobody_gets_in_without_proof(&cluster, &ca, work.path());
     http_wants_tokens_too(&cluster, &ca, &http);
     large_contents_come_over_http(&cluster, &ca, &http, work.path());
+    a_proxy_hands_on_a_token_of_the_user_alone(&cluster, &ca, &http);
+    a_feed_ends_with_its_token(&cluster, &ca, &http, work.path());
+    hadoop_comes_with_a_token(&ca, &http, &issue(&cluster, &[ADA]), work.path());
     ports_between_nodes_are_for_nodes(&cluster, &ca);
     a_datanode_is_where_its_certificate_says(&cluster);
     if can_mount() {
@@ -259,6 +263,9 @@ fn http_wants_tokens_too(cluster: &Cluster, ca: &Path, http: &str) {
     let delegation = answer["Token"]["urlString"].as_str().unwrap();
     let opened = url("/of-ada", &format!("OPEN&delegation={delegation}"));
     assert_eq!(curl(ca, &[&opened]).1, "hello");
+    let renew = url("/", &format!("RENEWDELEGATIONTOKEN&token={delegation}"));
+    let (_, body) = curl(ca, &["-X", "PUT", "-H", &bearer, &renew]);
+    assert!(body.starts_with("{\"long\":"), "{body}");
     let cancel = url("/", &format!("CANCELDELEGATIONTOKEN&token={delegation}"));
     let (status, body) = curl(ca, &["-X", "PUT", "-H", &bearer, &cancel]);
     assert_eq!(status, "200", "{body}");
@@ -282,6 +289,40 @@ fn large_contents_come_over_http(cluster: &Cluster, ca: &Path, http: &str, work:
     assert!(cluster.run(["cat", "/large-of-ada"]).ok() == bytes.repeat(2));
     let owner = cluster.run(["stat", "--format", "%u", "/large-of-ada"]);
     assert_eq!(owner.text().trim(), ADA);
+}
+
+fn a_proxy_hands_on_a_token_of_the_user_alone(cluster: &Cluster, ca: &Path, http: &str) {
+    let token = issue(cluster, &["0", "--acts-for-others"]);
+    let open = format!("https://{http}/webhdfs/v1/of-ada?op=OPEN&doas={ADA}&noredirect=true");
+    let (_, body) = curl(
+        ca,
+        &["-H", &format!("Authorization: Bearer {token}"), &open],
+    );
+    let answer: Value = serde_json::from_str(&body).unwrap();
+    let location = answer["Location"].as_str().unwrap();
+    assert!(!location.contains(&token));
+    assert_eq!(curl(ca, &[location]).1, "hello");
+    let as_root = location.replace(&format!("doas={ADA}"), "doas=root");
+    assert_eq!(curl(ca, &[&as_root]).0, "403");
+}
+
+fn a_feed_ends_with_its_token(cluster: &Cluster, ca: &Path, http: &str, work: &Path) {
+    let url = format!(
+        "https://{http}/api/v1/events?delegation={}",
+        issue(cluster, &[ADA])
+    );
+    let heard = work.join("events");
+    let mut curl = Command::new("curl");
+    curl.args(["-sfN", &url, "--cacert"])
+        .arg(ca)
+        .arg("-o")
+        .arg(&heard);
+    let feed = Running::start(&mut curl);
+    eventually("the feed has begun", || heard.exists());
+    cluster
+        .run(["token", "revoke", &number_of_last_token(cluster)])
+        .ok();
+    feed.finish().ok();
 }
 
 /// Address of the namenode that leads.
@@ -448,7 +489,9 @@ fn refusals_are_in_the_audit_log(cluster: &Cluster) {
         let read = |number| fs::read_to_string(logs.join(format!("{role}-{number}.audit.log")));
         let own: String = (1..=3).flat_map(read).collect();
         assert!(
-            own.contains(refused) && own.contains(foreign),
+            own.matches(refused).count() == 4
+                && own.contains(foreign)
+                && own.matches("RECORDAPPEND").count() == 4,
             "{role}: {own}"
         );
     }

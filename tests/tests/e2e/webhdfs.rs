@@ -41,7 +41,7 @@ impl Clients {
     }
 
     /// A client of PyPI, if those are here.
-    fn python(&self, cluster: &HttpCluster, arguments: &[&str]) -> Option<Command> {
+    fn python(&self, work: &Path, arguments: &[&str]) -> Option<Command> {
         let Some(python) = &self.python else {
             let client = arguments.last().unwrap_or(&"");
             eprintln!("skipped: no clients of PyPI for {client}; scripts/http-clients says why");
@@ -51,9 +51,9 @@ impl Clients {
         command
             .arg(tests_file("clients.py"))
             .args(arguments)
-            .env("HOME", cluster.work.path())
+            .env("HOME", work)
             .env("PYSPARK_PYTHON", python)
-            .current_dir(cluster.work.path());
+            .current_dir(work);
         Some(command)
     }
 }
@@ -134,7 +134,7 @@ fn clients_of_others_make_their_round_trips() {
     let round_trip = |index: usize, name: &str| {
         let url = cluster.url(index);
         let arguments = [url.as_str(), &user, name];
-        if let Some(mut client) = clients.python(&cluster, &arguments) {
+        if let Some(mut client) = clients.python(cluster.work.path(), &arguments) {
             went_well(
                 &finish(&mut client, b""),
                 &format!("{name}: round trip done"),
@@ -169,7 +169,7 @@ fn jobs_finish_though_the_leader_dies_under_them() {
     let cluster = HttpCluster::up();
     let (urls, user) = (cluster.urls(), whoami());
     let arguments = [urls.as_str(), &user, "failover"];
-    let Some(mut command) = clients.python(&cluster, &arguments) else {
+    let Some(mut command) = clients.python(cluster.work.path(), &arguments) else {
         return;
     };
     let mut job = command
@@ -188,6 +188,19 @@ fn jobs_finish_though_the_leader_dies_under_them() {
     assert!(job.wait().expect("wait").success(), "{rest:?}");
     assert_eq!(rest, ["failover: round trip done"]);
     assert_ne!(cluster.cluster.leader(), leader);
+}
+
+/// `hadoop fs` on `swebhdfs://`, as docs/SECURITY.md tells it.
+pub(crate) fn hadoop_comes_with_a_token(ca: &Path, http: &str, token: &str, work: &Path) {
+    let clients = Clients::installed();
+    let url = format!("https://{http}");
+    match clients.python(work, &[&url, token, "swebhdfs"]) {
+        Some(mut client) if clients.java => {
+            let done = finish(client.env("CAIRN_CA", ca), b"");
+            went_well(&done, "swebhdfs: round trip done");
+        }
+        _ => eprintln!("skipped: no Hadoop for swebhdfs; scripts/http-clients says why"),
+    }
 }
 
 fn whoami() -> String {

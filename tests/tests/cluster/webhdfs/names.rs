@@ -430,3 +430,40 @@ async fn xattrs_and_links_are_told_as_hadoop_tells_them() {
     assert_eq!(moved["boolean"], true);
     status(&web, "/odd/a%20+%20c").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_umask_of_a_client_counts_unless_there_is_a_default_list() {
+    let cluster = MiniCluster::start(options()).await.unwrap();
+    let web = Web::new(&cluster);
+    web.put("/shared?op=MKDIRS").await;
+    let list = "user::rwx,group::rwx,other::---,default:user:77:rwx";
+    web.put(&format!("/shared?op=SETACL&aclspec={list}")).await;
+    for (top, of_files, of_directories) in [("", "600", "700"), ("/shared", "660", "770")] {
+        web.put(&format!(
+            "{top}/d?op=MKDIRS&permission=700&unmaskedpermission=777"
+        ))
+        .await;
+        // A small and a large file get their inodes in different ways.
+        for (parent, length) in [("p", 1), ("q", 5 << 20), ("q", 1)] {
+            let path = format!("{top}/{parent}/f");
+            let rest = format!(
+                "{path}?op=CREATE&createflag=create,overwrite&permission=600&unmaskedpermission=666"
+            );
+            assert_eq!(
+                web.send(Method::PUT, &rest, vec![7; length]).await.status(),
+                201
+            );
+            let file = status(&web, &path).await;
+            assert_eq!(file["permission"], of_files, "{path}");
+            assert_eq!(file["aclBit"] == true, !top.is_empty(), "{path}");
+        }
+        for name in ["d", "p", "q"] {
+            let path = format!("{top}/{name}");
+            assert_eq!(
+                status(&web, &path).await["permission"],
+                of_directories,
+                "{path}"
+            );
+        }
+    }
+}

@@ -87,3 +87,20 @@ async fn transfers_are_not_sent_to_a_datanode_that_was_killed() {
         assert_eq!(web.read(open).await, b"content");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_are_sent_to_where_the_data_is() {
+    let mut cluster = MiniCluster::start(ClusterOptions {
+        replication: 1,
+        ..options()
+    })
+    .await
+    .unwrap();
+    let (web, fs) = (Web::new(&cluster), cluster.client().await.unwrap());
+    web.create("/once", "x").await;
+    let located = fs.extents("/once", 0, 1).await.unwrap();
+    for _ in 0..10 {
+        let (gateway, _) = sent_to(&web, Method::GET, "/once?op=OPEN").await;
+        assert_eq!(gateway, located.datanodes[0].http_address);
+    }
+}

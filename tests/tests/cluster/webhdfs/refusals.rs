@@ -104,6 +104,12 @@ async fn what_cairn_has_not_is_never_a_success() {
         (Method::PUT, "RENAMESNAPSHOT", 403, "SnapshotException"),
         (Method::DELETE, "DELETESNAPSHOT", 403, "SnapshotException"),
         (Method::GET, "GETSNAPSHOTDIFF", 403, "SnapshotException"),
+        (
+            Method::GET,
+            "GETSNAPSHOTDIFFLISTING",
+            403,
+            "SnapshotException",
+        ),
         (Method::GET, "GETSNAPSHOTLIST", 403, "SnapshotException"),
         (
             Method::PUT,
@@ -141,6 +147,10 @@ async fn what_cairn_has_not_is_never_a_success() {
         (Method::PUT, "CANCELDELEGATIONTOKEN", 403, "InvalidToken"),
     ] {
         web.refused(method, &format!("/f?op={op}"), status, exception)
+            .await;
+    }
+    for rest in ["/?op=ENABLEECPOLICY", "/?op=DISABLEECPOLICY"] {
+        web.refused(Method::PUT, rest, 400, "HadoopIllegalArgumentException")
             .await;
     }
     web.refused(
@@ -198,8 +208,49 @@ async fn java_is_told_no_type_of_json() {
     }
 }
 
+/// All that is said on a connection on which this is sent.
+async fn answer_to(address: &str, text: &str) -> String {
+    let mut stream = cairn_protocol::net::connect(address).await.unwrap();
+    // It may be answered and closed before all is sent.
+    let _ = stream.write_all(text.as_bytes()).await;
+    let mut answer = Vec::new();
+    let _ = stream.read_to_end(&mut answer).await;
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn too_much_is_refused_in_words() {
+async fn bad_heads_are_refused_in_words_also_after_a_good_request() {
+    let mut options = options();
+    options.http.as_mut().unwrap().idle_timeout = Duration::from_secs(3);
+    let cluster = MiniCluster::start(options).await.unwrap();
+    let address = cluster.namenode_http(0).unwrap().to_string();
+    let head = |path: &str, lines: &str| {
+        format!("GET /{path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{lines}\r\n")
+    };
+    let line = |bytes| format!("x: {}\r\n", "y".repeat(bytes));
+    for (request, status, words) in [
+        (head("", &line(1).repeat(200)), 431, "100 header lines"),
+        (head("", &line(1).repeat(2000)), 431, "100 header lines"),
+        (head("", &line(100_000)), 431, "65536 bytes"),
+        (head("", &line(600_000)), 431, "65536 bytes"),
+        (head(&"y".repeat(70_000), ""), 431, "with the URL"),
+        (head("a b", ""), 400, "speaks HTTP/1.1"),
+        ("GET /".to_owned(), 408, "gateway.idle_timeout"),
+    ] {
+        for before in ["", "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"] {
+            let all = answer_to(&address, &format!("{before}{request}")).await;
+            assert_eq!(all.contains("alive\n"), !before.is_empty(), "{all}");
+            let last = all.rsplit("alive\n").next().unwrap();
+            assert!(
+                last.starts_with(&format!("HTTP/1.1 {status}")) && last.contains(words),
+                "{all}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_too_many_is_refused_in_words() {
     let cluster = MiniCluster::start(ClusterOptions {
         http: Some(GatewaySettings {
             auth: GatewayAuth::Simple,
@@ -212,26 +263,7 @@ async fn too_much_is_refused_in_words() {
     .await
     .unwrap();
     let address = cluster.namenode_http(0).unwrap().to_string();
-    let ask = async |text: String| {
-        let mut stream = cairn_protocol::net::connect(&address).await.unwrap();
-        // It may be answered and closed before all is sent.
-        let _ = stream.write_all(text.as_bytes()).await;
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        String::from_utf8_lossy(&answer).into_owned()
-    };
-    let lines: String = (0..200)
-        .map(|number| format!("x-{number}: y\r\n"))
-        .collect();
-    let many = ask(format!("GET / HTTP/1.1\r\nHost: x\r\n{lines}\r\n")).await;
-    assert!(many.starts_with("HTTP/1.1 431"), "{many}");
-    let long = "y".repeat(100_000);
-    let large = ask(format!(
-        "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\nx-a: {long}\r\n\r\n"
-    ))
-    .await;
-    assert!(large.starts_with("HTTP/1.1 431"), "{large}");
-
+    let ask = async |text: String| answer_to(&address, &text).await;
     // Two that say nothing are open: a third is too many, until they have been silent for too long.
     let mut silent = Vec::new();
     for _ in 0..2 {

@@ -558,3 +558,34 @@ async fn who_may_not_write_hears_it_before_sending() {
             .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_stall_hold_nobody_up() {
+    let cluster = MiniCluster::start(options()).await.unwrap();
+    let address = cluster.datanode_http(0).unwrap();
+    let web = Web::at(address);
+    web.create("/f", content(8, 24_000_000)).await;
+    let reader = web
+        .send(Method::GET, "/f?op=OPEN&namenoderpcaddress=x", "")
+        .await;
+    assert_eq!(reader.status(), StatusCode::OK);
+    let mut writer = cairn_protocol::net::connect(&address.to_string())
+        .await
+        .unwrap();
+    let head = "POST /webhdfs/v1/f?op=APPEND&namenoderpcaddress=x&user.name=root HTTP/1.1\r\n\
+                Host: x\r\nContent-Length: 99000000\r\nExpect: 100-continue\r\n\r\n";
+    writer.write_all(head.as_bytes()).await.unwrap();
+    let mut go_on = [0; 12];
+    writer.read_exact(&mut go_on).await.unwrap();
+    assert_eq!(&go_on, b"HTTP/1.1 100");
+    writer.write_all(&content(9, 3_000_000)).await.unwrap();
+
+    let appended = web
+        .send(Method::POST, "/f?op=APPEND&namenoderpcaddress=x", "more")
+        .await;
+    assert_eq!(appended.status(), StatusCode::OK);
+    web.create("/f", "another").await;
+    assert_eq!(web.read("/f?op=OPEN").await, b"another");
+    assert_eq!(web.delete("/f?op=DELETE").await["boolean"], true);
+    drop((reader, writer));
+}
