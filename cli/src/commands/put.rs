@@ -20,8 +20,9 @@ use crate::transfer::upload::{UploadOptions, upload, upload_stdin};
 /// Copy local files and directories into the cluster.
 ///
 /// Directories are copied with all they hold, many files at once. Pipes and devices that are named are read to their end. A file
-/// appears under its name when it is complete, after its checksum in the cluster was compared with what was read here; an interrupted
-/// put leaves nothing half-written. `dfs put DIR/. TARGET` goes on with what was interrupted: files in a directory that are there
+/// appears under its name when it is complete and every replica has checked it by checksums that were made here (a large one is
+/// compared as a whole, too); an interrupted put leaves nothing half-written.
+/// `dfs put DIR/. TARGET` goes on with what was interrupted: files in a directory that are there
 /// already with the same content count as copied.
 ///
 /// Holes of 1 MiB and more stay holes. A file with several names becomes several files. With -f, a file that is replaced leaves its mode, owner,

@@ -384,3 +384,25 @@ async fn a_leader_that_is_removed_hands_over_first() {
     cluster.wait_equal_states().await.unwrap();
     cluster.check(&fs).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn five_members_outlive_two_leaders() {
+    let mut cluster = MiniCluster::start(ClusterOptions::of_namenodes(5))
+        .await
+        .unwrap();
+    let fs = cluster.client().await.unwrap();
+    let load = Load::start(cluster.client().await.unwrap());
+    let mut killed = Vec::new();
+    for round in 0..2 {
+        let leader = cluster.leader().await.unwrap();
+        cluster.kill_namenode(leader).await;
+        killed.push(leader);
+        fs.mkdir(format!("/after-{round}"), 0o755).await.unwrap();
+    }
+    load.finish(&fs).await;
+    for index in killed {
+        cluster.start_namenode(index).await.unwrap();
+    }
+    cluster.wait_equal_states().await.unwrap();
+    cluster.check(&fs).await.unwrap();
+}

@@ -664,3 +664,15 @@ fn what_is_no_namenode_is_told_so() {
     assert!(!none.parent().unwrap().exists());
     assert!(cluster.run(["man", "ls"]).text().contains(".TH dfs-ls 1"));
 }
+
+#[test]
+fn scripts_get_sizes_and_verdicts_as_json() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    cluster.run_with(["put", "-", "/f"], &[7; 54_321]).ok();
+    for command in ["stat", "du", "count", "fsck"] {
+        let told = cluster.run(["--user", "0", command, "--json", "/f"]).ok();
+        let told: serde_json::Value = serde_json::from_slice(&told).expect(command);
+        assert!(told.to_string().contains(":54321"), "{command}: {told}");
+    }
+}
