@@ -5,6 +5,8 @@ import { api, bytes, downloadBlob, downloadUrl, upload, webhdfs, who } from "./s
 
 const PREVIEW_BYTES = 64 * 1024;
 const IMAGE_BYTES = 4 * 1024 * 1024;
+// Between two looks at where replicas are, for each page of extents: in a busy cluster every overview gives a reason for one.
+const RELOCATE_REST_MS = 5000;
 const IMAGES = [["image/png", [0x89, 0x50, 0x4e, 0x47]], ["image/jpeg", [0xff, 0xd8, 0xff]], ["image/gif", [0x47, 0x49, 0x46, 0x38]]];
 
 const parentOf = (path) => path.slice(0, path.lastIndexOf("/")) || "/";
@@ -261,8 +263,13 @@ function extent(one, chunks) {
       el("ul", {}, chunk.replicas.map(replica))] : null);
 }
 
+function extentLines(details) {
+  const chunks = new Map(details.chunks.map((chunk) => [chunk.id, chunk]));
+  return details.extents.map((one) => extent(one, chunks));
+}
+
 export function filePage(main, path) {
-  const state = { inode: 0, alive: undefined, timer: 0, closed: false };
+  const state = { inode: 0, offsets: [], alive: undefined, held: undefined, restUntil: 0, timer: 0, closed: false };
   const why = el("p", { class: "error", role: "alert" });
   const about = el("dl", { class: "facts" });
   const actions = el("div", { class: "bar-of-actions" });
@@ -278,14 +285,16 @@ export function filePage(main, path) {
     if (error.code === "NotFound") [actions, about, shownBytes, extents, more].forEach((part) => part.replaceChildren());
   });
 
+  const detailsFrom = (offset) => api("/files/details", `path=${path}${offset === undefined ? "" : `&offset=${offset}`}`);
+
   async function load(offset) {
-    const details = await api("/files/details", `path=${path}${offset === undefined ? "" : `&offset=${offset}`}`);
+    const details = await detailsFrom(offset);
     if (state.closed) return;
     why.textContent = "";
     const entry = details.file;
     if (entry.kind === "directory") return location.replace(`#/files${path}`);
-    const chunks = new Map(details.chunks.map((chunk) => [chunk.id, chunk]));
-    const lines = details.extents.map((one) => extent(one, chunks));
+    const lines = extentLines(details);
+    state.offsets = offset === undefined ? [offset] : [...state.offsets, offset];
     if (offset === undefined) extents.replaceChildren(...lines);
     else extents.append(...lines);
     if (!extents.firstChild) extents.append(el("li", { class: "quiet" }, "It has none."));
@@ -294,6 +303,23 @@ export function filePage(main, path) {
     state.inode = entry.inode;
     describe(entry);
     shownBytes.replaceChildren(entry.kind === "file" ? await preview(entry).catch((error) => el("p", { class: "error" }, error.message)) : "");
+  }
+
+  // Only the lines that differ: preview, focus and what "More" has brought stay.
+  async function relocate(held) {
+    const { offsets } = state;
+    state.restUntil = Infinity;
+    try {
+      const lines = [];
+      for (const offset of offsets) {
+        lines.push(...extentLines(await detailsFrom(offset)));
+        if (state.closed || state.offsets !== offsets) return;
+      }
+      [...extents.children].forEach((old, index) => { if (lines[index] && !old.isEqualNode(lines[index])) old.replaceWith(lines[index]); });
+      state.held = held;
+    } catch { /* A later overview asks again. */ } finally {
+      state.restUntil = performance.now() + RELOCATE_REST_MS * offsets.length;
+    }
   }
 
   function describe(entry) {
@@ -314,10 +340,14 @@ export function filePage(main, path) {
     el("h2", {}, "Preview"), shownBytes, el("h2", {}, "Extents, chunks and replicas"), extents, more);
   reload();
   return {
-    // Replicas come and go with their datanodes.
+    // Replicas come and go with their datanodes. Repair and balancing change no file: they show in what the datanodes hold.
     show(overview) {
-      const alive = overview.status?.datanodes.map((node) => `${node.id} ${node.alive} ${node.late}`).join();
-      if (alive === undefined || alive === state.alive) return;
+      if (!overview.status) return;
+      const held = overview.status.datanodes.map((node) => `${node.replicas} ${node.copies}`).join();
+      state.held ??= held;
+      if (held !== state.held && state.offsets.length && performance.now() >= state.restUntil) relocate(held);
+      const alive = overview.status.datanodes.map((node) => `${node.id} ${node.alive} ${node.late}`).join();
+      if (alive === state.alive) return;
       if (state.alive !== undefined) reloadSoon();
       state.alive = alive;
     },

@@ -62,15 +62,102 @@ async function act(page, name, action) {
 
 const is = (found, expected, what) => { if (found !== expected) throw new Error(`${what}: ${JSON.stringify(found)} is not ${JSON.stringify(expected)}`); };
 
+const reads = (part, text) => part.filter({ hasText: text }).first().waitFor();
+const fact = (page, name) => page.locator(`dt:text-is("${name}") + dd`);
+const rows = (page, table) => page.getByRole("region", { name: table }).locator("tbody tr");
+const items = (page, heading) => page.locator(`h2:text-is("${heading}") + * > li`);
+const realOverview = async () => (await fetch(`${settings.base}/api/v1/overview?user.name=root`)).json();
+
+// Waits until the first row of a table has these texts under these titles.
+async function firstRow(page, table, cells) {
+  const titles = await page.getByRole("region", { name: table }).locator("th").allTextContents();
+  for (const [title, text] of Object.entries(cells)) {
+    is(titles.includes(title), true, `a column ${title}`);
+    await rows(page, table).first().locator("td").nth(titles.indexOf(title)).getByText(text, { exact: true }).waitFor();
+  }
+}
+
+// The paths that a page asks for from now on, apart from the console's own files.
+function requests(page) {
+  const paths = [];
+  page.on("request", (request) => { if (["fetch", "xhr", "eventsource"].includes(request.resourceType())) paths.push(new URL(request.url()).pathname); });
+  return paths;
+}
+
+// A page whose time stands still, and that hears only the overviews given to `tell`.
+async function staged(hash) {
+  const page = await open();
+  const asked = requests(page);
+  await page.clock.install({ time: 0 });
+  await page.clock.pauseAt(Date.now());
+  // Not by a route, whose answer would end, and be asked for again.
+  await page.addInitScript(() => {
+    const real = fetch;
+    const feed = new ReadableStream({ start(stream) { window.tell = (text) => stream.enqueue(new TextEncoder().encode(text)); } });
+    window.fetch = (url, options) => real(url, options).then((answer) => (url.startsWith("/api/v1/events") ? new Response(feed) : answer));
+  });
+  await go(page, hash);
+  const tell = (told) => page.evaluate((text) => window.tell(text), `event: overview\ndata: ${JSON.stringify(told)}\n\n`);
+  return { page, asked, tell };
+}
+
 async function overview(page, name) {
   await go(page, "");
   await safety(page, "safe");
   await page.getByText("All data is safe").waitFor();
   await row(page, "leader").waitFor();
   await page.locator("#live", { hasText: "live" }).waitFor();
-  is(await page.getByRole("region", { name: "Datanodes" }).locator("tbody tr").count(), 3, "datanodes");
+  is(await rows(page, "Datanodes").count(), 3, "datanodes");
   await violations(page, "overview");
   await picture(page, name);
+}
+
+async function facts(page) {
+  const order = await page.locator("#safety, h2").evaluateAll((all) => all.map((one) => one.id || one.textContent).join(", "));
+  is(order, "safety, Namenodes, Datanodes, Space, Repairs and other work, Slow requests, Recent changes", "the order");
+  const { version, volumes } = (await realOverview()).status.datanodes[0];
+  await firstRow(page, "Namenodes", { Lag: "none" });
+  await firstRow(page, "Datanodes", { State: "in service", Heard: "now", Writes: "0", Copies: "0", Version: version, Disks: String(volumes.length) });
+  await reads(fact(page, "Term"), /^[1-9]\d*$/);
+  for (const name of ["Capacity", "Available"]) await reads(fact(page, name), /^[\d.]+ .iB$/);
+  await fetch(`${settings.base}/webhdfs/v1/news?user.name=root&op=MKDIRS`, { method: "PUT" });
+  await reads(items(page, "Recent changes"), "news appeared");
+  await fetch(`${settings.base}/webhdfs/v1/news?user.name=root&op=DELETE`, { method: "DELETE" });
+  await reads(items(page, "Recent changes"), /news (was removed|went from)/);
+}
+
+// What a small, young and healthy cluster has not to show.
+async function troubles() {
+  const { page, asked, tell } = await staged("");
+  const told = await realOverview();
+  const { status, time_ms } = told;
+  status.term = 41;
+  status.namenodes.forEach((node, index) => Object.assign(node, { reachable: true, matched_index: index ? 100 : 93 }));
+  status.datanodes = Array.from({ length: 200 }, (_, id) => ({ ...status.datanodes[0], id, alive: true, state: "in service", volumes: [] }));
+  const volumes = [{ path: "/data/2", failed: true, reason: "I/O error" }];
+  Object.assign(status.datanodes[199], { heartbeat_age_ms: 8000, write_streams: 5, copies: 2, volumes });
+  const samples = [100, 200, 250].map((used_bytes, index) => ({ time_ms: time_ms + index * 60000, used_bytes }));
+  Object.assign(told.space, { capacity_bytes: 1000, used_bytes: 250, available_bytes: 750, full_in_seconds: 7200, samples });
+  Object.assign(told.safety, { level: "warned", repair: { state: "running", text: "Copies are being made.", seconds_left: 90 } });
+  told.work = ["re-replication", "decommission", "balance"].map((kind, index) => ({ kind, text: kind, left: index + 1, of: 10 }));
+  told.slow = [{ time_ms, duration_ms: 3000, operation: "OPEN", path: "/slow", user: "root", asked_through: told.gateway, status: 200 }];
+  await tell(told);
+  await reads(page.locator("#safety.warned"), "Copies are being made. About 1 min 30 s to go.");
+  await firstRow(page, "Namenodes", { Lag: "7 entries" });
+  await firstRow(page, "Datanodes", { Id: "199", Heard: "8 s ago", Writes: "5", Copies: "2", Disks: "1 of 1 in trouble" });
+  await firstRow(page, "Slow requests", { Took: "3 s", Operation: "OPEN", Path: "/slow", User: "root" });
+  for (const [name, text] of Object.entries({ Term: "41", Used: "250 B", "Full in": "2 h" })) is(await fact(page, name).textContent(), text, name);
+  for (const name of ["25.0 % used", /^Used space from 100 B at .* to 250 B now$/]) await page.getByRole("img", { name }).waitFor();
+  const bars = await page.getByRole("progressbar").evaluateAll((all) => all.map((bar) => `${bar.ariaLabel} ${bar.value}/${bar.max}`).join(", "));
+  is(bars, "re-replication 9/10, decommission 8/10, balance 7/10", "progress");
+  await page.getByRole("button", { name: "Disks of datanode 199" }).click();
+  await reads(page.getByRole("dialog"), "/data/2 withdrawn: I/O error");
+  await page.keyboard.press("Escape");
+  await page.getByRole("button", { name: "Show all 200" }).click();
+  is(await rows(page, "Datanodes").count(), 200, "datanodes");
+  await page.clock.runFor(10000);
+  is(asked.join(), "/api/v1/events", "requests for 200 datanodes");
+  await page.context().close();
 }
 
 async function files(page) {
@@ -99,6 +186,73 @@ async function files(page) {
   await page.getByLabel("Mode (octal)").fill("600");
   await page.keyboard.press("Enter");
   await row(page, "renamed.txt").filter({ hasText: "600" }).waitFor();
+}
+
+async function replacing(page) {
+  const content = async () => (await fetch(`${settings.base}/webhdfs/v1/renamed.txt?user.name=root&op=OPEN`)).text();
+  const question = page.getByRole("dialog", { name: "Replace renamed.txt?" });
+  for (const [answer, left] of [["Cancel", "line one\nline two\n"], ["Replace", "new text"]]) {
+    await page.locator("input[type=file]").setInputFiles({ name: "renamed.txt", mimeType: "text/plain", buffer: Buffer.from("new text") });
+    await question.getByRole("button", { name: answer }).click();
+    await question.waitFor({ state: "detached" });
+    is(await content(), left, `the file after ${answer}`);
+  }
+}
+
+// Replicas move while all datanodes live: the page follows, with one look for many overviews and none at the content.
+async function moves() {
+  const { page, asked, tell } = await staged("#/file/renamed.txt");
+  const told = await realOverview();
+  await page.getByText("new text").waitFor();
+  await reads(page.locator("#live"), "live");
+  asked.length = 0;
+  let looks = 0;
+  await page.route(/files\/details/, async (route) => {
+    const json = await (await route.fetch()).json();
+    looks += 1;
+    json.chunks[0].replicas[0].address = `elsewhere:${looks}`;
+    await route.fulfill({ json });
+  });
+  async function hears(...counts) {
+    for (const count of counts) {
+      told.status.datanodes[0].replicas = count;
+      told.safety.text += "!";
+      await tell(told);
+      await reads(page.locator("#safety"), told.safety.text);
+    }
+  }
+  await hears(1, 2, 3);
+  await page.getByText("elsewhere:1").waitFor();
+  await hears(4, 5);
+  await page.clock.runFor(6000);
+  await hears(5);
+  await page.getByText("elsewhere:2").waitFor();
+  is(asked.join(), "/api/v1/files/details,/api/v1/files/details", "requests for moved replicas");
+  await page.context().close();
+}
+
+// This cluster has no tokens: a route stands in for the gateway's check, and knows one, which is root's.
+async function tokens() {
+  const page = await open();
+  await page.route("**/api/v1/**", (route) => {
+    const url = new URL(route.request().url());
+    const known = route.request().headers().authorization === "Bearer secret" && !/user\.name|secret/.test(url.search);
+    url.searchParams.set("user.name", "root");
+    return known ? route.continue({ url: url.href }) : route.fulfill({ status: 401, json: { error: "No such token" } });
+  });
+  await go(page, "#/files/");
+  // What is said stays, however slow the machine.
+  await page.clock.install({ time: 0 });
+  await page.clock.pauseAt(Date.now());
+  for (const [token, answer] of [["forged", "No such token. Sign in again."], ["secret", "Signed in: root"]]) {
+    await page.locator("#who").click();
+    await page.getByLabel("Token").fill(token);
+    await page.keyboard.press("Enter");
+    await page.getByText(answer).waitFor();
+  }
+  await row(page, "renamed.txt").waitFor();
+  is(await page.evaluate(() => Object.values(localStorage).includes("secret")), false, "a token that outlasts the visit");
+  await page.context().close();
 }
 
 async function directories(page) {
@@ -152,6 +306,7 @@ async function loss(page) {
   await safety(page, "warned");
   await page.getByText(/Since .*\./).first().waitFor();
   await page.getByRole("region", { name: "Datanodes" }).getByText("DEAD").waitFor();
+  await firstRow(page, "Datanodes", { Heard: / ago$/ });
   await violations(page, "a datanode is dead");
   await picture(page, "console-datanode-dead");
   await please("revive");
@@ -202,7 +357,7 @@ async function description(page) {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page, "console-overview");
-  for (const step of [files, directories, keyboard, description]) await step(page);
+  for (const step of [facts, troubles, files, replacing, moves, tokens, directories, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);
