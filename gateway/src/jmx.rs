@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cairn_client::has_quorum;
+use cairn_client::{has_quorum, verdict};
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
 use cairn_protocol::messages::datanode::VolumeSpace;
 use serde_json::{Map, Value, json};
@@ -143,12 +143,27 @@ fn beans(status: &StatusReply, leads: bool, secured: bool, own: &str) -> Vec<Val
     let space = Space::of_all(status);
     // Who has lost its majority still takes itself for the leader, and serves nothing.
     let leads = leads && has_quorum(status);
-    vec![
+    let mut all = vec![
         name_node_status(leads, secured, own),
         name_node_info(status, &space),
         name_system(status, &space, leads),
         name_system_state(status, &space),
-    ]
+    ];
+    if !has_quorum(status) {
+        for bean in all.iter_mut().filter_map(Value::as_object_mut) {
+            into_safe_mode(bean, status);
+        }
+    }
+    all
+}
+
+/// What monitoring of HDFS takes for a namenode that does not serve. Figures and lists of datanodes are left out: nobody knows them.
+fn into_safe_mode(bean: &mut Map<String, Value>, status: &StatusReply) {
+    bean.retain(|name, value| !value.is_number() && !name.ends_with("Nodes"));
+    bean.entry("FSState")
+        .and_modify(|state| *state = "safeMode".into());
+    bean.entry("Safemode")
+        .and_modify(|why| *why = verdict(status).text.into());
 }
 
 fn name_node_status(leads: bool, secured: bool, own: &str) -> Value {
@@ -335,7 +350,12 @@ mod tests {
         status.namenodes = vec![Default::default(); 3];
         for (index, state) in ["standby", "active"].into_iter().enumerate() {
             status.namenodes[index].reachable = true;
-            assert_eq!(beans(&status, true, false, "x:9870")[0]["State"], state);
+            let all = beans(&status, true, false, "x:9870");
+            assert_eq!(all[0]["State"], state);
+            let serves = state == "active";
+            assert_eq!(all[1]["Safemode"] == "", serves);
+            assert_eq!(all[3]["FSState"] == "Operational", serves);
+            assert_eq!(all[3]["NumDeadDataNodes"].is_number(), serves);
         }
     }
 

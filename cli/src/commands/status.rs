@@ -138,7 +138,10 @@ pub(crate) fn print_namenodes(
             String::new(),
             namenode.namenode.to_string(),
             namenode.address.clone(),
-            namenode.role.clone(),
+            match namenode.reachable || namenode.role == "learner" {
+                true => namenode.role.clone(),
+                false => "-".to_owned(),
+            },
             match namenode.reachable {
                 true => namenode.matched_index.to_string(),
                 false => "-".to_owned(),
