@@ -69,9 +69,9 @@ fn show(what: &str, report: &cairn_tests::sim::Report) -> ExitCode {
     let (hash, events, time) = (report.hash, report.events, report.time);
     match &report.failure {
         None => {
-            let recycled = report.recycled;
+            let (recycled, full) = (report.recycled, report.full_windows);
             println!(
-                "{what}: passed, {events} events in {time:?}, {recycled} segments recycled, trace {hash:016x}"
+                "{what}: passed, {events} events in {time:?}, {recycled} segments recycled, {full} windows full, trace {hash:016x}"
             );
             ExitCode::SUCCESS
         }

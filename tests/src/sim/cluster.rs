@@ -241,6 +241,21 @@ impl Cluster {
         config
     }
 
+    /// What the datanodes that run have counted, all together.
+    pub(crate) fn counted(&self, counter: &str) -> u64 {
+        let of_line = |line: &str| -> Option<u64> {
+            let rest = line.strip_prefix(counter)?;
+            rest.rsplit(' ').next()?.parse().ok()
+        };
+        let of_one = |machine: &DatanodeMachine| {
+            let running = machine.running.borrow();
+            let rendered = running.as_ref().map(|it| it.metrics().render());
+            let rendered = rendered.unwrap_or_default();
+            rendered.lines().filter_map(of_line).sum::<u64>()
+        };
+        self.datanodes.iter().map(of_one).sum()
+    }
+
     /// One tick of everything.
     pub(crate) fn step(&mut self) -> bool {
         let finished = match self.sim.step() {

@@ -24,6 +24,8 @@ pub(crate) struct Options {
     pub(crate) write_memory: u64,
     /// One more namenode, which waits to take the place of another.
     pub(crate) spare: bool,
+    /// One more client, which lies in commits and seals.
+    pub(crate) liar: bool,
     /// Of each datanode's disk.
     pub(crate) disk_bytes: u64,
     /// Percentage points between the fullest and the emptiest datanode.
@@ -54,6 +56,7 @@ impl Options {
             snapshot_every_entries: 100,
             write_memory: 256 << 20,
             spare: false,
+            liar: false,
             disk_bytes: 1 << 40,
             balance_threshold: 100,
             segment_bytes: 2 << 20,
@@ -108,5 +111,14 @@ impl Options {
     /// Draws what came later, apart: the rest of a seed stays what it was. Segments so small that they are recycled while it runs.
     pub(crate) fn draw_more(&mut self, rng: &mut StdRng) {
         self.segment_bytes = rng.random_range(5..=16) * 4096;
+    }
+
+    /// A client that lies; and the smallest windows with memory for few of them, so that pipelines cross with full buffers.
+    pub(crate) fn draw_hardships(&mut self, rng: &mut StdRng) {
+        self.liar = rng.random_bool(0.25);
+        if rng.random_bool(0.25) {
+            self.write_window = 1 << 20;
+            self.write_memory = rng.random_range(4..=8) << 20;
+        }
     }
 }

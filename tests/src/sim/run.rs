@@ -14,6 +14,7 @@ use super::faults::{self, Fault};
 use super::held::{self, Held, Holder, Visitor};
 use super::model::{ClientModel, Models};
 use super::options::Options;
+use super::scenarios::keep_lying;
 use super::trace::Trace;
 use super::verify::Verifier;
 use super::workload::{RECORDS, Worker};
@@ -37,6 +38,8 @@ pub struct Report {
     pub time: Duration,
     /// Log segments that lived again.
     pub recycled: u64,
+    /// Packets that filled the window of their stream, at datanodes since their last start.
+    pub full_windows: u64,
     /// The invariant that does not hold, and what happened before.
     pub failure: Option<(String, Vec<String>)>,
 }
@@ -53,6 +56,7 @@ impl Report {
             events: trace.count(),
             time,
             recycled: 0,
+            full_windows: 0,
             failure: failure.map(|failure| (failure, trace.kept())),
         }
     }
@@ -66,6 +70,7 @@ pub fn run_seed(seed: u64, held: bool) -> Report {
     // Drawn apart, so that the others stay what they were.
     let mut apart = StdRng::seed_from_u64(seed ^ 0x5E6_3E27);
     options.draw_more(&mut apart);
+    options.draw_hardships(&mut StdRng::seed_from_u64(seed ^ 0x11A2));
     trace.event(format!("seed {seed}: {options:?}"));
     match Cluster::new(seed, options, trace.clone()) {
         Ok(mut cluster) => {
@@ -75,6 +80,7 @@ pub fn run_seed(seed: u64, held: bool) -> Report {
             let result = run(&mut cluster, &mut rng, held, far_jumps);
             Report {
                 recycled: cluster.recycled.load(Ordering::Relaxed),
+                full_windows: cluster.counted("dfs_datanode_full_windows_total"),
                 ..Report::new(&trace, cluster.now(), result)
             }
         }
@@ -110,6 +116,13 @@ fn run(
             large_count: 0,
         };
         cluster.client(&name, worker.run());
+    }
+    if cluster.options.liar {
+        let config = cluster.client_config("liar");
+        cluster.client(
+            "liar",
+            keep_lying(config, cluster.trace.clone(), stop.clone()),
+        );
     }
     let held = Held::default();
     let mut names = client_names(clients);

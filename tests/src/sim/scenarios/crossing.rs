@@ -39,9 +39,11 @@ pub(super) fn pipelines_that_cross(stage: &mut Stage) -> anyhow::Result<()> {
         });
     }
     stage.end()?;
-    let full = stage.counted("dfs_datanode_full_windows_total");
+    let full = stage.cluster.counted("dfs_datanode_full_windows_total");
     ensure!(full > STREAMS, "windows were full {full} times");
-    let refused = stage.counted("dfs_datanode_stream_errors_total{code=\"Overloaded\"}");
+    let refused = stage
+        .cluster
+        .counted("dfs_datanode_stream_errors_total{code=\"Overloaded\"}");
     ensure!(refused > 0, "there was memory for all");
     for stream in 0..STREAMS {
         stage.expect(

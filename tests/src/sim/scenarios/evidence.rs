@@ -11,7 +11,6 @@ use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::query::{Extents, QueryKind, QueryResult};
 use futures::FutureExt;
 
-use super::super::cluster::DatanodeMachine;
 use super::stage::Stage;
 
 /// A replica as it lies on a datanode.
@@ -129,20 +128,5 @@ impl Stage {
         let left = left.iter().find(same);
         ensure!(left.is_none(), "{left:?} is still there");
         Ok(())
-    }
-
-    /// What the datanodes that run have counted, all together.
-    pub(super) fn counted(&self, counter: &str) -> u64 {
-        let of_line = |line: &str| -> Option<u64> {
-            let rest = line.strip_prefix(counter)?;
-            rest.rsplit(' ').next()?.parse().ok()
-        };
-        let of_one = |machine: &DatanodeMachine| {
-            let running = machine.running.borrow();
-            let rendered = running.as_ref().map(|it| it.metrics().render());
-            let rendered = rendered.unwrap_or_default();
-            rendered.lines().filter_map(of_line).sum::<u64>()
-        };
-        self.cluster.datanodes.iter().map(of_one).sum()
     }
 }

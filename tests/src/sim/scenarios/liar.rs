@@ -1,11 +1,13 @@
 //! A client that claims bytes that are not its own, or not there at all. The namenode believes nothing that it cannot check,
 //! and what others wrote stays as it is.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use cairn_client::FileSystem;
+use cairn_client::{ClusterConfig, FileSystem};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::operation::{
     AllocateChunk, ChunkGrant, Commit, CommitExtent, CommitPlace, OperationKind, OutcomeKind,
@@ -19,6 +21,9 @@ use cairn_protocol::{ErrorCode, Method};
 
 use super::replicas::{lose_the_end, write};
 use super::stage::Stage;
+use crate::sim::cluster::connect;
+use crate::sim::trace::Trace;
+use crate::sim::workload::RECORDS;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -28,17 +33,24 @@ struct Liar {
     leader: String,
     session: u64,
     sequence: u64,
+    trace: Trace,
 }
 
 impl Liar {
-    async fn new(leader: String, cluster: [u8; 16]) -> anyhow::Result<Self> {
+    async fn new(fs: &FileSystem, trace: Trace) -> anyhow::Result<Self> {
+        let status = fs.status().await?;
+        let leader = status
+            .namenodes
+            .into_iter()
+            .find(|one| one.namenode == status.leader);
+        let leader = leader.context("nobody leads")?.address;
         let peers = Peers::new(
-            Hello::new("client", Some(cluster), 0),
+            Hello::new("client", Some(fs.cluster_id()), 0),
             ConnectionOptions::default(),
         );
         let open = OpenSessionRequest {
             client_name: "liar".to_owned(),
-            nonce: vec![7; 16],
+            nonce: u128::from(trace.now_ms()).to_be_bytes().to_vec(),
             resumes: false,
         };
         let (reply, _) = peers
@@ -55,6 +67,7 @@ impl Liar {
             leader,
             session: reply.session,
             sequence: 0,
+            trace,
         })
     }
 
@@ -88,16 +101,40 @@ impl Liar {
         }
     }
 
-    /// Says something that must be refused.
+    /// Says something that must be refused. Fails if nobody decides.
     async fn lie(&mut self, what: &str, kind: OperationKind) -> anyhow::Result<()> {
         match self.say(kind).await {
-            Err(error) if !error.code().is_retryable() && error.code() != ErrorCode::Internal => {
-                Ok(())
+            Err(error) if error.code().is_retryable() => bail!("{what}: {error}"),
+            Err(error) if error.code() != ErrorCode::Internal => {
+                self.trace.event(format!("liar: {what}: {error}"))
             }
-            Err(error) => bail!("{what}: {error}"),
-            Ok(_) => bail!("{what} was believed"),
+            other => self
+                .trace
+                .violation(format!("{what} was answered with {other:?}")),
+        }
+        Ok(())
+    }
+}
+
+/// Lies again and again about the chunks of what all clients of a seed append to, while its faults happen.
+pub(crate) async fn keep_lying(
+    config: ClusterConfig,
+    trace: Trace,
+    stop: Rc<Cell<bool>>,
+) -> anyhow::Result<()> {
+    let fs = connect(&config, 10).await?;
+    while !stop.get() {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let round = async {
+            let mut liar = Liar::new(&fs, trace.clone()).await?;
+            lie_in_commits(&fs, &mut liar, RECORDS, RECORDS).await?;
+            lie_in_seals(&fs, &mut liar, RECORDS).await
+        };
+        if let Err(error) = round.await {
+            trace.event(format!("liar: interrupted: {error}"));
         }
     }
+    Ok(())
 }
 
 fn commit(path: &str, extent: CommitExtent) -> OperationKind {
@@ -111,13 +148,13 @@ fn commit(path: &str, extent: CommitExtent) -> OperationKind {
 
 pub(super) fn lies(stage: &mut Stage) -> anyhow::Result<()> {
     write(stage, "/c0/victim", 1, 30_000)?;
-    let leader = stage.leader()?;
-    let leader = format!("{}:9000", stage.cluster.namenodes[leader].name);
+    let trace = stage.cluster.trace.clone();
     stage.act(move |fs| async move {
         fs.create("/c0/loot", 0o644, Default::default()).await?;
-        let mut liar = Liar::new(leader, fs.cluster_id()).await?;
-        lie_in_commits(&fs, &mut liar).await?;
-        lie_in_seals(&fs, &mut liar).await?;
+        let mut liar = Liar::new(&fs, trace).await?;
+        lie_in_commits(&fs, &mut liar, "/c0/victim", "/c0/loot").await?;
+        lie_in_seals(&fs, &mut liar, "/c0/victim").await?;
+        write_honestly(&fs).await?;
         ensure!(
             fs.stat("/c0/loot").await?.size == 0,
             "a lie became part of a file"
@@ -135,12 +172,11 @@ pub(super) fn claims_what_it_never_wrote(stage: &mut Stage) -> anyhow::Result<()
     let neighbour = write(stage, "/c0/neighbour", 1, 30_000)?;
     // Its chunk waits for its next writer.
     stage.pass(200)?;
-    let leader = stage.leader()?;
-    let leader = format!("{}:9000", stage.cluster.namenodes[leader].name);
+    let trace = stage.cluster.trace.clone();
     let shared = stage.chunk_of("/c0/neighbour")?;
     stage.act(move |fs| async move {
         fs.create("/c0/claimed", 0o644, Default::default()).await?;
-        let mut liar = Liar::new(leader, fs.cluster_id()).await?;
+        let mut liar = Liar::new(&fs, trace).await?;
         let grant = liar.chunk(false).await?;
         ensure!(grant.chunk == shared.0, "it has a chunk to itself");
         let claim = CommitExtent {
@@ -159,8 +195,13 @@ pub(super) fn claims_what_it_never_wrote(stage: &mut Stage) -> anyhow::Result<()
     lose_the_end(stage, ("/c0/neighbour", neighbour), "/c0/claimed")
 }
 
-async fn lie_in_commits(fs: &FileSystem, liar: &mut Liar) -> anyhow::Result<()> {
-    let located = fs.extents("/c0/victim", 0, 30_000).await?;
+async fn lie_in_commits(
+    fs: &FileSystem,
+    liar: &mut Liar,
+    victim: &str,
+    loot: &str,
+) -> anyhow::Result<()> {
+    let located = fs.extents(victim, 0, 30_000).await?;
     let Some(theirs) = located.chunks.first() else {
         bail!("the victim has no chunk")
     };
@@ -170,16 +211,13 @@ async fn lie_in_commits(fs: &FileSystem, liar: &mut Liar) -> anyhow::Result<()> 
         length: 1_000,
         ..CommitExtent::default()
     };
-    liar.lie(
-        "a commit of a neighbour's bytes",
-        commit("/c0/loot", honest),
-    )
-    .await?;
+    liar.lie("a commit of a neighbour's bytes", commit(loot, honest))
+        .await?;
     let later = CommitExtent {
         epoch: theirs.epoch + 1,
         ..honest
     };
-    liar.lie("a commit at an epoch to come", commit("/c0/loot", later))
+    liar.lie("a commit at an epoch to come", commit(loot, later))
         .await?;
     let nowhere = CommitExtent {
         chunk: 1 << 40,
@@ -187,7 +225,7 @@ async fn lie_in_commits(fs: &FileSystem, liar: &mut Liar) -> anyhow::Result<()> 
     };
     liar.lie(
         "a commit of a chunk that does not exist",
-        commit("/c0/loot", nowhere),
+        commit(loot, nowhere),
     )
     .await?;
     let grant = liar.chunk(true).await?;
@@ -201,31 +239,27 @@ async fn lie_in_commits(fs: &FileSystem, liar: &mut Liar) -> anyhow::Result<()> 
         offset_in_chunk: grant.capacity,
         ..own
     };
-    liar.lie(
-        "a commit beyond the chunk's end",
-        commit("/c0/loot", beyond),
-    )
-    .await?;
+    liar.lie("a commit beyond the chunk's end", commit(loot, beyond))
+        .await?;
     let overflow = CommitExtent {
         offset_in_chunk: u64::MAX - 5,
         ..own
     };
-    liar.lie("a commit that overflows", commit("/c0/loot", overflow))
+    liar.lie("a commit that overflows", commit(loot, overflow))
         .await?;
     let empty = CommitExtent { length: 0, ..own };
-    liar.lie("a commit of nothing", commit("/c0/loot", empty))
-        .await?;
+    liar.lie("a commit of nothing", commit(loot, empty)).await?;
     let old = CommitExtent {
         epoch: grant.epoch.wrapping_sub(1),
         ..own
     };
-    liar.lie("a commit at an epoch that is over", commit("/c0/loot", old))
+    liar.lie("a commit at an epoch that is over", commit(loot, old))
         .await
 }
 
 /// Claims about replicas and lengths in chunks, its own and others'.
-async fn lie_in_seals(fs: &FileSystem, liar: &mut Liar) -> anyhow::Result<()> {
-    let located = fs.extents("/c0/victim", 0, 30_000).await?;
+async fn lie_in_seals(fs: &FileSystem, liar: &mut Liar, victim: &str) -> anyhow::Result<()> {
+    let located = fs.extents(victim, 0, 30_000).await?;
     let Some(theirs) = located.chunks.first() else {
         bail!("the victim has no chunk")
     };
@@ -234,11 +268,13 @@ async fn lie_in_seals(fs: &FileSystem, liar: &mut Liar) -> anyhow::Result<()> {
         epoch: theirs.epoch,
         failed: theirs.datanodes.clone(),
     };
-    liar.lie(
-        "a seal of somebody else's chunk",
-        OperationKind::SealChunk(seal),
-    )
-    .await?;
+    let seal = OperationKind::SealChunk(seal);
+    if victim == RECORDS {
+        // Its writer may seal it at any moment, and to seal it once more is granted to anybody: that changes nothing.
+        let _ = liar.say(seal).await;
+    } else {
+        liar.lie("a seal of somebody else's chunk", seal).await?;
+    }
     let back = ReturnChunk {
         chunk: theirs.chunk,
         epoch: theirs.epoch,
@@ -270,6 +306,11 @@ async fn lie_in_seals(fs: &FileSystem, liar: &mut Liar) -> anyhow::Result<()> {
         failed,
     };
     let _ = liar.say(OperationKind::SealChunk(seal)).await;
+    Ok(())
+}
+
+/// Into the chunks that were lied about.
+async fn write_honestly(fs: &FileSystem) -> anyhow::Result<()> {
     for number in 0..3 {
         let path = format!("/c0/honest-{number}");
         fs.write_file(

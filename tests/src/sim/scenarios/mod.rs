@@ -12,6 +12,7 @@ mod stage;
 
 use std::time::Duration;
 
+pub(crate) use self::liar::keep_lying;
 use self::stage::Stage;
 use super::options::Options;
 use super::run::Report;

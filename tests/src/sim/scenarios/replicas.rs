@@ -219,7 +219,7 @@ pub(super) fn bit_rot_in_an_unsealed_replica(stage: &mut Stage) -> anyhow::Resul
     ensure!(stage.cluster.rot(rotten), "no bit was flipped");
     // Whom a client asks is its own choice.
     for _ in 0..READERS_MAX {
-        if stage.counted(BAD_BLOCKS) > 0 {
+        if stage.cluster.counted(BAD_BLOCKS) > 0 {
             break;
         }
         let bytes = bytes.clone();
@@ -235,7 +235,10 @@ pub(super) fn bit_rot_in_an_unsealed_replica(stage: &mut Stage) -> anyhow::Resul
     stage.finish()?;
     // Old replicas are deleted, and what is left is equal byte by byte.
     stage.pass(5_000)?;
-    ensure!(stage.counted(BAD_BLOCKS) > 0, "nobody found the bit");
+    ensure!(
+        stage.cluster.counted(BAD_BLOCKS) > 0,
+        "nobody found the bit"
+    );
     stage.was_replaced(rotten, old)?;
     replicas_are_equal(stage)
 }
