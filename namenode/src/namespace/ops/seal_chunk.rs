@@ -1,5 +1,5 @@
 //! Ends a chunk at its committed length, as its writer asks after a failure. The datanodes that the writer names are
-//! evidence for the leader's controllers, not part of the state.
+//! not believed, and not part of the state.
 
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::operation::{Done, OutcomeKind, OutcomeValue, SealChunk};
