@@ -275,6 +275,9 @@ async fn a_disk_that_many_filled_has_room_again_though_something_is_left_in_ever
     for (directory, seed) in files().filter(|(_, seed)| seed % 5 != 0) {
         fs.unlink(format!("{directory}/{seed}")).await.unwrap();
     }
+    // Room for about 20 MiB comes back, more or less as the writers overfilled the disk and as compaction overtook the
+    // removals. A file that needs nearly all of that may be refused.
+    let large = large.slice(..12 << 20);
     cluster
         .until("there is room again", async || {
             let options = WriteOptions {
