@@ -36,7 +36,7 @@ function facts(list) {
 }
 
 function heard(node) {
-  if (node.state === "not known") return "not yet";
+  if (node.state === "not known") return "–";
   if (node.heartbeat_age_ms === null) return `over ${duration(node.silent_ms / 1000)} ago`;
   return node.heartbeat_age_ms < 5000 ? "now" : `${duration(node.heartbeat_age_ms / 1000)} ago`;
 }
@@ -86,7 +86,7 @@ function lag(node) {
 
 const NAMENODES = [
   { title: "Address", kind: "name", of: (node) => node.address },
-  { title: "Role", of: (node) => node.role },
+  { title: "Role", of: (node) => (node.reachable || node.role === "learner" ? node.role : "–") },
   { title: "State", of: namenodeWord, state: namenodeState },
   { title: "Lag", kind: "number", of: lag },
   { title: "Id", kind: "number wide", of: (node) => String(node.id) },
@@ -177,6 +177,7 @@ export function overviewPage(main) {
   const work = el("ul", { class: "plain" });
   const changes = el("ol", { class: "plain" });
   const noSlow = el("p", { class: "quiet" });
+  const stale = el("p", { class: "quiet" });
   const more = el("p");
   let all = false;
 
@@ -203,6 +204,8 @@ export function overviewPage(main) {
       showDatanodes(status);
     }
     const { capacity_bytes, used_bytes, available_bytes, full_in_seconds, samples } = overview.space;
+    const unknown = !status || status.datanodes.some((node) => node.state === "not known");
+    setText(stale, unknown ? "These figures may be out of date: nothing is known of some datanodes just now." : "");
     space.set("Capacity", size(capacity_bytes));
     space.set("Used", size(used_bytes));
     space.set("Available", size(available_bytes));
@@ -215,7 +218,7 @@ export function overviewPage(main) {
       one.of ? [" ", el("progress", { max: one.of, value: one.of - one.left, "aria-label": one.text })] : null));
     work.replaceChildren(...(jobs.length ? jobs : [el("li", { class: "quiet" }, "None to show: the line at the top says whether anything needs you.")]));
     slow.show(overview.slow);
-    setText(noSlow, overview.slow.length ? "" : overview.user ? "No request took over a second." : "Sign in to see yours.");
+    setText(noSlow, overview.user ? `${overview.slow.length ? "Those" : "None"} of over a second that ${overview.user} may see; the superuser sees everybody's.` : "Sign in to see yours.");
   }
 
   function changed(set, isNew) {
@@ -230,7 +233,7 @@ export function overviewPage(main) {
     el("h1", {}, "Overview"),
     el("h2", {}, "Namenodes"), namenodes.node,
     el("h2", {}, "Datanodes"), datanodes.node, more,
-    el("h2", {}, "Space"), space.node, el("p", {}, bar), curve, counts.node,
+    el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, counts.node,
     el("h2", {}, "Repairs and other work"), work,
     el("h2", {}, "Slow requests"), slow.node, noSlow,
     el("h2", {}, "Recent changes"), changes,
