@@ -275,15 +275,15 @@ async fn a_disk_that_many_filled_has_room_again_though_something_is_left_in_ever
     for (directory, seed) in files().filter(|(_, seed)| seed % 5 != 0) {
         fs.unlink(format!("{directory}/{seed}")).await.unwrap();
     }
-    // Room for about 20 MiB comes back, more or less as the writers overfilled the disk and as compaction overtook the
-    // removals. A file that needs nearly all of that may be refused.
-    let large = large.slice(..12 << 20);
     cluster
         .until("there is room again", async || {
             let options = WriteOptions {
                 if_exists: IfExists::Replace,
                 ..WriteOptions::default()
             };
+            // Space is told as of the last heartbeats: what a refused attempt has left must be gone before the next one.
+            let chunks = cluster.chunks().await?;
+            ensure!(chunks.values().all(|it| it.live_bytes > 0), "{chunks:?}");
             let space = fs.statfs().await?;
             // One chunk is not for writers; and what does not fit as a whole takes room, too, for a while.
             let room =
