@@ -179,6 +179,8 @@ def hadoop_checksum(jvm, content):
 
 def pyspark(url, user):
     os.environ["HADOOP_USER_NAME"] = user
+    # The name of this machine need not resolve.
+    os.environ.update(SPARK_LOCAL_IP="127.0.0.1", SPARK_LOCAL_HOSTNAME="localhost")
     from pyspark.sql import SparkSession
 
     top = url.replace("http://", "webhdfs://") + "/clients/pyspark"

@@ -188,6 +188,8 @@ fn the_console_is_used_in_a_browser() {
     let mut driver = Command::new("node")
         .arg(script)
         .arg(settings.to_string())
+        // Chromium finds no file with a name beyond ASCII in the C locale.
+        .env("LC_ALL", "C.UTF-8")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(fs::File::create(&errors).expect("a file"))

@@ -58,6 +58,7 @@ fn a_program_that_cannot_be_had_is_named_and_where_it_is_required_a_failure() {
         ("web-tools", "node", "no Node.js: "),
         ("web-tools", "chromium", "no Chromium: "),
         ("test-tools", "fio", "no fio: "),
+        ("test-tools", "git", "no git: "),
         ("test-tools", "rsync", "no rsync: "),
     ] {
         // One that is not here anyway would be named before the one that this is about.
@@ -66,6 +67,8 @@ fn a_program_that_cannot_be_had_is_named_and_where_it_is_required_a_failure() {
             "node",
             "chromium",
             "fio",
+            "curl",
+            "git",
             "rsync",
             "systemd-analyze",
         ];
