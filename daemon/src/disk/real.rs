@@ -32,6 +32,8 @@ struct RealFile {
     file: File,
     path: PathBuf,
     direct: bool,
+    /// `O_DIRECT` was asked for, and the file system has none: what was read is dropped from the page cache instead.
+    drops_behind: bool,
 }
 
 /// The kernel drops the `flock` when the file closes, also when the process is killed.
@@ -75,6 +77,7 @@ impl Disk for RealDisk {
             file,
             path: path.to_path_buf(),
             direct,
+            drops_behind: matches!(caching, Caching::Direct) && !direct,
         }))
     }
 
@@ -222,6 +225,10 @@ impl DiskFile for RealFile {
             if self.direct && !done.is_multiple_of(DIRECT_ALIGNMENT) {
                 break;
             }
+        }
+        if self.drops_behind {
+            // Only advice: the bytes are good without it.
+            let _ = self.drop_cache(offset, done as u64);
         }
         Ok(done)
     }

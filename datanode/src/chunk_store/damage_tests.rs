@@ -12,7 +12,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::testing::{VOLUME, append, blocks, bytes, open, options, read};
-use super::{Appender, ReplicaState, StoreError, Volume};
+use super::{Appender, ReplicaState, StoreError, Volume, VolumeState};
 
 const CHUNK: ChunkId = ChunkId(0x1234);
 const OTHER: ChunkId = ChunkId(0x1235);
@@ -115,6 +115,70 @@ fn a_sealed_replica_whose_records_cannot_be_read_is_reported_as_bad() {
         ErrorCode::ChecksumMismatch
     );
     assert!(volume.find(CHUNK).unwrap().bad);
+}
+
+#[test]
+fn good_blocks_are_read_however_many_others_are_bad() {
+    // Neighbours are one range; scattered ones are more than are remembered.
+    for (stride, remembered) in [(1, 1), (2, 64)] {
+        let disk = SimDisk::new();
+        let volume = open(&disk);
+        let data = bytes(1, 20_000);
+        append(&create(&volume, CHUNK), &data, 100).unwrap();
+        volume.seal(CHUNK, ONE, 20_000).unwrap();
+        let path = sum_path(CHUNK).with_extension("data");
+        let rotten: Vec<u64> = (0..80).map(|index| index * stride * 100).collect();
+        for offset in &rotten {
+            disk.flip_bit(&path, *offset).unwrap();
+        }
+        assert_eq!(volume.verify(CHUNK, 0, u64::MAX).unwrap().bad.len(), 80);
+        for offset in (0..20_000_u64).step_by(100) {
+            let found = read(&volume, CHUNK, offset, 100);
+            if rotten.contains(&offset) {
+                assert_eq!(code(found), ErrorCode::ChecksumMismatch);
+            } else {
+                assert_eq!(found.unwrap(), &data[offset as usize..][..100]);
+            }
+        }
+        assert_eq!(volume.bad_ranges(CHUNK).len(), remembered);
+        assert!(volume.find(CHUNK).unwrap().bad);
+    }
+}
+
+#[test]
+fn a_long_read_that_fails_does_not_condemn_the_blocks_that_can_be_read() {
+    let disk = SimDisk::new();
+    let volume = open(&disk);
+    let data = bytes(1, 20_000);
+    append(&create(&volume, CHUNK), &data, 1_000).unwrap();
+    volume.seal(CHUNK, ONE, 20_000).unwrap();
+    read(&volume, CHUNK, 0, 1).unwrap();
+    let path = sum_path(CHUNK).with_extension("data");
+    disk.open(&path, OpenMode::ReadWrite, Caching::Buffered)
+        .unwrap()
+        .set_len(19_500)
+        .unwrap();
+    assert_eq!(
+        code(read(&volume, CHUNK, 0, 20_000)),
+        ErrorCode::ChecksumMismatch
+    );
+    assert_eq!(read(&volume, CHUNK, 0, 19_000).unwrap(), &data[..19_000]);
+}
+
+#[test]
+fn one_unreadable_sector_does_not_end_the_volume_however_often_it_is_read() {
+    for block_len in [4_000, 100] {
+        let disk = SimDisk::new();
+        let volume = open(&disk);
+        append(&create(&volume, CHUNK), &bytes(1, 4_000), block_len).unwrap();
+        volume.seal(CHUNK, ONE, 4_000).unwrap();
+        disk.fail_reads(&sum_path(CHUNK).with_extension("data"));
+        for _ in 0..20 {
+            let step = volume.verify(CHUNK, 0, u64::MAX).unwrap();
+            assert_eq!(step.bad.len(), 4_000 / block_len);
+        }
+        assert_eq!(volume.state(), VolumeState::Serving);
+    }
 }
 
 /// Turns a `.sum` file into one of a format that this software does not know.

@@ -9,18 +9,20 @@
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use cairn_daemon::disk::{Disk, raw_os_error};
 use cairn_protocol::ids::ChunkId;
 
+use super::ALIGNMENT;
 use super::error::StoreError;
 use super::under_way::UnderWay;
+use super::volume::lock;
 
-/// Unreadable ranges after which a disk is called failing, not a sector.
-const READ_ERRORS_MAX: u32 = 16;
+/// Different unreadable places after which a disk is called failing, not a sector.
+const UNREADABLE_PLACES_MAX: usize = 16;
 
 /// How much may be written between two looks at the free space. The reserve must be larger.
 pub(super) const SPACE_CHECK_BYTES: u64 = 16 << 20;
@@ -52,7 +54,8 @@ pub(super) struct Health {
     filesystem: AtomicU64,
     /// The file system said so, whatever the numbers say. The next look clears it.
     no_space: AtomicBool,
-    read_errors: AtomicU32,
+    /// Where reads have failed, `UNREADABLE_PLACES_MAX` at most. No other lock is taken under this one.
+    unreadable: Mutex<Vec<(ChunkId, Range<u64>)>>,
     failed: OnceLock<String>,
     under_way: Arc<UnderWay>,
     /// It was said that the disk hangs, and not yet that it answers again.
@@ -75,7 +78,7 @@ impl Health {
             written_bytes: AtomicU64::new(0),
             filesystem: AtomicU64::new(0),
             no_space: AtomicBool::new(false),
-            read_errors: AtomicU32::new(0),
+            unreadable: Mutex::default(),
             failed: OnceLock::new(),
             under_way,
             told_hanging: AtomicBool::new(false),
@@ -244,6 +247,26 @@ impl Health {
         }
     }
 
+    /// Remembers where a read failed, and says how many places those are. Ranges that overlap or begin in one page are one place:
+    /// a single sector may be the reason for both.
+    fn note_unreadable(&self, chunk: ChunkId, range: &Range<u64>) -> usize {
+        let page = |offset: u64| offset / ALIGNMENT as u64;
+        let mut places = lock(&self.unreadable);
+        let same = places.iter_mut().find(|(known_chunk, known)| {
+            let overlaps = known.start < range.end && range.start < known.end;
+            *known_chunk == chunk && (overlaps || page(known.start) == page(range.start))
+        });
+        if let Some((_, known)) = same {
+            // Narrowed, or one long read would hide all the other places in it.
+            if known.start <= range.start && range.end <= known.end {
+                *known = range.start..range.end;
+            }
+        } else if places.len() < UNREADABLE_PLACES_MAX {
+            places.push((chunk, range.clone()));
+        }
+        places.len()
+    }
+
     /// What a failed read means: the range is bad; too many of them are the end of the volume.
     pub(super) fn read_failure(
         &self,
@@ -260,7 +283,7 @@ impl Health {
             };
         }
         tracing::warn!(%chunk, offset = range.start, error = %source, "replica cannot be read");
-        if self.read_errors.fetch_add(1, Ordering::Relaxed) + 1 >= READ_ERRORS_MAX {
+        if self.note_unreadable(chunk, &range) >= UNREADABLE_PLACES_MAX {
             return self.fatal("read", source);
         }
         StoreError::BadBlock {

@@ -19,7 +19,8 @@ use super::sum_file::{self, SUM_BYTES_MAX};
 use super::volume::{Entry, Sealed, Volume, direct_from, lock};
 use super::{BlockChecksum, ReadRange};
 
-/// Bad ranges remembered of one replica; beyond, the rest of it is called bad.
+/// Bad ranges remembered of one replica; further ones are found anew by each reader, for all of them verify. Good bytes are
+/// not called bad to make room: the replica may be the last.
 const BAD_RANGES_MAX: usize = 64;
 
 /// Where a replica's bytes and block records come from.
@@ -63,7 +64,14 @@ impl Volume {
                 end: bad.end,
             });
         }
-        let read = self.read_blocks(chunk, &source, range.clone(), buffer);
+        let mut read = self.read_blocks(chunk, &source, range.clone(), buffer);
+        if matches!(read, Err(StoreError::BadBlock { .. })) && blocks.len() > 1 {
+            // Only the block that fails is called bad: its neighbours may be other files, on their last replica.
+            let mut singly = blocks
+                .iter()
+                .map(|block| self.read_blocks(chunk, &source, block.offset..block.end(), buffer));
+            read = singly.find(Result::is_err).unwrap_or(read);
+        }
         let read = read.and_then(|bytes| {
             let mismatch =
                 first_mismatch(if verify { &blocks } else { &[] }, &buffer[bytes.clone()]);
@@ -241,12 +249,19 @@ impl Volume {
         if ranges.iter().any(is_known) {
             return;
         }
-        tracing::warn!(%chunk, volume = %self.path().display(), ?range, "bad range in a replica");
-        if ranges.len() >= BAD_RANGES_MAX {
-            ranges.clear();
-            ranges.push(0..u64::MAX);
-        } else {
-            ranges.push(range);
+        // Start-up may have found more than the limit; what is merged must not be forgotten.
+        let count_max = ranges.len().max(BAD_RANGES_MAX);
+        let mut merged = range.clone();
+        ranges.retain(|known| {
+            let touches = known.start <= range.end && range.start <= known.end;
+            if touches {
+                merged = merged.start.min(known.start)..merged.end.max(known.end);
+            }
+            !touches
+        });
+        if ranges.len() < count_max {
+            tracing::warn!(%chunk, volume = %self.path().display(), ?range, "bad range in a replica");
+            ranges.push(merged);
         }
     }
 

@@ -101,7 +101,7 @@ pub struct ReadReplica {
     /// Read token that covers the range.
     #[prost(bytes = "vec", tag = "4")]
     pub token: Vec<u8>,
-    /// The reader goes on sequentially: read ahead, and do not keep it in the page cache.
+    /// The reader goes on sequentially. Only a hint: datanodes go by the size of a read.
     #[prost(bool, tag = "5")]
     pub sequential: bool,
 }
