@@ -45,6 +45,19 @@ const PIECE_BYTES: usize = 1 << 20;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest file name of a checkpoint.
 const NAME_BYTES_MAX: usize = 64;
+/// Builds in a row that give way to sends. Each lets the log grow by `snapshot_every_entries`: a member that is dead or
+/// too slow must not fill the leader's disk.
+const BUILDS_POSTPONED_MAX: u64 = 16;
+
+/// The sends of the newest checkpoint.
+#[derive(Default)]
+pub(super) struct Sends {
+    /// Each has a clone in its handle, which goes however the send ends.
+    hold: Arc<()>,
+    /// One ran at the last build: its receiver gets until the next to fetch the log that has piled up.
+    was_held: bool,
+    builds_postponed: u64,
+}
 
 /// The header of one piece; its bytes are the frame's payload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,16 +80,30 @@ pub(super) struct Piece {
 }
 
 /// Makes a checkpoint of the state as it is now, and removes older ones.
+///
+/// While the newest one is being sent, answers with that one instead: its receiver needs its files, and then the log behind it.
+/// The library purges nothing for a snapshot that it knows, and asks again after `snapshot_every_entries`. This is decided
+/// here, within the turn, and not in `try_create_snapshot_builder`, after which a send could still begin.
 pub(super) async fn build(state: &Arc<State>) -> io::Result<Snapshot> {
     let state = state.clone();
     blocking(move || {
-        let _turn = state.snapshots_turn();
-        checkpoint(&state)
+        let mut sends = state.snapshots_turn();
+        let is_held = Arc::strong_count(&sends.hold) > 1;
+        let was_held = std::mem::replace(&mut sends.was_held, is_held);
+        if (is_held || was_held)
+            && sends.builds_postponed < BUILDS_POSTPONED_MAX
+            && let Some(held) = newest(&state, None)?
+        {
+            sends.builds_postponed += 1;
+            return Ok(held);
+        }
+        checkpoint(&state, &mut sends)
     })
     .await
 }
 
-fn checkpoint(state: &State) -> io::Result<Snapshot> {
+fn checkpoint(state: &State, sends: &mut Sends) -> io::Result<Snapshot> {
+    *sends = Sends::default();
     let root = state.directory().join("snapshots");
     let building = root.join("building");
     remove_if_there(&building)?;
@@ -95,30 +122,35 @@ fn checkpoint(state: &State) -> io::Result<Snapshot> {
         meta,
         snapshot: SnapshotHandle {
             directory: finished,
+            hold: None,
         },
     })
 }
 
-/// The newest finished checkpoint, if there is one.
+/// The newest finished checkpoint, if there is one, to be sent: its handle postpones builds. A build that is under way ends first.
 pub(super) async fn current(state: &Arc<State>) -> io::Result<Option<Snapshot>> {
     let state = state.clone();
     blocking(move || {
-        let _turn = state.snapshots_turn();
-        let root = state.directory().join("snapshots");
-        let mut newest: Option<u64> = None;
-        for entry in std::fs::read_dir(&root)? {
-            let name = entry?.file_name();
-            newest = newest.max(name.to_str().and_then(|name| name.parse().ok()));
-        }
-        let Some(index) = newest else { return Ok(None) };
-        let directory = root.join(index.to_string());
-        let meta = meta_of(&directory)?;
-        Ok(Some(Snapshot {
-            meta,
-            snapshot: SnapshotHandle { directory },
-        }))
+        let sends = state.snapshots_turn();
+        newest(&state, Some(sends.hold.clone()))
     })
     .await
+}
+
+fn newest(state: &State, hold: Option<Arc<()>>) -> io::Result<Option<Snapshot>> {
+    let root = state.directory().join("snapshots");
+    let mut newest: Option<u64> = None;
+    for entry in std::fs::read_dir(&root)? {
+        let name = entry?.file_name();
+        newest = newest.max(name.to_str().and_then(|name| name.parse().ok()));
+    }
+    let Some(index) = newest else { return Ok(None) };
+    let directory = root.join(index.to_string());
+    let meta = meta_of(&directory)?;
+    Ok(Some(Snapshot {
+        meta,
+        snapshot: SnapshotHandle { directory, hold },
+    }))
 }
 
 fn meta_of(directory: &Path) -> io::Result<SnapshotMeta> {
@@ -287,6 +319,7 @@ impl Receiver {
             meta: piece.meta,
             snapshot: SnapshotHandle {
                 directory: incoming,
+                hold: None,
             },
         }))
     }
@@ -357,7 +390,7 @@ pub(super) async fn install(
 ) -> io::Result<()> {
     let (state, meta) = (state.clone(), meta.clone());
     blocking(move || {
-        let _turn = state.snapshots_turn();
+        let mut sends = state.snapshots_turn();
         expect_meta(&handle.directory, &meta)?;
         let root = state.directory().join("snapshots");
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
@@ -365,7 +398,7 @@ pub(super) async fn install(
         let disk = state.disk();
         state.replace(|path| disk.rename(&handle.directory, path))?;
         // The library asks for the current snapshot from now on.
-        checkpoint(&state).map(|_| ())
+        checkpoint(&state, &mut sends).map(|_| ())
     })
     .await
 }

@@ -42,7 +42,7 @@ pub struct State {
     directory: PathBuf,
     options: StoreOptions,
     /// Held on a thread for blocking work while a snapshot is built, installed or looked for.
-    snapshots: Mutex<()>,
+    snapshots: Mutex<snapshot::Sends>,
     /// Held for a look only; readers keep their own reference, so that a snapshot may take over meanwhile.
     store: Mutex<(u64, Arc<Store>)>,
     /// What apply reached; its only sender is the state machine.
@@ -132,7 +132,7 @@ impl State {
     }
 
     /// Snapshots share directories: whoever changes or lists those waits here for the one before. Blocks.
-    pub(super) fn snapshots_turn(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn snapshots_turn(&self) -> MutexGuard<'_, snapshot::Sends> {
         lock(&self.snapshots)
     }
 

@@ -116,6 +116,8 @@ impl fmt::Display for Member {
 pub struct SnapshotHandle {
     /// Directory that holds the snapshot's files.
     pub directory: std::path::PathBuf,
+    /// In a snapshot to be sent: while this lives, the next checkpoint and its purge of the log are postponed.
+    pub hold: Option<std::sync::Arc<()>>,
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! the log begins where it ends.
 
 mod pieces;
+mod sending;
 mod stopping;
 mod stopping_disk;
 mod together;
