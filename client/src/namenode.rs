@@ -317,10 +317,11 @@ impl Namenode {
         subject: &Subject,
         kind: QueryKind,
         caller: Caller,
+        freshness: Freshness,
     ) -> Result<QueryResult> {
         let request = QueryRequest {
             caller,
-            freshness: Freshness::Linearizable as i32,
+            freshness: freshness as i32,
             session: self.feed.session(),
             kind: Some(kind),
         };

@@ -1,10 +1,10 @@
-//! Questions about the namespace. All are linearizable and cancel-safe.
+//! Questions about the namespace. All are cancel-safe, and linearizable unless their name says stale.
 
 use std::collections::VecDeque;
 
 use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::query::{
-    Access, Extents, FilesystemSpace, GetXattr, List, ListXattrs, Listing, ListingEntry,
+    Access, Extents, FilesystemSpace, Freshness, GetXattr, List, ListXattrs, Listing, ListingEntry,
     LocatedExtents, QueryKind, QueryResult, Stat, Statfs,
 };
 
@@ -18,18 +18,35 @@ const PAGE_ENTRIES: u32 = 1000;
 impl FileSystem {
     /// Attributes; a symbolic link at the end is followed.
     pub async fn stat(&self, place: impl Into<Place>) -> Result<Attributes> {
-        self.attributes(place.into(), true).await
+        self.attributes(place.into(), true, Freshness::Linearizable)
+            .await
     }
 
     /// Attributes; a symbolic link at the end is what they are about.
     pub async fn stat_link(&self, place: impl Into<Place>) -> Result<Attributes> {
-        self.attributes(place.into(), false).await
+        self.attributes(place.into(), false, Freshness::Linearizable)
+            .await
     }
 
-    async fn attributes(&self, place: Place, follow: bool) -> Result<Attributes> {
+    /// As [`FileSystem::stat`], from what one namenode has applied: it asks no other, so it needs no quorum. The answer may be of any age, and
+    /// older than this client's own changes. A directory that is delegated to another client is recalled first, which does need a quorum.
+    pub async fn stat_stale(&self, place: impl Into<Place>) -> Result<Attributes> {
+        self.attributes(place.into(), true, Freshness::Stale).await
+    }
+
+    async fn attributes(
+        &self,
+        place: Place,
+        follow: bool,
+        freshness: Freshness,
+    ) -> Result<Attributes> {
         let (location, subject) = place.resolve()?;
         match self
-            .query(&subject, QueryKind::Stat(Stat { location, follow }))
+            .query_with(
+                &subject,
+                QueryKind::Stat(Stat { location, follow }),
+                freshness,
+            )
             .await?
         {
             QueryResult::Attributes(attributes) => Ok(attributes),
@@ -60,6 +77,7 @@ impl FileSystem {
             entries,
             start_after,
             more: true,
+            freshness: Freshness::Linearizable,
         })
     }
 
@@ -165,9 +183,19 @@ impl FileSystem {
     }
 
     pub(crate) async fn query(&self, subject: &Subject, kind: QueryKind) -> Result<QueryResult> {
+        self.query_with(subject, kind, Freshness::Linearizable)
+            .await
+    }
+
+    async fn query_with(
+        &self,
+        subject: &Subject,
+        kind: QueryKind,
+        freshness: Freshness,
+    ) -> Result<QueryResult> {
         self.core()
             .namenode
-            .query(subject, kind, self.asker())
+            .query(subject, kind, self.asker(), freshness)
             .await
     }
 }
@@ -184,9 +212,17 @@ pub struct Directory {
     entries: VecDeque<ListingEntry>,
     start_after: Vec<u8>,
     more: bool,
+    freshness: Freshness,
 }
 
 impl Directory {
+    /// Further pages may be of any age, as the answer of [`FileSystem::stat_stale`].
+    #[must_use]
+    pub fn stale(mut self) -> Self {
+        self.freshness = Freshness::Stale;
+        self
+    }
+
     /// The next entry; `None` after the last. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<ListingEntry>> {
         while self.entries.is_empty() && self.more {
@@ -196,8 +232,10 @@ impl Directory {
                 limit: PAGE_ENTRIES,
                 attributes: self.attributes,
             };
-            let QueryResult::Listing(page) =
-                self.fs.query(&self.subject, QueryKind::List(list)).await?
+            let QueryResult::Listing(page) = self
+                .fs
+                .query_with(&self.subject, QueryKind::List(list), self.freshness)
+                .await?
             else {
                 return Err(Error::unexpected(&self.subject));
             };

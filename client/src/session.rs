@@ -12,7 +12,7 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::{
     CloseSession, Commit, CommitExtent, InodeOutcome, OperationKind, OutcomeKind,
 };
-use cairn_protocol::messages::query::{QueryKind, QueryResult, Stat};
+use cairn_protocol::messages::query::{Freshness, QueryKind, QueryResult, Stat};
 use cairn_protocol::messages::session::{
     KeepAliveReply, KeepAliveRequest, MutateReply, MutateRequest, OpenSessionReply,
     OpenSessionRequest,
@@ -266,7 +266,11 @@ impl Sessions {
                 location: location.clone(),
                 follow: true,
             });
-            match self.namenode.query(subject, stat, caller.clone()).await {
+            match self
+                .namenode
+                .query(subject, stat, caller.clone(), Freshness::Linearizable)
+                .await
+            {
                 Ok(QueryResult::Attributes(attributes)) => inodes.push(attributes.inode),
                 Ok(_) => return Err(Error::unexpected(subject)),
                 // An earlier operation of the transaction makes it, or the operation itself tells that it is not there.

@@ -9,6 +9,7 @@ use cairn_daemon::config::{
 use cairn_protocol::messages::common::ClusterSettings;
 use serde::Deserialize;
 
+use crate::consensus::CLOCK_DRIFT_MAX;
 use crate::consensus::group::GroupOptions;
 use crate::controllers::ControllerOptions;
 use crate::store::StoreOptions;
@@ -182,6 +183,10 @@ pub struct RaftSettings {
     /// … and this (default 900ms), which is also how long a leader may be silent before its followers stand.
     #[serde(with = "cairn_daemon::config::duration")]
     pub election_timeout_max: Duration,
+    /// For so long after a quorum heard it the leader answers reads alone, trusting its clock (ADR 15). Default 0s (never), at most half of
+    /// `election_timeout_min`.
+    #[serde(with = "cairn_daemon::config::duration")]
+    pub read_lease: Duration,
     /// A snapshot after so many log entries. Default 50000, at least 100.
     pub snapshot_every_entries: u64,
 }
@@ -193,6 +198,7 @@ impl Default for RaftSettings {
             heartbeat_interval: options.heartbeat_interval,
             election_timeout_min: options.election_timeout_min,
             election_timeout_max: options.election_timeout_max,
+            read_lease: options.read_lease,
             snapshot_every_entries: options.snapshot_every_entries,
         }
     }
@@ -325,7 +331,12 @@ impl NamenodeConfig {
                 found,
             ));
         }
-        Ok(())
+        in_range(
+            "raft.read_lease",
+            "at most half of election_timeout_min",
+            raft.read_lease <= raft.election_timeout_min / CLOCK_DRIFT_MAX,
+            duration::display(raft.read_lease),
+        )
     }
 
     pub(crate) fn group_options(&self) -> GroupOptions {
@@ -333,6 +344,7 @@ impl NamenodeConfig {
             heartbeat_interval: self.raft.heartbeat_interval,
             election_timeout_min: self.raft.election_timeout_min,
             election_timeout_max: self.raft.election_timeout_max,
+            read_lease: self.raft.read_lease,
             snapshot_every_entries: self.raft.snapshot_every_entries,
             entries_kept: self.raft.snapshot_every_entries / 5,
         }

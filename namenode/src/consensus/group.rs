@@ -22,6 +22,7 @@ use super::clock::ClusterClock;
 use super::elections::Elections;
 use super::flusher;
 use super::incoming;
+use super::lease::LeaseGuard;
 use super::log_store::LogStore;
 use super::network::{self, Ballot, Network};
 use super::proposer::{Proposed, Proposer, ProposerHandle};
@@ -49,6 +50,8 @@ pub struct GroupOptions {
     pub election_timeout_min: Duration,
     /// … and this, which is also how long a leader may be silent before its followers stand.
     pub election_timeout_max: Duration,
+    /// For so long after a quorum heard it the leader answers reads without a round; zero for never.
+    pub read_lease: Duration,
     /// A snapshot (and a purge of the log) after so many entries.
     pub snapshot_every_entries: u64,
     /// Entries kept behind the snapshot for members that lag a little.
@@ -61,6 +64,7 @@ impl Default for GroupOptions {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout_min: Duration::from_millis(500),
             election_timeout_max: Duration::from_millis(900),
+            read_lease: Duration::ZERO,
             snapshot_every_entries: 50_000,
             entries_kept: 10_000,
         }
@@ -129,6 +133,7 @@ pub struct Group {
     room: Arc<Room>,
     /// When a leader was heard last, or this process began.
     heard: Arc<watch::Sender<Instant>>,
+    lease: LeaseGuard,
 }
 
 /// What a member is made of.
@@ -163,12 +168,17 @@ impl Group {
         } = parts;
         let config = options.raft_config()?;
         let room = Arc::new(Room::new());
-        let network = Network::new(id, peers.clone(), room.clone());
+        let heard = Arc::new(watch::Sender::new(Instant::now()));
+        let lease = LeaseGuard {
+            lease: options.read_lease,
+            heard: heard.subscribe(),
+        };
+        let network = Network::new(id, peers.clone(), room.clone(), lease.clone());
         let machine = StateMachine::new(state.clone());
         let raft = Raft::new(id, config, network, log, machine).await?;
         let clock = ClusterClock::new(clock);
         let (proposer, handle) = Proposer::new(raft.clone(), clock.clone(), room.clone());
-        let (reader, reader_handle) = Reader::new(raft.clone());
+        let (reader, reader_handle) = Reader::new(raft.clone(), options.read_lease);
         tasks.component("state-flusher", |stop| flusher::run(state.clone(), stop));
         tasks.component("proposer", |stop| proposer.run(stop));
         tasks.component("reader", |stop| reader.run(stop));
@@ -176,7 +186,6 @@ impl Group {
         tasks.component("room", |stop| {
             watched.watch(room_options, move || other_voters(id, &members), stop)
         });
-        let heard = Arc::new(watch::Sender::new(Instant::now()));
         let elections = Elections {
             id,
             raft: raft.clone(),
@@ -200,6 +209,7 @@ impl Group {
             receiver: Arc::default(),
             room,
             heard,
+            lease,
         })
     }
 
@@ -358,6 +368,7 @@ impl Group {
             }
             Method::RaftVote => {
                 let ballot: Ballot = incoming::decode_message(from, &request.payload)?;
+                self.lease.admit(&ballot)?;
                 let vote = if ballot.pre_vote {
                     self.raft.pre_vote(ballot.request).await
                 } else {

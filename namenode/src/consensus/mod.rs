@@ -2,7 +2,7 @@
 //!
 //! `log_store` keeps the log, `state` and `state_machine` the replicated state, `snapshot` carries it to members that lag,
 //! `network` carries everything else between members, and `incoming` checks it where it arrives;
-//! `elections` decides when this member stands, `clock` what entries are stamped with.
+//! `elections` decides when this member stands, `lease` when it must not, `clock` what entries are stamped with.
 //! [`group::Group`] is what the rest of the namenode sees: propose a command,
 //! wait for a linearizable read, watch leadership, change members.
 
@@ -12,6 +12,7 @@ pub mod feed;
 mod flusher;
 pub mod group;
 mod incoming;
+mod lease;
 pub mod log_store;
 mod network;
 mod proposer;
@@ -22,4 +23,5 @@ pub mod state;
 pub(crate) mod state_machine;
 pub mod types;
 
+pub(crate) use lease::CLOCK_DRIFT_MAX;
 pub(crate) use proposer::Proposed;

@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize as SerializeDerive};
 
+use super::lease::LeaseGuard;
 use super::room::Room;
 use super::snapshot;
 use super::state_machine::Snapshot;
@@ -50,15 +51,17 @@ pub struct Network {
     own_id: NodeId,
     peers: Peers,
     room: Arc<Room>,
+    lease: LeaseGuard,
 }
 
 impl Network {
     /// `peers` is shared with everything else that this namenode sends to other namenodes.
-    pub(super) fn new(own_id: NodeId, peers: Peers, room: Arc<Room>) -> Self {
+    pub(super) fn new(own_id: NodeId, peers: Peers, room: Arc<Room>, lease: LeaseGuard) -> Self {
         Self {
             own_id,
             peers,
             room,
+            lease,
         }
     }
 }
@@ -73,6 +76,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             address: Arc::from(node.address.as_str()),
             peers: self.peers.clone(),
             room: self.room.clone(),
+            lease: self.lease.clone(),
         }
     }
 }
@@ -85,6 +89,7 @@ pub struct Link {
     address: Arc<str>,
     peers: Peers,
     room: Arc<Room>,
+    lease: LeaseGuard,
 }
 
 impl Link {
@@ -184,6 +189,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             pre_vote: false,
             request,
         };
+        self.lease.admit(&ballot).map_err(rpc_error)?;
         self.call(Method::RaftVote, &ballot, option.hard_ttl())
             .await
     }
@@ -197,6 +203,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             pre_vote: true,
             request,
         };
+        self.lease.admit(&ballot).map_err(rpc_error)?;
         self.call(Method::RaftVote, &ballot, option.hard_ttl())
             .await
     }

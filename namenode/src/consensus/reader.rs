@@ -1,13 +1,13 @@
 //! Linearizable reads share their rounds: all that wait when a round begins are answered by it. One round asks a quorum
 //! whether this member still leads; who arrives while it runs waits for the next one, because only a round that began after a read
-//! was asked for proves anything to it.
+//! was asked for proves anything to it. Under a lease (see `lease`) a recent answer of a quorum stands for a new one.
 
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::rpc::RpcError;
+use openraft::LinearizerOption;
 use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -41,13 +41,14 @@ impl ReaderHandle {
 /// Runs the rounds.
 pub(super) struct Reader {
     raft: RaftHandle,
+    lease: Duration,
     queue: mpsc::Receiver<Answer>,
 }
 
 impl Reader {
-    pub fn new(raft: RaftHandle) -> (Self, ReaderHandle) {
+    pub fn new(raft: RaftHandle, lease: Duration) -> (Self, ReaderHandle) {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
-        (Self { raft, queue }, ReaderHandle { queue: sender })
+        (Self { raft, lease, queue }, ReaderHandle { queue: sender })
     }
 
     /// Runs until `stop` is cancelled.
@@ -64,7 +65,7 @@ impl Reader {
             let index = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
-                index = round(&self.raft) => index,
+                index = round(&self.raft, self.lease) => index,
             };
             for answer in waiting.drain(..) {
                 // Who does not wait any more does not mind.
@@ -74,9 +75,9 @@ impl Reader {
     }
 }
 
-async fn round(raft: &RaftHandle) -> Result<u64, RpcError> {
+async fn round(raft: &RaftHandle, lease: Duration) -> Result<u64, RpcError> {
     let no_quorum = || RpcError::new(ErrorCode::Unavailable, "no quorum of namenodes answers");
-    let asked = raft.get_read_linearizer(ReadPolicy::ReadIndex);
+    let asked = raft.get_read_linearizer(LinearizerOption::new(Some(lease), true));
     let Ok(answer) = tokio::time::timeout(ROUND_TIMEOUT, asked).await else {
         return Err(no_quorum());
     };

@@ -46,6 +46,10 @@ pub struct ClusterOptions {
     pub reclaim_grace: Duration,
     /// When a silent client loses its open chunks.
     pub session_ttl: Duration,
+    /// Whether every close syncs.
+    pub sync_on_close: bool,
+    /// How long a leader answers reads alone.
+    pub read_lease: Duration,
     /// Log entries between snapshots.
     pub snapshot_every_entries: u64,
     /// Space that datanodes leave free.
@@ -84,6 +88,8 @@ impl Default for ClusterOptions {
             datanode_dead_after: Duration::from_secs(2),
             reclaim_grace: Duration::from_millis(200),
             session_ttl: Duration::from_secs(10),
+            sync_on_close: false,
+            read_lease: Duration::ZERO,
             snapshot_every_entries: 1_000,
             reserve: ByteSize::mib(64),
             datanode_disk: None,
@@ -259,6 +265,8 @@ impl MiniCluster {
         config.cluster.datanode_dead_after = self.options.datanode_dead_after;
         config.cluster.reclaim_grace = self.options.reclaim_grace;
         config.cluster.session_ttl = self.options.session_ttl;
+        config.cluster.sync_on_close = self.options.sync_on_close;
+        config.raft.read_lease = self.options.read_lease;
         config.raft.snapshot_every_entries = self.options.snapshot_every_entries;
         config
     }

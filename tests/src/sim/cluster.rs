@@ -175,7 +175,7 @@ impl Cluster {
         config.cluster.session_ttl = self.options.session_ttl;
         config.cluster.datanode_sync_interval = self.options.sync_interval;
         config.balance_threshold = self.options.balance_threshold;
-        config.raft.snapshot_every_entries = self.options.snapshot_every_entries;
+        config.raft = self.options.raft.clone();
         let machine = NamenodeMachine {
             disk: SimDisk::new(),
             running: Slot::default(),

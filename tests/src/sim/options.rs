@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_client::Timeouts;
 use cairn_datanode::DatanodeConfig;
+use cairn_namenode::config::RaftSettings;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -19,7 +20,7 @@ pub(crate) struct Options {
     pub(crate) reclaim_grace: Duration,
     pub(crate) datanode_dead_after: Duration,
     pub(crate) idle_chunk_max: Duration,
-    pub(crate) snapshot_every_entries: u64,
+    pub(crate) raft: RaftSettings,
     /// For the windows of a datanode's write streams.
     pub(crate) write_memory: u64,
     /// One more namenode, which waits to take the place of another.
@@ -53,7 +54,10 @@ impl Options {
             reclaim_grace: Duration::from_millis(500),
             datanode_dead_after: Duration::from_millis(1500),
             idle_chunk_max: Duration::from_secs(3),
-            snapshot_every_entries: 100,
+            raft: RaftSettings {
+                snapshot_every_entries: 100,
+                ..RaftSettings::default()
+            },
             write_memory: 256 << 20,
             spare: false,
             liar: false,
@@ -100,7 +104,10 @@ impl Options {
             session_ttl: millis(rng, 1500, 6000),
             reclaim_grace: millis(rng, 0, 1500),
             idle_chunk_max: millis(rng, 300, 4000),
-            snapshot_every_entries: rng.random_range(100..400),
+            raft: RaftSettings {
+                snapshot_every_entries: rng.random_range(100..400),
+                ..RaftSettings::default()
+            },
             spare: rng.random_bool(0.4),
             disk_bytes: 512 << 20,
             balance_threshold: rng.random_range(1..=4),
@@ -113,12 +120,15 @@ impl Options {
         self.segment_bytes = rng.random_range(5..=16) * 4096;
     }
 
-    /// A client that lies; and the smallest windows with memory for few of them, so that pipelines cross with full buffers.
+    /// A client that lies; and the smallest windows with memory for few of them, so that pipelines cross with full buffers; a read lease.
     pub(crate) fn draw_hardships(&mut self, rng: &mut StdRng) {
         self.liar = rng.random_bool(0.25);
         if rng.random_bool(0.25) {
             self.write_window = 1 << 20;
             self.write_memory = rng.random_range(4..=8) << 20;
+        }
+        if rng.random_bool(0.25) {
+            self.raft.read_lease = self.raft.election_timeout_min / 2;
         }
     }
 }

@@ -3,11 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::{FileSystem, WriteOptions};
-use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{IfExists, RenameMode};
+use cairn_protocol::messages::query::{
+    Freshness, QueryKind, QueryReply, QueryRequest, QueryResult, Stat,
+};
+use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers};
+use cairn_protocol::{ErrorCode, Method};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use tokio::task::JoinSet;
 
@@ -182,4 +188,56 @@ async fn without_a_majority_nothing_is_acknowledged_and_with_it_all_goes_on() {
         ErrorCode::AlreadyExists
     );
     cluster.check(&fs).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_majority_stale_reads_are_answered() {
+    let mut cluster = MiniCluster::start(ClusterOptions::of_namenodes(3))
+        .await
+        .unwrap();
+    let fs = cluster.client().await.unwrap();
+    let made = fs.mkdir("/known", 0o755).await.unwrap();
+    cluster.wait_equal_states().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    cluster.kill_namenode(leader).await;
+    cluster.kill_namenode((leader + 1) % 3).await;
+    assert_eq!(fs.stat_stale("/known").await.unwrap().inode, made.inode);
+    let mut root = fs.list("/", false).unwrap().stale();
+    assert_eq!(root.next().await.unwrap().unwrap().inode, made.inode);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_answers_a_linearizable_query_with_what_was_just_acknowledged() {
+    let mut cluster = MiniCluster::start(ClusterOptions::of_namenodes(3))
+        .await
+        .unwrap();
+    let fs = cluster.client().await.unwrap();
+    let hello = Hello::new("client", Some(fs.cluster_id()), 0);
+    let peers = Peers::new(hello, ConnectionOptions::default());
+    for round in 0..ROUNDS {
+        let follower = &cluster.addresses()[(cluster.leader().await.unwrap() + 1) % 3];
+        let path = format!("/{round}");
+        let made = fs.mkdir(path.as_str(), 0o755).await.unwrap();
+        let request = QueryRequest {
+            freshness: Freshness::Linearizable.into(),
+            kind: Some(QueryKind::Stat(Stat {
+                location: Location::path(path.as_str()),
+                follow: false,
+            })),
+            ..QueryRequest::default()
+        };
+        let answers = async || {
+            let (method, limit) = (Method::Query.into(), Duration::from_secs(30));
+            let asked =
+                peers.call_typed::<QueryReply>(follower, method, &request, Bytes::new(), limit);
+            match asked.await.map(|(reply, _)| reply.result) {
+                Ok(Some(QueryResult::Attributes(found))) => assert_eq!(found.inode, made.inode),
+                // An election may come between. A stale answer is `NotFound`, and has no second try.
+                Err(error) if error.code().is_retryable() => anyhow::bail!("{error}"),
+                other => panic!("{other:?}"),
+            }
+            anyhow::Ok(())
+        };
+        cluster.until("a follower answers", answers).await.unwrap();
+    }
 }

@@ -119,22 +119,32 @@ fn seed() -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_under_failover_is_linearizable() {
+    check_history(Duration::ZERO).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_history_under_failover_is_linearizable_with_a_read_lease() {
+    check_history(Duration::from_millis(250)).await.unwrap();
+}
+
+async fn check_history(read_lease: Duration) -> anyhow::Result<()> {
     let seed = seed();
     println!("DFS_SEED={seed}");
     let mut rng = StdRng::seed_from_u64(seed);
     // Readers of replaced files may be slow: their bytes stay.
     let options = ClusterOptions {
         namenodes: 3,
+        read_lease,
         reclaim_grace: Duration::from_secs(60),
         ..ClusterOptions::default()
     };
-    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let mut cluster = MiniCluster::start(options).await?;
     let done = Arc::new(AtomicUsize::new(0));
     let faults_over = Arc::new(AtomicBool::new(false));
     let clock = Arc::new(Clock(Instant::now()));
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
-        let fs = cluster.client().await.unwrap();
+        let fs = cluster.client().await?;
         let rng = StdRng::seed_from_u64(rng.random());
         let shared = (done.clone(), faults_over.clone());
         clients.spawn(act(fs, client, rng, clock.clone(), shared));
@@ -144,19 +154,19 @@ async fn a_history_under_failover_is_linearizable() {
         cluster
             .eventually(|| (done.load(Ordering::SeqCst) >= target).then_some(()))
             .await
-            .unwrap();
+            .expect("clients go on");
     };
     progress(&cluster, 40).await;
-    let leader = cluster.leader().await.unwrap();
+    let leader = cluster.leader().await?;
     cluster.kill_namenode(leader).await;
     progress(&cluster, 40).await;
-    cluster.start_namenode(leader).await.unwrap();
-    let operator = cluster.client().await.unwrap();
-    operator.transfer_leadership(None).await.unwrap();
+    cluster.start_namenode(leader).await?;
+    let operator = cluster.client().await?;
+    operator.transfer_leadership(None).await?;
     progress(&cluster, 40).await;
-    let leader = cluster.leader().await.unwrap();
+    let leader = cluster.leader().await?;
     cluster.kill_namenode(leader).await;
-    cluster.start_namenode(leader).await.unwrap();
+    cluster.start_namenode(leader).await?;
     progress(&cluster, 40).await;
     faults_over.store(true, Ordering::SeqCst);
     let mut history: Vec<Call<(Deed, Seen)>> =
@@ -173,6 +183,7 @@ async fn a_history_under_failover_is_linearizable() {
         }
         panic!("the history is not linearizable: DFS_SEED={seed}");
     }
-    cluster.wait_equal_states().await.unwrap();
-    cluster.check(&operator).await.unwrap();
+    cluster.wait_equal_states().await?;
+    cluster.check(&operator).await?;
+    Ok(())
 }

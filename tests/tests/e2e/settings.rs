@@ -56,6 +56,11 @@ fn values_without_or_with_bad_units_are_refused() {
         "directory = \"/x\"\nnamenodes = [\"a:1\", \"b:1\"]",
     )
     .fails(1, "one, three or five");
+    check(
+        "namenode",
+        "directory = \"/x\"\n[raft]\nread_lease = \"251ms\"",
+    )
+    .fails(1, "at most half of election_timeout_min");
 }
 
 #[test]

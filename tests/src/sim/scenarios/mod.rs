@@ -4,6 +4,7 @@ mod crossing;
 mod evidence;
 mod holders;
 mod leaders;
+mod lease;
 mod liar;
 mod outages;
 mod replicas;
@@ -56,6 +57,11 @@ const SCENARIOS: &[Scenario] = &[
     ),
     plain("late-delete-of-a-deposed-leader", leaders::late_delete),
     plain("ids-of-two-leaders", leaders::ids_of_two_leaders),
+    Scenario {
+        name: "followers-restart-under-a-lease",
+        options: lease::options,
+        story: lease::followers_restart,
+    },
     plain("leader-dies", outages::leader_dies),
     Scenario {
         name: "leader-vanishes",
