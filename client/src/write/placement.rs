@@ -117,7 +117,12 @@ impl Placement {
                     epoch,
                     length,
                 });
-                core.sessions.mutate(subject, back).await?;
+                match core.sessions.mutate(subject, back).await {
+                    // Taken from a client that slept, or even dropped: that is no reason to give its bytes up.
+                    Err(error) if lost_the_chunk(&error) || error.code() == ErrorCode::NotFound => {
+                    }
+                    returned => drop(returned?),
+                }
                 whole = true;
                 continue;
             }

@@ -108,7 +108,14 @@ fn check_chunk<'c>(
         .is_some_and(|(chunk, epoch, _)| (*chunk, *epoch) == (piece.chunk, piece.epoch));
     if !same {
         let id = ChunkId(piece.chunk);
-        let chunk = chunks::load(txn, id)?;
+        let existed = (1..txn.cluster().next_chunk).contains(&id.0);
+        let chunk = match chunks::load(txn, id) {
+            // Only sealed chunks are dropped. `NotFound` would tell a writer that slept that its file is gone: it would give its bytes up.
+            Err(OpError::Failure(failure)) if existed && failure.code == ErrorCode::NotFound => {
+                return Err(OpError::new(ErrorCode::Sealed, failure.message));
+            }
+            loaded => loaded?,
+        };
         chunks::check_writer(id, &chunk, ctx.session, piece.epoch.into())?;
         *checked = Some((piece.chunk, piece.epoch, chunk));
     }

@@ -211,7 +211,11 @@ fn a_chunk_goes_when_its_last_byte_went_and_the_grace_is_over() {
     assert_eq!(datanode.unwrap().replica_count, 0);
     cluster.check();
     let late = cluster.commit(1, file, vec![run(chunk, 1, 200, 1)], CommitPlace::At);
-    assert_eq!(code(late), Some(ErrorCode::NotFound));
+    assert_eq!(code(late), Some(ErrorCode::Sealed), "its writer goes on");
+    for never in [0, chunk + 1] {
+        let made_up = cluster.commit(1, file, vec![run(never, 1, 0, 1)], CommitPlace::At);
+        assert_eq!(code(made_up), Some(ErrorCode::NotFound));
+    }
 }
 
 #[test]
