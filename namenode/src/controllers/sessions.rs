@@ -181,13 +181,31 @@ pub(super) async fn run(
                 // Keep-alives are refused while no majority answers: that is nobody's fault.
                 renew_all(&controllers)?;
             } else {
-                expire(&controllers, now, stalled).await?;
+                let work = expire(&controllers, now, stalled);
+                if stalls_during(&mut pulse, options.interval, work).await? {
+                    renew_all(&controllers)?;
+                }
             }
-            // Waiting for proposals is not sleeping: what counts is whether keep-alives could come in.
-            pulse.beat(Instant::now());
         }
     })
     .await
+}
+
+/// Does `work`; true if this process slept meanwhile. Waiting for proposals is not sleeping, for keep-alives come in: the pulse goes on.
+async fn stalls_during(
+    pulse: &mut Pulse,
+    interval: Duration,
+    work: impl Future<Output = Result<(), StoreError>>,
+) -> Result<bool, StoreError> {
+    let mut work = std::pin::pin!(work);
+    let mut stalled = false;
+    loop {
+        let done = tokio::time::timeout(interval, work.as_mut()).await;
+        stalled |= pulse.beat(Instant::now());
+        if let Ok(result) = done {
+            return result.map(|()| stalled);
+        }
+    }
 }
 
 fn renew_all(controllers: &Controllers) -> Result<(), StoreError> {
@@ -300,7 +318,7 @@ async fn end(controllers: &Controllers, term: u64, id: SessionId) {
 mod tests {
     use std::time::Duration;
 
-    use super::{COURTESY, Instant, SessionId, Sessions};
+    use super::{COURTESY, Instant, Pulse, SessionId, Sessions, stalls_during};
 
     const TTL: Duration = Duration::from_secs(30);
 
@@ -350,6 +368,22 @@ mod tests {
         assert_eq!(sessions.expired(now + TTL, 9), [renewed]);
         sessions.forget(renewed);
         assert_eq!(sessions.expired(now + COURTESY, 9), [late]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_during_a_proposal_is_noticed_and_a_slow_proposal_is_none() {
+        let interval = Duration::from_secs(1);
+        let mut pulse = Pulse::new(Instant::now(), interval, interval);
+        let slow = async {
+            tokio::time::sleep(TTL).await;
+            Ok(())
+        };
+        assert!(!stalls_during(&mut pulse, interval, slow).await.unwrap());
+        let asleep = async {
+            tokio::time::advance(TTL).await;
+            Ok(())
+        };
+        assert!(stalls_during(&mut pulse, interval, asleep).await.unwrap());
     }
 
     #[test]

@@ -24,8 +24,8 @@ pub(super) struct Soft {
     /// The term that it belongs to; 0 before the first.
     pub term: u64,
     pub rng: StdRng,
-    /// When this leader took over the current token key, or made it.
-    pub keys_since: Option<Instant>,
+    /// The id of the current token key, and when this leader first saw it.
+    pub keys_since: Option<(u32, Instant)>,
     pub datanodes: Registry,
     pub sessions: Sessions,
     /// Sessions whose expiry has been proposed.

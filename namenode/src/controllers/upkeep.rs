@@ -2,6 +2,7 @@
 //! behind the cluster's time is told.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::DatanodeAdminState;
@@ -16,6 +17,10 @@ use crate::store::{Read, StoreError};
 
 /// Looks of the other loops for one of this.
 const INTERVALS: u32 = 4;
+
+/// So long a leader must have seen a key before it believes the key's date, for dates jump. Tokens of the previous key, which a
+/// rotation forgets, have expired by then, even if time passes at half its pace (ADR 14).
+const KEY_SEEN_MIN: Duration = Duration::from_secs(40 * 60);
 
 /// Looks until `stop`.
 pub(super) async fn run(
@@ -82,6 +87,11 @@ impl Soft {
     }
 }
 
+/// `age` is by the cluster's time and outlasts terms; `seen` is by this leader's monotonic clock.
+fn is_key_due(age: Duration, seen: Duration, life: Duration) -> bool {
+    seen >= life || (age >= life && seen >= KEY_SEEN_MIN)
+}
+
 async fn rotate_keys(controllers: &Controllers) -> Result<(), StoreError> {
     let now = Instant::now();
     let store = controllers.store();
@@ -89,18 +99,18 @@ async fn rotate_keys(controllers: &Controllers) -> Result<(), StoreError> {
     let Some(current) = cluster.keys.first() else {
         return Ok(());
     };
-    let (term, secret) = {
+    let age = Duration::from_nanos(controllers.now_ns(&cluster).saturating_sub(current.made_ns));
+    let secret = {
         let Some(mut soft) = controllers.soft() else {
             return Ok(());
         };
-        let age = soft
-            .keys_since
-            .map(|since| now.saturating_duration_since(since));
-        if age.is_none_or(|age| age < controllers.options.rotate_keys_after) {
-            soft.keys_since.get_or_insert(now);
+        soft.keys_since = soft.keys_since.filter(|(id, _)| *id == current.id);
+        let (_, since) = *soft.keys_since.get_or_insert((current.id, now));
+        let seen = now.saturating_duration_since(since);
+        if !is_key_due(age, seen, controllers.options.rotate_keys_after) {
             return Ok(());
         }
-        (soft.term, new_secret(&mut soft.rng))
+        new_secret(&mut soft.rng)
     };
     let Some(secret) = secret else {
         tracing::error!("the system has no random bytes for a token key");
@@ -111,11 +121,8 @@ async fn rotate_keys(controllers: &Controllers) -> Result<(), StoreError> {
         current_id: current.id,
     });
     let answer = controllers.group.propose(command).await;
-    if matches!(&answer, Ok(proposed) if proposed.outcome.code == 0)
-        && let Some(mut soft) = controllers.soft_of(term)
-    {
+    if matches!(&answer, Ok(proposed) if proposed.outcome.code == 0) {
         tracing::info!(previous = current.id, "token keys changed");
-        soft.keys_since = Some(now);
     }
     Ok(())
 }
@@ -141,4 +148,18 @@ fn new_secret(_: &mut impl Rng) -> Option<[u8; 32]> {
 #[cfg(cairn_sim)]
 fn new_secret(rng: &mut impl Rng) -> Option<[u8; 32]> {
     Some(rng.random())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, KEY_SEEN_MIN, is_key_due};
+
+    #[test]
+    fn a_key_ages_across_terms_but_no_date_ends_one_that_was_just_made() {
+        let day = Duration::from_secs(24 * 3600);
+        assert!(is_key_due(day, KEY_SEEN_MIN, day));
+        assert!(!is_key_due(day / 2, KEY_SEEN_MIN, day));
+        assert!(!is_key_due(day * 365, KEY_SEEN_MIN / 2, day));
+        assert!(is_key_due(day / 2, day, day), "time at half its pace");
+    }
 }
