@@ -134,6 +134,7 @@ impl Load {
             caller: Caller::default(),
             operation: Operation::from(kind),
             placement: None,
+            ..ClientCommand::default()
         };
         CommandKind::Client(client).into()
     }

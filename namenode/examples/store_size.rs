@@ -155,6 +155,7 @@ impl Load {
             caller: superuser(),
             operation: Operation::from(operation),
             placement,
+            ..ClientCommand::default()
         };
         self.pending.push(CommandKind::Client(client).into());
         if self.pending.len() >= BATCH {

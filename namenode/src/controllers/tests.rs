@@ -435,6 +435,7 @@ impl World {
             caller: Caller::default(),
             operation: Operation::from(kind),
             placement,
+            ..ClientCommand::default()
         };
         let outcome = self.command(CommandKind::Client(command)).await;
         outcome.value.unwrap().kind.unwrap()
@@ -979,6 +980,62 @@ async fn no_datanode_takes_more_copies_at_once_than_it_may() {
         })
         .await;
     assert!(most > 0, "copies are made");
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn chunks_with_one_replica_are_copied_before_those_with_two() {
+    let options = ControllerOptions {
+        copies_max: 1,
+        ..ControllerOptions::default()
+    };
+    let mut world = World::with_options(3, 600_000, options).await;
+    let mut chunks = Vec::new();
+    for number in 0..7 {
+        let ChunkGrant { chunk, epoch, .. } = world.write_file(&format!("/f{number}")).await;
+        world
+            .command(CommandKind::SealOpenChunk(SealOpenChunk { chunk, epoch }))
+            .await;
+        world.until("sealed", |world| world.is_well(chunk)).await;
+        chunks.push(chunk);
+    }
+    let lose = |datanode: u64, lost: &[u64]| {
+        let mut replicas = world.datanodes[&datanode].replicas.lock().unwrap();
+        for chunk in lost {
+            let state = replicas.by_chunk.remove(chunk).unwrap();
+            replicas.changed.push(ReplicaState {
+                gone: true,
+                ..state
+            });
+        }
+    };
+    // The urgent ones are neither the oldest nor the youngest.
+    let urgent = &chunks[3..5];
+    lose(1, &chunks);
+    lose(2, urgent);
+    world
+        .until("all are whole again", |world| {
+            let is_whole = |chunk: &u64| {
+                (1..=3).all(|at| world.replica(at, *chunk).is_some()) && world.is_well(*chunk)
+            };
+            chunks.iter().all(is_whole)
+        })
+        .await;
+    // Incarnations are given in the order in which copies begin: seven first ones, and two second ones.
+    let made = chunks
+        .iter()
+        .map(|chunk| (1, *chunk))
+        .chain(urgent.iter().map(|chunk| (2, *chunk)));
+    let mut made: Vec<_> = made
+        .map(|(at, chunk)| world.replica(at, chunk).unwrap())
+        .collect();
+    made.sort_by_key(|replica| replica.incarnation);
+    let order: Vec<u64> = made.iter().map(|replica| replica.chunk).collect();
+    // One copy may have begun before the other losses were looked at.
+    assert!(
+        urgent.iter().all(|chunk| order[..3].contains(chunk)),
+        "{urgent:?} in {order:?}"
+    );
     world.stop().await;
 }
 

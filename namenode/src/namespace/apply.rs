@@ -95,6 +95,8 @@ fn apply_client(
         session: command.session.into(),
         inode: None,
         no_growth,
+        checked_inode: (command.checked_inode != 0).then_some(InodeId(command.checked_inode)),
+        extents_max: (command.extents_max != 0).then_some(command.extents_max),
     };
     let outcome = attempt(txn, |txn| apply_operation(txn, command, &ctx))?;
     let goes_on = outcome.code == ErrorCode::Delegated as u32;

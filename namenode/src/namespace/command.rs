@@ -112,6 +112,13 @@ pub struct ClientCommand {
     /// For AllocateChunk only: what the leader's placement chose.
     #[prost(message, optional, tag = "6")]
     pub placement: Option<Placement>,
+    /// For RemoveTree only: the inode that the leader found the caller may remove with all below it. 0: any will do.
+    #[prost(uint64, tag = "7")]
+    pub checked_inode: u64,
+    /// For Transaction and WriteBehind only: most extents that their operations may touch together, the writes of a
+    /// WriteBehind aside. 0: no limit.
+    #[prost(uint64, tag = "8")]
+    pub extents_max: u64,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.

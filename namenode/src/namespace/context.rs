@@ -35,6 +35,10 @@ pub struct Context {
     pub inode: Option<InodeId>,
     /// What needs more room fails.
     pub no_growth: bool,
+    /// The only tree that may be removed, if the leader has checked one.
+    pub checked_inode: Option<InodeId>,
+    /// Most extents that several operations may touch together.
+    pub extents_max: Option<u64>,
 }
 
 impl Context {
@@ -54,6 +58,8 @@ impl Context {
             session: SessionId(0),
             inode: None,
             no_growth: false,
+            checked_inode: None,
+            extents_max: None,
         }
     }
 }

@@ -185,6 +185,7 @@ pub(super) fn add_shared(
     put_record(txn, id, inode, added);
     let chunk_use = use_of(owner(id, inode), added);
     chunks::share_use(txn, chunk_of(added), &chunk_use, inode.replication)?;
+    txn.count_extents(1);
     inode.allocated += added.length;
     Ok(())
 }
@@ -246,6 +247,7 @@ fn cut_one(
         .collect();
     let gone_in_chunk = gone.offset_in_chunk..gone.offset_in_chunk + gone.length;
     chunks::release(txn, stamp, chunk_of(extent), &old, gone_in_chunk, &kept)?;
+    txn.count_extents(1);
     inode.allocated = inode.allocated.saturating_sub(gone.length);
     Ok(())
 }

@@ -43,6 +43,7 @@ pub(super) fn spread(
         );
         return Err(OpError::new(ErrorCode::TooLarge, message));
     }
+    txn.count_extents(found.len());
     let ids: BTreeSet<u64> = found.iter().map(|extent| extent.chunk).collect();
     for id in ids.into_iter().map(ChunkId) {
         let mut chunk = chunks::load(txn, id)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_protocol::ids::{ChunkId, Sequence, SessionId};
+use cairn_protocol::ids::{ChunkId, InodeId, Sequence, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::lock::SetLock;
 use cairn_protocol::messages::operation::{
@@ -39,6 +39,9 @@ const GROUPS_MAX: usize = 1024;
 const EVIDENCE_MAX: usize = 256;
 /// Extents looked at in one step of a sync.
 const SYNC_PAGE: u32 = 4096;
+/// Extents that the operations of one command may touch together: as many as the largest may alone. It goes into the command,
+/// so that an entry keeps its outcome when this changes.
+const COMMAND_EXTENTS_MAX: u64 = 65_536;
 
 /// How the names of gateways' sessions begin.
 const GATEWAY: &str = "gateway ";
@@ -212,6 +215,7 @@ impl NamenodeService {
             let message = "an operation that this version does not know";
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         }
+        let (mut checked_inode, mut extents_max) = (0, 0);
         let placement = match &operation.kind {
             Some(OperationKind::AllocateChunk(allocate)) => {
                 let placed = self.place(allocate);
@@ -230,8 +234,12 @@ impl NamenodeService {
                 let checked = self.check_remove_tree(&caller, &remove.location).await;
                 // A retry of what has happened finds no tree any more: apply answers it from memory.
                 if !self.is_remembered(request.session, request.sequence)? {
-                    checked?;
+                    checked_inode = checked?.map_or(0, |inode| inode.0);
                 }
+                None
+            }
+            Some(OperationKind::Transaction(_) | OperationKind::WriteBehind(_)) => {
+                extents_max = COMMAND_EXTENTS_MAX;
                 None
             }
             Some(OperationKind::SetLock(lock)) => {
@@ -251,6 +259,8 @@ impl NamenodeService {
             caller,
             operation,
             placement,
+            checked_inode,
+            extents_max,
         };
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
@@ -316,13 +326,14 @@ impl NamenodeService {
     }
 
     /// Apply detaches a tree in one step, so who may not remove something in it is found out before, page by page.
+    /// Answers which inode was checked; none for the superuser.
     async fn check_remove_tree(
         &self,
         caller: &Caller,
         location: &Location,
-    ) -> Result<(), RpcError> {
+    ) -> Result<Option<InodeId>, RpcError> {
         if caller.uid == 0 {
-            return Ok(());
+            return Ok(None);
         }
         self.group.linearize().await?;
         let (session, until) = (caller.session.into(), recall::patience());
@@ -336,7 +347,7 @@ impl NamenodeService {
                 Err(OpError::Delegated(directory)) => {
                     self.recall(directory, session, until).await?;
                 }
-                checked => return checked.map_err(op_error),
+                checked => return checked.map(Some).map_err(op_error),
             }
         }
     }

@@ -57,6 +57,7 @@ pub struct Txn<'a> {
     cluster_changed: bool,
     touched: Vec<ChunkId>,
     unlocked: Vec<InodeId>,
+    extents_counted: u64,
     /// What the command that runs has changed so far.
     changes: Vec<Change>,
     /// What those before it changed.
@@ -75,6 +76,7 @@ impl<'a> Txn<'a> {
             cluster_changed: false,
             touched: Vec::new(),
             unlocked: Vec::new(),
+            extents_counted: 0,
             changes: Vec::new(),
             change_sets: Vec::new(),
         }
@@ -185,6 +187,16 @@ impl<'a> Txn<'a> {
     /// The files noted since the last call.
     pub fn take_unlocked(&mut self) -> Vec<InodeId> {
         std::mem::take(&mut self.unlocked)
+    }
+
+    /// Counts extents that are cut, shared or told their replication. Outcomes depend on it: what counts is part of the log's format.
+    pub(crate) fn count_extents(&mut self, count: usize) {
+        self.extents_counted += count as u64;
+    }
+
+    /// Only a difference within one command is the same on all namenodes (I7).
+    pub(crate) fn extents_counted(&self) -> u64 {
+        self.extents_counted
     }
 
     /// Notes a change for those who cache what they read.

@@ -4,7 +4,8 @@ use cairn_client::WriteOptions;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{
-    Mkdir, OperationKind, OutcomeKind, Precondition, Rename, RenameMode, Unlink,
+    CloneRange, Mkdir, OperationKind, OutcomeKind, Precondition, PunchHole, Rename, RenameMode,
+    SetAttributes, Step, Unlink,
 };
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use tokio::task::JoinSet;
@@ -106,5 +107,59 @@ async fn of_many_that_compare_and_swap_one_wins_each_time() {
         version = now;
     }
     assert_eq!(fs.list_all("/lock").await.unwrap().len(), 5);
+    cluster.check(&fs).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_of_one_command_share_a_limit_of_extents() {
+    let mut cluster = MiniCluster::start(ClusterOptions::of_namenodes(1))
+        .await
+        .unwrap();
+    let fs = cluster.client().await.unwrap();
+    for path in ["/f", "/g"] {
+        fs.write_file(path, content(1, 1), &WriteOptions::default())
+            .await
+            .unwrap();
+    }
+    let share = |target: &str, target_offset: u64, length: u64| {
+        OperationKind::CloneRange(CloneRange {
+            source: Location::path("/f"),
+            source_offset: 0,
+            target: Location::path(target),
+            target_offset,
+            length,
+        })
+    };
+    // 1,024 extents, with holes between them.
+    let doublings = (0..10).map(|n| share("/f", 2 << n, 2 << n)).collect();
+    fs.transaction(Vec::new(), doublings).await.unwrap();
+    let replicate = OperationKind::SetAttributes(SetAttributes {
+        location: Location::path("/f"),
+        replication: Some(fs.settings().replication),
+        ..SetAttributes::default()
+    });
+    let step = |kind: OperationKind| Step {
+        operation: kind.into(),
+        ..Step::default()
+    };
+    let (session, _) = fs.write_through(step(replicate.clone())).await.unwrap();
+    let most = vec![replicate.clone(); 64];
+    // One that reads extents, one that adds an extent, and one that cuts an extent out with a hole.
+    let hole = OperationKind::PunchHole(PunchHole {
+        location: Location::path("/g"),
+        length: 1,
+        ..PunchHole::default()
+    });
+    for last in [replicate, share("/g", 1, 1), hole] {
+        let mut all = most.clone();
+        all.push(last);
+        let error = fs.transaction(Vec::new(), all.clone()).await.unwrap_err();
+        assert_eq!(error.code(), ErrorCode::TooLarge, "{error}");
+        let steps = all.into_iter().map(step).collect();
+        let error = fs.write_behind(session, steps).await.unwrap_err();
+        assert_eq!(error.code(), ErrorCode::TooLarge, "{error}");
+        assert!(fs.read_file("/g").await.unwrap() == content(1, 1));
+    }
+    fs.transaction(Vec::new(), most).await.unwrap();
     cluster.check(&fs).await.unwrap();
 }

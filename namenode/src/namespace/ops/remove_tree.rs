@@ -11,7 +11,7 @@ use crate::namespace::error::OpError;
 use crate::namespace::{delegation, inode, path, tree};
 use crate::store::Txn;
 
-/// Fails with `NotPermitted` for the root.
+/// Fails with `NotPermitted` for the root, and with `PreconditionFailed` for another tree than the one that was checked.
 pub(super) fn apply(
     txn: &mut Txn,
     cmd: &RemoveTree,
@@ -30,6 +30,10 @@ pub(super) fn apply(
         tree::drop_link(txn, ctx, &mut node);
     } else if tree::is_empty(&node.inode) {
         tree::drop_directory(txn, ctx, &mut node);
+    } else if ctx.checked_inode.is_some_and(|checked| checked != node.id) {
+        let path = path::show(&cmd.location);
+        let message = format!("{path} was replaced while it was checked: nothing is removed");
+        return Err(OpError::new(ErrorCode::PreconditionFailed, message));
     } else {
         tree::detach(txn, ctx, &mut node);
     }

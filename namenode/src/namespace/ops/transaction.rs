@@ -35,11 +35,27 @@ pub(super) fn apply(
             .map_err(|error| error.within(&format!("precondition {index}")))?;
     }
     let mut outcomes = Vec::with_capacity(cmd.operations.len());
+    let before = txn.extents_counted();
     for (index, operation) in cmd.operations.iter().enumerate() {
         let outcome = apply_one(txn, operation, ctx);
         outcomes.push(outcome.map_err(|error| error.within(&format!("operation {index}")))?);
+        check_extents(txn.extents_counted() - before, ctx)
+            .map_err(|error| error.within(&format!("operation {index}")))?;
     }
     Ok(OutcomeKind::Transaction(TransactionOutcome { outcomes }).into())
+}
+
+/// Asked after each operation, which has a limit of its own: the work ends one operation beyond the command's limit at the latest.
+pub(super) fn check_extents(count: u64, ctx: &Context) -> Result<(), OpError> {
+    match ctx.extents_max {
+        Some(max) if count > max => {
+            let message = format!(
+                "the operations touch more than {max} extents together: send fewer at once"
+            );
+            Err(OpError::new(ErrorCode::TooLarge, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check(txn: &Txn, precondition: &Precondition, ctx: &Context) -> Result<(), OpError> {

@@ -31,9 +31,21 @@ pub(super) fn apply(
         return Err(OpError::new(ErrorCode::SessionExpired, message));
     };
     let mut outcome = OutcomeKind::Done(Done {}).into();
+    let mut extents = 0;
     for (index, step) in cmd.steps.iter().enumerate() {
+        let before = txn.extents_counted();
         let done = take(txn, step, ctx, &mut session);
         outcome = done.map_err(|error| error.within(&format!("step {index}")))?;
+        // A mount has told its programs that these bytes are written, and cannot know what they shadow: to refuse is to lose them.
+        let written = matches!(
+            step.operation.kind,
+            Some(OperationKind::Commit(_) | OperationKind::Create(_))
+        );
+        if !written {
+            extents += txn.extents_counted() - before;
+            transaction::check_extents(extents, ctx)
+                .map_err(|error| error.within(&format!("step {index}")))?;
+        }
     }
     store::session::put(txn, ctx.session, &session);
     Ok(if count == 1 {

@@ -3,6 +3,7 @@
 //! -r` and a race.
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind, Location};
 
 use crate::namespace::error::OpError;
@@ -28,15 +29,16 @@ struct Level {
 }
 
 /// Fails with the first thing that `rm -r` of this caller would leave behind. Memory is bounded by the depth.
-/// Blocks.
+/// Answers which inode it looked at: the name may be another's by the time of apply. Blocks.
 pub fn check_remove_tree(
     read: &impl Read,
     caller: &Caller,
     location: &Location,
-) -> Result<(), OpError> {
+) -> Result<InodeId, OpError> {
     let top = path::resolve(read, caller, location, false)?;
+    let checked = top.id;
     if caller.uid == 0 || !inode::is_directory(&top.inode) {
-        return Ok(());
+        return Ok(checked);
     }
     let mut stack = Vec::new();
     enter(read, caller, location, (&[], top), &mut stack)?;
@@ -58,7 +60,7 @@ pub fn check_remove_tree(
             }
         }
     }
-    Ok(())
+    Ok(checked)
 }
 
 /// A directory that has entries must let the caller list and remove them. Its holder first tells what it did in it: what was taken

@@ -1,4 +1,4 @@
-//! Apply is a pure function of state and log (I7): the same log gives the same bytes, however it is cut.
+//! Apply is a pure function of state and log (I7): the same log gives the same bytes, however it is cut into writes.
 
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{OperationKind, SetXattr};
@@ -6,7 +6,9 @@ use proptest::prelude::{ProptestConfig, prop, proptest};
 
 use super::model::{Step, caller, operation, step, told_later};
 use super::world::{Row, World, user};
-use crate::namespace::command::{Command, CommandKind, Outcome, RotateKeys, Sweep};
+use crate::namespace::apply_batch;
+use crate::namespace::command::{Batch, Command, CommandKind, Outcome, RotateKeys, Sweep};
+use crate::store::AppliedState;
 
 /// A log of many kinds of commands: entries of a few commands each.
 fn log(steps: &[(cairn_protocol::messages::common::Caller, Step)]) -> Vec<Vec<Command>> {
@@ -51,6 +53,31 @@ fn replay(log: &[Vec<Command>]) -> (Vec<Vec<Outcome>>, Vec<Row>) {
     (outcomes, world.dump())
 }
 
+/// As the state machine does it: the entries that happen to be there share a transaction.
+fn replay_in_groups(log: &[Vec<Command>], group_len: usize) -> (Vec<Vec<Outcome>>, Vec<Row>) {
+    let mut world = World::new();
+    let mut outcomes = Vec::new();
+    for group in log.chunks(group_len) {
+        let mut txn = world.store.begin();
+        for entry in group {
+            world.now_ns += 1;
+            world.index += 1;
+            let batch = Batch {
+                stamp_ns: world.now_ns,
+                commands: entry.clone(),
+                no_growth: world.no_growth,
+            };
+            outcomes.push(apply_batch(&mut txn, &batch, world.index).unwrap());
+        }
+        let applied = AppliedState {
+            index: world.index,
+            ..AppliedState::default()
+        };
+        txn.commit(applied).unwrap();
+    }
+    (outcomes, world.dump())
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
@@ -63,5 +90,16 @@ proptest! {
         assert_eq!(first.0, second.0);
         assert!(first.1 == second.1, "the states differ");
         assert!(first.1.len() > 5);
+    }
+
+    #[test]
+    fn the_same_log_cut_differently_into_writes_gives_the_same_bytes(
+        steps in prop::collection::vec((caller(), step()), 1..60),
+        group_len in 2..12_usize,
+    ) {
+        let log = log(&steps);
+        let (single, grouped) = (replay(&log), replay_in_groups(&log, group_len));
+        assert_eq!(single.0, grouped.0);
+        assert!(single.1 == grouped.1, "the states differ");
     }
 }

@@ -46,6 +46,7 @@ fn a_batch_with_a_clients_command_has_these_bytes() {
             datanodes: vec![7],
             reuse_chunk: 8,
         }),
+        ..ClientCommand::default()
     };
     let batch = Batch {
         stamp_ns: 9,

@@ -2,12 +2,15 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Caller, Location};
-use cairn_protocol::messages::operation::{OperationKind, RemoveXattr, SetXattr, XattrMode};
+use cairn_protocol::messages::operation::{
+    OperationKind, RemoveTree, RemoveXattr, RenameMode, SetXattr, XattrMode,
+};
 use cairn_protocol::messages::query::{
     Access, GetXattr, List, ListXattrs, Listing, QueryKind, QueryResult, Statfs,
 };
 
 use super::world::{World, create, mkdir, user};
+use crate::namespace::command::CommandKind;
 use crate::namespace::{OpError, check_remove_tree};
 
 fn list(world: &World, who: &Caller, after: &str, limit: u32) -> Result<Listing, ErrorCode> {
@@ -255,7 +258,7 @@ fn a_tree_is_removed_only_by_who_may_remove_each_part() {
     let check = |world: &World, who: u32| {
         let at = Location::path("/d");
         match check_remove_tree(&world.store.snapshot(), &user(who), &at) {
-            Ok(()) => Ok(()),
+            Ok(_) => Ok(()),
             Err(OpError::Failure(failure)) => Err((failure.code, failure.message)),
             Err(error) => panic!("{error}"),
         }
@@ -293,4 +296,28 @@ fn a_tree_is_removed_only_by_who_may_remove_each_part() {
         panic!("not refused");
     };
     assert_eq!(failure.message, "/e");
+}
+
+#[test]
+fn a_tree_that_took_the_name_of_the_checked_one_stays() {
+    let mut world = World::new();
+    let me = user(1);
+    for (uid, path) in [(1, "/d"), (1, "/d/mine"), (2, "/e"), (2, "/e/theirs")] {
+        world.change(&user(uid), mkdir(path, 0o700)).unwrap();
+    }
+    let checked = check_remove_tree(&world.store.snapshot(), &me, &Location::path("/d")).unwrap();
+    world.rename(&me, "/d", "/c", RenameMode::Replace).unwrap();
+    world.rename(&me, "/e", "/d", RenameMode::Replace).unwrap();
+    for (path, code) in [("/d", ErrorCode::PreconditionFailed as u32), ("/c", 0)] {
+        let location = Location::path(path);
+        let mut command = world.next(&me, OperationKind::RemoveTree(RemoveTree { location }));
+        // A retry has the first answer, whatever its own check found.
+        for inode in [checked.0, 0, u64::MAX] {
+            command.checked_inode = inode;
+            let outcome = world.command(CommandKind::Client(command.clone()));
+            assert_eq!(outcome.code, code, "{path}: {}", outcome.message);
+        }
+    }
+    assert_eq!(world.names(&me, "/").unwrap(), ["d"]);
+    assert_eq!(world.names(&user(2), "/d").unwrap(), ["theirs"]);
 }

@@ -142,6 +142,7 @@ impl World {
             caller: caller.clone(),
             operation: Operation::from(operation),
             placement: None,
+            ..ClientCommand::default()
         }
     }
 
