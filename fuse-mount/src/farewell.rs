@@ -14,7 +14,7 @@ use anyhow::{Context, bail};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
 use tokio::io::AsyncReadExt;
 
-use crate::mount::{Entry, mounted_at};
+use crate::mount::{Entry, mounted_at, read_table};
 
 /// Mounts that follow each other may have the same device: the number of the process is behind this.
 fn prefix(mounted: &Entry) -> String {
@@ -47,7 +47,7 @@ impl Farewell {
 /// Sockets of the processes that listen for a mount: the kernel lists one for each who waits already, too.
 fn sockets_of(mounted: &Entry) -> io::Result<BTreeSet<String>> {
     let prefix = format!("@{}", prefix(mounted));
-    let sockets = std::fs::read_to_string("/proc/net/unix")?;
+    let sockets = read_table("/proc/net/unix")?;
     let names = sockets.split_whitespace();
     let ours = names.filter(|name| name.starts_with(&prefix));
     Ok(ours.map(|name| name[1..].to_owned()).collect())

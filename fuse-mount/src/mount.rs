@@ -16,14 +16,13 @@ use anyhow::Context;
 use cairn_client::FileSystem;
 use cairn_daemon::{Clock, Tasks};
 use fuser::{INodeNo, Notifier};
-use rustix::mount::{UnmountFlags, unmount};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use self::attach::DISK_READS_MAX;
-pub(crate) use self::attach::{Entry, mounted_at};
+pub(crate) use self::attach::{Entry, mounted_at, read_table};
 pub use self::attach::{check_mountpoint, is_mount, mounted_before, release_killed, remount};
 use self::size::raise_size;
 use crate::caches::{Forget, Forgets, Forgotten, KernelCaches};
@@ -54,6 +53,8 @@ pub struct Mount {
     teller: Tasks,
     /// `None` if whoever unmounts cannot be told.
     farewell: Option<Farewell>,
+    /// What the table of mounts said of it at first.
+    entry: Option<Entry>,
     config: MountConfig,
 }
 
@@ -109,6 +110,7 @@ impl Mount {
             keepers,
             teller,
             farewell: farewell.ok(),
+            entry: mounted_at(&mountpoint),
             config,
         })
     }
@@ -131,7 +133,13 @@ impl Mount {
     /// # Errors
     /// The system's reason.
     pub fn detach(&self) -> anyhow::Result<()> {
-        unmount(&self.config.mountpoint, UnmountFlags::DETACH)
+        // After `umount -l` another mount may have taken the place.
+        anyhow::ensure!(
+            mounted_at(&self.config.mountpoint) == self.entry,
+            "{} does not show this mount any more",
+            self.config.mountpoint.display()
+        );
+        attach::detach(&self.config.mountpoint)
             .with_context(|| format!("unmount {}", self.config.mountpoint.display()))
     }
 

@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, bail};
 use fuser::{Config, MountOption, Session, SessionACL};
@@ -49,7 +50,7 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
                 "{shown} is a {kind} mount whose process is gone; clear it with `umount -l {shown}` as root"
             );
         }
-        unmount(mountpoint, UnmountFlags::DETACH).with_context(|| {
+        detach(mountpoint).with_context(|| {
             format!("{shown} is the mount of a process that is gone; clear it with `umount -l {shown}` as root")
         })?;
     }
@@ -111,6 +112,30 @@ pub fn release_killed(mountpoint: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// As `umount -l`. Who may not unmount asks `fusermount3`, which may.
+pub(super) fn detach(mountpoint: &Path) -> anyhow::Result<()> {
+    match unmount(mountpoint, UnmountFlags::DETACH) {
+        Err(Errno::PERM) => {}
+        done => return Ok(done?),
+    }
+    let done = Command::new("fusermount3")
+        .args(["-u", "-z", "--"])
+        .arg(mountpoint)
+        .output()
+        .context("run fusermount3")?;
+    anyhow::ensure!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&done.stderr).trim_end()
+    );
+    Ok(())
+}
+
+/// A table of the kernel, in which anybody may have put a name that is not UTF-8.
+pub(crate) fn read_table(path: &str) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
+}
+
 /// Whether a cluster is mounted there, be its process alive or not.
 pub fn is_mount(mountpoint: &Path) -> bool {
     mounted_at(mountpoint).is_some_and(|found| found.kind == KIND)
@@ -137,7 +162,7 @@ pub(crate) fn mounted_at(mountpoint: &Path) -> Option<Entry> {
             _ => io::Result::Ok(path),
         }
     });
-    let table = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
+    let table = read_table("/proc/self/mountinfo").ok()?;
     find(&table, path.ok()?.to_str()?)
 }
 
@@ -161,7 +186,7 @@ fn find(table: &str, path: &str) -> Option<Entry> {
 
 /// Where this machine has a mount of the same source already.
 pub fn mounted_before(source: &str) -> Option<PathBuf> {
-    let table = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
+    let table = read_table("/proc/self/mountinfo").ok()?;
     find_source(&table, source)
 }
 
@@ -197,12 +222,18 @@ pub(super) fn mount(adapter: Adapter, config: &MountConfig) -> anyhow::Result<Se
     })
 }
 
-/// What somebody who is not root can do about it.
+/// What somebody who may not mount can do about it.
 fn way_out(error: &io::Error) -> &'static str {
-    if rustix::process::geteuid().is_root() {
-        return "";
-    }
     let reason = error.to_string();
+    if rustix::process::geteuid().is_root() {
+        // Not found is `fusermount3`, which root asks only after a refusal.
+        let is_refused =
+            error.kind() == io::ErrorKind::NotFound || reason.contains("Operation not permitted");
+        return match is_refused {
+            true => ": root needs CAP_SYS_ADMIN; give a container `--cap-add SYS_ADMIN`",
+            false => "",
+        };
+    }
     match error.kind() {
         io::ErrorKind::NotFound => {
             ": only root may mount by itself; run it as root, or install fuse3 for `fusermount3`"
