@@ -12,6 +12,7 @@
 //! told first, and it is an inode like any other. The session that the directories are delegated to is the condition of it all: if
 //! it ends, nothing of this counts any more.
 
+mod harm;
 mod names;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ use cairn_protocol::messages::operation::{OperationKind, ReadNote, SetAttributes
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
+use self::harm::Harmed;
 pub(crate) use self::names::{Made, Moved, New};
 
 /// Of own inodes. The cluster's are numbers of log entries, and larger.
@@ -145,6 +147,7 @@ struct State {
     /// How often something could not be told, or stored, and what somebody has heard of that.
     failures: u64,
     failures_heard: u64,
+    harmed: Harmed,
     /// Files whose bytes are still to be stored though they were closed, with how often bytes of each had been lost before.
     closing: BTreeMap<u64, u64>,
     /// Those of them that nobody has begun to store.
@@ -496,6 +499,7 @@ impl Behind {
         let before = state.closing.remove(&inode);
         if before.is_some() && losses.is_some() && before != losses {
             state.failures += 1;
+            state.harmed.insert(inode);
             if state.lost.len() >= LOST_MAX {
                 state.lost.pop_first();
             }
@@ -758,13 +762,17 @@ impl Behind {
     /// One step of a batch has not happened, and will not.
     pub(crate) fn failed(&self, batch: Batch, error: &Error) {
         let mut last = 0;
-        for waiting in batch.waiting {
+        for (waiting, step) in batch.waiting.into_iter().zip(&batch.steps) {
             last = waiting.number;
             match waiting.told {
                 Some(told) => {
                     let _ = told.send(Err(Untold::Refused(error.clone())));
                 }
-                None => self.lock().failures += 1,
+                None => {
+                    let mut state = self.lock();
+                    state.failures += 1;
+                    state.harmed.insert_step(step);
+                }
             }
         }
         self.tell_up_to(last);
@@ -885,6 +893,7 @@ impl Behind {
         let last = state.last;
         let lost = last - *self.told.borrow();
         state.failures += u64::from(lost > 0);
+        state.harm_after(last - lost);
         let names = words::of_all(state.waiting.iter().map(|waiting| &waiting.step));
         state.forget();
         state.strays.clear();

@@ -192,7 +192,11 @@ impl Forgets {
     pub async fn next(&mut self) -> Option<Forget> {
         match self.next_missed() {
             Some(missed) => Some(missed),
-            None => self.forgets.recv().await,
+            None => tokio::select! {
+                biased;
+                Some(part) = self.parts.recv() => Some(part),
+                forget = self.forgets.recv() => forget,
+            },
         }
     }
 

@@ -883,6 +883,9 @@ impl MountedFs {
             });
             directory.begin(known).await;
         }
+        if !self.behind.is_delegated(inode) {
+            directory.forget_known().await;
+        }
         let known = directory.is_known().await;
         if !known && self.behind.is_delegated(inode) {
             self.tell_all().await?;
@@ -903,7 +906,8 @@ impl MountedFs {
                 }
                 _ => {}
             }
-            let listed = entry.attributes.take();
+            // Those of inodes that were own ones when the listing began are of any age.
+            let listed = entry.attributes.take().filter(|_| !known);
             let own = self.own_attributes(entry.inode);
             entry.attributes = match own {
                 Some(own) => attributes.then_some(own),

@@ -33,8 +33,8 @@ mod convert;
 mod replies;
 
 use self::convert::{
-    bypasses_cache, file_attr, file_type, lock_mode, lock_type, nanoseconds, new_handle,
-    open_flags, reply_xattr,
+    bypasses_cache, file_attr, file_type, is_writable, lock_mode, lock_type, nanoseconds,
+    new_handle, open_flags, reply_xattr,
 };
 use self::replies::{add_entries, reply_created, reply_if_nothing, reply_lookup, with_attributes};
 use crate::fs::{LockCall, MountedFs, NewAttributes, Outcome, Requester};
@@ -590,7 +590,14 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let fs = self.fs.clone();
-        let work = async move { fs.flush_for(inode.0, handle.0, owner.0).await };
+        let work = async move {
+            let synced = match is_writable(handle) {
+                true => fs.sync_before_close(inode.0, handle.0).await,
+                false => Ok(()),
+            };
+            // In any case: locks end with it.
+            synced.and(fs.flush_for(inode.0, handle.0, owner.0).await)
+        };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
@@ -722,9 +729,12 @@ impl Filesystem for Adapter {
         let answered = async move {
             loop {
                 let (index, asked) = (entry_index(offset), fs.told.asked());
-                let found = read_directory(&fs, inode, handle, offset, true).await;
-                let (own, entries) = match found {
-                    Ok((own, entries)) => (own, with_attributes(&fs, entries).await),
+                let found = async {
+                    let (own, entries) = read_directory(&fs, inode, handle, offset, true).await?;
+                    Ok((own, with_attributes(&fs, inode, entries).await?))
+                };
+                let (own, entries) = match found.await {
+                    Ok(found) => found,
                     Err(errno) => return reply.refuse(Errno::from_i32(errno)),
                 };
                 let Some(directory) = fs.directory(handle.0) else {
@@ -767,10 +777,16 @@ impl Filesystem for Adapter {
         reply.ok();
     }
 
-    fn fsyncdir(&self, request: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        // What the cluster has been told is on the disks of a majority.
+    fn fsyncdir(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        _: FileHandle,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
         let fs = self.fs.clone();
-        let work = async move { fs.sync_names().await };
+        let work = async move { fs.sync_directory(inode.0).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 

@@ -69,6 +69,15 @@ impl OpenDirectory {
         };
     }
 
+    /// Others may change the directory by now: what has not been told is asked for.
+    pub(crate) async fn forget_known(&self) {
+        let mut listed = self.listed.lock().await;
+        if std::mem::take(&mut listed.known) {
+            listed.next.clear();
+            listed.more = true;
+        }
+    }
+
     /// True if all names were known when it was read from the beginning.
     pub(crate) async fn is_known(&self) -> bool {
         self.listed.lock().await.known

@@ -104,6 +104,10 @@ impl Behind {
         if !fits || above.has_acl || new.mode & (libc::S_ISGID | libc::S_ISUID) != 0 {
             return Made::Elsewhere;
         }
+        // The kernel may have let it pass for a capability, of which the cluster knows nothing: the program must hear the refusal.
+        if !may_make(who, &above) {
+            return Made::Elsewhere;
+        }
         let Some(caller) = state.caller(who) else {
             return Made::Elsewhere;
         };
@@ -405,6 +409,18 @@ impl New<'_> {
             }),
         }
     }
+}
+
+/// Whether a directory's mode lets somebody write and search.
+fn may_make(who: &Caller, directory: &Attributes) -> bool {
+    let needed = if who.uid == directory.uid {
+        0o300
+    } else if who.gid == directory.gid || who.groups.contains(&directory.gid) {
+        0o030
+    } else {
+        0o003
+    };
+    who.uid == 0 || directory.mode & needed == needed
 }
 
 fn location(parent: u64, name: &[u8]) -> Location {

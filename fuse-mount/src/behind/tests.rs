@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
-use cairn_client::Tenure;
+use cairn_client::{Error, Subject, Tenure};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{Commit, RenameMode};
 use tokio::sync::oneshot::Receiver;
@@ -167,4 +168,25 @@ fn a_file_whose_bytes_were_lost_is_known_for_one_who_asks() {
     assert!(!behind.take_lost(kept));
     assert!(behind.is_lost(lost) && behind.take_lost(lost));
     assert!(!behind.take_lost(lost));
+}
+
+#[tokio::test]
+async fn a_loss_is_kept_for_what_it_concerns_whoever_hears_of_it_first() {
+    for is_refused in [true, false] {
+        let behind = delegate(&[]);
+        let stored = make(&behind, "stored");
+        behind.told(behind.take_batch().unwrap());
+        let lost = make(&behind, "lost");
+        let batch = behind.take_batch().unwrap();
+        if is_refused {
+            let (subject, failure) = (Subject::Cluster, ErrorCode::NoSpace.into());
+            behind.failed(batch, &Error::Refused { subject, failure });
+        } else {
+            behind.end(SESSION);
+        }
+        assert!(!behind.wait_told().await);
+        let harmed = || [TOP, lost, stored].map(|inode| behind.take_harmed(inode));
+        assert_eq!(harmed(), [true, true, false]);
+        assert_eq!(harmed(), [false; 3]);
+    }
 }

@@ -319,6 +319,33 @@ impl MountedFs {
 
     /// Commits, and waits until it is on disks, for one open file.
     pub async fn sync_for(&self, inode: u64, handle: u64) -> Outcome<()> {
+        let synced = self.sync_as(inode, handle).await;
+        synced.and(self.check_unharmed(inode))
+    }
+
+    /// The same before a file is closed that is open for writing, if the cluster's `sync_on_close` wants it.
+    pub async fn sync_before_close(&self, inode: u64, handle: u64) -> Outcome<()> {
+        match self.fs.settings().sync_on_close {
+            true => self.sync_for(inode, handle).await,
+            false => Ok(()),
+        }
+    }
+
+    /// As fsync(2) of a directory. What the cluster has been told is on the disks of a majority.
+    pub async fn sync_directory(&self, inode: u64) -> Outcome<()> {
+        let synced = self.sync_names().await;
+        synced.and(self.check_unharmed(inode))
+    }
+
+    /// Fails once if a change of this inode was lost, though another program's fsync may have heard of it first.
+    fn check_unharmed(&self, inode: u64) -> Outcome<()> {
+        match self.behind.take_harmed(inode) {
+            true => Err(libc::EIO),
+            false => Ok(()),
+        }
+    }
+
+    async fn sync_as(&self, inode: u64, handle: u64) -> Outcome<()> {
         let file = self.inodes.file_of(inode, handle).ok_or(libc::EBADF)?;
         if !file.is_dirty() {
             // It may not exist yet elsewhere.
@@ -399,18 +426,24 @@ impl MountedFs {
                     Ok(begin)
                 };
             }
-            if let Some(free_at) = self.sizes.is_free_at([inode].into_iter()) {
-                sleep_until(free_at).await;
-            }
-            self.sizes.doubt(inode);
-            let refused = self.inodes.refused(inode);
-            self.caches.write_back(inode, hole.start, hole.end).await;
-            if self.inodes.refused(inode) != refused {
-                // The kernel has let go of what it could not tell: a copy would have zeros there.
-                return Err(libc::EIO);
-            }
+            self.write_back(inode, hole.start, hole.end).await?;
             told_to = hole.end;
         }
+    }
+
+    /// Has the kernel tell what programs have written to maps between these bytes, and drop its pages there.
+    pub(super) async fn write_back(&self, inode: u64, from: u64, to: u64) -> Outcome<()> {
+        if let Some(free_at) = self.sizes.is_free_at([inode].into_iter()) {
+            sleep_until(free_at).await;
+        }
+        self.sizes.doubt(inode);
+        let refused = self.inodes.refused(inode);
+        self.caches.write_back(inode, from, to).await;
+        if self.inodes.refused(inode) != refused {
+            // The kernel has let go of what it could not tell.
+            return Err(libc::EIO);
+        }
+        Ok(())
     }
 
     /// Shares a range of one file with another; no data moves.

@@ -1,6 +1,6 @@
 //! Locks of programs, held by this mount's session for the kernel's owners: a process, or an open file.
 //!
-//! Who gets a lock sees what the holder before wrote: unlocking commits first, and a grant makes this mount and its kernel forget what
+//! Who gets a lock sees what the holder before wrote: unlocking and downgrading commit first, and a grant makes this mount and its kernel forget what
 //! may be older. Closing lets go, whatever the program did: a descriptor of a process ends the process's `fcntl` locks on the file,
 //! an open file ends what belongs to it alone (`flock`, `F_OFD_SETLK`).
 
@@ -39,6 +39,8 @@ pub(crate) struct Locks {
 struct State {
     /// Owners that may hold something, by file, with the open file through which they asked last.
     owners: BTreeMap<u64, BTreeMap<Owner, u64>>,
+    /// Owners that may hold a lock for writing, by file, with the first and the last byte of all such locks.
+    writers: BTreeMap<(u64, Owner), (u64, u64)>,
     /// Owners that are gone and are not released yet, by file.
     left: BTreeSet<(u64, Owner)>,
     /// Held by whoever is granted locks for an owner or releases all of them, and never while somebody waits for a lock of others;
@@ -142,7 +144,38 @@ impl Locks {
     }
 
     fn released(&self, inode: u64, owner: Owner) {
-        self.lock().left.remove(&(inode, owner));
+        let mut state = self.lock();
+        state.left.remove(&(inode, owner));
+        state.writers.remove(&(inode, owner));
+    }
+
+    /// Whether the owner may hold a lock for writing in this range.
+    fn is_writer(&self, inode: u64, request: &LockRequest) -> bool {
+        let key = (inode, (request.space, request.owner));
+        self.lock()
+            .writers
+            .get(&key)
+            .is_some_and(|&(start, end)| start <= request.end && request.start <= end)
+    }
+
+    fn note_writer(&self, inode: u64, request: &LockRequest) {
+        let mut state = self.lock();
+        let key = (inode, (request.space, request.owner));
+        let hull = state.writers.entry(key).or_insert((u64::MAX, 0));
+        *hull = (hull.0.min(request.start), hull.1.max(request.end));
+    }
+
+    /// The owner is none any more, if all its locks for writing lie in this range.
+    fn forget_writer(&self, inode: u64, request: &LockRequest) {
+        let mut state = self.lock();
+        let key = (inode, (request.space, request.owner));
+        if state
+            .writers
+            .get(&key)
+            .is_some_and(|&(start, end)| request.start <= start && end <= request.end)
+        {
+            state.writers.remove(&key);
+        }
     }
 
     /// Whether it is time again to say that memory cannot be shared: a program tries a hundred times.
@@ -209,11 +242,12 @@ impl MountedFs {
     pub async fn set_lock(&self, call: LockCall, thread: Thread, waits: bool) -> Outcome<()> {
         self.let_common(call.inode).await?;
         let space = self.lock_space(&call, thread).await;
-        let (inode, request) = (InodeId(call.inode), call.request(space));
-        if call.mode == LockMode::Unlocked {
-            // Who locks it next sees what was written under this lock, and nothing of it comes later.
-            self.flush_wholly(call.inode).await?;
-            return self.fs.unlock(inode, request).await.map_err(number);
+        let request = call.request(space);
+        let wrote = self.locks.is_writer(call.inode, &request);
+        match call.mode {
+            LockMode::Unlocked => return self.unlock(&call, request, wrote).await,
+            LockMode::Read if wrote => self.publish(call.inode, wrote).await?,
+            LockMode::Read | LockMode::Write => {}
         }
         if waits {
             tokio::select! {
@@ -225,12 +259,36 @@ impl MountedFs {
         } else if !self.grant(&call, request).await? {
             return Err(libc::EAGAIN);
         }
+        if request.write {
+            self.locks.note_writer(call.inode, &request);
+        }
         if self.see_newest(call.inode).await.is_err() {
             // The lock is held, so this must not fail: everything known of the file is asked for again instead.
             self.inodes.invalidate(call.inode);
             self.caches.forget_pages(call.inode, 0).await;
         }
         Ok(())
+    }
+
+    async fn unlock(&self, call: &LockCall, request: LockRequest, wrote: bool) -> Outcome<()> {
+        self.publish(call.inode, wrote).await?;
+        // Before it is sent: another thread of the owner may be granted a lock right after it.
+        self.locks.forget_writer(call.inode, &request);
+        let unlocked = self.fs.unlock(InodeId(call.inode), request).await;
+        if unlocked.is_err() && wrote {
+            self.locks.note_writer(call.inode, &request);
+        }
+        unlocked.map_err(number)
+    }
+
+    /// Before others can have a lock: they see what was written under it, and nothing of it comes later. With `maps` also what was
+    /// written to memory maps, which costs the file its cached pages.
+    async fn publish(&self, inode: u64, maps: bool) -> Outcome<()> {
+        if maps && !self.is_shared_memory(inode) {
+            self.in_time(self.write_back(inode, 0, i64::MAX as u64))
+                .await??;
+        }
+        self.flush_wholly(inode).await
     }
 
     /// Locks if nothing forbids it; false if something does. Cancel-safe.

@@ -57,10 +57,15 @@ impl MountedFs {
         Ok(is_alone)
     }
 
+    /// Whether it is such a file, and this mount has it.
+    pub(super) fn is_shared_memory(&self, inode: u64) -> bool {
+        self.fs.holds_locks(InodeId(inode), LockSpace::Posix, MOUNT)
+    }
+
     /// Nobody on this mount has locks on a file any more.
     pub(super) async fn let_others_have(&self, inode: u64) -> Outcome<()> {
         let file = InodeId(inode);
-        if !self.fs.holds_locks(file, LockSpace::Posix, MOUNT) {
+        if !self.is_shared_memory(inode) {
             return Ok(());
         }
         let turn = self.locks.turn(inode, (LockSpace::Posix, MOUNT));

@@ -84,9 +84,15 @@ fn is_direct(flags: i32) -> bool {
 }
 
 /// A number for a file that is opened with these flags. Its last bit says whether it bypasses the kernel's cache: that stays as it is, while
-/// programs set and clear `O_APPEND` as they like.
+/// programs set and clear `O_APPEND` as they like. The bit before says whether it is open for writing.
 pub(super) fn new_handle(fs: &MountedFs, flags: i32) -> FileHandle {
-    FileHandle((fs.new_handle() << 1) | u64::from(is_direct(flags)))
+    let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
+    FileHandle((fs.new_handle() << 2) | (u64::from(writes) << 1) | u64::from(is_direct(flags)))
+}
+
+/// See [`new_handle`].
+pub(super) fn is_writable(handle: FileHandle) -> bool {
+    handle.0 & 2 != 0
 }
 
 /// See [`new_handle`].

@@ -149,8 +149,9 @@ const NOTHING: FileAttr = FileAttr {
 /// would take too long are cut off, and the kernel asks again from there.
 pub(super) async fn with_attributes(
     fs: &MountedFs,
+    directory: INodeNo,
     mut entries: Vec<ListingEntry>,
-) -> Vec<ListingEntry> {
+) -> Outcome<Vec<ListingEntry>> {
     let mut asked = 0;
     for index in 0..entries.len() {
         if entries[index].attributes.is_some() || entries[index].inode == GONE {
@@ -161,9 +162,19 @@ pub(super) async fn with_attributes(
             break;
         }
         asked += 1;
-        entries[index].attributes = fs.attributes(entries[index].inode).await.ok();
+        let entry = &mut entries[index];
+        // By name: it may mean another inode by now, and the kernel keeps what it is told here.
+        let found = match fs.lookup(directory.0, &entry.name).await {
+            // A directory that may be read and not searched.
+            Err(libc::EACCES) => fs.attributes(entry.inode).await,
+            found => found,
+        };
+        entry.attributes = match found {
+            Err(libc::ENOENT | libc::ESTALE) => None,
+            found => Some(found?),
+        };
     }
-    entries
+    Ok(entries)
 }
 
 /// Fills an answer with a directory's own two entries, if they are still to come, and its others. Returns how many of these

@@ -1,6 +1,9 @@
 //! Sync: on disk on every replica, whoever wrote the bytes.
 
+use std::time::Duration;
+
 use cairn_client::{FileSystem, WriteOptions};
+use cairn_fuse_mount::{KernelCaches, MountedFs};
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::operation::IfExists;
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
@@ -225,4 +228,33 @@ async fn a_writer_is_not_believed_about_what_others_wrote_before_in_the_same_chu
     second.sync("/flushed").await.unwrap();
     assert_synced(&cluster, &second, "/flushed").await;
     cluster.check(&second).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_can_have_every_close_sync() {
+    let options = ClusterOptions {
+        sync_on_close: true,
+        ..ClusterOptions::default()
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    for (path, len) in [("/small", 3000), ("/large", 3 << 20)] {
+        fs.write_file(path, content(1, len), &WriteOptions::default())
+            .await
+            .unwrap();
+        assert_synced(&cluster, &fs, path).await;
+    }
+    let mut appending = fs.open_append("/small").await.unwrap();
+    appending.write(b"more").await.unwrap();
+    let inode = appending.close().await.unwrap().inode;
+    assert_synced(&cluster, &fs, "/small").await;
+    let mount = MountedFs::new(fs.clone(), KernelCaches::new().0, Duration::ZERO);
+    mount.open(inode).await.unwrap();
+    mount
+        .write(inode, 0, "mounted".into(), false)
+        .await
+        .unwrap();
+    mount.sync_before_close(inode, 0).await.unwrap();
+    mount.flush_for(inode, 0, 0).await.unwrap();
+    assert_synced(&cluster, &fs, "/small").await;
 }

@@ -1,7 +1,9 @@
 //! How a mount comes and goes: by hand and by mount(8), killed, taken over, and while its cluster is away.
 
 use std::fs;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::Command;
 
@@ -323,6 +325,11 @@ fn others_than_root_mount_with_the_program_that_may() {
         let whole = "./dfs mount own && echo abc >own/file && ./dfs umount own";
         run("666", "", whole).ok();
         assert_eq!(cluster.run(["cat", "/file"]).text(), "abc\n");
+        let start =
+            "./dfs mount -f own & until [ -e own/file ]; do kill -0 $! || exit 1; sleep 0.1; done";
+        run("666", "", &format!("{start}; kill -TERM $!; wait $!")).ok();
+        let take_over = "kill -9 $!; wait $! 2>/dev/null; ./dfs mount own && ./dfs umount own";
+        run("666", "", &format!("{start}; {take_over}")).ok();
     }
 }
 
@@ -432,4 +439,61 @@ fn programs_wait_for_a_cluster_that_comes_back_and_fail_if_it_does_not() {
     assert_eq!(kept.expect("it is back"), "kept\n");
     hard.unmount();
     soft.unmount();
+}
+
+#[test]
+fn a_signal_does_not_unmount_the_successor() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let folder = work.path().join("mnt");
+    let first = Mounted::on(&cluster, folder.clone(), &[]);
+    let log = work.path().join("first.log");
+    fs::rename(folder.with_extension("log"), &log).unwrap();
+    let _inside = fs::File::open(&folder).unwrap();
+    shell(work.path(), "umount -l mnt");
+    let _second = Mounted::on(&cluster, folder.clone(), &[]);
+    signal("INT", first.pid());
+    eventually("it leaves the other one alone", || {
+        assert!(is_mounted(&folder));
+        fs::read_to_string(&log)
+            .unwrap()
+            .contains("does not show this mount")
+    });
+}
+
+#[test]
+fn a_strangers_socket_whose_name_is_no_text_hinders_no_unmount() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let folder = work.path().join("mnt");
+    let _mounted = Mounted::on(&cluster, folder.clone(), &[]);
+    let name = [b"\xff", cluster.address.as_bytes()].concat();
+    let _socket = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
+    finish(cluster.command(["umount"]).arg(&folder), b"").ok();
+}
+
+#[test]
+fn what_the_cluster_will_not_make_is_refused_at_once() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let folder = work.path().join("mnt");
+    let _mounted = Mounted::on(&cluster, folder.clone(), &["-o", "allow_other"]);
+    let user = format!("setpriv --reuid {NOBODY} --regid {NOBODY} --clear-groups");
+    let capable = "--inh-caps +dac_override --ambient-caps +dac_override";
+    let said = shell(
+        &folder,
+        &format!(
+            "mkdir dir; touch dir/{{a,b,c,d}}; {user} {capable} mkdir dir/new 2>&1 || sync dir"
+        ),
+    );
+    assert!(said.contains("Permission denied"), "{said}");
 }

@@ -11,7 +11,7 @@ use crate::program::{Cluster, eventually, signal};
 
 /// Does what each line says, and says what came of it.
 const LOCKER: &str = "
-import errno, fcntl, os, signal, sys
+import errno, fcntl, mmap, os, signal, sys
 
 class Alarm(Exception):
     pass
@@ -35,6 +35,9 @@ for line in sys.stdin:
             fcntl.flock(fd, kinds[rest[0]] | (fcntl.LOCK_NB if word == 'flock' else 0))
         elif word == 'write':
             os.pwrite(fd, rest[0].encode(), 0)
+        elif word == 'map':
+            mapped = mmap.mmap(fd, len(rest[0]))
+            mapped[:] = rest[0].encode()
         elif word == 'read':
             said = os.pread(fd, 100, 0).decode()
         elif word == 'reopen':
@@ -353,4 +356,23 @@ fn what_is_added_under_a_lock_stays_whatever_others_change_meanwhile() {
         .filter(|line| !text.lines().any(|found| found == line))
         .collect();
     assert!(missing.is_empty(), "{missing:?} in {text}");
+}
+
+#[test]
+fn who_unlocks_or_downgrades_shows_what_was_written_also_to_a_map() {
+    let Some(setting) = setting() else {
+        return;
+    };
+    for (way, end) in [("map", "u"), ("map", "r"), ("write", "r")] {
+        let name = format!("{way}-{end}");
+        let mut here = Locker::on(&setting.first.path().join(&name));
+        here.does("write old", "ok");
+        here.does("reopen", "ok");
+        let mut there = Locker::on(&setting.second.path().join(&name));
+        here.does("lock w 0 0", "ok");
+        here.does(&format!("{way} new"), "ok");
+        here.does(&format!("lock {end} 0 0"), "ok");
+        there.does("lock r 0 0", "ok");
+        there.does("read", "new");
+    }
 }

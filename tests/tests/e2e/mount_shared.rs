@@ -274,3 +274,30 @@ fn who_works_in_a_directory_keeps_its_path_when_others_touch_the_name() {
     works.wait().expect("end it");
     assert_eq!(place.expect("its directory"), there);
 }
+
+#[test]
+fn a_listing_that_began_before_a_rename_elsewhere_does_not_undo_it() {
+    let Some((_work, cluster, one, two)) = setting() else {
+        return;
+    };
+    let (here, there) = (one.path().join("dir"), two.path().join("dir"));
+    fs::create_dir(&here).unwrap();
+    for number in 0..1000 {
+        fs::write(here.join(format!("f{number:03}")), "old").unwrap();
+    }
+    let mut listing = fs::read_dir(&here)
+        .unwrap()
+        .map(|entry| entry.unwrap().metadata().unwrap());
+    listing.next().unwrap();
+    fs::rename(there.join("f900"), there.join("backup")).unwrap();
+    fs::write(there.join("f900"), "new").unwrap();
+    eventually("it is heard of", || {
+        fs::read(here.join("f900")).is_ok_and(|bytes| bytes == b"new")
+    });
+    assert_eq!(listing.filter(|found| found.len() == 3).count(), 999);
+    fs::write(here.join("f900"), "mine").unwrap();
+    assert_eq!(
+        cluster.run(["cat", "/dir/backup", "/dir/f900"]).text(),
+        "oldmine"
+    );
+}
