@@ -10,9 +10,13 @@ use anyhow::ensure;
 use bytes::Bytes;
 use cairn_client::{FileSystem, WriteOptions};
 use cairn_daemon::config::ByteSize;
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::operation::IfExists;
+use cairn_protocol::messages::session::{
+    FailedReplica, ReportReplicasReply, ReportReplicasRequest,
+};
+use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers};
+use cairn_protocol::{ErrorCode, Method};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 
 /// Changes one byte.
@@ -283,4 +287,46 @@ async fn a_file_that_is_lost_takes_none_of_its_chunk_with_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nor_where_there_is_a_datanode_for_copies() {
     lose_one_of_many(4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_healthy_replica_stays_though_it_is_reported() {
+    let options = ClusterOptions {
+        datanodes: 4,
+        ..ClusterOptions::default()
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    fs.write_file("/file", content(1, 100_000), &WriteOptions::default())
+        .await
+        .unwrap();
+    let chunk = only_chunk(&cluster, &fs, "/file").await;
+    let good = replicas(&cluster, chunk).await.unwrap().pop().unwrap();
+    let before = cluster.chunks().await.unwrap()[&chunk].replicas.clone();
+    // Of two that are reported one is bad indeed: its repair shows that the report has been dealt with.
+    let bad = cluster
+        .datanode_index(DatanodeId(before[0].datanode))
+        .unwrap();
+    flip(&cluster.data_files(bad).unwrap()[&chunk], 50_000);
+    let reported = before[..2].iter().map(|replica| FailedReplica {
+        chunk: chunk.0,
+        datanode: replica.datanode,
+        code: ErrorCode::ChecksumMismatch as u32,
+    });
+    let request = ReportReplicasRequest {
+        replicas: reported.collect(),
+    };
+    let hello = Hello::new("client", Some(fs.cluster_id()), 0);
+    let peers = Peers::new(hello, ConnectionOptions::default());
+    let leader = &cluster.addresses()[cluster.leader().await.unwrap()];
+    let (method, limit) = (Method::ReportReplicas.into(), Duration::from_secs(30));
+    peers
+        .call_typed::<ReportReplicasReply>(leader, method, &request, Bytes::new(), limit)
+        .await
+        .unwrap();
+    wait_repaired(&cluster, chunk, &good).await;
+    cluster.wait_healthy(&fs).await.unwrap();
+    let after = cluster.chunks().await.unwrap()[&chunk].replicas.clone();
+    let healthy = before[1].incarnation;
+    assert!(after.iter().any(|replica| replica.incarnation == healthy));
 }

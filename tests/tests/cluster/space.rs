@@ -528,3 +528,41 @@ async fn nobody_is_told_that_there_is_no_space_because_a_namenode_has_heard_no_d
     }
     assert!(refused > 0, "a follower does not know");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_opened_before_a_compaction_reads_when_the_old_chunk_is_gone() {
+    let options = ClusterOptions {
+        chunk_size: 1 << 20,
+        ..ClusterOptions::default()
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    for seed in 0..80 {
+        fs.write_file(
+            format!("/{seed}"),
+            content(seed, 50_000),
+            &WriteOptions::default(),
+        )
+        .await
+        .unwrap();
+    }
+    let (other, bytes) = (cluster.client().await.unwrap(), content(8, 50_000));
+    let reader = other.open("/8").await.unwrap();
+    // From here on it knows where the bytes are.
+    assert!(reader.read_at(0, 10).await.unwrap() == bytes[..10]);
+    let old = cluster.chunks_of(&fs, "/8").await.unwrap();
+    for seed in (0..80).filter(|seed| seed % 8 != 0) {
+        fs.unlink(format!("/{seed}")).await.unwrap();
+    }
+    fs.close().await.unwrap();
+    cluster
+        .until("the old chunk is dropped", async || {
+            let chunks = cluster.chunks().await?;
+            ensure!(old.iter().all(|chunk| !chunks.contains_key(chunk)));
+            Ok(())
+        })
+        .await
+        .unwrap();
+    cluster.wait_files_match().await.unwrap();
+    assert!(reader.read_at(0, bytes.len()).await.unwrap() == bytes);
+}

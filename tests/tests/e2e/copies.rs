@@ -4,10 +4,12 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
+use std::process::Command;
 
 use tempfile::tempdir;
 
-use super::program::{Cluster, content};
+use super::mounted::has;
+use super::program::{Cluster, Running, content, eventually};
 
 const MIB: u64 = 1 << 20;
 
@@ -252,4 +254,42 @@ fn a_slash_behind_a_link_means_what_it_leads_to() {
         cluster.run(["stat", "-c", "%a", "/shared"]).text(),
         "2755\n"
     );
+}
+
+/// Lets nobody open a file of a directory until all of them are being opened: an open waits for a lease to end, see fcntl(2).
+const BARRIER: &str = "
+import fcntl, os, signal, sys, time
+signal.signal(signal.SIGIO, signal.SIG_IGN)
+signal.alarm(120)
+files = [open(entry.path) for entry in os.scandir(sys.argv[1])]
+for file in files: fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+os.mkdir(sys.argv[2])
+while any(fcntl.fcntl(file, fcntl.F_GETLEASE) == fcntl.F_WRLCK for file in files): time.sleep(0.01)
+";
+
+#[test]
+fn the_files_of_a_directory_are_put_in_parallel() {
+    if !has("python3") {
+        return;
+    }
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    let (tree, ready) = (work.path().join("tree"), work.path().join("ready"));
+    // Written by another process: a child that a neighbouring test forks would keep them open, and no lease could be had.
+    cluster.run(["mkdir", "/source"]).ok();
+    for (seed, length) in (0..).zip([1, 10, 100, 1000, 2 << 20, 3 << 20]) {
+        cluster
+            .run_with(
+                ["put", "-", &format!("/source/{seed}")],
+                &content(seed, length),
+            )
+            .ok();
+    }
+    cluster.run(["get", "/source", text(&tree)]).ok();
+    let barrier =
+        Running::start(Command::new("python3").args(["-c", BARRIER, text(&tree), text(&ready)]));
+    eventually("the barrier stands", || ready.exists());
+    cluster.run(["put", text(&tree), "/copy"]).ok();
+    barrier.finish().ok();
+    assert!(cluster.run(["cat", "/copy/*"]).ok() == cluster.run(["cat", "/source/*"]).ok());
 }

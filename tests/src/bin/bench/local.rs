@@ -3,18 +3,32 @@
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Writes a file in 1 MiB pieces and syncs it: MiB/s.
-pub(crate) fn write_stream(path: &Path, piece: &[u8], pieces: usize) -> anyhow::Result<f64> {
-    let begin = Instant::now();
+/// Makes a file of so many pieces, which is then on the disk and in the page cache.
+pub(crate) fn make_stream(path: &Path, piece: &[u8], pieces: usize) -> anyhow::Result<()> {
     let mut file = File::create(path)?;
     for _ in 0..pieces {
         file.write_all(piece)?;
     }
-    file.sync_data()?;
-    Ok(pieces as f64 * (piece.len() as f64 / f64::from(1 << 20)) / begin.elapsed().as_secs_f64())
+    Ok(file.sync_data()?)
+}
+
+/// Copies a file with `cp` and syncs the copy, as datanodes do with each full chunk: MiB/s. The copy is removed.
+pub(crate) fn copy_stream(path: &Path) -> anyhow::Result<f64> {
+    let copy = path.with_extension("copy");
+    let begin = Instant::now();
+    let status = Command::new("cp")
+        .arg("--reflink=never")
+        .args([path, &copy])
+        .status()?;
+    anyhow::ensure!(status.success(), "cp {}: {status}", path.display());
+    File::open(&copy)?.sync_data()?;
+    let seconds = begin.elapsed().as_secs_f64();
+    fs::remove_file(copy)?;
+    Ok(fs::metadata(path)?.len() as f64 / f64::from(1 << 20) / seconds)
 }
 
 /// Reads a file in 1 MiB pieces: MiB/s.

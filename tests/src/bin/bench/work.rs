@@ -101,15 +101,12 @@ pub(crate) async fn stream(
 ) -> anyhow::Result<()> {
     let piece = pseudo_random(1 << 20);
     let local_file = local.join("stream");
+    local::make_stream(&local_file, &piece, (STREAM_BYTES >> 20) as usize)?;
     let mut local_write = 0.0_f64;
     let mut write = Vec::new();
     // The first round warms the machine up: memory that was never touched is slow.
     for round in 0..3 {
-        local_write = local_write.max(local::write_stream(
-            &local_file,
-            &piece,
-            (STREAM_BYTES >> 20) as usize,
-        )?);
+        local_write = local_write.max(local::copy_stream(&local_file)?);
         let path = format!("/bench/stream-{round}");
         let before = cpu.seconds();
         let begin = Instant::now();
