@@ -22,6 +22,7 @@ use super::clock::ClusterClock;
 use super::elections::Elections;
 use super::flusher;
 use super::incoming;
+use super::lag::Lag;
 use super::lease::LeaseGuard;
 use super::log_store::LogStore;
 use super::network::{self, Ballot, Network};
@@ -173,7 +174,8 @@ impl Group {
             lease: options.read_lease,
             heard: heard.subscribe(),
         };
-        let network = Network::new(id, peers.clone(), room.clone(), lease.clone());
+        let lag = Lag::new(&options);
+        let network = Network::new(id, peers.clone(), room.clone(), lease.clone(), lag);
         let machine = StateMachine::new(state.clone());
         let raft = Raft::new(id, config, network, log, machine).await?;
         let clock = ClusterClock::new(clock);

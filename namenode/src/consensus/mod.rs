@@ -12,6 +12,7 @@ pub mod feed;
 mod flusher;
 pub mod group;
 mod incoming;
+mod lag;
 mod lease;
 pub mod log_store;
 mod network;

@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize as SerializeDerive};
 
+use super::lag::Lag;
 use super::lease::LeaseGuard;
 use super::room::Room;
 use super::snapshot;
@@ -52,16 +53,24 @@ pub struct Network {
     peers: Peers,
     room: Arc<Room>,
     lease: LeaseGuard,
+    lag: Lag,
 }
 
 impl Network {
     /// `peers` is shared with everything else that this namenode sends to other namenodes.
-    pub(super) fn new(own_id: NodeId, peers: Peers, room: Arc<Room>, lease: LeaseGuard) -> Self {
+    pub(super) fn new(
+        own_id: NodeId,
+        peers: Peers,
+        room: Arc<Room>,
+        lease: LeaseGuard,
+        lag: Lag,
+    ) -> Self {
         Self {
             own_id,
             peers,
             room,
             lease,
+            lag,
         }
     }
 }
@@ -77,6 +86,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             peers: self.peers.clone(),
             room: self.room.clone(),
             lease: self.lease.clone(),
+            lag: self.lag.clone(),
         }
     }
 }
@@ -90,6 +100,7 @@ pub struct Link {
     peers: Peers,
     room: Arc<Room>,
     lease: LeaseGuard,
+    lag: Lag,
 }
 
 impl Link {
@@ -177,6 +188,12 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if let (Some(first), Some(committed)) = (rpc.entries.first(), &rpc.leader_commit)
+            && self.lag.ends_stream(first.log_id.index, committed.index)
+        {
+            let text = "the member does not catch up: the log is no longer kept for it";
+            return Err(rpc_error(RpcError::new(ErrorCode::TimedOut, text)));
+        }
         self.call(Method::RaftAppend, &rpc, option.hard_ttl()).await
     }
 

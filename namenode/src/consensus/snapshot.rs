@@ -47,7 +47,7 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 const NAME_BYTES_MAX: usize = 64;
 /// Builds in a row that give way to sends. Each lets the log grow by `snapshot_every_entries`: a member that is dead or
 /// too slow must not fill the leader's disk.
-const BUILDS_POSTPONED_MAX: u64 = 16;
+pub(super) const BUILDS_POSTPONED_MAX: u64 = 16;
 
 /// The sends of the newest checkpoint.
 #[derive(Default)]

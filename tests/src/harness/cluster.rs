@@ -164,7 +164,9 @@ impl MiniCluster {
             _watchdog: Watchdog::start(),
         };
         for (index, listener) in listeners.into_iter().enumerate() {
-            cluster.run_namenode(index, Some(listener)).await?;
+            cluster
+                .run_namenode(index, Some(listener), Arc::new(RealDisk))
+                .await?;
         }
         let first = cluster.namenode(0).context("a cluster has a namenode")?;
         first.found().await.context("found the cluster")?;
@@ -200,19 +202,30 @@ impl MiniCluster {
         let listener = net::listen("127.0.0.1:0").await?;
         let index = self.addresses.len();
         self.addresses.push(listener.local_addr()?.to_string());
-        self.run_namenode(index, Some(listener)).await?;
+        self.run_namenode(index, Some(listener), Arc::new(RealDisk))
+            .await?;
         Ok(index)
     }
 
     /// Starts a namenode that was killed.
     pub async fn start_namenode(&mut self, index: usize) -> anyhow::Result<()> {
-        self.run_namenode(index, None).await
+        self.start_namenode_on(index, Arc::new(RealDisk)).await
+    }
+
+    /// Starts a namenode that was killed, with this disk under its snapshots.
+    pub async fn start_namenode_on(
+        &mut self,
+        index: usize,
+        state_disk: Arc<dyn Disk>,
+    ) -> anyhow::Result<()> {
+        self.run_namenode(index, None, state_disk).await
     }
 
     async fn run_namenode(
         &mut self,
         index: usize,
         listener: Option<net::TcpListener>,
+        state_disk: Arc<dyn Disk>,
     ) -> anyhow::Result<()> {
         let config = self.namenode_config(index);
         let mut log = LogOptions::new(self.rng.next_u64());
@@ -223,6 +236,7 @@ impl MiniCluster {
             log,
             listener,
             controllers,
+            state_disk,
             ..Doors::real(&config)
         };
         let tasks = Tasks::new();

@@ -1,10 +1,14 @@
 //! Namenodes join, leave, are replaced and hand leadership over while a client works.
 
-use std::sync::Arc;
+use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 
 use anyhow::{Context, ensure};
 use cairn_client::{FileSystem, WriteOptions};
+use cairn_daemon::disk::RealDisk;
+use cairn_daemon::disk::watched::{Access, WatchedDisk, Watcher};
 use cairn_namenode::Namenode;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::NamenodeId;
@@ -259,6 +263,133 @@ async fn a_member_that_was_away_catches_up_from_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_was_away_too_long_catches_up_from_a_snapshot() {
     assert!(away_and_back(100, 400, true).await > 0);
+}
+
+/// Holds a snapshot up midway: its files arrive by name, the tables before `CURRENT` and the manifest after it.
+struct Gate {
+    reached: AtomicBool,
+    /// Nothing is sent: the gate opens when the sender is dropped, also by a test that fails.
+    opened: Mutex<mpsc::Receiver<()>>,
+}
+
+impl Watcher for Gate {
+    type UnderWay = ();
+
+    fn begin(&self, path: &Path, _access: Access) -> io::Result<()> {
+        if path.ends_with("snapshots/incoming/CURRENT") {
+            self.reached.store(true, Ordering::SeqCst);
+            let _ = self.opened.lock().unwrap().recv();
+        }
+        Ok(())
+    }
+}
+
+/// Three namenodes, of which one is stuck in the middle of receiving a snapshot.
+struct HeldTransfer {
+    hold: mpsc::Sender<()>,
+    cluster: MiniCluster,
+    fs: FileSystem,
+    leader: usize,
+    follower: usize,
+    receiver: usize,
+    /// An entry that is newer than the snapshot.
+    needed: u64,
+}
+
+const SNAPSHOT_EVERY_ENTRIES: u64 = 100;
+
+/// Makes enough entries for so many snapshots.
+async fn write_for_snapshots(fs: &FileSystem, count: u64) {
+    for _ in 0..count * SNAPSHOT_EVERY_ENTRIES {
+        let path = format!("/after-{}", fs.applied_index());
+        fs.mkdir(path, 0o755).await.unwrap();
+    }
+}
+
+fn has_purged(cluster: &MiniCluster, index: usize, entry: u64) -> bool {
+    cluster.namenode(index).unwrap().group().purged_index() >= entry
+}
+
+async fn write_until_purged(cluster: &MiniCluster, fs: &FileSystem, index: usize, entry: u64) {
+    let cut = cluster.until("the log is cut", async || {
+        write_for_snapshots(fs, 1).await;
+        ensure!(has_purged(cluster, index, entry), "{entry} is kept");
+        Ok(())
+    });
+    cut.await.unwrap();
+}
+
+impl HeldTransfer {
+    async fn start() -> Self {
+        let options = ClusterOptions {
+            snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
+            ..ClusterOptions::of_namenodes(3)
+        };
+        let mut cluster = MiniCluster::start(options).await.unwrap();
+        let fs = cluster.client().await.unwrap();
+        let leader = cluster.leader().await.unwrap();
+        let (follower, receiver) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.kill_namenode(receiver).await;
+        assert_eq!(snapshots_received(&cluster, receiver), 0);
+        fs.mkdir("/it-lacks-this", 0o755).await.unwrap();
+        write_until_purged(&cluster, &fs, leader, fs.applied_index()).await;
+        let (hold, opened) = mpsc::channel();
+        let gate = Arc::new(Gate {
+            reached: AtomicBool::new(false),
+            opened: Mutex::new(opened),
+        });
+        let disk = Arc::new(WatchedDisk::new(Arc::new(RealDisk), gate.clone()));
+        cluster.start_namenode_on(receiver, disk).await.unwrap();
+        let reached = || gate.reached.load(Ordering::SeqCst).then_some(());
+        cluster.eventually(reached).await.expect("a snapshot comes");
+        fs.mkdir("/not-in-the-snapshot", 0o755).await.unwrap();
+        let needed = fs.applied_index();
+        Self {
+            hold,
+            cluster,
+            fs,
+            leader,
+            follower,
+            receiver,
+            needed,
+        }
+    }
+
+    /// Answers how many snapshots brought the receiver up to date.
+    async fn release(self) -> u64 {
+        assert_eq!(snapshots_received(&self.cluster, self.receiver), 0);
+        drop(self.hold);
+        self.cluster.wait_equal_states().await.unwrap();
+        // When this is applied, the installation is over.
+        self.fs.mkdir("/goes-on", 0o755).await.unwrap();
+        self.cluster.wait_equal_states().await.unwrap();
+        self.cluster.check(&self.fs).await.unwrap();
+        snapshots_received(&self.cluster, self.receiver)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_behind_a_snapshot_is_kept_while_it_is_sent() {
+    let held = HeldTransfer::start().await;
+    let cluster = &held.cluster;
+    write_for_snapshots(&held.fs, 5).await;
+    // The member that sends nothing shows what the leader would have done.
+    let later = held.needed + 3 * SNAPSHOT_EVERY_ENTRIES;
+    let cut = || has_purged(cluster, held.follower, later).then_some(());
+    cluster.eventually(cut).await.expect("its log is cut");
+    assert_eq!(cluster.leader().await.unwrap(), held.leader);
+    assert!(!has_purged(cluster, held.leader, held.needed));
+    assert_eq!(held.release().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_is_stuck_does_not_keep_the_log_for_ever() {
+    let held = HeldTransfer::start().await;
+    // As many as the leader puts off.
+    write_for_snapshots(&held.fs, 16).await;
+    write_until_purged(&held.cluster, &held.fs, held.leader, held.needed).await;
+    // The rest of the first snapshot is gone: only a newer one arrives whole.
+    assert_eq!(held.release().await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
