@@ -27,9 +27,12 @@ const JOINED: [(&str, [&str; 2]); 4] = [
 const NO_SNAPSHOTS: &str = "there are no snapshots; `dfs cp -r` makes a copy that shares its bytes with the files it is of";
 const NAMED: &str = "the cluster is named by `--cluster HOST:PORT`, by CAIRN_CLUSTER or in ~/.config/cairn/cluster.toml";
 const NO_QUOTAS: &str = "there are no quotas; `dfs du` and `dfs count` tell what is used";
+const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it runs, or `kill` that process; the data is kept";
 
-/// Commands of administrators of HDFS, and what there is instead.
-const ADVICE: [(&str, &str); 15] = [
+/// Commands that people know from HDFS and elsewhere, and what there is instead.
+const ADVICE: [(&str, &str); 17] = [
+    ("down", STOPPING),
+    ("stop", STOPPING),
     (
         "dfsadmin",
         "`dfs status`, `dfs datanode` and `dfs namenode` are for that",
@@ -76,7 +79,7 @@ const ADVICE_ON_OPTIONS: [(&str, &str, &str); 7] = [
     ("ls", "-e", NO_CODES),
 ];
 
-/// What to say to somebody who types what only HDFS has.
+/// What to say to somebody who types what only other programs have.
 pub(crate) fn advice(line: &[OsString]) -> Option<String> {
     let place = place_of_command(line)?;
     let word = line.get(place)?.to_str()?;
@@ -328,7 +331,16 @@ fn extend_with_options(
 
 #[cfg(test)]
 mod tests {
-    use super::translated;
+    use super::{advice, translated};
+
+    #[test]
+    fn down_and_stop_say_how_a_cluster_is_stopped() {
+        for word in ["down", "stop"] {
+            let said = advice(&["dfs".into(), word.into()]).unwrap();
+            assert!(said.contains("Ctrl-C"), "{said}");
+            assert_eq!(advice(&["dfs".into(), "ls".into(), word.into()]), None);
+        }
+    }
 
     fn translate(line: &str) -> String {
         let words = translated(line.split(' ').map(Into::into));

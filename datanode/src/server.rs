@@ -238,7 +238,8 @@ impl Parts {
         tasks.component("scrubber", |stop| {
             scrubber::run(replicas, metrics, rate, rng, stop)
         });
-        tasks.component("heartbeat", |stop| reporter.run(stop));
+        // Heartbeats invite work, so they end when the shutdown begins. Namenodes of the same process stop answering then, too.
+        tasks.component("heartbeat", |_| reporter.run(tasks.shutdown_token()));
         let service = Arc::new(DatanodeService {
             transfer,
             commands,

@@ -155,7 +155,7 @@ impl Totals {
         match (self.problems, self.severe) {
             (0, _) => "healthy".to_owned(),
             (_, 0) => format!(
-                "{problems}, none severe: repaired without you as far as there are datanodes for it"
+                "{problems}, none severe: the cluster repairs such problems by itself if it has enough datanodes"
             ),
             (_, severe) => format!("{problems}, {severe} of them severe"),
         }
@@ -257,7 +257,10 @@ mod tests {
         assert_eq!(totals.checked(), "5 inodes, 3 extents and 2 chunks");
         assert_eq!(totals.verdict(), "healthy");
         totals.problems = 2;
-        assert!(totals.verdict().contains("2 problems, none severe"));
+        assert_eq!(
+            totals.verdict(),
+            "2 problems, none severe: the cluster repairs such problems by itself if it has enough datanodes"
+        );
         totals.severe = 1;
         assert_eq!(totals.verdict(), "2 problems, 1 of them severe");
         let part = Part {

@@ -102,7 +102,7 @@ impl Reporter {
         loop {
             match self.register().await? {
                 Ok(identity) => return Ok(Some(identity)),
-                Err(failure) if !waiting => {
+                Err(failure) if !waiting && !stop.is_cancelled() => {
                     waiting = true;
                     tracing::warn!(error = %failure, "cannot register yet");
                 }

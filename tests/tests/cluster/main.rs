@@ -27,6 +27,7 @@ mod permissions;
 mod restart;
 mod sharing;
 mod space;
+mod stopping;
 mod sync;
 mod transactions;
 mod watch;
