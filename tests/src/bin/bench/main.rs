@@ -10,6 +10,7 @@ mod heard;
 mod http;
 mod limits;
 mod local;
+mod mount;
 mod mounted;
 mod report;
 mod security;
@@ -31,9 +32,11 @@ struct Arguments {
     pids: Vec<u32>,
     /// A directory on the local disk for the comparison.
     local: PathBuf,
-    /// A mount of the cluster: then the work is done there, and not through the client library.
+    /// Where to mount the cluster: then the work is done there, and not through the client library.
     mounted: Option<PathBuf>,
-    /// Another one.
+    /// The program that mounts it.
+    dfs: PathBuf,
+    /// Another mount, which is up.
     second: Option<PathBuf>,
     /// Gateways of the namenodes: then the work is done over HTTP.
     http: Vec<String>,
@@ -55,6 +58,7 @@ fn arguments() -> anyhow::Result<Arguments> {
         pids: Vec::new(),
         local: PathBuf::new(),
         mounted: None,
+        dfs: "dfs".into(),
         second: None,
         http: Vec::new(),
         percent: 100,
@@ -73,6 +77,7 @@ fn arguments() -> anyhow::Result<Arguments> {
             "--pids" => found.pids = value.split(',').map(str::parse).collect::<Result<_, _>>()?,
             "--local" => found.local = value.into(),
             "--mounted" => found.mounted = Some(value.into()),
+            "--dfs" => found.dfs = value.into(),
             "--second" => found.second = Some(value.into()),
             "--http" => found.http = value.split(',').map(str::to_owned).collect(),
             "--percent" => found.percent = value.parse()?,
@@ -83,11 +88,10 @@ fn arguments() -> anyhow::Result<Arguments> {
             other => bail!("unknown argument {other}"),
         }
     }
-    let works = !found.local.as_os_str().is_empty()
-        && (!found.cluster.is_empty() || found.mounted.is_some());
+    let works = !found.local.as_os_str().is_empty() && !found.cluster.is_empty();
     if (!works && found.figures.is_empty()) || found.out.as_os_str().is_empty() {
         bail!(
-            "usage: bench --cluster HOST:PORT,… | --mounted DIR [--second DIR] [--http HOST:PORT,… [--percent N]] --pids PID,… --local DIR --out FILE [--part NAME]… [--files N]\n       bench --figure 'WORK=VALUE UNIT' --out FILE"
+            "usage: bench --cluster HOST:PORT,… [--mounted DIR [--dfs PROGRAM] [--second DIR]] [--http HOST:PORT,… [--percent N]] --pids PID,… --local DIR --out FILE [--part NAME]… [--files N]\n       bench --figure 'WORK=VALUE UNIT' --out FILE"
         );
     }
     Ok(found)
@@ -115,15 +119,14 @@ fn main() -> anyhow::Result<()> {
     let cpu = Cpu::new(arguments.pids.clone());
     std::fs::create_dir_all(&arguments.local)?;
     if let Some(mounted) = &arguments.mounted {
+        let mut mount = mount::Mount::new(&arguments.dfs, &arguments.cluster, mounted);
         match &arguments.second {
-            Some(second) => heard::measure(mounted, second, &mut report)?,
-            None => mounted::measure(
-                &cpu,
-                &arguments.local,
-                mounted,
-                &arguments.parts,
-                &mut report,
-            )?,
+            Some(second) => {
+                mount.start_afresh()?;
+                heard::measure(mounted, second, &mut report)?;
+                mount.stop()?;
+            }
+            None => mounted::measure(&cpu, &arguments.local, mount, &arguments.parts, &mut report)?,
         }
         report.write(&arguments.out)?;
         report.print();

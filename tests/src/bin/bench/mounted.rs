@@ -1,6 +1,6 @@
 //! `make bench-mount`: what programs do in a directory, first on the local disk and then in the mount, in one run.
 //!
-//! Cold means that the page cache of the machine was dropped, which is the clients' and the servers' alike.
+//! Cold means that the mount is new and that the page cache of the machine was dropped, which is the clients' and the servers' alike.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -16,6 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 use crate::cpu::Cpu;
+use crate::mount::Mount;
 use crate::report::Report;
 use crate::work::drop_caches;
 
@@ -48,26 +49,30 @@ struct Taken {
 /// What is measured where.
 struct Place<'a> {
     directory: PathBuf,
+    /// None on the local disk.
+    mount: Option<Mount<'a>>,
     cpu: &'a Cpu,
     taken: Vec<Taken>,
 }
 
-/// Measures both directories. `scratch` is on the local disk, and holds what is copied into them.
+/// Measures both directories. `local` is on the local disk, and holds what is copied into them.
 pub(crate) fn measure(
     cpu: &Cpu,
     local: &Path,
-    mounted: &Path,
+    mut mount: Mount<'_>,
     parts: &[String],
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let wanted = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
     let sources = Sources::make(&local.join("sources"))?;
     let mut taken = Vec::new();
-    for root in [local, mounted] {
+    mount.start_afresh()?;
+    for (root, mount) in [(local, None), (mount.folder, Some(mount))] {
         let directory = root.join("bench");
         fs::create_dir_all(&directory)?;
         let mut place = Place {
             directory,
+            mount,
             cpu,
             taken: Vec::new(),
         };
@@ -85,6 +90,9 @@ pub(crate) fn measure(
             place.work(&sources)?;
         }
         fs::remove_dir_all(&place.directory)?;
+        if let Some(mount) = &mut place.mount {
+            mount.stop()?;
+        }
         taken.push(place.taken);
     }
     let (Some(mounted), Some(local)) = (taken.pop(), taken.pop()) else {
@@ -103,6 +111,20 @@ pub(crate) fn measure(
 }
 
 impl Place<'_> {
+    fn make_cold(&mut self) -> anyhow::Result<()> {
+        if let Some(mount) = &mut self.mount {
+            mount.start_afresh()?;
+        }
+        drop_caches();
+        Ok(())
+    }
+
+    fn cpu_seconds(&self) -> f64 {
+        self.cpu
+            .with(self.mount.as_ref().and_then(Mount::pid))
+            .seconds()
+    }
+
     fn take(&mut self, work: &str, value: f64, unit: &'static str, cpu: Option<f64>) {
         eprintln!("{}: {work}: {value:.1} {unit}", self.directory.display());
         self.taken.push(Taken {
@@ -120,11 +142,11 @@ impl Place<'_> {
         bytes: u64,
         run: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let before = self.cpu.seconds();
+        let before = self.cpu_seconds();
         let begin = Instant::now();
         run(&self.directory).context(work.to_owned())?;
         let seconds = begin.elapsed().as_secs_f64();
-        let cpu = (self.cpu.seconds() - before) / (bytes as f64 / GIB);
+        let cpu = (self.cpu_seconds() - before) / (bytes as f64 / GIB);
         self.take(work, bytes as f64 / MIB / seconds, "MiB/s", Some(cpu));
         Ok(())
     }
@@ -137,7 +159,7 @@ impl Place<'_> {
         count: u64,
         operation: impl Fn(&Path, u64) -> anyhow::Result<()> + Sync,
     ) -> anyhow::Result<()> {
-        let before = self.cpu.seconds();
+        let before = self.cpu_seconds();
         let begin = Instant::now();
         let next = AtomicU64::new(0);
         let directory = self.directory.as_path();
@@ -163,7 +185,7 @@ impl Place<'_> {
         })
         .context(work.to_owned())?;
         let seconds = begin.elapsed().as_secs_f64();
-        let cpu = (self.cpu.seconds() - before) * 1e6 / count as f64;
+        let cpu = (self.cpu_seconds() - before) * 1e6 / count as f64;
         self.take(work, count as f64 / seconds, "ops/s", Some(cpu));
         Ok(())
     }
@@ -194,7 +216,7 @@ impl Place<'_> {
             })?;
         }
         self.taken.remove(self.taken.len() - 2);
-        drop_caches();
+        self.make_cold()?;
         self.bytes("stream read 2 GiB, cold", STREAM_BYTES, |directory| {
             read_all(&directory.join("stream"), STREAM_BYTES)
         })?;
@@ -226,10 +248,10 @@ impl Place<'_> {
             ensure!(length == PAGE as u64, "file {index} has {length} bytes");
             Ok(())
         };
-        drop_caches();
+        self.make_cold()?;
         self.rate(&name("stat cold"), threads, FILES, stat)?;
         self.rate(&name("stat warm"), threads, FILES, stat)?;
-        drop_caches();
+        self.make_cold()?;
         let read = |directory: &Path, index| {
             ensure!(fs::read(path(directory, index))? == content, "file {index}");
             Ok(())
@@ -250,7 +272,7 @@ impl Place<'_> {
             }
             file.sync_all()?;
         }
-        drop_caches();
+        self.make_cold()?;
         self.jobs(
             "random 4 KiB reads, cold, 16 jobs",
             READS_PER_JOB,
@@ -274,7 +296,7 @@ impl Place<'_> {
                 rng.fill_bytes(&mut page);
                 let offset = rng.random_range(0..RANDOM_WRITE_BYTES / PAGE as u64) * PAGE as u64;
                 file.write_all_at(&page, offset)?;
-                file.sync_data()?;
+                file.sync_all()?;
                 Ok(())
             },
         )?;
@@ -314,6 +336,7 @@ impl Place<'_> {
     }
 
     fn work(&mut self, sources: &Sources) -> anyhow::Result<()> {
+        sources.warm()?;
         self.seconds("untar 9,000 files, 200 MB", |directory| {
             let arguments = [
                 "xf".as_ref(),
@@ -334,7 +357,12 @@ impl Place<'_> {
             ];
             run("git", &arguments)
         })?;
+        // As the peers were measured: by the mount that made it, after the kernel has forgotten it.
         drop_caches();
+        self.seconds("rm -rf of the tree", |directory| {
+            run("rm", &["-rf".as_ref(), directory.join("tree").as_os_str()])
+        })?;
+        self.make_cold()?;
         self.seconds("git status, cold", |directory| {
             let clone = directory.join("clone");
             let arguments = [
@@ -344,9 +372,6 @@ impl Place<'_> {
                 "--porcelain".as_ref(),
             ];
             run("git", &arguments)
-        })?;
-        self.seconds("rm -rf of the tree", |directory| {
-            run("rm", &["-rf".as_ref(), directory.join("tree").as_os_str()])
         })
     }
 }
@@ -358,6 +383,17 @@ struct Sources {
 }
 
 impl Sources {
+    /// Brings them into the page cache: reading them is not what is measured.
+    fn warm(&self) -> anyhow::Result<()> {
+        let mut files = vec![self.tar.clone()];
+        for pack in fs::read_dir(self.repository.join(".git/objects/pack"))? {
+            files.push(pack?.path());
+        }
+        files
+            .iter()
+            .try_for_each(|file| read_all(file, fs::metadata(file)?.len()))
+    }
+
     fn make(directory: &Path) -> anyhow::Result<Self> {
         let sources = Self {
             tar: directory.join("tree.tar"),
@@ -389,6 +425,9 @@ impl Sources {
         run("tar", &tar)?;
         for step in [
             &["init", "-q"][..],
+            // Else git packs in the background, while something is measured.
+            &["config", "gc.auto", "0"],
+            &["config", "maintenance.auto", "false"],
             &["add", "."],
             &[
                 "-c",
@@ -399,6 +438,7 @@ impl Sources {
                 "-qm",
                 "tree",
             ],
+            &["repack", "-adq", "--window=0"],
         ] {
             let mut arguments: Vec<&OsStr> = vec!["-C".as_ref(), tree.as_os_str()];
             arguments.extend(step.iter().map(OsStr::new));
