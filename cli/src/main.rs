@@ -42,6 +42,9 @@ use session::Ending;
 const LEFT_BEHIND: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
+    if let Some(status) = cairn_fuse_mount::look_up_if_asked() {
+        return status;
+    }
     completion::complete();
     if let Some(advice) = habits::advice(&Vec::from_iter(std::env::args_os())) {
         session::complain(advice);

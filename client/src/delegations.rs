@@ -74,7 +74,7 @@ impl FileSystem {
     ///
     /// # Errors
     /// `OutcomeUnknown` if the session is over, and with it all its delegations: it happened before that, or never will. After any other
-    /// failure it has not happened.
+    /// failure it has not happened. `TooLarge` if several steps touch too many extents together: they are to be sent in parts.
     pub async fn write_behind(&self, session: u64, steps: Vec<Step>) -> Result<()> {
         let subject = Subject::Cluster;
         let sessions = &self.core().sessions;

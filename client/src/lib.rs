@@ -30,6 +30,7 @@ mod delegations;
 mod error;
 mod file_system;
 mod giving_up;
+mod handles;
 mod locks;
 mod moment;
 mod namenode;

@@ -384,6 +384,10 @@ impl FileSystem {
                 lock: request.message(inode),
                 place,
                 wait_ms: WAIT.as_millis() as u64,
+                handles: core
+                    .namenode
+                    .handles
+                    .of(&self.caller(), &request.message(inode)),
             },
             over: false,
         };

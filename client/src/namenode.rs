@@ -26,6 +26,7 @@ use tracing::debug;
 use crate::config::{ClusterConfig, Timeouts};
 use crate::error::{Error, Result, Subject};
 use crate::giving_up::{self, is_given_up, unless_given_up};
+use crate::handles::Handles;
 use crate::moment::Moment;
 use crate::retry::{Backoff, Randomness};
 
@@ -89,6 +90,7 @@ pub(crate) struct Namenode {
     /// The cluster as last heard, and when that was.
     info: Mutex<Option<(ClusterInfo, Moment)>>,
     pub(crate) feed: FeedPlace,
+    pub(crate) handles: Handles,
     /// The log entry that the known members come from.
     members_index: AtomicU64,
     /// What has been tried in vain for the longest. Held for a look or an update.
@@ -229,6 +231,7 @@ impl Namenode {
             members: Mutex::new(members),
             info: Mutex::new(None),
             feed: FeedPlace::default(),
+            handles: Handles::default(),
             members_index: AtomicU64::new(0),
             vain: Mutex::default(),
             said: tokio::sync::Mutex::default(),
@@ -320,17 +323,19 @@ impl Namenode {
         freshness: Freshness,
     ) -> Result<QueryResult> {
         let request = QueryRequest {
+            handles: self.handles.of(&caller, &kind),
             caller,
             freshness: freshness as i32,
             session: self.feed.session(),
             kind: Some(kind),
         };
         let patience = self.timeouts.patience;
-        let reply: QueryReply = self
+        let mut reply: QueryReply = self
             .call(Method::Query, &request, patience)
             .await
             .map_err(|error| error.into_error(subject, patience))?;
         self.feed.answered(reply.changed_index, reply.applied_index);
+        self.handles.learn(&request.caller, &mut reply.result);
         if reply.members_index > self.members_index.load(Ordering::Relaxed) {
             // Boxed, for it is rare, and would make the future of every read larger and deeper.
             Box::pin(self.learn_members(reply.members_index)).await;

@@ -394,7 +394,7 @@ impl FileSystem {
         let claim = OperationKind::ClaimInode(ClaimInode { inode: inode.0 });
         self.core()
             .sessions
-            .mutate(&Subject::Inode(inode), claim)
+            .mutate_as(&Subject::Inode(inode), claim, self.caller())
             .await
             .map(|_| ())
     }

@@ -291,6 +291,7 @@ impl Sessions {
     ) -> std::result::Result<(u64, OutcomeKind), MutateError> {
         let turn = unless_given_up(self.turns.acquire()).await;
         let _turn = turn.map_err(|_| Error::given_up(subject))?;
+        let handles = self.namenode.handles.of(&caller, &operation);
         let mut operation = Some(operation.into());
         for _ in 0..OPENINGS_MAX {
             let ticket = self.ticket_within(subject, fence).await?;
@@ -300,6 +301,7 @@ impl Sessions {
                 lowest_unanswered: ticket.lowest_unanswered,
                 caller: caller.clone(),
                 operation: operation.take(),
+                handles: handles.clone(),
             };
             let error = match self.send(&request).await {
                 Ok(outcome) => return Ok((request.session, outcome)),
@@ -448,7 +450,8 @@ impl Sessions {
         namenode
             .feed
             .answered(reply.changed_index, reply.applied_index);
-        let kind = reply.outcome.and_then(|outcome| outcome.kind);
+        let mut kind = reply.outcome.and_then(|outcome| outcome.kind);
+        namenode.handles.learn(&request.caller, &mut kind);
         kind.ok_or_else(|| CallError {
             failure: Failure::new(ErrorCode::Malformed, "an answer without an outcome"),
             answered: true,
@@ -584,6 +587,7 @@ impl Sessions {
                     lowest_unanswered: ticket.lowest_unanswered,
                     caller: self.namenode.caller(),
                     operation: Some(close.into()),
+                    handles: Vec::new(),
                 };
                 match self.send(&request).await {
                     // It had ended by itself, or an answer was lost.

@@ -207,12 +207,13 @@ impl Batch {
         self.waiting.first().is_some_and(|it| it.told.is_some())
     }
 
-    /// Keeps the first step.
+    /// Keeps the first half of the steps.
     pub(crate) fn split_off_rest(&mut self) -> Self {
+        let half = self.steps.len() / 2;
         Self {
             session: self.session,
-            steps: self.steps.split_off(1),
-            waiting: self.waiting.split_off(1),
+            steps: self.steps.split_off(half),
+            waiting: self.waiting.split_off(half),
         }
     }
 }

@@ -97,6 +97,7 @@ impl MountedFs {
     /// Listens for as long as it runs.
     pub async fn follow_changes(&self) {
         let mut doubted_at: Option<Instant> = None;
+        let mut has_missed = false;
         loop {
             if self.told.take_doubt() {
                 doubted_at = Some(Instant::now());
@@ -110,8 +111,12 @@ impl MountedFs {
                     self.told.hear(watch.index());
                     // What was read of them since everything was forgotten may have changed before this watch began.
                     if self.forget_in_time(self.open_files()).await {
+                        if has_missed {
+                            self.directory_moved.notify_one();
+                        }
                         self.listen(watch).await;
                     }
+                    has_missed = true;
                     tracing::info!("changes of others were missed: the kernel forgets everything");
                     self.caches.forget(self.everything()).await;
                     self.forget_again().await;
@@ -197,10 +202,23 @@ impl MountedFs {
                 return;
             }
             self.told.reach(watch.index());
+            // Not before: the kernel may have believed that the new name means nothing.
+            if self.names_known_directory(&sets) {
+                self.directory_moved.notify_one();
+            }
             if self.told.is_doubted() || self.told.take_mistake() {
                 return;
             }
         }
+    }
+
+    /// True if a directory that the kernel knows was given a name.
+    fn names_known_directory(&self, sets: &[ChangeSet]) -> bool {
+        sets.iter().flat_map(|set| &set.changes).any(|change| {
+            change.kind() == ChangeKind::Named
+                && !change.is_of_any_name()
+                && self.known.has_directory(change.inode)
+        })
     }
 
     /// True of an inode that has been open for long: the kernel has it, and so drops by itself what it asked for before it was told to forget.

@@ -36,6 +36,7 @@ use crate::errno::errno;
 use crate::handles::{Directories, OpenDirectory};
 pub use crate::identity::Requester;
 use crate::inodes::Inodes;
+use crate::known::KnownInodes;
 use crate::reads::AccessTimes;
 use crate::recent::Recent;
 use crate::sizes::Sizes;
@@ -72,6 +73,9 @@ pub struct MountedFs {
     pub(crate) fs: FileSystem,
     pub(crate) inodes: Inodes,
     directories: Directories,
+    pub(crate) known: KnownInodes,
+    /// The listener to changes says here that a directory which the kernel knows may have another name.
+    pub(crate) directory_moved: tokio::sync::Notify,
     locks: Locks,
     last_handle: AtomicU64,
     pub(crate) caches: KernelCaches,
@@ -137,6 +141,8 @@ impl MountedFs {
             fs,
             inodes: Inodes::default(),
             directories: Directories::default(),
+            known: KnownInodes::default(),
+            directory_moved: tokio::sync::Notify::new(),
             caches,
             locks: Locks::default(),
             last_handle: AtomicU64::new(0),
@@ -154,7 +160,9 @@ impl MountedFs {
 
     /// How long the kernel may keep these attributes: not at all if something is on its way that will change them.
     pub(crate) fn keep_attributes(&self, answer: &Answer<'_>, attributes: &Attributes) -> Duration {
-        if self.behind.has_untold(attributes.inode) {
+        let is_removed = attributes.kind == InodeKind::Directory as i32 && attributes.nlink == 0;
+        let is_unknown = attributes.ctime_ns == 0;
+        if is_removed || is_unknown || self.behind.has_untold(attributes.inode) {
             return Duration::ZERO;
         }
         // What changes of an own inode is told by whoever changes it: the kernel.
@@ -302,6 +310,17 @@ impl MountedFs {
         };
         *known() = Some(found.clone());
         Ok(found)
+    }
+
+    /// The same, also of a directory that is removed: whoever still works in it finds it empty, as on a local disk.
+    pub(crate) async fn attributes_or_remains(&self, inode: u64) -> Outcome<Attributes> {
+        if !self.known.is_removed(inode) {
+            match self.attributes(inode).await {
+                Err(libc::ENOENT) => {}
+                found => return found,
+            }
+        }
+        self.known.remains(inode).ok_or(libc::ENOENT)
     }
 
     async fn attributes_now(&self, inode: u64) -> Outcome<Attributes> {
@@ -722,6 +741,7 @@ impl MountedFs {
             self.attributes_here(parent).await?;
             match self.behind.rmdir(parent, name) {
                 Moved::Here(inode) => {
+                    self.known.note_removed(inode);
                     self.changed_here(parent, Some(inode));
                     return Ok(());
                 }
@@ -739,6 +759,7 @@ impl MountedFs {
         let removed = self.change_inode(parent, remove).await?;
         self.behind.note_name(parent, name, None);
         self.behind.forget_directory(removed.inode);
+        self.known.note_removed(removed.inode);
         Ok(())
     }
 

@@ -256,16 +256,23 @@ impl Filesystem for Adapter {
         self.run(request, answered);
     }
 
+    fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
+        self.fs.known.forget(inode.0, lookups);
+    }
+
     fn getattr(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let asked = self.fs.told.asked();
-        if let Some(known) = self.fs.told.remembered(inode.0) {
+        if let Some(known) = self.fs.told.remembered(inode.0)
+            && !self.fs.known.is_removed(inode.0)
+        {
+            self.fs.known.note_attributes(&known);
             let answer = self.fs.told.answer(asked);
             let keep = self.fs.keep_attributes(&answer, &known);
             return reply.attr(&keep, &file_attr(&known));
         }
         let fs = self.fs.clone();
         self.answer_attr(request, reply, Told::answer, async move {
-            fs.attributes(inode.0).await
+            fs.attributes_or_remains(inode.0).await
         });
     }
 

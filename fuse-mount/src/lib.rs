@@ -5,6 +5,7 @@
 //! | `fuse` | the kernel's requests and replies; only here: fuser |
 //! | `fs` | what they mean, over `cairn_client::FileSystem`; knows no kernel |
 //! | `inodes`, `handles` | files and directories that are open |
+//! | `known`, `mount::moved` | inodes that the kernel has not forgotten; working directories that are removed or renamed |
 //! | `caches` | what the kernel keeps and must drop |
 //! | `feed`, `told`, `sizes` | what others change; how long the kernel may keep an answer; which sizes it must be told |
 //! | `identity` | in whose name things are made |
@@ -24,6 +25,7 @@ mod fuse;
 mod handles;
 mod identity;
 mod inodes;
+mod known;
 mod mount;
 mod process;
 mod reads;
@@ -35,6 +37,8 @@ pub use caches::{Forget, Forgets, Forgotten, KernelCaches};
 pub use config::MountConfig;
 pub use farewell::Unmounting;
 pub use fs::{LockCall, MountedFs, NewAttributes, Outcome, Requester};
-pub use mount::{Mount, check_mountpoint, is_mount, mounted_before, release_killed, remount};
+pub use mount::{
+    Mount, check_mountpoint, is_mount, look_up_if_asked, mounted_before, release_killed, remount,
+};
 pub use process::Thread;
 pub use reads::AccessTimes;

@@ -1,6 +1,7 @@
 //! The life of a mount: what is checked before, how it comes up, and how it ends with everything committed.
 
 mod attach;
+mod moved;
 mod size;
 
 use std::ffi::OsStr;
@@ -24,6 +25,7 @@ use tokio_util::task::TaskTracker;
 use self::attach::DISK_READS_MAX;
 pub(crate) use self::attach::{Entry, mounted_at, read_table};
 pub use self::attach::{check_mountpoint, is_mount, mounted_before, release_killed, remount};
+pub use self::moved::look_up_if_asked;
 use self::size::raise_size;
 use crate::caches::{Forget, Forgets, Forgotten, KernelCaches};
 use crate::config::MountConfig;
@@ -60,6 +62,7 @@ pub struct Mount {
 
 impl Mount {
     /// Mounts. When this returns, the folder can be used. Blocks, so it is for a thread of its own.
+    /// The program must begin with [`look_up_if_asked`].
     ///
     /// # Errors
     /// A sentence that says what to do.
@@ -99,6 +102,15 @@ impl Mount {
             .spawn(move || pass_on(forgets, |forget| tell(forget, &notifier, &device)))
             .context("start a thread")?;
         let (keepers, teller) = start_parts(&fs, config.delegations, &runtime);
+        let entry = mounted_at(&mountpoint);
+        if let Some(entry) = &entry {
+            let _runtime = runtime.enter();
+            let (fs, top, device) = (fs.clone(), mountpoint.clone(), entry.device.clone());
+            keepers.component("follower of working directories", |_| async move {
+                moved::follow(&fs, &top, &device).await;
+                anyhow::Ok(())
+            });
+        }
         raise_read_ahead(&mountpoint);
         let farewell = Farewell::of(&mountpoint);
         let farewell =
@@ -110,7 +122,7 @@ impl Mount {
             keepers,
             teller,
             farewell: farewell.ok(),
-            entry: mounted_at(&mountpoint),
+            entry,
             config,
         })
     }

@@ -5,6 +5,7 @@ pub mod checksum;
 pub mod error;
 pub mod frame;
 pub mod ids;
+pub mod inode_handle;
 pub mod limits;
 pub mod messages;
 pub mod method;

@@ -188,6 +188,8 @@ impl FileSystem {
         }
         if self.is_for_another() {
             self.access(inode, READ_AND_WRITE).await?;
+            // Its bytes go in the name of the one who connected, who needs a handle of their own.
+            return Ok(self.open_file_known(&self.as_connected().stat(inode).await?));
         }
         Ok(self.open_file_known(&attributes))
     }

@@ -66,6 +66,8 @@ pub struct Writer {
     /// Once the content is known to be large.
     stream: Option<Large>,
     failed: Option<Error>,
+    /// Held so that the client keeps it: see [`Attributes::handle`].
+    inode_handle: Bytes,
 }
 
 /// What a flush has done.
@@ -123,7 +125,9 @@ impl FileSystem {
             inode,
             replication: attributes.replication,
         };
-        Ok(Writer::new(self.clone(), subject, kind))
+        let mut writer = Writer::new(self.clone(), subject, kind);
+        writer.inode_handle = attributes.handle;
+        Ok(writer)
     }
 
     /// Makes every byte of a file durable on every replica, whoever wrote it: survives a power loss of the whole cluster.
@@ -154,6 +158,7 @@ impl Writer {
             session: 0,
             stream,
             failed,
+            inode_handle: Bytes::new(),
         }
     }
 
@@ -519,13 +524,14 @@ impl Writer {
         Ok(())
     }
 
-    async fn start_stream(&self) -> Result<Large> {
+    async fn start_stream(&mut self) -> Result<Large> {
         let (inode, replication, place, mode) = match &self.kind {
             Kind::Append { inode, replication } => {
                 (*inode, *replication, CommitPlace::Append, None)
             }
             Kind::New { place, options } => {
                 let attributes = self.create_orphan(place, options).await?;
+                self.inode_handle = attributes.handle;
                 (
                     InodeId(attributes.inode),
                     attributes.replication,

@@ -384,6 +384,7 @@ impl New<'_> {
             symlink_target: self.target.to_vec(),
             parent: if directory { above.inode } else { 0 },
             has_acl: false,
+            handle: bytes::Bytes::new(),
         }
     }
 

@@ -190,3 +190,20 @@ async fn a_loss_is_kept_for_what_it_concerns_whoever_hears_of_it_first() {
         assert_eq!(harmed(), [false; 3]);
     }
 }
+
+#[test]
+fn a_batch_is_halved_in_order_and_each_half_answers_for_its_own_steps() {
+    let behind = delegate(&[]);
+    let mut early = commit(&behind, make(&behind, "early"));
+    let mut late = commit(&behind, make(&behind, "late"));
+    let mut batch = behind.take_batch().unwrap();
+    let steps = batch.steps.clone();
+    let rest = batch.split_off_rest();
+    assert_eq!(batch.steps, steps[..2]);
+    assert_eq!(rest.steps, steps[2..]);
+    behind.told(batch);
+    assert!(matches!(early.try_recv(), Ok(Ok(()))));
+    assert!(late.try_recv().is_err());
+    behind.told(rest);
+    assert!(matches!(late.try_recv(), Ok(Ok(()))));
+}

@@ -142,17 +142,18 @@ impl MountedFs {
     async fn tell_steps(&self) {
         loop {
             self.behind.work.notified().await;
-            // One entry of the log for many things, and one packet for many files: an entry costs the namenodes as much as dozens of steps.
-            if !self.behind.is_hurried() {
-                let _ = timeout(COMPANY, self.behind.hurry.notified()).await;
-            }
-            for inode in self.behind.take_closed() {
+            self.wait_for_company().await;
+            let closed = self.behind.take_closed();
+            for &inode in &closed {
                 if let Some(file) = self.fs.opened_file(InodeId(inode)) {
                     file.commit_soon();
                 }
             }
+            // Their commits then leave together with their creates.
+            if !closed.is_empty() {
+                self.wait_for_company().await;
+            }
             if let Some(batch) = self.behind.take_batch() {
-                self.behind.set_telling(true);
                 self.tell(batch).await;
                 self.behind.set_telling(false);
                 // There may be more by now.
@@ -161,7 +162,16 @@ impl MountedFs {
         }
     }
 
+    /// One entry of the log for many things, and one packet for many files: an entry costs the namenodes as much as dozens of steps.
+    async fn wait_for_company(&self) {
+        if !self.behind.is_hurried() {
+            let _ = timeout(COMPANY, self.behind.hurry.notified()).await;
+        }
+    }
+
     async fn tell(&self, mut batch: Batch) {
+        // Anew for each part: a cluster that answers part by part is not given up on.
+        self.behind.set_telling(true);
         loop {
             let steps = batch.steps.clone();
             let sent_after = self.fs.applied_index();
@@ -199,10 +209,11 @@ impl MountedFs {
                 self.behind.failed(batch, &error);
                 return;
             }
-            // All or nothing: which one it is shows when they go one by one.
+            // All or nothing: one step is at fault, or they are too much together. In halves, for each refusal may cost the
+            // namenodes as much as the largest command.
             let rest = batch.split_off_rest();
             Box::pin(self.tell(batch)).await;
-            batch = rest;
+            return Box::pin(self.tell(rest)).await;
         }
     }
 
@@ -300,13 +311,18 @@ impl MountedFs {
         }
     }
 
-    /// Stores the bytes of files that were closed before, or tries to. The first failure.
+    /// Stores the bytes of files that were closed before, or tries to. The first failure of one that still exists.
     async fn store_closed(&self) -> Outcome<()> {
         let mut closing = BTreeSet::from_iter(self.behind.closing());
         closing.extend(self.inodes.left());
         let closing = stream::iter(closing);
         let stored = closing.map(|inode| self.store(inode));
-        let stored = stored.buffer_unordered(FILES_MAX);
+        // A file may be removed while its bytes are on their way, and that is no failure of whoever syncs another one. If a close
+        // has promised bytes that are still wanted, `store` has counted their loss, and `wait_told` tells of it.
+        let stored = stored.buffer_unordered(FILES_MAX).map(|one| match one {
+            Err(libc::ENOENT) => Ok(()),
+            one => one,
+        });
         stored
             .fold(Ok(()), |all, one| async move { all.and(one) })
             .await

@@ -54,6 +54,7 @@ impl Adapter {
         self.answer(request, reply, work, move |reply, attributes| {
             let answer = kind(&fs.told, asked);
             let keep = fs.keep_attributes(&answer, &attributes);
+            fs.known.note_attributes(&attributes);
             reply.attr(&keep, &file_attr(&attributes));
         });
     }
@@ -68,6 +69,7 @@ fn reply_entry(
 ) {
     let keep_name = answer.name(parent.0, name.as_bytes());
     let keep = fs.keep_attributes(answer, attributes);
+    fs.known.note_named(attributes);
     reply.entry_with_ttls(&keep, &keep_name, &file_attr(attributes), GENERATION);
 }
 
@@ -88,6 +90,7 @@ pub(super) fn reply_created(
         keep = keep.min(answer.name(parent, name));
     }
     let (attr, open) = (file_attr(attributes), open_flags(flags, false));
+    fs.known.note_named(attributes);
     reply.created(&keep, &attr, GENERATION, handle, open);
 }
 
@@ -171,6 +174,13 @@ pub(super) async fn with_attributes(
         };
         entry.attributes = match found {
             Err(libc::ENOENT | libc::ESTALE) => None,
+            // Only its name and kind may be known. The kernel must be told something, and keeps nothing that has no time of change.
+            Err(libc::EACCES) => Some(Attributes {
+                inode: entry.inode,
+                kind: entry.kind,
+                nlink: 1,
+                ..Attributes::default()
+            }),
             found => Some(found?),
         };
     }
@@ -212,6 +222,7 @@ pub(super) fn add_entries(
         if reply.add(attr.ino, cookie, name, &keep, &attr, GENERATION) {
             return Some((count, true));
         }
+        fs.known.note_named(attributes);
     }
     Some((entries.len(), false))
 }

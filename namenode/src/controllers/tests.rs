@@ -1210,6 +1210,7 @@ async fn allocate(
         operation: Some(Operation::from(OperationKind::AllocateChunk(
             AllocateChunk::default(),
         ))),
+        handles: Vec::new(),
     };
     let reply = service
         .mutate(&Principal::Believed, request)

@@ -97,6 +97,7 @@ fn apply_client(
         no_growth,
         checked_inode: (command.checked_inode != 0).then_some(InodeId(command.checked_inode)),
         extents_max: (command.extents_max != 0).then_some(command.extents_max),
+        counts_writes: command.counts_writes,
     };
     let outcome = attempt(txn, |txn| apply_operation(txn, command, &ctx))?;
     let goes_on = outcome.code == ErrorCode::Delegated as u32;
@@ -118,6 +119,7 @@ fn apply_operation(
             "an operation of an unknown kind",
         ));
     };
+    super::check_reach(txn, &ctx.caller, &command.unproved)?;
     let value = ops::apply(txn, kind, command.placement.as_ref(), ctx)?;
     Ok(Outcome {
         value: Some(value),

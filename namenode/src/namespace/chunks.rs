@@ -147,7 +147,8 @@ pub(super) fn release(
     Ok(())
 }
 
-/// How many bytes of a range uses cover.
+/// How many bytes of a range uses cover. May read all uses of the chunk, and cannot stop early: the count must be exact (I4), and
+/// neither a sweep nor a mount's write may be refused for it. See "The work of one entry" in `docs/ARCHITECTURE.md`.
 fn covered_bytes(
     read: &impl Read,
     id: ChunkId,

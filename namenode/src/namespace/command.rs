@@ -115,10 +115,16 @@ pub struct ClientCommand {
     /// For RemoveTree only: the inode that the leader found the caller may remove with all below it. 0: any will do.
     #[prost(uint64, tag = "7")]
     pub checked_inode: u64,
-    /// For Transaction and WriteBehind only: most extents that their operations may touch together, the writes of a
-    /// WriteBehind aside. 0: no limit.
+    /// For Transaction and WriteBehind only: most extents that their operations may touch together. 0: no limit.
     #[prost(uint64, tag = "8")]
     pub extents_max: u64,
+    /// For WriteBehind only: `extents_max` holds for all steps, unless there is just one. False in logs of older software,
+    /// where Commit and Create steps do not count.
+    #[prost(bool, tag = "9")]
+    pub counts_writes: bool,
+    /// Inodes that the operation names by number without a handle: the caller must be able to reach each by a path.
+    #[prost(uint64, repeated, tag = "10")]
+    pub unproved: Vec<u64>,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.

@@ -39,6 +39,8 @@ pub struct Context {
     pub checked_inode: Option<InodeId>,
     /// Most extents that several operations may touch together.
     pub extents_max: Option<u64>,
+    /// The writes of a WriteBehind count towards that; false in logs of older software.
+    pub counts_writes: bool,
 }
 
 impl Context {
@@ -60,6 +62,7 @@ impl Context {
             no_growth: false,
             checked_inode: None,
             extents_max: None,
+            counts_writes: false,
         }
     }
 }

@@ -189,6 +189,7 @@ pub(super) fn attributes(id: InodeId, inode: &InodeRecord) -> Attributes {
         },
         btime_ns: btime_ns(inode),
         has_acl: !inode.acl.is_empty() || !inode.default_acl.is_empty(),
+        handle: bytes::Bytes::new(),
     }
 }
 

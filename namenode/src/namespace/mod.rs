@@ -5,6 +5,7 @@
 //! apply      a batch into outcomes: a savepoint per command
 //! retry      (session, sequence) makes each mutation happen exactly once (I6)
 //! path       from a location to an inode, with search permission on the way
+//! reach      the same permission for who names an inode by number
 //! permission mode bits, sticky directories, who may change what
 //! inode      attributes, times, versions
 //! xattr      extended attributes: their names, and who may use them
@@ -31,6 +32,7 @@ pub mod locks;
 mod ops;
 mod path;
 mod permission;
+mod reach;
 mod read;
 mod replication;
 mod retry;
@@ -42,6 +44,7 @@ pub use context::{Context, Stamp};
 pub use delegation::kept_by;
 pub use error::OpError;
 pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
+pub use reach::check_reach;
 pub use read::{Interest, Onlooker, check_remove_tree, query};
 
 #[cfg(test)]

@@ -256,6 +256,8 @@ pub(super) struct Walk<'a> {
     at: usize,
     node: Node,
     links: usize,
+    /// All directories above are known to be open to the caller.
+    may_climb: bool,
     /// Whether a symbolic link at the end is followed.
     pub follow_last: bool,
 }
@@ -278,6 +280,7 @@ impl<'a> Walk<'a> {
             at: 0,
             node: Node { id, inode: found },
             links: 0,
+            may_climb: id == InodeId::ROOT || caller.uid == 0,
             follow_last: false,
         })
     }
@@ -380,6 +383,11 @@ impl<'a> Walk<'a> {
     fn step_up(&mut self, read: &impl Read) -> Result<(), OpError> {
         if self.node.id == InodeId::ROOT {
             return Ok(());
+        }
+        // A handle of a directory that was moved is no way into its new surroundings.
+        if !self.may_climb {
+            super::check_reach(read, self.caller, &[self.node.id.0])?;
+            self.may_climb = true;
         }
         // The parent of a detached tree may be gone.
         self.jump(read, InodeId(self.node.inode.parent))

@@ -213,6 +213,7 @@ pub(super) fn walk_making_parents(
 /// readable by id until the grace is over and no session claims it any more.
 pub(super) fn drop_link(txn: &mut Txn, ctx: &Context, node: &mut Node) {
     node.inode.nlink = node.inode.nlink.saturating_sub(1);
+    node.inode.has_lost_name = node.inode.nlink > 0;
     inode::touch(&mut node.inode, ctx.stamp);
     store::inode::put(txn, node.id, &node.inode);
     if node.inode.nlink == 0 {

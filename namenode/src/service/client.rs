@@ -200,7 +200,7 @@ impl NamenodeService {
         principal: &Principal,
         request: MutateRequest,
     ) -> Result<Reply, RpcError> {
-        let caller = self.caller(principal, request.caller).await?;
+        let (caller, handles) = self.caller_and_handles(principal, request.caller).await?;
         // The leader knows every session that anybody was told of: nobody is there before its owner.
         self.group.require_leader()?;
         if !self.check_session(principal, request.session)? {
@@ -215,6 +215,7 @@ impl NamenodeService {
             let message = "an operation that this version does not know";
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         }
+        let unproved = handles.unproved(&operation, &request.handles);
         let (mut checked_inode, mut extents_max) = (0, 0);
         let placement = match &operation.kind {
             Some(OperationKind::AllocateChunk(allocate)) => {
@@ -231,7 +232,9 @@ impl NamenodeService {
                     session: request.session,
                     ..caller.clone()
                 };
-                let checked = self.check_remove_tree(&caller, &remove.location).await;
+                let checked = self
+                    .check_remove_tree(&caller, &remove.location, &unproved)
+                    .await;
                 // A retry of what has happened finds no tree any more: apply answers it from memory.
                 if !self.is_remembered(request.session, request.sequence)? {
                     checked_inode = checked?.map_or(0, |inode| inode.0);
@@ -261,6 +264,8 @@ impl NamenodeService {
             placement,
             checked_inode,
             extents_max,
+            counts_writes: extents_max != 0,
+            unproved,
         };
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
@@ -268,6 +273,9 @@ impl NamenodeService {
         }
         let mut value = proposed.outcome.value;
         self.complete(&mut value)?;
+        if let Some(value) = &mut value {
+            handles.mint(&mut value.kind);
+        }
         Ok(Reply::new(&MutateReply {
             outcome: value,
             applied_index: proposed.index,
@@ -331,6 +339,7 @@ impl NamenodeService {
         &self,
         caller: &Caller,
         location: &Location,
+        unproved: &[u64],
     ) -> Result<Option<InodeId>, RpcError> {
         if caller.uid == 0 {
             return Ok(None);
@@ -340,8 +349,12 @@ impl NamenodeService {
         let store = self.group.state().store();
         loop {
             let (store, caller, location) = (store.clone(), caller.clone(), location.clone());
+            let unproved = unproved.to_vec();
             let checked = cairn_daemon::blocking(move || {
-                namespace::check_remove_tree(&store.snapshot(), &caller, &location)
+                let snapshot = store.snapshot();
+                // First, for a refusal tells of what is in the tree.
+                namespace::check_reach(&snapshot, &caller, &unproved)?;
+                namespace::check_remove_tree(&snapshot, &caller, &location)
             });
             match checked.await {
                 Err(OpError::Delegated(directory)) => {
@@ -358,7 +371,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: QueryRequest = request.decode()?;
-        let mut caller = self.caller(principal, request.caller).await?;
+        let (mut caller, handles) = self.caller_and_handles(principal, request.caller).await?;
         if matches!(principal, Principal::Believed) {
             caller.session = request.session;
         }
@@ -378,6 +391,7 @@ impl NamenodeService {
             Ok(Freshness::Stale) => {}
             Err(_) => return Err(RpcError::new(ErrorCode::Malformed, "unknown freshness")),
         }
+        let unproved = handles.unproved(&kind, &request.handles);
         let until = recall::patience();
         let store = self.group.state().store();
         let (applied_index, snapshot, changed_index, mut result) = loop {
@@ -385,12 +399,13 @@ impl NamenodeService {
             let snapshot = store.snapshot();
             // After the snapshot: whatever is in it has been noted.
             let changed_index = self.changed_by_others(request.session);
-            match namespace::query(&snapshot, &caller, &kind) {
+            let reached = namespace::check_reach(&snapshot, &caller, &unproved);
+            match reached.and_then(|()| namespace::query(&snapshot, &caller, &kind)) {
                 Ok(result) => break (applied_index, snapshot, changed_index, result),
                 Err(OpError::Delegated(directory)) => {
                     // Whose session it is has to be proved only where it makes a difference.
-                    let unproved = caller.session == 0 && request.session != 0;
-                    if unproved && self.check_session(principal, request.session)? {
+                    let is_claimed = caller.session == 0 && request.session != 0;
+                    if is_claimed && self.check_session(principal, request.session)? {
                         caller.session = request.session;
                     } else {
                         self.recall(directory, caller.session.into(), until).await?;
@@ -426,6 +441,7 @@ impl NamenodeService {
             | QueryResult::LockListing(_)
             | QueryResult::Names(_) => {}
         }
+        handles.mint(&mut result);
         Ok(Reply::new(&QueryReply {
             applied_index,
             changed_index,

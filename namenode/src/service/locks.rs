@@ -8,8 +8,8 @@ use cairn_protocol::rpc::{Reply, Request, RpcError};
 
 use super::client::op_error;
 use super::principal::Principal;
-use super::{NamenodeService, internal};
-use crate::namespace::locks;
+use super::{NamenodeService, internal, recall};
+use crate::namespace::{OpError, check_reach, locks};
 use crate::store::inode;
 
 impl NamenodeService {
@@ -20,7 +20,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: WaitLockRequest = request.decode()?;
-        let caller = self.caller(principal, request.caller).await?;
+        let (mut caller, handles) = self.caller_and_handles(principal, request.caller).await?;
         self.check_session(principal, request.session)?;
         let wish = locks::wish(request.session.into(), &request.lock).map_err(op_error)?;
         if wish.range.mode == LockMode::Unlocked {
@@ -29,6 +29,16 @@ impl NamenodeService {
         }
         self.group.require_leader()?;
         let store = self.group.state().store();
+        caller.session = request.session;
+        let unproved = handles.unproved(&request.lock, &request.handles);
+        let until = recall::patience();
+        loop {
+            let reached = check_reach(&store.snapshot(), &caller, &unproved);
+            let Err(OpError::Delegated(directory)) = reached else {
+                break reached.map_err(op_error)?;
+            };
+            self.recall(directory, caller.session.into(), until).await?;
+        }
         let record = inode::get(&store.snapshot(), wish.inode).map_err(internal)?;
         locks::check_may_lock(&caller, &wish, record.as_ref()).map_err(op_error)?;
         let wait = Duration::from_millis(request.wait_ms);

@@ -10,6 +10,7 @@ mod client;
 mod datanode;
 mod feed;
 mod grants;
+mod handles;
 mod locks;
 pub(crate) mod principal;
 mod recall;

@@ -71,7 +71,7 @@ pub struct InodeRecord {
     /// Replicas of a file's chunks; for a directory the policy of new files (0 inherits).
     #[prost(uint32, tag = "15")]
     pub replication: u32,
-    /// Parent of a directory; of a file the parent of its last link (a hint for messages, never a truth).
+    /// Parent of a directory; of a file the parent of its last link (only a hint once it `has_lost_name`).
     #[prost(uint64, tag = "16")]
     pub parent: u64,
     /// Symlink target.
@@ -107,6 +107,9 @@ pub struct InodeRecord {
     /// How long that was before ctime, in ms, so that it costs nothing while it is the last change.
     #[prost(uint64, tag = "27")]
     pub changed_before_ms: u64,
+    /// It has lost one of several names, so `parent` may hold none of those that are left.
+    #[prost(bool, tag = "28")]
+    pub has_lost_name: bool,
 }
 
 /// To whom a directory is delegated.

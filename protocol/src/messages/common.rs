@@ -154,6 +154,10 @@ pub struct Attributes {
     /// It has an access control list, or a default one.
     #[prost(bool, tag = "18")]
     pub has_acl: bool,
+    /// Lets the asker go on naming it by number, whatever becomes of its path: see [`crate::inode_handle`]. The client library shows it
+    /// by itself, at least as long as a clone of these bytes lives. Empty for those who need none.
+    #[prost(bytes = "bytes", tag = "19")]
+    pub handle: bytes::Bytes,
 }
 
 /// Which file bytes are which chunk bytes.

@@ -168,6 +168,9 @@ pub struct WaitLockRequest {
     /// The longest wait; the leader may answer before. 0: gives up a wait for this very lock.
     #[prost(uint64, tag = "5")]
     pub wait_ms: u64,
+    /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub handles: Vec<bytes::Bytes>,
 }
 
 /// The wait is over. Fails with `Deadlock` if it would never end.
@@ -266,6 +269,7 @@ mod tests {
                     lock: SetLock::default(),
                     place: 4,
                     wait_ms: 5,
+                    handles: Vec::new(),
                 }),
                 "080112001a0020042805".into(),
             ),

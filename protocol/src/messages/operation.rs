@@ -494,7 +494,7 @@ pub struct ReserveInodes {
 }
 
 /// Inode numbers of a session. Answers ReserveInodes.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct InodeRange {
     /// The first.
     #[prost(uint64, tag = "1")]
@@ -502,6 +502,9 @@ pub struct InodeRange {
     /// The one after the last.
     #[prost(uint64, tag = "2")]
     pub end: u64,
+    /// One for all of them; see [`Attributes::handle`].
+    #[prost(bytes = "bytes", tag = "3")]
+    pub handle: bytes::Bytes,
 }
 
 /// Tells when inodes were read, after the fact and without haste: times of access are not exact. What is gone, may not be read by the
@@ -775,7 +778,11 @@ mod tests {
             ..Commit::default()
         };
         let reserve = ReserveInodes { count: 1 };
-        let range = InodeRange { first: 1, end: 2 };
+        let range = InodeRange {
+            first: 1,
+            end: 2,
+            ..InodeRange::default()
+        };
         let caller = Caller {
             session: 1,
             ..Caller::default()

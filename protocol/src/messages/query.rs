@@ -28,6 +28,9 @@ pub struct QueryRequest {
     /// What.
     #[prost(oneof = "QueryKind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
     pub kind: Option<QueryKind>,
+    /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub handles: Vec<bytes::Bytes>,
 }
 
 /// The reads.

@@ -106,6 +106,9 @@ pub struct MutateRequest {
     /// What to do.
     #[prost(message, optional, tag = "5")]
     pub operation: Option<Operation>,
+    /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub handles: Vec<bytes::Bytes>,
 }
 
 /// The outcome of a mutation that succeeded (failures travel as error replies).

@@ -372,6 +372,7 @@ async fn a_mutation_that_is_sent_again_happens_once() {
             lowest_unanswered,
             caller,
             operation: Some(mkdir.into()),
+            handles: Vec::new(),
         };
         let reply: Result<(MutateReply, Bytes), RpcError> = peers
             .call_typed(

@@ -88,6 +88,7 @@ impl Holder {
             lowest_unanswered: self.sequence,
             caller: Caller::default(),
             operation: Some(kind.into()),
+            handles: Vec::new(),
         };
         let reply: MutateReply = self.call(Method::Mutate, &request).await;
         reply.outcome.unwrap().kind.unwrap()

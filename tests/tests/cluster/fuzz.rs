@@ -112,6 +112,7 @@ fn to_namenode() -> Vec<Sent> {
         freshness: 0,
         session: 0,
         kind: Some(kind),
+        handles: Vec::new(),
     };
     let list = List {
         location: Location::path("/"),
@@ -141,6 +142,7 @@ fn to_namenode() -> Vec<Sent> {
                 lowest_unanswered: 1,
                 caller: nobody(),
                 operation: Some(mkdir.into()),
+                handles: Vec::new(),
             },
         ),
         sent(Method::Query, &query(QueryKind::List(list))),

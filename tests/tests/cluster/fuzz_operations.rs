@@ -428,6 +428,7 @@ impl Client {
             lowest_unanswered,
             caller: Caller::default(),
             operation: Some(operation),
+            handles: Vec::new(),
         };
         let method = Method::Mutate.into();
         let (reply, _) = self

@@ -35,6 +35,16 @@ struct Delegate {
 
 impl Delegate {
     async fn start(fs: FileSystem) -> Self {
+        let mut started = Self::listen(fs);
+        let tells = started.mount.clone();
+        started
+            .tasks
+            .spawn(async move { tells.tell_changes().await });
+        started
+    }
+
+    /// One that tells nothing by itself.
+    fn listen(fs: FileSystem) -> Self {
         let (caches, mut forgets) = KernelCaches::new();
         let mount = Arc::new(MountedFs::new(fs, caches, KEEP));
         let mut tasks = JoinSet::new();
@@ -43,9 +53,8 @@ impl Delegate {
                 forget.done();
             }
         });
-        let (listens, tells) = (mount.clone(), mount.clone());
+        let listens = mount.clone();
         tasks.spawn(async move { listens.follow_changes().await });
-        tasks.spawn(async move { tells.tell_changes().await });
         Self { mount, tasks }
     }
 
@@ -984,4 +993,67 @@ async fn a_file_that_was_written_may_be_from_the_first_second() {
     mount.sync(inode).await.unwrap();
     let found = fs.stat("/top/file").await.unwrap();
     assert_eq!(found.mtime_ns / 1_000_000_000, 0);
+}
+
+/// Makes a file of so many extents of one byte, with holes between them, and leaves it open.
+async fn scatter(mount: &MountedFs, parent: u64, name: &[u8], extents: u64) -> u64 {
+    let made = mount.create(SUPERUSER, parent, name, 0o644, true);
+    let inode = made.await.unwrap().inode;
+    for index in 0..extents {
+        let byte = Bytes::from_static(b"o");
+        mount.write(inode, 2 * index, byte, false).await.unwrap();
+        // Few at a time, so that the file stays the mount's own.
+        if index % 1000 == 0 {
+            mount.flush(inode).await.unwrap();
+        }
+    }
+    mount.flush(inode).await.unwrap();
+    inode
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_replace_too_many_extents_together_are_all_stored_in_parts() {
+    // Of each of two files: just over what one command may touch.
+    const EXTENTS: u64 = 65_536 / 2 + 1;
+    let options = ClusterOptions::of_namenodes(1);
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let a = Delegate::listen(cluster.client().await.unwrap());
+    let mount = &a.mount;
+    let mut tells = Box::pin(mount.tell_changes());
+    let prepare = Box::pin(async {
+        let top = a.directory("top").await;
+        let first = scatter(mount, top, b"first", EXTENTS).await;
+        [first, scatter(mount, top, b"second", EXTENTS).await]
+    });
+    let files = tokio::select! {
+        files = prepare => files,
+        () = &mut tells => unreachable!("it goes on telling"),
+    };
+    // Nobody tells meanwhile, so both commits are in one batch.
+    let new = Bytes::from(vec![b'n'; 2 * EXTENTS as usize]);
+    let queue = Box::pin(async {
+        for inode in files {
+            mount.write(inode, 0, new.clone(), false).await.unwrap();
+            // Old and new bytes both count as soon as the commit waits to be told.
+            while mount.attributes(inode).await.unwrap().allocated < 3 * EXTENTS {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    });
+    let queued = tokio::time::timeout(Duration::from_secs(60), queue).await;
+    queued.expect("both commits wait");
+    let check = Box::pin(async {
+        let mut versions = Vec::new();
+        for (inode, path) in files.into_iter().zip(["/top/first", "/top/second"]) {
+            mount.sync(inode).await.unwrap();
+            versions.push(fs.stat(path).await.unwrap().version);
+            assert!(fs.read_file(path).await.unwrap() == new, "{path}");
+        }
+        assert!(versions[0] < versions[1], "in two entries, and in order");
+    });
+    tokio::select! {
+        () = check => {}
+        () = &mut tells => unreachable!("it goes on telling"),
+    }
 }

@@ -30,5 +30,6 @@ pub(super) fn apply(
     cluster.next_inode = end;
     (session.reserved_next, session.reserved_end) = (first, end);
     store::session::put(txn, ctx.session, &session);
-    Ok(OutcomeKind::Inodes(InodeRange { first, end }).into())
+    let handle = bytes::Bytes::new();
+    Ok(OutcomeKind::Inodes(InodeRange { first, end, handle }).into())
 }

@@ -36,12 +36,7 @@ pub(super) fn apply(
         let before = txn.extents_counted();
         let done = take(txn, step, ctx, &mut session);
         outcome = done.map_err(|error| error.within(&format!("step {index}")))?;
-        // A mount has told its programs that these bytes are written, and cannot know what they shadow: to refuse is to lose them.
-        let written = matches!(
-            step.operation.kind,
-            Some(OperationKind::Commit(_) | OperationKind::Create(_))
-        );
-        if !written {
+        if is_counted(step, count, ctx) {
             extents += txn.extents_counted() - before;
             transaction::check_extents(extents, ctx)
                 .map_err(|error| error.within(&format!("step {index}")))?;
@@ -53,6 +48,18 @@ pub(super) fn apply(
     } else {
         OutcomeKind::Done(Done {}).into()
     })
+}
+
+/// Whether a step counts towards the limit of extents. A mount has told its programs that all this is done, so it sends what is
+/// refused again in parts. One step has no parts, and a limit of its own: to refuse it here would be to lose it.
+fn is_counted(step: &Step, step_count: usize, ctx: &Context) -> bool {
+    if ctx.counts_writes {
+        return step_count > 1;
+    }
+    !matches!(
+        step.operation.kind,
+        Some(OperationKind::Commit(_) | OperationKind::Create(_))
+    )
 }
 
 fn take(

@@ -3,8 +3,10 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::limits::HEADER_BYTES_MAX;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::query::{List, Listing, ListingEntry};
+use prost::Message;
 
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
@@ -14,6 +16,8 @@ use crate::store::{self, Read, StoreError};
 
 const LIMIT_DEFAULT: usize = 1_000;
 const LIMIT_MAX: usize = 10_000;
+/// Around an entry, with the handle that the service may add; and around all of them.
+const FRAMING_BYTES: usize = 48;
 
 /// A file lists as itself with an empty name.
 pub(super) fn query(read: &impl Read, caller: &Caller, query: &List) -> Result<Listing, OpError> {
@@ -48,7 +52,21 @@ pub(super) fn query(read: &impl Read, caller: &Caller, query: &List) -> Result<L
     if with_attributes {
         add_attributes(read, &mut listing)?;
     }
+    cut_to_fit(&mut listing);
     Ok(listing)
+}
+
+/// Long names and targets of links fill an answer before the limit of entries does.
+fn cut_to_fit(listing: &mut Listing) {
+    let mut bytes = FRAMING_BYTES;
+    let too_much = listing.entries.iter().position(|entry| {
+        bytes += entry.encoded_len() + FRAMING_BYTES;
+        bytes > HEADER_BYTES_MAX
+    });
+    if let Some(count) = too_much {
+        listing.entries.truncate(count);
+        listing.more = true;
+    }
 }
 
 fn list_itself(query: &List, node: &Node) -> Listing {

@@ -25,3 +25,4 @@ mod sweeps;
 mod transactions;
 mod user_tokens;
 mod world;
+mod write_behind;

@@ -13,7 +13,7 @@
 //! ```
 
 mod holder;
-mod mounted;
+pub(super) mod mounted;
 pub(crate) mod names;
 pub(crate) mod tree;
 mod visitor;

@@ -79,6 +79,7 @@ impl Liar {
             lowest_unanswered: self.sequence,
             caller: Caller::default(),
             operation: Some(kind.into()),
+            handles: Vec::new(),
         };
         let method = Method::Mutate.into();
         let (reply, _) = self

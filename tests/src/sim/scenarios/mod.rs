@@ -7,6 +7,7 @@ mod leaders;
 mod lease;
 mod liar;
 mod outages;
+mod removed;
 mod replicas;
 mod sealing;
 mod stage;
@@ -82,6 +83,11 @@ const SCENARIOS: &[Scenario] = &[
         "recall-races-with-a-batch-and-a-leader-change",
         holders::recall_and_leader_change,
     ),
+    Scenario {
+        name: "fsync-meets-a-removed-file",
+        options: Options::patient,
+        story: removed::fsync_meets_a_removed_file,
+    },
     Scenario {
         name: "pipelines-that-cross",
         options: crossing::options,

@@ -1,0 +1,73 @@
+//! Handles of inodes (ADR 16): verified when a request comes in, minted when its answer goes out. They never reach the log.
+
+use bytes::Bytes;
+use cairn_protocol::inode_handle::{HandleKey, NamesInodes, TellsInodes};
+use cairn_protocol::messages::common::Caller;
+use cairn_protocol::rpc::RpcError;
+
+use super::principal::{Principal, user_token_key};
+use super::{NamenodeService, internal};
+use crate::store::Read;
+
+/// What handles mean for one request.
+pub(super) enum Handles {
+    /// The caller is the superuser, or could as well have said so.
+    Needless,
+    /// Those of the caller's token count.
+    Of(Box<HandleKey>),
+    /// A node that brings no user's token gets none.
+    Withheld,
+}
+
+impl NamenodeService {
+    /// In whose name a request is carried out, and what proves the way to an inode.
+    pub(super) async fn caller_and_handles(
+        &self,
+        principal: &Principal,
+        claimed: Caller,
+    ) -> Result<(Caller, Handles), RpcError> {
+        let (caller, token) = self.identify(principal, claimed).await?;
+        let handles = match token {
+            None if matches!(principal, Principal::Believed | Principal::Operator) => {
+                Handles::Needless
+            }
+            None => Handles::Withheld,
+            Some((_, record)) if record.acts_for_others || caller.uid == 0 => Handles::Needless,
+            Some((id, _)) => {
+                let store = self.group.state().store();
+                let cluster = store.snapshot().cluster_record().map_err(internal)?;
+                let key =
+                    user_token_key(&cluster).ok_or_else(|| internal("a token without a key"))?;
+                Handles::Of(Box::new(HandleKey::new(&key, id)))
+            }
+        };
+        Ok((caller, handles))
+    }
+}
+
+impl Handles {
+    /// The inodes that a request names without a good handle: for `namespace::check_reach`.
+    pub(super) fn unproved(&self, request: &impl NamesInodes, shown: &[Bytes]) -> Vec<u64> {
+        if matches!(self, Self::Needless) {
+            return Vec::new();
+        }
+        let mut inodes = request.named_inodes();
+        if let Self::Of(key) = self {
+            // One for each inode is enough: more are not worth a MAC.
+            let shown = shown.iter().take(inodes.len());
+            for proved in shown.filter_map(|handle| key.verify(handle)) {
+                while let Some(&inode) = inodes.range(proved.clone()).next() {
+                    inodes.remove(&inode);
+                }
+            }
+        }
+        inodes.into_iter().collect()
+    }
+
+    /// Gives the caller handles for the inodes that an answer tells of.
+    pub(super) fn mint(&self, answer: &mut impl TellsInodes) {
+        if let Self::Of(key) = self {
+            answer.visit_handles(&mut |inodes, handle| *handle = key.mint(&inodes));
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! A mount removes a closed file whose bytes are still on their way.
+
+use std::io;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use cairn_client::FileSystem;
+use cairn_fuse_mount::MountedFs;
+use cairn_protocol::ids::InodeId;
+use tokio::time::sleep;
+
+use super::super::cluster::connect;
+use super::super::held::mounted::{Mounted, PROGRAM, ROOT_INODE};
+use super::stage::Stage;
+
+/// The mount's machine.
+const HOLDER: &str = "holder";
+const CONTENT: &[u8] = b"some bytes";
+/// Between two looks.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The bytes arrive when the directory is given back and the inode is gone, so their commit is refused. The fsync of another file has
+/// waited for them, and succeeds.
+pub(super) fn fsync_meets_a_removed_file(stage: &mut Stage) -> anyhow::Result<()> {
+    let config = stage.cluster.client_config(HOLDER);
+    let other = stage.cluster.client_config("visitor");
+    let datanodes = stage.cluster.datanodes.iter();
+    let datanodes: Vec<String> = datanodes.map(|it| it.name.clone()).collect();
+    stage.cluster.client(HOLDER, async move {
+        let mounted = Mounted::start(&config).await?;
+        let visitor = connect(&other, 10).await?;
+        remove_and_sync(&mounted, &visitor, &datanodes).await?;
+        ensure!(mounted.leave().await, "the unmount tells of a loss");
+        Ok(visitor.close().await?)
+    });
+    stage.end()?;
+    stage.finish()
+}
+
+async fn remove_and_sync(
+    Mounted { fs, mount, .. }: &Mounted,
+    visitor: &FileSystem,
+    datanodes: &[String],
+) -> anyhow::Result<()> {
+    let directory = delegated_directory(mount).await?;
+    let (kept, kept_handle) = write(mount, directory, b"kept").await?;
+    os(mount.sync_for(kept, kept_handle).await)?;
+    for datanode in datanodes {
+        turmoil::hold(HOLDER, datanode.as_str());
+    }
+    let (removed, handle) = write(mount, directory, b"removed").await?;
+    os(mount.release_for(removed, handle).await)?;
+    os(mount.unlink(directory, b"removed").await)?;
+    let meanwhile = async {
+        // The keeper forgets the file while the fsync waits for it, so the directory does not wait for its bytes.
+        mount.look_after_open_files().await;
+        // It is answered when the directory is given back.
+        ensure!(visitor.list_all("/work").await?.len() == 1, "not removed");
+        while mount.is_delegated(directory) || visitor.stat(InodeId(removed)).await.is_ok() {
+            sleep(PAUSE).await;
+        }
+        ensure!(fs.is_dirty(InodeId(removed)), "nothing is on its way");
+        for datanode in datanodes {
+            turmoil::release(HOLDER, datanode.as_str());
+        }
+        Ok(())
+    };
+    let (synced, staged) = tokio::join!(mount.sync_for(kept, kept_handle), meanwhile);
+    staged?;
+    os(synced).context("fsync of the file that is kept")?;
+    let file = visitor.open_file(InodeId(kept)).await?;
+    ensure!(file.read(0, 100).await? == CONTENT, "other bytes");
+    Ok(os(mount.release_for(kept, kept_handle).await)?)
+}
+
+/// Makes `/work`. Nothing is delegated to a mount before it hears of changes.
+async fn delegated_directory(mount: &MountedFs) -> io::Result<u64> {
+    loop {
+        sleep(10 * PAUSE).await;
+        let made = os(mount.mkdir(PROGRAM, ROOT_INODE, b"work", 0o755).await)?;
+        if mount.is_delegated(made.inode) {
+            return Ok(made.inode);
+        }
+        os(mount.rmdir(ROOT_INODE, b"work").await)?;
+    }
+}
+
+/// Makes a file with bytes and leaves it open: its inode and handle.
+async fn write(mount: &MountedFs, directory: u64, name: &[u8]) -> io::Result<(u64, u64)> {
+    let inode = os(mount.create(PROGRAM, directory, name, 0o644, true).await)?.inode;
+    let handle = mount.new_handle();
+    mount.opened_as(inode, handle);
+    let bytes = Bytes::from_static(CONTENT);
+    os(mount.write(inode, 0, bytes, false).await)?;
+    Ok((inode, handle))
+}
+
+fn os<T>(outcome: Result<T, i32>) -> io::Result<T> {
+    outcome.map_err(io::Error::from_raw_os_error)
+}
