@@ -130,13 +130,14 @@ fn rust_project(folders: &[&Path]) {
 
 #[test]
 fn a_project_in_rust_is_built_as_on_a_local_disk() {
+    const AFRESH: &str = "b # through a new mount";
     if !can_mount() || !has("cargo") {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::up(&work, &[]);
     let folder = work.path().join("mnt");
-    let mounted = Mounted::on(&cluster, folder.clone(), &[]);
+    let mut mounted = Mounted::on(&cluster, folder.clone(), &[]);
     let (mine, local) = (folder.join("project"), work.path().join("project"));
     rust_project(&[&mine, &local]);
     // Not with the settings of this project's own build. What is compiled, without where and how long it took.
@@ -148,6 +149,7 @@ fn a_project_in_rust_is_built_as_on_a_local_disk() {
             "Compiling base\nCompiling middle\nCompiling program\n12\n",
         ),
         ("b", "12\n"),
+        (AFRESH, "12\n"),
         (
             "sed -i 's/n \\* 2/n * 3/' base/src/lib.rs; b",
             "Compiling base\nCompiling middle\nCompiling program\n18\n",
@@ -165,6 +167,9 @@ fn a_project_in_rust_is_built_as_on_a_local_disk() {
             "Cargo.lock\nCargo.toml\nbase\nmiddle\nprogram\ntarget\nCargo.lock\nCargo.toml\nbase\nmiddle\nprogram\n",
         ),
     ] {
+        if step == AFRESH {
+            mounted = mounted.afresh(&cluster);
+        }
         for place in [&local, &mine] {
             let line = format!("set +e; {cargo}; {step}");
             assert_eq!(

@@ -2,10 +2,11 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+
+use tempfile::NamedTempFile;
 
 use crate::mounted::{Mounted, Unmount, can_mount, has, shell};
 use crate::program::{Cluster, eventually};
@@ -32,32 +33,39 @@ while True:
 
 struct Writer {
     process: Child,
-    lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
-    said: u64,
+    output: NamedTempFile,
 }
 
 impl Writer {
     fn start(folder: &Path) -> Self {
-        let mut process = Command::new("python3")
+        fs::create_dir(folder).expect("make a directory");
+        let output = NamedTempFile::new().expect("a file");
+        let process = Command::new("python3")
             .args(["-c", WRITER])
             .current_dir(folder)
-            .stdout(Stdio::piped())
+            .stdout(output.reopen().expect("open it"))
             .spawn()
             .expect("start the writer");
-        let lines = BufReader::new(process.stdout.take().expect("a pipe")).lines();
-        Self {
-            process,
-            lines,
-            said: 0,
-        }
+        Self { process, output }
     }
 
-    fn goes_on(&mut self, files: u64) {
-        for _ in 0..files {
-            let line = self.lines.next().expect("it goes on").expect("text");
-            self.said += 1;
-            assert_eq!(line, self.said.to_string());
+    /// How many files it has done.
+    fn said(&self) -> u64 {
+        let said = fs::read_to_string(self.output.path()).expect("text");
+        let whole = &said[..said.rfind('\n').unwrap_or(0)];
+        for (line, number) in whole.lines().zip(1..) {
+            assert_eq!(line, number.to_string());
         }
+        whole.lines().count() as u64
+    }
+
+    /// What it has done before this call does not count.
+    fn goes_on(&mut self, files: u64) {
+        let goal = self.said() + files;
+        eventually("the writer goes on", || {
+            assert_eq!(self.process.try_wait().expect("wait"), None);
+            self.said() >= goal
+        });
     }
 }
 
@@ -88,15 +96,24 @@ fn programs_go_on_when_parts_of_the_cluster_die_and_find_what_they_synced_when_a
     let cluster = Cluster::up(&work, &PROCESSES);
     let mounted = Mounted::on(&cluster, work.path().join("mnt"), &["--hard"]);
     let folder = mounted.path().join("work");
-    fs::create_dir(&folder).expect("make a directory");
     let mut writer = Writer::start(&folder);
-    writer.goes_on(20);
+    // For the death of a part nobody needs `--hard`.
+    let soft = Mounted::on(&cluster, work.path().join("soft"), &[]);
+    let mut soft_writer = Writer::start(&soft.path().join("soft"));
+    let mut both_go_on = || {
+        soft_writer.goes_on(5);
+        writer.goes_on(20);
+    };
+    both_go_on();
     let leader = cluster.leader();
     cluster.kill(&leader);
-    writer.goes_on(20);
+    both_go_on();
     cluster.kill("datanode-2");
-    writer.goes_on(20);
-    check(&folder, writer.said);
+    both_go_on();
+    let soft_said = soft_writer.said();
+    drop(soft_writer);
+    soft.unmount();
+    check(&folder, writer.said());
     // Trees, too, with those that are left.
     shell(
         &folder,
@@ -108,13 +125,14 @@ fn programs_go_on_when_parts_of_the_cluster_die_and_find_what_they_synced_when_a
     let cluster = Cluster::up(&work, &PROCESSES);
     // It waits for the cluster like every program.
     writer.goes_on(5);
-    let said = writer.said;
+    let said = writer.said();
     drop(writer);
     check(&folder, said);
     assert_eq!(shell(&folder, "ls tree tree/d | wc -l"), "204\n");
     mounted.unmount();
     let again = Mounted::on(&cluster, work.path().join("mnt"), &[]);
     check(&folder, said);
+    check(&again.path().join("soft"), soft_said);
     eventually("it is healthy", || {
         cluster.run(["--user", "0", "fsck"]).status == Some(0)
     });

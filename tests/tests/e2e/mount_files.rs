@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 
 use crate::mounted::{Mounted, can_mount, has, shell};
-use crate::program::{Cluster, content, eventually, finish, free_ports};
+use crate::program::{Cluster, content, eventually, finish, free_ports, requests};
 
 fn setting() -> Option<(TempDir, Cluster, Mounted)> {
     if !can_mount() {
@@ -123,13 +123,7 @@ fn what_is_appended_in_step_is_on_disks_when_the_call_returns() {
     let port = free_ports().to_string();
     let cluster = Cluster::up(&work, &["--http", &port]);
     let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
-    let syncs = || {
-        let url = format!("http://127.0.0.1:{port}/metrics");
-        let metrics = finish(Command::new("curl").args(["-sf", &url]), b"").text();
-        let name = "dfs_namenode_requests_total{method=\"Sync\"} ";
-        let line = metrics.lines().find_map(|line| line.strip_prefix(name));
-        line.map_or(0, |count| count.parse::<u64>().expect("a number"))
-    };
+    let syncs = || requests(&port, "Sync");
     let append = |flags| {
         let mut options = OpenOptions::new();
         let options = options.append(true).create(true).custom_flags(flags);
@@ -244,6 +238,34 @@ for round, way in enumerate(ways * 3):
 }
 
 #[test]
+fn what_is_written_to_a_private_map_stays_out_of_the_file() {
+    if !can_mount() || !has("python3") {
+        return;
+    }
+    let Some((_work, cluster, mounted)) = setting() else {
+        return;
+    };
+    cluster.run_with(["append", "-", "/file"], b"common").ok();
+    // A handle that appends goes past the page cache, and the kernel maps it in another way.
+    let seen = shell(
+        mounted.path(),
+        "python3 -c '
+import mmap, os
+for flags in os.O_RDONLY, os.O_RDWR, os.O_RDWR | os.O_APPEND:
+    fd = os.open(\"file\", flags)
+    own = mmap.mmap(fd, 0, mmap.MAP_PRIVATE)
+    own[:3] = b\"sal\"
+    own.flush()
+    os.fsync(fd)
+    print(own[:].decode(), os.pread(fd, 9, 0).decode())
+'",
+    );
+    assert_eq!(seen, "salmon common\n".repeat(3));
+    mounted.unmount();
+    assert_eq!(cluster.run(["cat", "/file"]).text(), "common");
+}
+
+#[test]
 fn holes_copies_and_sizes_beyond_a_terabyte() {
     let Some((_work, cluster, mounted)) = setting() else {
         return;
@@ -273,10 +295,19 @@ fn holes_copies_and_sizes_beyond_a_terabyte() {
     assert_eq!(seek(far + 3, true), Err(rustix::io::Errno::NXIO));
     file.seek(SeekFrom::Start(0)).expect("seek");
     // A copy shares what is there: no byte is read or written.
+    let stored = cluster.replica_bytes(".data");
+    assert!(stored >= 300_000, "{stored}");
     let copy = open(path("copy"));
     let (mut from, mut to) = (5 << 20, 10);
     let copied = rustix::fs::copy_file_range(&file, Some(&mut from), &copy, Some(&mut to), 300_000);
     assert_eq!(copied, Ok(300_000));
+    copy.sync_all().expect("fsync");
+    assert_eq!(cluster.replica_bytes(".data"), stored);
+    // Asking for room, also beyond the end, changes neither the size nor a byte.
+    rustix::fs::fallocate(&copy, rustix::fs::FallocateFlags::KEEP_SIZE, 0, 1 << 20)
+        .expect("allocate");
+    assert_eq!(copy.metadata().expect("stat").len(), 300_010);
+    assert!(cluster.run(["cat", "/copy"]).ok()[10..] == bytes);
     let mut read = vec![0; 300_000];
     copy.read_exact_at(&mut read, 10).expect("read");
     assert!(read == bytes);

@@ -1,11 +1,12 @@
 //! How a mount comes and goes: by hand and by mount(8), killed, taken over, and while its cluster is away.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use crate::mounted::{Mounted, Unmount, can_mount, has, is_mounted, shell, tool};
 use crate::program::{Cluster, Running, eventually, finish, signal};
@@ -56,7 +57,7 @@ fn all_is_stored_when_dfs_umount_returns() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &["--processes", "--datanodes", "1"]);
     let folder = work.path().join("mnt");
     let mut mounted = Mounted::on(&cluster, folder.clone(), &[]);
     let unmount = || finish(cluster.command(["umount"]).arg(&folder), b"");
@@ -68,9 +69,27 @@ fn all_is_stored_when_dfs_umount_returns() {
     unmount().fails(1, "busy");
     assert!(is_mounted(&folder));
     drop(inside);
-    unmount().ok();
+    // That attempt has stored everything. These files cannot be stored before the next one waits for them.
+    let datanode = cluster.process("datanode-1").expect("it runs");
+    signal("STOP", datanode);
+    shell(
+        &folder,
+        "for i in $(seq 301 320); do echo $i > dir/$i; done",
+    );
+    let mut command = cluster.command(["umount"]);
+    command.arg(&folder).stderr(Stdio::piped());
+    let mut unmounting = command.spawn().expect("start dfs umount");
+    let mut errors = BufReader::new(unmounting.stderr.take().expect("a pipe"));
+    let mut said = String::new();
+    errors.read_line(&mut said).expect("text");
+    signal("CONT", datanode);
+    let status = unmounting.wait().expect("wait for it");
     // As if the machine had lost its power.
     mounted.kill();
+    assert!(
+        status.success() && said.contains("still storing"),
+        "{status}: {said}"
+    );
     let mut numbers: Vec<u32> = cluster
         .run(["cat", "/dir/*"])
         .text()
@@ -78,7 +97,7 @@ fn all_is_stored_when_dfs_umount_returns() {
         .map(|line| line.parse().expect("a number"))
         .collect();
     numbers.sort_unstable();
-    assert_eq!(numbers, Vec::from_iter(1..=300));
+    assert_eq!(numbers, Vec::from_iter(1..=320));
     unmount().fails(1, "is not where a cluster is mounted");
 }
 

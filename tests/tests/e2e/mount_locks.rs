@@ -11,7 +11,7 @@ use crate::program::{Cluster, eventually, signal};
 
 /// Does what each line says, and says what came of it.
 const LOCKER: &str = "
-import errno, fcntl, mmap, os, signal, sys
+import errno, fcntl, mmap, os, signal, struct, sys
 
 class Alarm(Exception):
     pass
@@ -33,6 +33,14 @@ for line in sys.stdin:
             fcntl.lockf(fd, kinds[kind] | (fcntl.LOCK_NB if at_once else 0), int(length), int(start))
         elif word in ('flock', 'flockwait'):
             fcntl.flock(fd, kinds[rest[0]] | (fcntl.LOCK_NB if word == 'flock' else 0))
+        elif word in ('GETLK', 'OFD_GETLK', 'OFD_SETLK', 'OFD_SETLKW'):
+            types = [fcntl.F_RDLCK, fcntl.F_WRLCK, fcntl.F_UNLCK]
+            asked = struct.pack('hhqqi4x', types['rwu'.index(rest[0])], 0, int(rest[1]), int(rest[2]), 0)
+            kind, _, start, length, pid = struct.unpack('hhqqi4x', fcntl.fcntl(fd, getattr(fcntl, 'F_' + word), asked))
+            if 'GET' in word:
+                said = 'free' if kind == fcntl.F_UNLCK else '%s %d %d' % ('rw'[types.index(kind)], start, length)
+            if word == 'GETLK' and said != 'free':
+                said += ' of %d' % pid
         elif word == 'write':
             os.pwrite(fd, rest[0].encode(), 0)
         elif word == 'map':
@@ -230,6 +238,39 @@ fn two_mounts_keep_each_other_out() {
     );
     setting.first.unmount();
     setting.second.unmount();
+}
+
+#[test]
+fn who_asks_is_told_of_locks_and_those_of_an_open_file_end_with_it() {
+    let Some(setting) = setting() else {
+        return;
+    };
+    let mut here = Locker::on(&setting.first.path().join("file"));
+    let mut beside = Locker::on(&setting.first.path().join("file"));
+    let mut there = Locker::on(&setting.second.path().join("file"));
+    here.does("lock r 5 10", "ok");
+    here.does("GETLK w 0 0", "free");
+    beside.does("GETLK w 0 0", &format!("r 5 10 of {}", here.process.id()));
+    there.does("GETLK w 0 0", "r 5 10 of 0");
+    there.does("GETLK r 0 0", "free");
+    there.does("GETLK w 15 0", "free");
+    // An open file is another owner than its process.
+    here.does("OFD_SETLK w 5 1", "EAGAIN");
+    here.does("OFD_SETLK w 20 0", "ok");
+    here.does("OFD_GETLK w 20 0", "free");
+    // Closing another descriptor ends only the locks of the process.
+    here.does("close", "ok");
+    there.does("OFD_GETLK w 0 0", "w 20 0");
+    there.does("OFD_SETLK r 20 1", "EAGAIN");
+    there.does("lock r 20 1", "EAGAIN");
+    there.waits("OFD_SETLKW w 0 0");
+    here.does("reopen", "ok");
+    assert_eq!(there.said(), "ok");
+    // Also of a whole file it is no `flock`.
+    here.does("lock r 0 1", "EAGAIN");
+    here.does("flock w", "ok");
+    there.does("OFD_SETLK u 0 0", "ok");
+    beside.does("GETLK w 0 0", "free");
 }
 
 #[test]

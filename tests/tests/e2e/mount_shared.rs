@@ -8,7 +8,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::mounted::{Mounted, can_mount};
+use crate::mounted::{Mounted, can_mount, shell};
 use crate::program::{Cluster, Running, eventually, finish};
 
 fn setting() -> Option<(TempDir, Cluster, Mounted, Mounted)> {
@@ -273,6 +273,65 @@ fn who_works_in_a_directory_keeps_its_path_when_others_touch_the_name() {
     works.kill().expect("end it");
     works.wait().expect("end it");
     assert_eq!(place.expect("its directory"), there);
+}
+
+#[test]
+fn a_working_directory_follows_renames_elsewhere() {
+    let Some((_work, _cluster, one, two)) = setting() else {
+        return;
+    };
+    shell(one.path(), "mkdir -p top/in far/away");
+    let first = two.path().join("top/in");
+    eventually("the other one has it", || first.is_dir());
+    let works = Running::start(Command::new("cat").current_dir(&first));
+    // As `getcwd`, this looks nothing up.
+    let link = format!("/proc/{}/cwd", works.id());
+    for (line, now) in [
+        ("mv top/in top/other", "top/other"),
+        ("mv top far/away/top", "far/away/top/other"),
+        ("mv far near && ln -s near far", "near/away/top/other"),
+    ] {
+        shell(one.path(), line);
+        eventually(line, || {
+            fs::read_link(&link).unwrap() == two.path().join(now)
+        });
+    }
+    works.finish().text();
+}
+
+#[test]
+fn a_working_directory_that_is_removed_has_no_links() {
+    let Some((_work, _cluster, one, _two)) = setting() else {
+        return;
+    };
+    // The second lies in a directory that is delegated.
+    for path in ["gone", "own/gone"] {
+        let line =
+            format!("mkdir -p {path} && cd {path} && rmdir ../gone && ls -a && stat -c %h .");
+        assert_eq!(shell(one.path(), &line).trim(), "0", "{path}");
+    }
+}
+
+#[test]
+fn a_working_directory_that_is_removed_elsewhere_is_empty() {
+    let Some((_work, _cluster, one, two)) = setting() else {
+        return;
+    };
+    shell(one.path(), "mkdir -m 750 gone && touch gone/file");
+    let there = two.path().join("gone");
+    eventually("the other one has it", || there.join("file").exists());
+    let works = Running::start(Command::new("cat").current_dir(&there));
+    let inside = Path::new("/proc").join(format!("{}/cwd", works.id()));
+    shell(one.path(), "rm -r gone");
+    eventually("it has no links", || {
+        fs::metadata(&inside).unwrap().nlink() == 0
+    });
+    assert!(names(&inside).is_empty());
+    assert_eq!(fs::metadata(&inside).unwrap().mode() & 0o7777, 0o750);
+    let refused = File::create(inside.join("new")).unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::NotFound);
+    eventually("its name means nothing", || !there.exists());
+    works.finish().text();
 }
 
 #[test]

@@ -67,8 +67,13 @@ fn trees_survive_copies_tar_and_rsync() {
             shell(&local.join("tree"), LISTING)
         );
     }
+    // Nothing of it was in the memory of the mount alone.
+    let all = format!("{LISTING}; find . -type f -printf '%P %n %T@\\n' | sort");
+    let written = shell(mnt, &all);
+    let mounted = mounted.afresh(&cluster);
+    assert_eq!(shell(mounted.path(), &all), written);
     shell(
-        mnt,
+        mounted.path(),
         "rm -r copied tree && test -z \"$(ls -A | grep -v synced)\"",
     );
     assert_eq!(mounted.log(), "");
@@ -130,6 +135,15 @@ fn git_works_as_on_a_local_disk() {
         local,
         "git clone -q mnt/repo across && git clone -q across mnt/again && git -C mnt/again fsck --no-progress",
     );
+    let mounted = mounted.afresh(&cluster);
+    let stored = format!(
+        "{GIT}; for each in repo clone; do (cd $each; git fsck --strict --no-progress 2>&1; \
+         git status --porcelain; git log --format='%H %s'; {LISTING}); done"
+    );
+    assert_eq!(
+        shell(mounted.path(), &stored),
+        shell(&local.join("here"), &stored)
+    );
     assert_eq!(mounted.log(), "");
     mounted.unmount();
 }
@@ -168,16 +182,20 @@ fn sqlite_keeps_what_it_committed_when_its_process_is_killed() {
     let journals = ["delete", "truncate", "wal"].into_iter();
     // The local disk has to pass, too.
     let places = journals.flat_map(|journal| [(journal, work.path()), (journal, mounted.path())]);
+    let check = |file: &Path| {
+        tool(
+            "python3",
+            &["-c".as_ref(), CHECK.as_ref(), file.as_os_str()],
+        )
+        .text()
+    };
+    let mut databases = Vec::new();
     for (journal, place) in places {
         let file = place.join(journal);
         let mut committed = 0;
         for round in 1..=3 {
             committed = killed_writer(&file, journal, committed + round * 12);
-            let checked = tool(
-                "python3",
-                &["-c".as_ref(), CHECK.as_ref(), file.as_os_str()],
-            )
-            .text();
+            let checked = check(&file);
             let numbers = checked.trim().trim_matches(['(', ')']).split(", ");
             let numbers: Vec<u64> = numbers.map(|n| n.parse().expect("a number")).collect();
             // The last transaction may have been committed and not yet told.
@@ -188,6 +206,11 @@ fn sqlite_keeps_what_it_committed_when_its_process_is_killed() {
             assert!(numbers[0] >= committed, "{numbers:?} of {committed}");
             committed = numbers[0];
         }
+        databases.push((file, committed));
+    }
+    let mounted = mounted.afresh(&cluster);
+    for (file, rows) in databases {
+        assert_eq!(check(&file), format!("({rows}, {rows})\n"), "{file:?}");
     }
     assert_eq!(mounted.log(), "");
     mounted.unmount();

@@ -131,6 +131,14 @@ impl Mounted {
         assert!(status.expect("it has ended").success(), "{}", self.log());
     }
 
+    /// A new mount without options in the place of one that had no complaint: whatever it shows comes from the cluster.
+    pub(crate) fn afresh(self, cluster: &Cluster) -> Self {
+        assert_eq!(self.log(), "");
+        let folder = self.folder.clone();
+        self.unmount();
+        Self::on(cluster, folder, &[])
+    }
+
     /// `kill -9`. The folder stays behind, dead.
     pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {

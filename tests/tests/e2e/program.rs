@@ -472,6 +472,16 @@ impl Cluster {
         format!("datanode-{}", place + 1)
     }
 
+    /// How long all of [`Self::replica_files`] are together.
+    pub(crate) fn replica_bytes(&self, suffix: &str) -> u64 {
+        let files = self.replica_files(suffix);
+        files
+            .iter()
+            .flat_map(fs::metadata)
+            .map(|file| file.len())
+            .sum()
+    }
+
     /// Files of this name pattern's end below the data of all datanodes.
     pub(crate) fn replica_files(&self, suffix: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
@@ -520,6 +530,15 @@ impl Drop for Cluster {
             thread::sleep(Duration::from_millis(20));
         }
     }
+}
+
+/// How many requests of a kind the namenode has had that serves HTTP on this port.
+pub(crate) fn requests(port: &str, method: &str) -> u64 {
+    let url = format!("http://127.0.0.1:{port}/metrics");
+    let metrics = finish(Command::new("curl").args(["-sf", &url]), b"").text();
+    let name = format!("dfs_namenode_requests_total{{method=\"{method}\"}} ");
+    let line = metrics.lines().find_map(|line| line.strip_prefix(&name));
+    line.map_or(0, |count| count.parse().expect("a number"))
 }
 
 /// Bytes that no other seed has.

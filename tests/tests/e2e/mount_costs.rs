@@ -1,0 +1,99 @@
+//! What work on a mount costs in requests, appends and commits: counted, never timed.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+use crate::mounted::{Mounted, can_mount, shell};
+use crate::program::{Cluster, eventually, free_ports, requests};
+
+/// What an append of less than a checksum block adds to the `.sum` files: a record on each of three replicas.
+const APPEND_SUM_BYTES: u64 = 3 * 16;
+
+fn write_in_pieces(path: &Path) {
+    let mut file = File::create_new(path).expect("create");
+    for _ in 0..4 {
+        file.write_all(&[7; 256]).expect("write");
+    }
+}
+
+#[test]
+fn a_small_file_is_one_append_and_one_commit_which_it_shares_where_nobody_looks() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let port = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &["-o", "wsync"]);
+    let counts = || (requests(&port, "Mutate"), cluster.replica_bytes(".sum"));
+    let costs = (0..10).map(|number| {
+        let before = counts();
+        write_in_pieces(&mounted.path().join(number.to_string()));
+        let after = counts();
+        (after.0 - before.0, after.1 - before.1)
+    });
+    // The create and the commit. Some files also pay for a new chunk, or for what goes on in the background.
+    assert_eq!(costs.min(), Some((2, APPEND_SUM_BYTES)));
+
+    // Directories are delegated only once the mount hears of changes.
+    let mounted = mounted.afresh(&cluster);
+    let mut round = 0;
+    eventually("100 files are made and committed in 25 requests", || {
+        round += 1;
+        let directory = mounted.path().join(format!("round-{round}"));
+        fs::create_dir(&directory).expect("mkdir");
+        let before = requests(&port, "Mutate");
+        for number in 0..100 {
+            write_in_pieces(&directory.join(number.to_string()));
+        }
+        shell(&directory, "sync .");
+        requests(&port, "Mutate") - before <= 25
+    });
+    let (directory, mut number) = (mounted.path().join("alone"), 0);
+    fs::create_dir(&directory).expect("mkdir");
+    shell(&directory, "sync .");
+    eventually("one file is made and committed in one request", || {
+        number += 1;
+        let before = requests(&port, "Mutate");
+        write_in_pieces(&directory.join(number.to_string()));
+        eventually("it is told", || requests(&port, "Mutate") > before);
+        shell(&directory, "sync .");
+        requests(&port, "Mutate") - before == 1
+    });
+    mounted.unmount();
+    let stored = cluster.run(["cat", &format!("/round-{round}/*")]).ok();
+    assert!(stored == vec![7; 100 * 1024]);
+}
+
+#[test]
+fn the_kernel_reads_ahead_and_asks_a_mebibyte_at_a_time() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    eventually("read-ahead is raised", || {
+        let setting = "cat /sys/class/bdi/$(mountpoint -d mnt)/read_ahead_kb";
+        shell(work.path(), setting) == "1024\n"
+    });
+    // Each request is one read(2) of the device by one of these threads.
+    let asked = || {
+        let line = "for thread in $(grep -ls ^fuser */comm); do grep ^syscr ${thread%comm}io; done";
+        let counts = shell(Path::new(&format!("/proc/{}/task", mounted.pid())), line);
+        let counts = counts.split_whitespace().flat_map(str::parse::<u64>);
+        counts.sum::<u64>()
+    };
+    for line in [
+        "dd if=/dev/zero of=mnt/file bs=1M count=32 conv=fsync",
+        "dd if=mnt/file of=/dev/null bs=1M iflag=direct",
+    ] {
+        let before = asked();
+        shell(work.path(), line);
+        // A few open and close the file. Of half the size there would be 64.
+        let count = asked() - before;
+        assert!((32..64).contains(&count), "{count} requests for {line}");
+    }
+    mounted.unmount();
+}
