@@ -96,6 +96,7 @@ fn apply_client(
         inode: None,
         no_growth,
         checked_inode: (command.checked_inode != 0).then_some(InodeId(command.checked_inode)),
+        checked_index: (command.checked_index != 0).then_some(command.checked_index),
         extents_max: (command.extents_max != 0).then_some(command.extents_max),
         counts_writes: command.counts_writes,
     };

@@ -125,6 +125,9 @@ pub struct ClientCommand {
     /// Inodes that the operation names by number without a handle: the caller must be able to reach each by a path.
     #[prost(uint64, repeated, tag = "10")]
     pub unproved: Vec<u64>,
+    /// For RemoveTree only: the leader's check saw all entries of the log up to this one. 0: nothing was checked.
+    #[prost(uint64, tag = "11")]
+    pub checked_index: u64,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.

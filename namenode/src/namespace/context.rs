@@ -37,6 +37,8 @@ pub struct Context {
     pub no_growth: bool,
     /// The only tree that may be removed, if the leader has checked one.
     pub checked_inode: Option<InodeId>,
+    /// The entry of the log up to which that check has seen what was moved into the tree.
+    pub checked_index: Option<u64>,
     /// Most extents that several operations may touch together.
     pub extents_max: Option<u64>,
     /// The writes of a WriteBehind count towards that; false in logs of older software.
@@ -61,6 +63,7 @@ impl Context {
             inode: None,
             no_growth: false,
             checked_inode: None,
+            checked_index: None,
             extents_max: None,
             counts_writes: false,
         }

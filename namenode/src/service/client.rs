@@ -27,7 +27,7 @@ use super::{NamenodeService, grants, internal, outcome_failure, recall};
 use crate::consensus::state_machine::operation_is_unknown;
 use crate::namespace::command::{ClientCommand, CommandKind, OpenSession, Placement};
 use crate::namespace::{self, OpError, locks};
-use crate::store::{Read, chunk, inode, outcome, session};
+use crate::store::{Read, chunk, outcome, session};
 
 /// Longest name of a client.
 const CLIENT_NAME_BYTES_MAX: usize = 255;
@@ -216,7 +216,7 @@ impl NamenodeService {
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         }
         let unproved = handles.unproved(&operation, &request.handles);
-        let (mut checked_inode, mut extents_max) = (0, 0);
+        let (mut checked_inode, mut checked_index, mut extents_max) = (0, 0, 0);
         let placement = match &operation.kind {
             Some(OperationKind::AllocateChunk(allocate)) => {
                 let placed = self.place(allocate);
@@ -236,8 +236,10 @@ impl NamenodeService {
                     .check_remove_tree(&caller, &remove.location, &unproved)
                     .await;
                 // A retry of what has happened finds no tree any more: apply answers it from memory.
-                if !self.is_remembered(request.session, request.sequence)? {
-                    checked_inode = checked?.map_or(0, |inode| inode.0);
+                if !self.is_remembered(request.session, request.sequence)?
+                    && let Some((inode, index)) = checked?
+                {
+                    (checked_inode, checked_index) = (inode.0, index);
                 }
                 None
             }
@@ -246,7 +248,8 @@ impl NamenodeService {
                 None
             }
             Some(OperationKind::SetLock(lock)) => {
-                self.clear_locks(&caller, request.session, lock).await?;
+                self.clear_locks(&caller, request.session, lock, &unproved)
+                    .await?;
                 None
             }
             Some(_) => None,
@@ -266,6 +269,7 @@ impl NamenodeService {
             extents_max,
             counts_writes: extents_max != 0,
             unproved,
+            checked_index,
         };
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
@@ -289,16 +293,17 @@ impl NamenodeService {
         caller: &Caller,
         session: u64,
         lock: &SetLock,
+        unproved: &[u64],
     ) -> Result<(), RpcError> {
         // Whatever is wrong with it is said later.
         let Ok(wish) = locks::wish(session.into(), lock) else {
             return Ok(());
         };
-        let record = {
-            let store = self.group.state().store();
-            inode::get(&store.snapshot(), wish.inode).map_err(internal)?
+        let asker = Caller {
+            session,
+            ..caller.clone()
         };
-        if locks::check_may_lock(caller, &wish, record.as_ref()).is_err() {
+        if self.check_may_lock(&asker, &wish, unproved).await?.is_err() {
             return Ok(());
         }
         let cleared = self.controllers.clear_locks(&wish, recall::patience());
@@ -334,13 +339,13 @@ impl NamenodeService {
     }
 
     /// Apply detaches a tree in one step, so who may not remove something in it is found out before, page by page.
-    /// Answers which inode was checked; none for the superuser.
+    /// Answers which inode was checked, and as of which entry of the log at the earliest; none for the superuser.
     async fn check_remove_tree(
         &self,
         caller: &Caller,
         location: &Location,
         unproved: &[u64],
-    ) -> Result<Option<InodeId>, RpcError> {
+    ) -> Result<Option<(InodeId, u64)>, RpcError> {
         if caller.uid == 0 {
             return Ok(None);
         }
@@ -350,6 +355,8 @@ impl NamenodeService {
         loop {
             let (store, caller, location) = (store.clone(), caller.clone(), location.clone());
             let unproved = unproved.to_vec();
+            // Before the snapshot is taken.
+            let index = self.applied_index();
             let checked = cairn_daemon::blocking(move || {
                 let snapshot = store.snapshot();
                 // First, for a refusal tells of what is in the tree.
@@ -360,7 +367,7 @@ impl NamenodeService {
                 Err(OpError::Delegated(directory)) => {
                     self.recall(directory, session, until).await?;
                 }
-                checked => return checked.map(Some).map_err(op_error),
+                checked => return checked.map(|inode| Some((inode, index))).map_err(op_error),
             }
         }
     }
@@ -383,15 +390,16 @@ impl NamenodeService {
             // Nobody else hears datanodes and clients.
             self.group.require_leader()?;
         }
+        let unproved = handles.unproved(&kind, &request.handles);
         if let QueryKind::TestLock(test) = &kind {
-            self.clear_locks(&caller, test.session, &test.lock).await?;
+            self.clear_locks(&caller, test.session, &test.lock, &unproved)
+                .await?;
         }
         match Freshness::try_from(request.freshness) {
             Ok(Freshness::Linearizable) => self.group.linearize().await?,
             Ok(Freshness::Stale) => {}
             Err(_) => return Err(RpcError::new(ErrorCode::Malformed, "unknown freshness")),
         }
-        let unproved = handles.unproved(&kind, &request.handles);
         let until = recall::patience();
         let store = self.group.state().store();
         let (applied_index, snapshot, changed_index, mut result) = loop {

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::lock::{LockMode, WaitLockRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 
 use super::client::op_error;
 use super::principal::Principal;
 use super::{NamenodeService, internal, recall};
+use crate::namespace::locks::Wish;
 use crate::namespace::{OpError, check_reach, locks};
 use crate::store::inode;
 
@@ -28,21 +30,31 @@ impl NamenodeService {
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
         self.group.require_leader()?;
-        let store = self.group.state().store();
         caller.session = request.session;
         let unproved = handles.unproved(&request.lock, &request.handles);
-        let until = recall::patience();
-        loop {
-            let reached = check_reach(&store.snapshot(), &caller, &unproved);
-            let Err(OpError::Delegated(directory)) = reached else {
-                break reached.map_err(op_error)?;
-            };
-            self.recall(directory, caller.session.into(), until).await?;
-        }
-        let record = inode::get(&store.snapshot(), wish.inode).map_err(internal)?;
-        locks::check_may_lock(&caller, &wish, record.as_ref()).map_err(op_error)?;
+        let may = self.check_may_lock(&caller, &wish, &unproved).await?;
+        may.map_err(op_error)?;
         let wait = Duration::from_millis(request.wait_ms);
         let reply = self.controllers.wait_lock(wish, request.place, wait);
         Ok(Reply::new(&reply.await?))
+    }
+
+    /// Whether the caller can reach the file and may lock it. Fails if a directory above it is not given back in time.
+    pub(super) async fn check_may_lock(
+        &self,
+        caller: &Caller,
+        wish: &Wish,
+        unproved: &[u64],
+    ) -> Result<Result<(), OpError>, RpcError> {
+        let (store, until) = (self.group.state().store(), recall::patience());
+        let reached = loop {
+            let reached = check_reach(&store.snapshot(), caller, unproved);
+            let Err(OpError::Delegated(directory)) = reached else {
+                break reached;
+            };
+            self.recall(directory, caller.session.into(), until).await?;
+        };
+        let record = inode::get(&store.snapshot(), wish.inode).map_err(internal)?;
+        Ok(reached.and_then(|()| locks::check_may_lock(caller, wish, record.as_ref())))
     }
 }

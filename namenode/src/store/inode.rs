@@ -43,7 +43,7 @@ pub fn put(txn: &mut Txn<'_>, inode: InodeId, record: &InodeRecord) {
     put_unnoticed(txn, inode, record);
 }
 
-/// Writes one of which nobody who asks for attributes or bytes can tell the difference: its bytes are elsewhere.
+/// Writes one of which nobody who asks for attributes or bytes can tell the difference, as when its bytes are elsewhere.
 pub fn put_unnoticed(txn: &mut Txn<'_>, inode: InodeId, record: &InodeRecord) {
     txn.put(encode(inode), record.encode_to_vec());
 }

@@ -110,6 +110,9 @@ pub struct InodeRecord {
     /// It has lost one of several names, so `parent` may hold none of those that are left.
     #[prost(bool, tag = "28")]
     pub has_lost_name: bool,
+    /// Index of the last log entry that moved a directory with entries to anywhere below this directory; 0 if none has.
+    #[prost(uint64, tag = "29")]
+    pub moved_into_index: u64,
 }
 
 /// To whom a directory is delegated.

@@ -8,6 +8,7 @@
 use std::fs;
 use std::future::Future;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cairn_client::{ClusterConfig, FileSystem, LockRequest, Place, WriteOptions};
 use cairn_protocol::ErrorCode;
@@ -17,6 +18,7 @@ use cairn_protocol::messages::operation::{
     OperationKind, Precondition, RenameMode, Step, Symlink, Truncate,
 };
 use cairn_protocol::net::Tls;
+use cairn_tests::harness::Sleeper;
 use tempfile::{TempDir, tempdir};
 
 use super::mounted::{Mounted, can_mount, shell};
@@ -38,15 +40,18 @@ fn ca(cluster: &Cluster) -> PathBuf {
 }
 
 async fn connect(cluster: &Cluster) -> FileSystem {
+    FileSystem::connect(config(cluster)).await.unwrap()
+}
+
+fn config(cluster: &Cluster) -> ClusterConfig {
     let token = cluster.run(["token", "issue", USER]).text();
     let status = cluster.status();
     let address = status["namenodes"][0]["address"].as_str().unwrap();
-    let config = ClusterConfig {
+    ClusterConfig {
         tls: Some(Tls::client(&fs::read(ca(cluster)).unwrap()).unwrap()),
         token: Some(token.parse().unwrap()),
         ..ClusterConfig::new(vec![address.to_owned()], Caller::default())
-    };
-    FileSystem::connect(config).await.unwrap()
+    }
 }
 
 fn number(cluster: &Cluster, path: &str) -> InodeId {
@@ -144,6 +149,38 @@ async fn what_was_opened_stays_open_when_its_directory_is_closed() {
     assert_eq!(reader.read_at(1, 100).await.unwrap(), bytes[..100]);
     assert!(cluster.run(["cat", "/top/open/file"]).ok()[1..] == bytes);
     denied("another token", connect(&cluster).await.open(file)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_number_does_not_take_the_lock_of_a_sleeper_away() {
+    let work = tempdir().unwrap();
+    let cluster = cluster_with_tree(&work);
+    let (sleeper, config) = (Sleeper::new().unwrap(), config(&cluster));
+    let locked = sleeper.run(async move {
+        let fs = FileSystem::connect(config).await.unwrap();
+        let file = InodeId(fs.stat("/top/open/file").await.unwrap().inode);
+        fs.try_lock(file, LockRequest::exclusive(1)).await.unwrap();
+        (fs, file)
+    });
+    let (_holder, file) = locked.await.unwrap();
+    cluster.run(["chmod", "700", "/top"]).ok();
+    let locks = || {
+        cluster
+            .run(["locks", "/top/open/file"])
+            .text()
+            .lines()
+            .count()
+    };
+    let held = locks();
+    let _asleep = sleeper.sleep().await.unwrap();
+    let fs = connect(&cluster).await;
+    // From then on its session ends when somebody wants the lock.
+    tokio::time::sleep(Duration::from_millis(fs.settings().session_ttl_ms * 5 / 4)).await;
+    denied("lock", fs.try_lock(file, LockRequest::shared(1))).await;
+    assert_eq!(locks(), held);
+
+    cluster.run(["chmod", "711", "/top"]).ok();
+    fs.lock(file, LockRequest::shared(1)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

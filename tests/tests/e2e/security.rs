@@ -77,7 +77,7 @@ fn with_security_on_everything_works_and_only_proof_counts() {
     let work = tempdir().unwrap();
     let (cluster, http) = secure(&work);
     let ca = cluster.directory().join("security/ca.pem");
-    goes_on_when_the_leader_dies(&cluster);
+    goes_on_when_the_leader_dies(&cluster, &ca);
     users_are_their_tokens(&cluster, &ca);
     nobody_gets_in_without_proof(&cluster, &ca, work.path());
     http_wants_tokens_too(&cluster, &ca, &http);
@@ -93,10 +93,17 @@ fn with_security_on_everything_works_and_only_proof_counts() {
     refusals_are_in_the_audit_log(&cluster);
 }
 
-fn goes_on_when_the_leader_dies(cluster: &Cluster) {
+/// A user's file has no name until it is complete, so the new leader must honour the handle that the old one gave.
+fn goes_on_when_the_leader_dies(cluster: &Cluster, ca: &Path) {
+    let token = issue(cluster, &[ADA]);
     let bytes = content(7, 24 << 20);
     let half = bytes.len() / 2;
-    let mut put = Running::start(&mut cluster.command(["put", "-", "/large"]));
+    let mut put = Running::start(&mut user(
+        cluster,
+        ca,
+        Some(&token),
+        &["put", "-", "/large"],
+    ));
     put.feed(&bytes[..half]);
     cluster.kill(&cluster.leader());
     put.feed(&bytes[half..]);

@@ -11,7 +11,8 @@ use crate::namespace::error::OpError;
 use crate::namespace::{delegation, inode, path, tree};
 use crate::store::Txn;
 
-/// Fails with `NotPermitted` for the root, and with `PreconditionFailed` for another tree than the one that was checked.
+/// Fails with `NotPermitted` for the root, and with `PreconditionFailed` for another tree than the one that was checked,
+/// or one that a directory with entries was moved into since: the caller may have no right to remove these.
 pub(super) fn apply(
     txn: &mut Txn,
     cmd: &RemoveTree,
@@ -33,6 +34,15 @@ pub(super) fn apply(
     } else if ctx.checked_inode.is_some_and(|checked| checked != node.id) {
         let path = path::show(&cmd.location);
         let message = format!("{path} was replaced while it was checked: nothing is removed");
+        return Err(OpError::new(ErrorCode::PreconditionFailed, message));
+    } else if ctx
+        .checked_index
+        .is_some_and(|checked| checked < node.inode.moved_into_index)
+    {
+        let path = path::show(&cmd.location);
+        let message = format!(
+            "a directory was moved into {path} while it was checked: nothing is removed, try again"
+        );
         return Err(OpError::new(ErrorCode::PreconditionFailed, message));
     } else {
         tree::detach(txn, ctx, &mut node);

@@ -49,7 +49,12 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Rename, ctx: &Context) -> Result<Outcom
         (None, RenameMode::Replace | RenameMode::NoReplace) => None,
     };
     check_slashes(&source, cmd, &target, existing.as_ref(), mode)?;
-    match existing {
+    let (from, to) = (source.entry.parent.id, target.parent.id);
+    let has_entries =
+        |node: &Node| inode::is_directory(&node.inode) && !tree::is_empty(&node.inode);
+    let tree_goes = from != to && has_entries(&source.node);
+    let tree_comes = from != to && existing.as_ref().is_some_and(has_entries);
+    let renamed = match existing {
         None => move_to_free_name(txn, ctx, source, &cmd.target, target),
         Some(node) => {
             let target = Side {
@@ -63,7 +68,29 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Rename, ctx: &Context) -> Result<Outcom
                 replace(txn, ctx, source, target)
             }
         }
+    }?;
+    if tree_goes {
+        note_tree_below(txn, ctx, to)?;
     }
+    // Only an exchange succeeds with such a target.
+    if tree_comes {
+        note_tree_below(txn, ctx, from)?;
+    }
+    Ok(renamed)
+}
+
+/// Marks a directory and all above it, whose recursive delete may be being checked just now: that check has not seen what came.
+fn note_tree_below(txn: &mut Txn, ctx: &Context, mut id: InodeId) -> Result<(), OpError> {
+    // Nobody removes the root. The way there was just walked, so it is bounded. A directory that this entry has marked already may
+    // have got other ancestors since, while it was empty.
+    while id != InodeId::ROOT
+        && let Some(mut record) = store::inode::get(txn, id)?
+    {
+        record.moved_into_index = ctx.stamp.index;
+        store::inode::put_unnoticed(txn, id, &record);
+        id = InodeId(record.parent);
+    }
+    Ok(())
 }
 
 /// A trailing slash demands a directory; at a free target, that a directory comes there.

@@ -1,6 +1,6 @@
 //! May the caller remove everything in a tree? Apply detaches a tree in one step and cannot look, so the
-//! service asks this before it proposes. What others put into the tree in between goes with it, as with `rm
-//! -r` and a race.
+//! service asks this before it proposes. What others make in the tree in between goes with it, as with `rm
+//! -r` and a race; a directory with entries that is moved into it makes apply refuse.
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;

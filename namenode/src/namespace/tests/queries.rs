@@ -3,14 +3,14 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::operation::{
-    OperationKind, RemoveTree, RemoveXattr, RenameMode, SetXattr, XattrMode,
+    OperationKind, RemoveTree, RemoveXattr, Rename, RenameMode, SetXattr, XattrMode,
 };
 use cairn_protocol::messages::query::{
     Access, GetXattr, List, ListXattrs, Listing, QueryKind, QueryResult, Statfs,
 };
 
 use super::world::{World, create, mkdir, user};
-use crate::namespace::command::CommandKind;
+use crate::namespace::command::{Command, CommandKind};
 use crate::namespace::{OpError, check_remove_tree};
 
 fn list(world: &World, who: &Caller, after: &str, limit: u32) -> Result<Listing, ErrorCode> {
@@ -320,4 +320,97 @@ fn a_tree_that_took_the_name_of_the_checked_one_stays() {
     }
     assert_eq!(world.names(&me, "/").unwrap(), ["d"]);
     assert_eq!(world.names(&user(2), "/d").unwrap(), ["theirs"]);
+}
+
+#[test]
+fn a_tree_stays_that_a_directory_was_moved_into_while_it_was_checked() {
+    let me = user(1);
+    let refused = ErrorCode::PreconditionFailed as u32;
+    for (source, target, mode, code) in [
+        ("/loot", "/d/deep/new", RenameMode::Replace, refused),
+        ("/loot", "/d/deep/empty", RenameMode::Replace, refused),
+        ("/loot", "/d/deep/empty", RenameMode::Exchange, refused),
+        ("/d/deep/empty", "/loot", RenameMode::Exchange, refused),
+        // These bring nothing that was not checked, or that the mover could not have removed.
+        ("/empty", "/d/deep/new", RenameMode::Replace, 0),
+        ("/d/deep", "/d/other", RenameMode::Replace, 0),
+        ("/loot", "/empty/loot", RenameMode::Replace, 0),
+    ] {
+        let mut world = World::new();
+        for path in ["/d", "/d/deep", "/d/deep/empty", "/empty", "/loot"] {
+            world.change(&me, mkdir(path, 0o777)).unwrap();
+        }
+        for path in ["/loot/theirs", "/loot/theirs/kept"] {
+            world.change(&user(2), mkdir(path, 0o700)).unwrap();
+        }
+        let location = Location::path("/d");
+        let checked = check_remove_tree(&world.store.snapshot(), &me, &location).unwrap();
+        let index = world.index;
+        world.rename(&me, source, target, mode).unwrap();
+        let mut command = world.next(&me, OperationKind::RemoveTree(RemoveTree { location }));
+        (command.checked_inode, command.checked_index) = (checked.0, index);
+        let outcome = world.command(CommandKind::Client(command));
+        assert_eq!(outcome.code, code, "{source} to {target}, {mode:?}");
+    }
+}
+
+#[test]
+fn apply_wants_a_way_to_inodes_that_are_named_without_a_handle() {
+    let mut world = World::new();
+    let (owner, stranger) = (user(1), user(2));
+    let mut made = |path: &str, mode| {
+        let made = world.change(&owner, mkdir(path, mode));
+        made.unwrap().attributes.inode
+    };
+    made("/closed", 0o700);
+    made("/gone", 0o777);
+    let (open, hidden) = (made("/open", 0o777), made("/closed/in", 0o777));
+    let detached = made("/gone/in", 0o777);
+    world.remove_tree(&owner, "/gone").unwrap();
+    for (unproved, code) in [
+        (vec![open, hidden], ErrorCode::PermissionDenied as u32),
+        (vec![detached], ErrorCode::NotFound as u32),
+        (vec![open; 16_385], ErrorCode::TooLarge as u32),
+        (vec![open], 0),
+    ] {
+        let mut command = world.next(&stranger, mkdir("/open/new", 0o755));
+        command.unproved = unproved;
+        assert_eq!(world.command(CommandKind::Client(command)).code, code);
+    }
+}
+
+#[test]
+fn renames_in_one_entry_do_not_hide_what_they_move_into_a_tree() {
+    let (mut world, me) = (World::new(), user(1));
+    for path in ["/d", "/x", "/loot", "/loot/theirs"] {
+        world.change(&me, mkdir(path, 0o777)).unwrap();
+    }
+    let index = world.index;
+    let moves = [
+        ("/loot", "/x/loot"),
+        ("/x/loot", "/loot"),
+        ("/x", "/d/x"),
+        ("/loot", "/d/x/loot"),
+    ];
+    let commands = moves.map(|(source, target)| {
+        let rename = Rename {
+            source: Location::path(source),
+            target: Location::path(target),
+            mode: RenameMode::Replace as i32,
+        };
+        Command::from(CommandKind::Client(
+            world.next(&me, OperationKind::Rename(rename)),
+        ))
+    });
+    assert!(
+        world
+            .batch(commands.into())
+            .iter()
+            .all(|outcome| outcome.code == 0)
+    );
+    let location = Location::path("/d");
+    let mut command = world.next(&me, OperationKind::RemoveTree(RemoveTree { location }));
+    command.checked_index = index;
+    let outcome = world.command(CommandKind::Client(command));
+    assert_eq!(outcome.code, ErrorCode::PreconditionFailed as u32);
 }
