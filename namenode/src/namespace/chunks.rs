@@ -31,6 +31,9 @@ const HAND_ON_BYTES_MIN: u64 = 64 << 10;
 /// … or with less than this part of its capacity.
 const HAND_ON_FRACTION: u64 = 64;
 
+/// How far before a range its neighbour is looked for at first: some small files.
+const LOOK_BACK_BYTES: u64 = 64 << 10;
+
 /// The chunk, which must exist.
 pub(super) fn load(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, OpError> {
     store::chunk::get(read, id)?.ok_or_else(|| {
@@ -157,8 +160,7 @@ fn covered_bytes(
 ) -> Result<u64, StoreError> {
     let mut covered = 0;
     let mut up_to = range.start;
-    // No use that reaches into the range begins before this.
-    let start = range.start.saturating_sub(chunk.longest_use);
+    let start = first_reaching(read, id, chunk, range.start)?;
     store::chunk_use::scan(read, id, start, &mut |chunk_use| {
         if chunk_use.offset_in_chunk >= range.end {
             return Ok(false);
@@ -172,6 +174,31 @@ fn covered_bytes(
         Ok(up_to < range.end)
     })?;
     Ok(covered)
+}
+
+/// An offset before which no use begins that reaches beyond `offset`.
+fn first_reaching(
+    read: &impl Read,
+    id: ChunkId,
+    chunk: &ChunkRecord,
+    offset: u64,
+) -> Result<u64, StoreError> {
+    // One long use would make each of many small commits behind it read as far back as that is long. Where uses do not overlap, none
+    // reaches past the beginning of a later one: so look a little back, and further only if none begins there.
+    let mut back = LOOK_BACK_BYTES;
+    while !chunk.shared && back < chunk.longest_use {
+        let start = offset.saturating_sub(back);
+        let mut begins = false;
+        store::chunk_use::scan(read, id, start, &mut |chunk_use| {
+            begins = chunk_use.offset_in_chunk <= offset;
+            Ok(false)
+        })?;
+        if begins {
+            return Ok(start);
+        }
+        back = back.saturating_mul(8);
+    }
+    Ok(offset.saturating_sub(chunk.longest_use))
 }
 
 fn add_live(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord, bytes: u64) {

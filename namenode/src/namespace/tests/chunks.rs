@@ -5,6 +5,8 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, InodeId};
 use cairn_protocol::messages::operation::{CommitExtent, CommitPlace};
 
+use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
 use super::cluster::{Cluster, piece, register};
 use super::world::{GRACE_NS, user};
 use crate::namespace::apply_batch;
@@ -716,6 +718,40 @@ fn contiguous_bytes_make_one_extent_with_one_checksum() {
     assert_eq!(
         extents[0].crc32c,
         Some(cairn_protocol::checksum::crc32c(text))
+    );
+    cluster.check();
+}
+
+#[test]
+fn small_commits_out_of_order_do_not_read_as_far_back_as_a_long_extent_is_long() {
+    const LONG: u64 = 16 << 20;
+    const PAGES: u64 = 1000;
+    let mut cluster = Cluster::new();
+    let grant = cluster.allocate(1, 0).unwrap();
+    let commit = |cluster: &mut Cluster, offset, length| {
+        let file = cluster.create(&format!("/{offset}"));
+        let extents = vec![run(grant.chunk, grant.epoch, offset, length)];
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut perf = PerfContext::default();
+        perf.reset();
+        cluster.commit(1, file, extents, CommitPlace::At).unwrap();
+        let read = perf.metric(PerfMetric::IterReadBytes);
+        set_perf_stats(PerfStatsLevel::Disable);
+        read
+    };
+    let page = |index| LONG + index * 4 * KIB;
+    commit(&mut cluster, 0, LONG);
+    for index in (0..PAGES).chain([PAGES + 1]) {
+        commit(&mut cluster, page(index), 4 * KIB);
+    }
+    let read = commit(&mut cluster, page(PAGES), 4 * KIB);
+    // A use has more than 30 bytes.
+    assert!(read < PAGES * 30 / 10, "{read} bytes were read");
+    // Bytes that are used already are found, however far back their extent begins.
+    commit(&mut cluster, LONG - KIB, KIB);
+    assert_eq!(
+        cluster.chunk(grant.chunk).unwrap().live_bytes,
+        page(PAGES + 2)
     );
     cluster.check();
 }
