@@ -69,6 +69,10 @@ fn database_options(options: &StoreOptions) -> Result<Options, rocksdb::Error> {
     // that tests exercise. The binding has no call for this option, only the string form.
     let mut settings =
         Options::default().get_options_from_string("avoid_flush_during_shutdown=true")?;
+    // No file below the flushed ones holds two kinds of keys: clearing the tombstones of one table then rewrites no other.
+    settings = settings.get_options_from_string(
+        "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}",
+    )?;
     settings.create_if_missing(true);
     settings.set_paranoid_checks(true);
     settings.set_max_open_files(options.open_files_max);
@@ -85,7 +89,11 @@ fn database_options(options: &StoreOptions) -> Result<Options, rocksdb::Error> {
     settings.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
     settings.set_memtable_whole_key_filtering(true);
     settings.set_level_compaction_dynamic_level_bytes(true);
-    settings.set_target_file_size_base(64 << 20);
+    // Each flush touches all tables, and is merged with the whole first level at once for its tombstones (see below): so that level is
+    // small. The files of deeper ones grow.
+    settings.set_max_bytes_for_level_base(16 << 20);
+    settings.set_target_file_size_base(8 << 20);
+    settings.set_target_file_size_multiplier(2);
     settings.set_compression_type(DBCompressionType::Lz4);
     // Tables used as queues (idle chunks, outcomes, dead maps) leave runs of tombstones that scans would step over.
     settings.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
