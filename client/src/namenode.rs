@@ -362,8 +362,8 @@ impl Namenode {
         request: &impl Message,
         patience: Duration,
     ) -> std::result::Result<R, CallError> {
-        self.call_within(method, request, self.timeouts.request, patience)
-            .await
+        // Kilobytes, which every operation that may ask would else carry and copy, also where it need not ask.
+        Box::pin(self.call_within(method, request, self.timeouts.request, patience)).await
     }
 
     /// Like [`Namenode::call`], with another limit for a single answer.

@@ -5,6 +5,7 @@
 //! the namenode's only answer says that nothing was done. New mutations open a new one.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub(crate) struct Sessions {
     /// Keep-alive of the current session; replaced with it, ended by drop.
     keep_alive: Mutex<JoinSet<()>>,
     turns: Semaphore,
+    /// Turns that were ever taken; counted while the turn is held.
+    turns_taken: AtomicU64,
     /// Locks that depend on a session.
     pub(crate) held: HeldLocks,
 }
@@ -191,6 +194,7 @@ impl Sessions {
             opening: tokio::sync::Mutex::new(()),
             keep_alive: Mutex::new(JoinSet::new()),
             turns: Semaphore::new(MUTATIONS_MAX),
+            turns_taken: AtomicU64::new(0),
             held: HeldLocks::default(),
         }
     }
@@ -291,6 +295,7 @@ impl Sessions {
     ) -> std::result::Result<(u64, OutcomeKind), MutateError> {
         let turn = unless_given_up(self.turns.acquire()).await;
         let _turn = turn.map_err(|_| Error::given_up(subject))?;
+        self.turns_taken.fetch_add(1, Ordering::SeqCst);
         let handles = self.namenode.handles.of(&caller, &operation);
         let mut operation = Some(operation.into());
         for _ in 0..OPENINGS_MAX {
@@ -331,6 +336,7 @@ impl Sessions {
     /// Asks for the outcome of a mutation under its number.
     pub(crate) async fn ask_again(&self, subject: &Subject, unanswered: &Unanswered) -> Answer {
         let _turn = self.turns.acquire().await;
+        self.turns_taken.fetch_add(1, Ordering::SeqCst);
         match self.send(&unanswered.request).await {
             Ok(outcome) => Answer::Known(Ok(outcome)),
             Err(error) if is_expired(&error) || error.failure.code == ErrorCode::OutcomeUnknown => {
@@ -347,6 +353,13 @@ impl Sessions {
                 }
             }
         }
+    }
+
+    /// How many mutations were sent; `None` while one is on its way.
+    pub(crate) fn mutations_sent(&self) -> Option<u64> {
+        // In this order: one that begins in between makes the count an old one.
+        let taken = self.turns_taken.load(Ordering::SeqCst);
+        (self.turns.available_permits() == MUTATIONS_MAX).then_some(taken)
     }
 
     fn definite(&self, subject: &Subject, error: CallError) -> Error {

@@ -117,6 +117,12 @@ impl FileSystem {
         self.core().namenode.feed.applied_index()
     }
 
+    /// A number that grows with each change that this client asks for; `None` while one is on its way. Who caches, and hears only of
+    /// others' changes, knows by the same number that none of his own has come between.
+    pub fn changes_made(&self) -> Option<u64> {
+        self.core().sessions.mutations_sent()
+    }
+
     /// Whether a change is this file system's own.
     pub fn is_own_change(&self, set: &ChangeSet) -> bool {
         self.core().namenode.feed.is_own(set.session)

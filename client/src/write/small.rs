@@ -32,6 +32,9 @@ use crate::namenode::lock;
 const STREAMS: usize = 2;
 /// Packets in flight per stream: while two are on their way, appends gather for the next.
 const GROUPS_IN_FLIGHT: usize = 2;
+/// A packet that is synced costs each replica two fsyncs, whatever is in it. So such appends take one stream, and wait for the packet before
+/// them unless they are this much.
+const SYNCED_BYTES_ENOUGH: usize = PACKET_BYTES / 2;
 /// Most appends in one packet: each has at least a checksum block of its own in the header.
 const GROUP_APPENDS_MAX: usize = 1024;
 /// Appends that wait in a stream's channel.
@@ -59,7 +62,7 @@ pub(crate) struct SmallFiles {
 }
 
 struct Streams {
-    senders: [mpsc::Sender<Append>; STREAMS],
+    senders: Vec<mpsc::Sender<Append>>,
     next: AtomicUsize,
 }
 
@@ -151,24 +154,26 @@ impl SmallFiles {
         let kind = StreamKind { replication, sync };
         let mut streams = lock(&self.streams);
         let streams = streams.as_mut()?.entry(kind).or_insert_with(|| Streams {
-            senders: std::array::from_fn(|_| {
-                let (sender, queue) = mpsc::channel(QUEUE);
-                let stream = Stream {
-                    core: self.core.clone(),
-                    placement: Placement::new(replication, false, WINDOW_BYTES),
-                    sync,
-                    queue,
-                    waiting: VecDeque::new(),
-                    waiting_bytes: 0,
-                    open: None,
-                    closing: false,
-                };
-                self.core.background.spawn_for_all(stream.run());
-                sender
-            }),
+            senders: (0..if sync { 1 } else { STREAMS })
+                .map(|_| {
+                    let (sender, queue) = mpsc::channel(QUEUE);
+                    let stream = Stream {
+                        core: self.core.clone(),
+                        placement: Placement::new(replication, false, WINDOW_BYTES),
+                        sync,
+                        queue,
+                        waiting: VecDeque::new(),
+                        waiting_bytes: 0,
+                        open: None,
+                        closing: false,
+                    };
+                    self.core.background.spawn_for_all(stream.run());
+                    sender
+                })
+                .collect(),
             next: AtomicUsize::new(0),
         });
-        let index = streams.next.fetch_add(1, Ordering::Relaxed) % STREAMS;
+        let index = streams.next.fetch_add(1, Ordering::Relaxed) % streams.senders.len();
         Some(streams.senders[index].clone())
     }
 }
@@ -276,8 +281,9 @@ impl Stream {
                 }
             }
             let Some(open) = &mut self.open else { return };
-            if open.pipeline.in_flight() >= GROUPS_IN_FLIGHT
-                || !open.pipeline.has_credit(first_length)
+            let gathers = self.sync && self.waiting_bytes < SYNCED_BYTES_ENOUGH;
+            let in_flight_max = if gathers { 1 } else { GROUPS_IN_FLIGHT };
+            if open.pipeline.in_flight() >= in_flight_max || !open.pipeline.has_credit(first_length)
             {
                 return;
             }
