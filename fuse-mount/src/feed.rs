@@ -139,6 +139,7 @@ impl MountedFs {
             let inode = file.inode().0;
             if self.behind.attributes(inode).is_none() {
                 file.invalidate();
+                self.inodes.doubt_mode(inode);
             }
             Forgotten::Pages { inode, from: 0 }
         });
@@ -241,6 +242,9 @@ impl MountedFs {
             if self.behind.attributes(inode).is_none() {
                 self.inodes.invalidate(inode);
             }
+        }
+        for &inode in &changed.attributes {
+            self.inodes.doubt_mode(inode);
         }
         // Nobody else changes a delegated directory: whoever is said to waits for it. In doubt changes of our own come, too.
         let by_others = sets.iter().filter(|set| !self.fs.is_own_change(set));

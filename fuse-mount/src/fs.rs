@@ -10,6 +10,7 @@ mod keeper;
 mod locks;
 mod reads;
 mod shared_memory;
+mod stat_ahead;
 mod xattrs;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ use tokio::time::{Instant, timeout};
 
 pub use self::locks::LockCall;
 use self::locks::Locks;
+use self::stat_ahead::StatAhead;
 use crate::behind::{Behind, Condition, Made, Moved, Named, New};
 use crate::caches::{Forgotten, KernelCaches};
 use crate::errno::errno;
@@ -83,6 +85,7 @@ pub struct MountedFs {
     pub(crate) sizes: Sizes,
     pub(crate) behind: Arc<Behind>,
     recent: Recent,
+    stat_ahead: StatAhead,
     /// Files without a name that the kernel was sent back from when it opened them. Held for a look-up.
     stale: Mutex<BTreeMap<u64, Instant>>,
     /// Attributes of the root as they were last seen. Held for a look-up.
@@ -150,6 +153,7 @@ impl MountedFs {
             sizes: Sizes::default(),
             behind: Arc::default(),
             recent: Recent::default(),
+            stat_ahead: StatAhead::default(),
             stale: Mutex::default(),
             root: Mutex::default(),
             numbers: tokio::sync::Mutex::default(),
@@ -188,7 +192,7 @@ impl MountedFs {
     async fn ask(&self, place: Place) -> Outcome<Attributes> {
         let mut asks = 0;
         loop {
-            let attributes = self.fs.stat_link(&place).await.map_err(number)?;
+            let attributes = Box::pin(self.fs.stat_link(&place)).await.map_err(number)?;
             asks += 1;
             match self.inodes.see(attributes.clone()) {
                 Some(seen) => return Ok(seen),
@@ -263,7 +267,10 @@ impl MountedFs {
             return self.attributes(inode).await;
         }
         let tenure = self.behind.tenure();
-        let found = self.ask(entry(parent, name)).await?;
+        let found = match self.look_ahead(parent, name).await {
+            Some(found) => found,
+            None => self.ask(entry(parent, name)).await?,
+        };
         // What was done to an own one is not told yet, perhaps, or was told after this answer: who may look into a directory, for one.
         let is_own = self.behind.condition(found.inode, false) != Condition::Common;
         if is_own || self.behind.tenure() != tenure {
@@ -391,7 +398,7 @@ impl MountedFs {
         &self,
         who: Requester,
         inode: u64,
-        mut new: NewAttributes,
+        new: NewAttributes,
     ) -> Outcome<Attributes> {
         if new.change.atime_ns.is_some() || new.change.atime_now {
             self.forget_read(inode).await;
@@ -404,8 +411,18 @@ impl MountedFs {
                 self.inodes.times_are(&set);
                 return Ok(set);
             }
-            self.let_common(inode).await?;
+            Box::pin(self.let_common(inode)).await?;
         }
+        Box::pin(self.set_common_attributes(who, inode, new)).await
+    }
+
+    /// The same where the cluster does it.
+    async fn set_common_attributes(
+        &self,
+        who: Requester,
+        inode: u64,
+        mut new: NewAttributes,
+    ) -> Outcome<Attributes> {
         let file = self.inodes.file(inode);
         let mut attributes = None;
         if let Some(size) = new.size {
@@ -499,9 +516,20 @@ impl MountedFs {
 
     /// Takes set-user-id and set-group-id away from a file that somebody changes who may not keep them.
     async fn drop_set_ids(&self, inode: u64) -> Outcome<()> {
-        let Some(mode) = self.inodes.mode(inode).and_then(without_set_ids) else {
+        // The kernel does not ask for the mode before a write, and another mount may have set such a bit.
+        let mut mode = self.inodes.mode(inode);
+        if self.inodes.take_mode_doubt(inode) && self.behind.attributes(inode).is_none() {
+            let asked = self.ask(InodeId(inode).into()).await;
+            mode = Some(asked.inspect_err(|_| self.inodes.doubt_mode(inode))?.mode);
+        }
+        let Some(mode) = mode.and_then(without_set_ids) else {
             return Ok(());
         };
+        Box::pin(self.set_mode(inode, mode)).await
+    }
+
+    /// Without the kernel's knowing.
+    async fn set_mode(&self, inode: u64, mode: u32) -> Outcome<()> {
         self.let_common(inode).await?;
         let change = AttributeChange {
             mode: Some(mode),
@@ -512,7 +540,6 @@ impl MountedFs {
             changed.map_err(number)
         };
         self.inodes.see(self.change_inode(inode, change).await?);
-        // The kernel does not know that it has done this.
         self.caches.forget_soon(Forgotten::Attributes { inode });
         Ok(())
     }
@@ -677,8 +704,8 @@ impl MountedFs {
             let made = fs.create(place, mode, IfExists::Fail).await;
             made.map(|(attributes, _)| attributes)
         };
-        let made = self.on_behalf(who, mode, make);
-        let made = self.change_name(parent, Effect::Made, made).await;
+        let made = Box::pin(self.on_behalf(who, mode, make));
+        let made = Box::pin(self.change_name(parent, Effect::Made, made)).await;
         let attributes = made.map_err(stale)?;
         self.note_made(parent, name, &attributes);
         // New, so nothing newer is known of it.
@@ -727,10 +754,12 @@ impl MountedFs {
             let removed = self.fs.unlink(entry(parent, name)).await;
             removed.map_err(number)
         };
-        let removed = self.change_name(parent, Effect::Unlinked, unlink).await?;
+        let removed = self
+            .change_name(parent, Effect::Unlinked, Box::pin(unlink))
+            .await?;
         self.behind.note_name(parent, name, None);
         if removed.nlink == 0 {
-            self.keep_unlinked(removed.inode).await;
+            Box::pin(self.keep_unlinked(removed.inode)).await;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The kernel's requests and replies. Translates numbers, flags and names; everything else is in `fs.rs`.
 //!
 //! What needs no wait is answered by the thread that took the request. Any other is answered by a task of its own, counted by a tracker, so
-//! that a slow one holds nobody up.
+//! that a slow one holds nobody up. A request's future is copied before it runs, so here and in `fs` the rare ways through frequent requests are boxed.
 
 use std::ffi::OsStr;
 use std::future::Future;
@@ -26,16 +26,17 @@ use fuser::{
     TimeOrNow, WriteFlags,
 };
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
 mod convert;
+mod listeners;
 mod replies;
 
 use self::convert::{
     bypasses_cache, file_attr, file_type, is_writable, lock_mode, lock_type, nanoseconds,
     new_handle, open_flags, reply_xattr,
 };
+pub(crate) use self::listeners::{Listeners, THREADS};
 use self::replies::{add_entries, reply_created, reply_if_nothing, reply_lookup, with_attributes};
 use crate::fs::{LockCall, MountedFs, NewAttributes, Outcome, Requester};
 use crate::process::Thread;
@@ -58,8 +59,7 @@ pub(crate) struct Adapter {
     pub(crate) fs: Arc<MountedFs>,
     pub(crate) runtime: Handle,
     pub(crate) tasks: TaskTracker,
-    /// One permit for each thread of the mount that may wait for a disk.
-    pub(crate) disk_reads: Semaphore,
+    pub(crate) listeners: Arc<Listeners>,
 }
 
 /// Replies that can say no.
@@ -99,14 +99,17 @@ impl Adapter {
         let mut context = Context::from_waker(Waker::noop());
         if answered.as_mut().poll(&mut context).is_pending() {
             self.tasks.spawn(answered);
+        } else {
+            drop(answered);
+            self.listeners.rest();
         }
     }
 
     /// Bytes of a replica on this machine, read by this thread: a few may wait for the disk, the others go on.
     fn read_here(&self, inode: INodeNo, offset: u64, length: usize) -> Option<Bytes> {
-        let _one = self.disk_reads.try_acquire().ok()?;
         let _runtime = self.runtime.enter();
-        self.fs.read_here(inode.0, offset, length)
+        self.listeners
+            .with_disk(|| self.fs.read_here(inode.0, offset, length))
     }
 
     /// Answers when `work` is done.
@@ -117,6 +120,8 @@ impl Adapter {
         work: impl Future<Output = Outcome<T>> + Send + 'static,
         accept: impl FnOnce(R, T) + Send + 'static,
     ) {
+        // Each future that it is moved into would hold it twice, and copy it.
+        let work = Box::pin(work);
         let answered = async move {
             match work.await {
                 Ok(value) => accept(reply, value),
@@ -246,7 +251,7 @@ impl Filesystem for Adapter {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let asked = self.fs.told.asked();
         let Some(reply) = reply_if_nothing(reply, &self.fs, asked, (parent, name)) else {
-            return;
+            return self.listeners.rest();
         };
         let (fs, name) = (self.fs.clone(), name.to_owned());
         let answered = async move {
@@ -257,6 +262,7 @@ impl Filesystem for Adapter {
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
+        // Without a rest: one request may name thousands.
         self.fs.known.forget(inode.0, lookups);
     }
 
@@ -268,7 +274,9 @@ impl Filesystem for Adapter {
             self.fs.known.note_attributes(&known);
             let answer = self.fs.told.answer(asked);
             let keep = self.fs.keep_attributes(&answer, &known);
-            return reply.attr(&keep, &file_attr(&known));
+            reply.attr(&keep, &file_attr(&known));
+            drop(answer);
+            return self.listeners.rest();
         }
         let fs = self.fs.clone();
         self.answer_attr(request, reply, Told::answer, async move {
@@ -573,15 +581,16 @@ impl Filesystem for Adapter {
         let sync = direct && flags.0 & libc::O_DSYNC != 0;
         let work = async move {
             match (append, direct) {
-                (true, true) => drop(fs.append(inode.0, offset, bytes, drop_set_ids).await?),
+                (true, true) => {
+                    Box::pin(fs.append(inode.0, offset, bytes, drop_set_ids)).await?;
+                }
                 (true, false) => {
-                    fs.append_cached(inode.0, offset, bytes, drop_set_ids)
-                        .await?
+                    Box::pin(fs.append_cached(inode.0, offset, bytes, drop_set_ids)).await?
                 }
                 (false, _) => fs.write(inode.0, offset, bytes, drop_set_ids).await?,
             }
             if sync {
-                fs.sync_for(inode.0, handle.0).await?;
+                Box::pin(fs.sync_for(inode.0, handle.0)).await?;
             }
             Ok(())
         };
@@ -683,6 +692,7 @@ impl Filesystem for Adapter {
     fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
         let handle = self.fs.open_directory(inode.0);
         reply.opened(FileHandle(handle), FopenFlags::empty());
+        self.listeners.rest();
     }
 
     fn readdir(
@@ -782,6 +792,7 @@ impl Filesystem for Adapter {
     ) {
         self.fs.close_directory(handle.0);
         reply.ok();
+        self.listeners.rest();
     }
 
     fn fsyncdir(
@@ -854,7 +865,8 @@ impl Filesystem for Adapter {
         reply: ReplyXattr,
     ) {
         if let Some(errno) = self.fs.get_xattr_at_once(inode.0, name.as_bytes()) {
-            return reply.error(Errno::from_i32(errno));
+            reply.error(Errno::from_i32(errno));
+            return self.listeners.rest();
         }
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
         let work = async move { fs.get_xattr(inode.0, &name).await };

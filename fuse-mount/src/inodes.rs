@@ -67,6 +67,8 @@ struct Open {
     since: Instant,
     claimed: bool,
     mode: u32,
+    /// Others may have changed the mode since.
+    mode_doubted: bool,
     times: Times,
     cached: u64,
     /// How often bytes had been given up when the kernel last forgot its pages for that.
@@ -163,6 +165,7 @@ impl Inodes {
                 since: Instant::now(),
                 claimed: false,
                 mode: attributes.mode,
+                mode_doubted: false,
                 times,
                 cached: before,
                 // The kernel has nothing from before them: see `look`.
@@ -332,6 +335,20 @@ impl Inodes {
     /// Mode of an open file as last heard of.
     pub(crate) fn mode(&self, inode: u64) -> Option<u32> {
         self.lock().open.get(&inode).map(|open| open.mode)
+    }
+
+    /// Others may have changed the mode of a file; that counts if it is open.
+    pub(crate) fn doubt_mode(&self, inode: u64) {
+        if let Some(open) = self.lock().open.get_mut(&inode) {
+            open.mode_doubted = true;
+        }
+    }
+
+    /// True, once, if the mode of an open file is to be asked for.
+    pub(crate) fn take_mode_doubt(&self, inode: u64) -> bool {
+        let mut state = self.lock();
+        let open = state.open.get_mut(&inode);
+        open.is_some_and(|open| std::mem::take(&mut open.mode_doubted))
     }
 
     /// True if somebody has it open.

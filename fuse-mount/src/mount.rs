@@ -18,11 +18,9 @@ use cairn_client::FileSystem;
 use cairn_daemon::{Clock, Tasks};
 use fuser::{INodeNo, Notifier};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
-use self::attach::DISK_READS_MAX;
 pub(crate) use self::attach::{Entry, mounted_at, read_table};
 pub use self::attach::{check_mountpoint, is_mount, mounted_before, release_killed, remount};
 pub use self::moved::look_up_if_asked;
@@ -31,7 +29,7 @@ use crate::caches::{Forget, Forgets, Forgotten, KernelCaches};
 use crate::config::MountConfig;
 use crate::farewell::Farewell;
 use crate::fs::MountedFs;
-use crate::fuse::Adapter;
+use crate::fuse::{Adapter, Listeners};
 use crate::reads::AccessTimes;
 
 /// What the kernel reads ahead of a sequential reader.
@@ -78,16 +76,20 @@ impl Mount {
         };
         let fs = Arc::new(fs.with_access_times(which, Clock::system()));
         let tasks = TaskTracker::new();
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        let listeners = Arc::new(Listeners::new(cpus));
         let adapter = Adapter {
             fs: fs.clone(),
             runtime: runtime.clone(),
             tasks: tasks.clone(),
-            disk_reads: Semaphore::new(DISK_READS_MAX),
+            listeners: listeners.clone(),
         };
         let session = attach::mount(adapter, &config)?;
         let notifier = session.notifier();
         let device = session.as_fd().try_clone_to_owned();
         let device = device.context("keep the kernel's device open")?;
+        let again = device.try_clone();
+        listeners.listen_at(again.context("keep the kernel's device open")?);
         let serve = move || {
             if let Err(error) = session.run() {
                 tracing::warn!(%error, "the kernel's requests ended with an error");

@@ -248,6 +248,32 @@ impl Told {
             .then(|| attributes.clone())
     }
 
+    /// True if the kernel may have been told what a name means.
+    pub(crate) fn has_name(&self, directory: u64, name: &[u8]) -> bool {
+        self.told().contains_key(&Key::name(directory, name))
+    }
+
+    /// True if the attributes of an inode have not changed since they were asked for.
+    pub(crate) fn is_unchanged(&self, asked: Asked, inode: u64) -> bool {
+        self.answer(asked).unchanged(&Key::attributes(inode))
+    }
+
+    /// True if neither a name nor the attributes of what it means have changed since they were asked for.
+    pub(crate) fn is_still_so(
+        &self,
+        asked: Asked,
+        (directory, name): (u64, &[u8]),
+        inode: u64,
+    ) -> bool {
+        let answer = self.answer(asked);
+        let keys = [
+            Key::any_name(directory),
+            Key::name(directory, name),
+            Key::attributes(inode),
+        ];
+        !self.is_doubted() && keys.iter().all(|key| answer.unchanged(key))
+    }
+
     /// The cluster has answered with attributes of a directory.
     pub(crate) fn remember(&self, attributes: &Attributes, asked: Asked) {
         self.answer(asked).remember(attributes);

@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use self::options::Options;
+use super::ignores_hangups;
 use crate::arguments::Global;
 use crate::cluster;
 use crate::session::{Ending, complain};
@@ -45,7 +46,7 @@ pub(crate) struct Mount {
     /// Options as of mount(8): ro, suid, dev, noexec, noatime, sync, dirsync, allow_other, remount; hard, timeout=TIME and
     /// log=FILE as above, token_file=FILE as for every command; wsync: calls return after the cluster knows what
     /// they did, as with sync and dirsync; read_ahead_max=SIZE: memory for what is read ahead, 64M by default. Unless it says
-    /// otherwise nosuid and nodev hold.
+    /// otherwise nosuid and nodev hold, also with remount, which sets all flags anew.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<String>,
     /// What `mount` and `df` show as the source.
@@ -131,6 +132,9 @@ impl Mount {
         let global = self.asks_as(global, &options);
         let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
+        // A terminal that is closed is no reason to lose what was done last.
+        let stays = ignores_hangups();
+        let mut hangup = signal(SignalKind::hangup()).context("listen for SIGHUP")?;
         let fs = cluster::connect(&global, "dfs mount", |config| {
             if let Some(bytes) = options.read_ahead_bytes_max {
                 config.read_ahead_bytes_max = bytes;
@@ -160,6 +164,7 @@ impl Mount {
                 biased;
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
+                _ = hangup.recv(), if !stays => {}
                 () = sleep(LOOK) => continue,
             }
             // Once is enough; a second signal must not end us before those who have files open are done.

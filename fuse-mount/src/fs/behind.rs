@@ -515,6 +515,15 @@ impl MountedFs {
 
     /// Whether an inode, or what is in a directory, is this mount's alone, now that something is asked or (`changes`) done about it.
     pub(super) async fn is_ours(&self, inode: u64, changes: bool) -> Outcome<bool> {
+        match self.behind.condition(inode, changes) {
+            Condition::Common => Ok(false),
+            Condition::Own(tenure) if self.fs.tenure() == tenure => Ok(true),
+            Condition::Own(_) | Condition::Busy => Box::pin(self.wait_whose(inode, changes)).await,
+        }
+    }
+
+    /// The same when that is not certain just now.
+    async fn wait_whose(&self, inode: u64, changes: bool) -> Outcome<bool> {
         let decide = async {
             loop {
                 match self.behind.condition(inode, changes) {
@@ -552,7 +561,7 @@ impl MountedFs {
 
     /// Whether names in a directory are changed here: it is asked for if this mount works in it.
     pub(super) async fn can_change(&self, directory: u64) -> Outcome<bool> {
-        Ok(self.is_ours(directory, true).await? || self.take_if_busy(directory).await)
+        Ok(self.is_ours(directory, true).await? || Box::pin(self.take_if_busy(directory)).await)
     }
 
     /// True if the names in a directory are this mount's alone now.
@@ -638,7 +647,7 @@ impl MountedFs {
                     return Ok(Some(attributes));
                 }
                 Made::Exists => return Err(libc::EEXIST),
-                Made::NoNumber => self.get_numbers().await?,
+                Made::NoNumber => Box::pin(self.get_numbers()).await?,
                 Made::Busy => {}
                 Made::Elsewhere => {
                     self.tell_all().await?;

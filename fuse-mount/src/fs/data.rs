@@ -52,6 +52,10 @@ impl MountedFs {
             self.let_close(inode).await;
             return Err(libc::ESTALE);
         }
+        if !self.told.is_unchanged(asked, inode) {
+            // That may have been heard before it counted as open.
+            self.inodes.doubt_mode(inode);
+        }
         let reached = self.hear_changes().await;
         self.forget_older(&newest, reached).await;
         self.show_size(&newest).await;
@@ -326,7 +330,7 @@ impl MountedFs {
     /// The same before a file is closed that is open for writing, if the cluster's `sync_on_close` wants it.
     pub async fn sync_before_close(&self, inode: u64, handle: u64) -> Outcome<()> {
         match self.fs.settings().sync_on_close {
-            true => self.sync_for(inode, handle).await,
+            true => Box::pin(self.sync_for(inode, handle)).await,
             false => Ok(()),
         }
     }
@@ -367,7 +371,7 @@ impl MountedFs {
 
     pub(super) async fn let_close(&self, inode: u64) {
         if self.inodes.close(inode) {
-            self.let_go(inode).await;
+            Box::pin(self.let_go(inode)).await;
         }
     }
 

@@ -32,6 +32,7 @@ impl MountedFs {
     /// forget what was written and is lost.
     pub async fn look_after_open_files(&self) {
         self.give_idle_back();
+        self.stat_ahead.clear();
         let Looked {
             kept,
             claimed,

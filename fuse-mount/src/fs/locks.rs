@@ -395,7 +395,7 @@ impl MountedFs {
     /// The keeper tries again what does not work: without it nobody could write the file for as long as this mount lives.
     async fn release_owners(&self, inode: u64, owners: Vec<Owner>) {
         for owner in owners {
-            if let Err(errno) = self.release_owner(inode, owner).await {
+            if let Err(errno) = Box::pin(self.release_owner(inode, owner)).await {
                 tracing::warn!(inode, errno, "locks are not released yet");
             }
         }
@@ -415,7 +415,7 @@ impl MountedFs {
         if self.store_soon(inode) {
             return Ok(());
         }
-        let flushed = self.flush_as(inode, handle).await;
+        let flushed = Box::pin(self.flush_as(inode, handle)).await;
         let gone = (LockSpace::Posix, owner);
         let owners = self.locks.leave(inode, |owner, _| owner == gone);
         self.release_owners(inode, owners).await;
@@ -431,7 +431,7 @@ impl MountedFs {
         }
         let owners = self.locks.leave(inode, |_, through| through == handle);
         self.release_owners(inode, owners).await;
-        let flushed = self.flush_as(inode, handle).await;
+        let flushed = Box::pin(self.flush_as(inode, handle)).await;
         self.inodes.close_as(handle);
         self.let_close(inode).await;
         flushed
@@ -439,7 +439,10 @@ impl MountedFs {
 
     /// Fails if locks on the file were lost: nothing is read or written under them any more.
     pub(super) async fn check_locks(&self, inode: u64) -> Outcome<()> {
-        let checked = self.fs.check_locks(InodeId(inode)).await;
+        if self.fs.has_certain_locks(InodeId(inode)) {
+            return Ok(());
+        }
+        let checked = Box::pin(self.fs.check_locks(InodeId(inode))).await;
         checked.map_err(number)
     }
 

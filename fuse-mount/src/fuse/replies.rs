@@ -30,6 +30,7 @@ impl Adapter {
         work: impl Future<Output = Outcome<Attributes>> + Send + 'static,
     ) {
         let (fs, asked, name) = (self.fs.clone(), self.fs.told.asked(), name.to_owned());
+        let work = Box::pin(work);
         let answered = async move {
             match work.await {
                 Ok(attributes) => {

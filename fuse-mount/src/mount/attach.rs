@@ -16,13 +16,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount_remount, unmount};
 
 use crate::config::MountConfig;
 use crate::farewell::was_killed;
-use crate::fuse::Adapter;
-
-/// Threads that take requests from the kernel. Two are never kept waiting, see [`DISK_READS_MAX`].
-const THREADS: usize = DISK_READS_MAX + 2;
-
-/// Threads that may wait for a disk: as many small reads of replicas on this machine are on their way at once.
-pub(super) const DISK_READS_MAX: usize = 16;
+use crate::fuse::{Adapter, THREADS};
 
 /// What the table of mounts says of ours.
 const KIND: &str = "fuse.cairn";
@@ -67,7 +61,9 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
     let path = std::fs::canonicalize(mountpoint).with_context(|| format!("look at {shown}"))?;
     let above = path.parent().map(std::fs::metadata).transpose();
     let above = above.with_context(|| format!("look above {shown}"))?;
-    if above.is_none_or(|above| above.dev() != metadata.dev()) {
+    // A subvolume of btrfs is another device and no mount, and an automounter's mount is there to be covered by ours.
+    let is_mounted = mounted_at(&path).is_some_and(|found| found.kind != "autofs");
+    if is_mounted && above.is_none_or(|above| above.dev() != metadata.dev()) {
         bail!(
             "{shown} is mounted already; unmount it with `dfs umount {shown}`, or name another directory"
         );
@@ -163,12 +159,17 @@ pub(crate) fn mounted_at(mountpoint: &Path) -> Option<Entry> {
         }
     });
     let table = read_table("/proc/self/mountinfo").ok()?;
-    find(&table, path.ok()?.to_str()?)
+    find(&table, &path.ok()?.to_string_lossy())
 }
 
 /// The last mount on a path hides those before it.
 fn find(table: &str, path: &str) -> Option<Entry> {
-    let path = path.replace(' ', "\\040");
+    // As the kernel escapes them, see getmntent(3).
+    let path = ['\\', ' ', '\t', '\n']
+        .into_iter()
+        .fold(path.to_owned(), |path, special| {
+            path.replace(special, &format!("\\{:03o}", u32::from(special)))
+        });
     let entry = |line: &str| {
         let (mount, source) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(2);
@@ -312,8 +313,15 @@ fn flags(read_only: bool, options: &[String]) -> MountFlags {
 /// Changes whether a mount is read-only, and what the kernel checks there.
 ///
 /// # Errors
-/// The system's reason.
+/// No cluster is mounted there, or the system's reason.
 pub fn remount(mountpoint: &Path, read_only: bool, options: &[String]) -> anyhow::Result<()> {
+    // The kernel would change any other file system just as well, and make it nosuid.
+    if !is_mount(mountpoint) {
+        bail!(
+            "{} is not where a cluster is mounted; `findmnt -t {KIND}` lists those, and without `remount` one is mounted",
+            mountpoint.display()
+        );
+    }
     mount_remount(mountpoint, flags(read_only, options), "")
         .with_context(|| format!("change how {} is mounted", mountpoint.display()))
 }
@@ -364,7 +372,8 @@ mod tests {
         let table = "25 1 8:1 / / rw,relatime shared:1 - ext4 /dev/vda rw\n\
             90 25 0:50 / /mnt/a rw - fuse.sshfs host:/ rw\n\
             91 25 0:51 / /mnt/a rw,nosuid - fuse.cairn host:9000 rw,user_id=0\n\
-            92 25 0:52 / /mnt/with\\040space rw - fuse x rw\n";
+            92 25 0:52 / /mnt/with\\040space rw - fuse x rw\n\
+            93 25 0:53 / /mnt/\\134\\011\\012 rw - tmpfs x rw\n";
         let ours = Entry {
             kind: "fuse.cairn".to_owned(),
             device: "0:51".to_owned(),
@@ -372,6 +381,7 @@ mod tests {
         };
         assert_eq!(find(table, "/mnt/a").unwrap(), ours);
         assert_eq!(find(table, "/mnt/with space").unwrap().kind, "fuse");
+        assert_eq!(find(table, "/mnt/\\\t\n").unwrap().kind, "tmpfs");
         assert_eq!(find(table, "/mnt"), None);
         assert_eq!(find("nonsense - \n - ", "/mnt"), None);
         let before = |source| find_source(table, source);

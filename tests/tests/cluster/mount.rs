@@ -846,3 +846,79 @@ async fn who_asks_after_each_write_causes_few_commits_and_is_told_times_that_sta
         assert!(fs.read_file(path.as_str()).await.unwrap() == bytes);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_takes_away_set_ids_that_were_given_elsewhere_since_the_open() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let mut tasks = JoinSet::new();
+    let mount = forgetful_mount(cluster.client().await.unwrap(), &mut tasks);
+    follow(&mount, &mut tasks);
+    let (program, other) = (make(&mount, "program").await, make(&mount, "other").await);
+    hears_changes(&mount, other).await;
+    // Whatever was in doubt since it began to listen is asked for by this.
+    mount.write(program, 0, "x".into(), true).await.unwrap();
+    mount.flush(program).await.unwrap();
+    let change = cairn_client::AttributeChange {
+        mode: Some(0o4777),
+        ..Default::default()
+    };
+    fs.set_attributes("/program", change).await.unwrap();
+    // An open returns when all changes before it are heard.
+    hears_changes(&mount, other).await;
+    mount.write(program, 0, "y".into(), true).await.unwrap();
+    assert_eq!(fs.stat("/program").await.unwrap().mode & 0o7777, 0o777);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_listed_ahead_is_not_answered_once_it_has_changed() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let mut tasks = JoinSet::new();
+    let mount = forgetful_mount(cluster.client().await.unwrap(), &mut tasks);
+    follow(&mount, &mut tasks);
+    let other = make(&mount, "other").await;
+    hears_changes(&mount, other).await;
+    let listed_ahead = async |path: &str| {
+        let directory = fs.mkdir(path, 0o755).await.unwrap().inode;
+        let options = cairn_client::WriteOptions::default();
+        for name in ["a", "b", "c", "d", "cut", "gone", "moved", "replaced"] {
+            let path = format!("{path}/{name}");
+            fs.write_file(path, name.into(), &options).await.unwrap();
+        }
+        // An open returns when all changes before it are heard, and changes nothing.
+        mount.open(other).await.unwrap();
+        // Far more than make it list: `e2e::mount_costs` counts the questions.
+        for name in [b"a", b"b", b"c", b"d"].repeat(8) {
+            mount.lookup(directory, name).await.unwrap();
+        }
+        directory
+    };
+    let is_as_changed = async |directory| {
+        let size = async |name: &[u8]| Ok(mount.lookup(directory, name).await?.size);
+        assert_eq!(size(b"cut").await, Ok(1));
+        assert_eq!(size(b"gone").await, Err(libc::ENOENT));
+        assert_eq!(size(b"moved").await, Err(libc::ENOENT));
+        assert_eq!(size(b"replaced").await, Ok("moved".len() as u64));
+    };
+
+    let theirs = listed_ahead("/theirs").await;
+    fs.truncate("/theirs/cut", 1).await.unwrap();
+    fs.unlink("/theirs/gone").await.unwrap();
+    let renamed = fs.rename("/theirs/moved", "/theirs/replaced", RenameMode::Replace);
+    renamed.await.unwrap();
+    mount.open(other).await.unwrap();
+    is_as_changed(theirs).await;
+
+    let ours = listed_ahead("/ours").await;
+    let cut = NewAttributes {
+        size: Some(1),
+        ..NewAttributes::default()
+    };
+    let inode = fs.stat("/ours/cut").await.unwrap().inode;
+    mount.set_attributes(SUPERUSER, inode, cut).await.unwrap();
+    mount.unlink(ours, b"gone").await.unwrap();
+    let renamed = mount.rename((ours, b"moved"), (ours, b"replaced"), RenameMode::Replace);
+    renamed.await.unwrap();
+    is_as_changed(ours).await;
+}

@@ -78,22 +78,75 @@ fn the_kernel_reads_ahead_and_asks_a_mebibyte_at_a_time() {
         let setting = "cat /sys/class/bdi/$(mountpoint -d mnt)/read_ahead_kb";
         shell(work.path(), setting) == "1024\n"
     });
-    // Each request is one read(2) of the device by one of these threads.
-    let asked = || {
-        let line = "for thread in $(grep -ls ^fuser */comm); do grep ^syscr ${thread%comm}io; done";
-        let counts = shell(Path::new(&format!("/proc/{}/task", mounted.pid())), line);
-        let counts = counts.split_whitespace().flat_map(str::parse::<u64>);
-        counts.sum::<u64>()
-    };
     for line in [
         "dd if=/dev/zero of=mnt/file bs=1M count=32 conv=fsync",
         "dd if=mnt/file of=/dev/null bs=1M iflag=direct",
     ] {
-        let before = asked();
+        let before = mounted.requests();
         shell(work.path(), line);
         // A few open and close the file. Of half the size there would be 64.
-        let count = asked() - before;
+        let count = mounted.requests() - before;
         assert!((32..64).contains(&count), "{count} requests for {line}");
     }
+    mounted.unmount();
+}
+
+#[test]
+fn the_kernel_keeps_what_it_was_told_and_a_listing_brings_attributes() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let fill =
+        "head -c 32M /dev/zero > large; for d in $(seq 20); do mkdir $d; touch $d/{1..20}; done";
+    shell(mounted.path(), fill);
+    let mounted = mounted.afresh(&cluster);
+    let cost = |line: &str| {
+        let before = mounted.requests();
+        shell(mounted.path(), line);
+        mounted.requests() - before
+    };
+    // The kernel may keep something only once the mount hears of changes.
+    eventually("1,000 stats ask nothing", || {
+        cost("stat $(yes large | head -1000) > /dev/null") < 10
+    });
+    eventually("a file is read again from the kernel's pages", || {
+        cost("cksum large") < 10
+    });
+    let mut directory = 0;
+    eventually("20 names are listed with their attributes", || {
+        directory += 1;
+        cost(&format!("find {directory} -size +1")) < 20
+    });
+    mounted.unmount();
+}
+
+#[test]
+fn many_names_of_one_directory_are_not_asked_for_one_by_one() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let port = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    shell(
+        mounted.path(),
+        "for d in {1..10}; do mkdir $d; touch $d/{1..300}; done",
+    );
+    let mounted = mounted.afresh(&cluster);
+    // Only once the mount hears of changes, and not while its keeper clears away.
+    let costs = (1..=10).map(|directory| {
+        let before = requests(&port, "Query");
+        shell(
+            mounted.path(),
+            &format!("stat {directory}/{{1..300}} > /dev/null"),
+        );
+        requests(&port, "Query") - before
+    });
+    let least = costs.min().expect("there are ten");
+    assert!((1..60).contains(&least), "{least} questions");
     mounted.unmount();
 }

@@ -436,6 +436,12 @@ fn attributes_and_rights_hold_for_others_than_root() {
     );
     somebody(": > program").ok();
     assert_eq!(shell(root, "stat -c %a program"), "777\n");
+    shell(root, "echo x > source; chmod 6777 program");
+    // Between files it uses copy_file_range(2).
+    somebody("cat source 1<> program").ok();
+    assert_eq!(shell(root, "stat -c %a program"), "777\n");
+    let given_away = "chmod 6777 program; chown 5 program; stat -c %a program";
+    assert_eq!(shell(root, given_away), "777\n");
     // Sticky directories.
     somebody("echo mine > tmp/mine").ok();
     shell(root, "echo theirs > tmp/theirs; chmod 666 tmp/theirs");

@@ -49,7 +49,7 @@ grep "^$A $W/all fuse.cairn rw,nosuid,nodev,noatime," /proc/self/mounts >&2
 grep "^$A $W/ro fuse.cairn ro,nosuid,nodev,relatime," /proc/self/mounts >&2
 # To user= mount(8) adds suid and dev.
 grep "$W/owned fuse.cairn rw,nosuid,nodev,relatime," /proc/self/mounts >&2
-! grep -q "$W/asked\|$W/never" /proc/self/mounts
+grep -q "$W/asked\|$W/never" /proc/self/mounts && exit 4
 # Mounted once, however often it is asked for.
 sed -i '/never/d' fstab
 mount -a -T fstab
@@ -58,14 +58,15 @@ mount -T fstab asked
 chmod 1777 all
 echo one > all/file
 cat ro/file soft/file asked/file
-! touch ro/other 2> refused
+touch ro/other 2> refused && exit 5
 grep -q 'Read-only file system' refused
 echo mine > owned/mine
 # Changes of how it is mounted, by mount(8) with and without the table.
 mount -T fstab -o remount,rw ro
 echo two > ro/other
 mount -o remount,ro "$W/ro"
-! touch ro/third 2> refused
+touch ro/third 2> refused && exit 6
+grep -q 'Read-only file system' refused
 cat soft/other
 umount asked ro
 # Also of those that are in the table alone.

@@ -7,9 +7,10 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use crate::mounted::{Mounted, Unmount, can_mount, has, is_mounted, shell, tool};
-use crate::program::{Cluster, Running, eventually, finish, signal};
+use crate::program::{Cluster, Running, dfs, eventually, finish, signal};
 
 /// A number that owns nothing.
 const NOBODY: u32 = 65_534;
@@ -300,6 +301,60 @@ fn who_cannot_mount_is_told_why_and_what_to_do() {
     command.arg(&dfs).arg(&folder);
     command.env("CAIRN_CLUSTER", &cluster.address);
     finish(&mut command, b"").fails(1, "this machine has no /dev/fuse: load the kernel's module");
+
+    // Root of a container that may not mount.
+    let mut command = Command::new("setpriv");
+    command.args(["--bounding-set", "-sys_admin"]).arg(&dfs);
+    command.args(["mount", "-f"]).arg(&folder);
+    command.env("CAIRN_CLUSTER", &cluster.address);
+    finish(&mut command, b"").fails(1, "root needs CAP_SYS_ADMIN");
+}
+
+#[test]
+fn a_remount_leaves_other_file_systems_alone() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let folder = work.path().join("other");
+    let _unmount = Unmount(&folder);
+    shell(work.path(), "mkdir other && mount -t tmpfs none other");
+    let mut command = dfs(work.path());
+    command.args(["mount", "-o", "remount,ro"]).arg(&folder);
+    finish(&mut command, b"").fails(1, "is not where a cluster is mounted");
+    fs::write(folder.join("file"), "").expect("it is writable");
+}
+
+#[test]
+fn ctrl_c_and_a_closed_terminal_store_what_was_done_last() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &["--processes", "--datanodes", "1"]);
+    let datanode = cluster.process("datanode-1").expect("it runs");
+    for name in ["INT", "HUP"] {
+        // Whatever started the tests may ignore these signals.
+        let mut command = Command::new("env");
+        command.arg("--default-signal");
+        command.arg(cluster.command(["mount"]).get_program());
+        command.args(["--cluster", &cluster.address, "mount", "-f"]);
+        let mounted = Mounted::start(command, work.path().join(name), &[]);
+        let folder = mounted.path();
+        // With some changes a directory is delegated, and then a close does not wait for the datanode.
+        shell(folder, &format!("mkdir {name}; touch {name}/{{a,b,c,d}}"));
+        signal("STOP", datanode);
+        shell(
+            &folder.join(name),
+            "for i in $(seq 9); do echo $i > $i; done",
+        );
+        signal(name, mounted.pid());
+        eventually("the folder is taken away", || !is_mounted(folder));
+        signal("CONT", datanode);
+        mounted.wait_for_its_end();
+        let stored = cluster.run(["cat", &format!("/{name}/*")]).text();
+        assert_eq!(stored, "1\n2\n3\n4\n5\n6\n7\n8\n9\n");
+    }
 }
 
 #[test]
@@ -439,17 +494,23 @@ fn programs_wait_for_a_cluster_that_comes_back_and_fail_if_it_does_not() {
     let work = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::up(&work, &[]);
     let soft = Mounted::on(&cluster, work.path().join("soft"), &["--timeout", "2s"]);
-    let hard = Mounted::on(&cluster, work.path().join("hard"), &["--hard"]);
+    let for_ever = ["--hard", "--timeout", "1s"];
+    let hard = Mounted::on(&cluster, work.path().join("hard"), &for_ever);
     shell(work.path(), "echo kept > hard/kept && sync hard/kept");
     assert_eq!(cluster.stop(), Some(0));
-    let late = fs::read(soft.path().join("kept")).expect_err("the cluster is away");
-    assert_eq!(late.raw_os_error(), Some(libc::EIO));
     let mut command = Command::new("sh");
     command
         .args(["-c", "echo later > hard/later && cat hard/kept"])
         .current_dir(&work);
     let waiting = Running::start(&mut command);
-    // It is at it: the failure above took as long as the soft mount is patient.
+    // Meanwhile more time passes than the hard mount's timeout, which does not count.
+    let asked = Instant::now();
+    let late = fs::read(soft.path().join("kept")).expect_err("the cluster is away");
+    assert_eq!(late.raw_os_error(), Some(libc::EIO));
+    assert!(
+        asked.elapsed() >= Duration::from_secs(2),
+        "before its timeout"
+    );
     let cluster = Cluster::up(&work, &[]);
     let waited = waiting.finish();
     assert_eq!((waited.status, waited.out), (Some(0), b"kept\n".to_vec()));

@@ -191,6 +191,7 @@ fn fsx_finds_no_difference_when_two_mounts_take_turns() {
     fsx(&work, &link, "9");
     drop(turns);
     for mounted in mounts {
+        assert!(mounted.requests() > 1000, "it had no turn");
         assert_eq!(mounted.log(), "");
         mounted.unmount();
     }

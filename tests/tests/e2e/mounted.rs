@@ -73,7 +73,8 @@ impl Mounted {
         Self::start(cluster.stranger(["mount", "-f"]), folder, options)
     }
 
-    fn start(mut command: Command, folder: PathBuf, options: &[&str]) -> Self {
+    /// The same by a command that ends in `mount -f`.
+    pub(crate) fn start(mut command: Command, folder: PathBuf, options: &[&str]) -> Self {
         fs::create_dir_all(&folder).expect("make the mount point");
         let log = folder.with_extension("log");
         let log = fs::File::create(log).expect("make a log");
@@ -119,9 +120,21 @@ impl Mounted {
         self.process.as_ref().expect("it runs").id()
     }
 
+    /// How many requests the kernel has sent so far: each is one read(2) of the device by one of these threads.
+    pub(crate) fn requests(&self) -> u64 {
+        let line = "for thread in $(grep -ls ^fuser */comm); do grep ^syscr ${thread%comm}io; done";
+        let counts = shell(Path::new(&format!("/proc/{}/task", self.pid())), line);
+        counts.split_whitespace().flat_map(str::parse::<u64>).sum()
+    }
+
     /// `umount`, as people do it; the process then ends by itself, well.
-    pub(crate) fn unmount(mut self) {
+    pub(crate) fn unmount(self) {
         tool("umount", &[self.folder.as_os_str()]).ok();
+        self.wait_for_its_end();
+    }
+
+    /// Its process ends by itself, well.
+    pub(crate) fn wait_for_its_end(mut self) {
         let mut process = self.process.take().expect("it runs");
         let mut status = None;
         eventually("the process of the mount ends", || {
