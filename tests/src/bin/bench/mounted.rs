@@ -204,19 +204,16 @@ impl Place<'_> {
 
     fn stream(&mut self) -> anyhow::Result<()> {
         let piece = random_bytes(1, 1 << 20);
-        // The first round warms memory up that was never touched; the second one counts.
+        // The first round warms the servers up; the second one counts.
         for work in ["stream write, first round", "stream write 2 GiB, fsync"] {
+            touch_memory();
             self.bytes(work, STREAM_BYTES, |directory| {
-                let mut file = File::create(directory.join("stream"))?;
-                for _ in 0..STREAM_BYTES >> 20 {
-                    file.write_all(&piece)?;
-                }
-                file.sync_all()?;
-                Ok(())
+                fill(&directory.join("stream"), STREAM_BYTES, &piece)
             })?;
         }
         self.taken.remove(self.taken.len() - 2);
         self.make_cold()?;
+        touch_memory();
         self.bytes("stream read 2 GiB, cold", STREAM_BYTES, |directory| {
             read_all(&directory.join("stream"), STREAM_BYTES)
         })?;
@@ -265,18 +262,12 @@ impl Place<'_> {
 
     fn random(&mut self) -> anyhow::Result<()> {
         let piece = random_bytes(3, 1 << 20);
-        for (name, bytes) in [("reads", STREAM_BYTES), ("writes", RANDOM_WRITE_BYTES)] {
-            let mut file = File::create(self.directory.join(name))?;
-            for _ in 0..bytes >> 20 {
-                file.write_all(&piece)?;
-            }
-            file.sync_all()?;
-        }
+        fill(&self.directory.join("reads"), STREAM_BYTES, &piece)?;
         self.make_cold()?;
         self.jobs(
             "random 4 KiB reads, cold, 16 jobs",
             READS_PER_JOB,
-            |directory| Ok(File::open(directory.join("reads"))?),
+            |directory, _| Ok(File::open(directory.join("reads"))?),
             |file, rng| {
                 let mut page = [0; PAGE];
                 let offset = rng.random_range(0..STREAM_BYTES / PAGE as u64) * PAGE as u64;
@@ -284,22 +275,10 @@ impl Place<'_> {
                 Ok(())
             },
         )?;
-        self.jobs(
-            "random 4 KiB writes with fsync, 16 jobs",
-            WRITES_PER_JOB,
-            |directory| {
-                let mut options = OpenOptions::new();
-                Ok(options.write(true).open(directory.join("writes"))?)
-            },
-            |file, rng| {
-                let mut page = [0; PAGE];
-                rng.fill_bytes(&mut page);
-                let offset = rng.random_range(0..RANDOM_WRITE_BYTES / PAGE as u64) * PAGE as u64;
-                file.write_all_at(&page, offset)?;
-                file.sync_all()?;
-                Ok(())
-            },
-        )?;
+        // The kernel lets one write or fsync of a file through at a time, so only jobs with files of their own can share commits.
+        for (work, files) in [("16 jobs", 1), ("16 jobs, a file each", JOBS)] {
+            self.synced_writes(work, files, &piece)?;
+        }
         let table = File::create(self.directory.join("table"))?;
         self.rate("write 8 KiB and ask for the size", 1, 4096, |_, index| {
             table.write_all_at(&piece[..2 * PAGE], index * 2 * PAGE as u64)?;
@@ -309,10 +288,32 @@ impl Place<'_> {
             );
             Ok(())
         })?;
-        for name in ["reads", "writes", "table"] {
+        for name in ["reads", "table"] {
             fs::remove_file(self.directory.join(name))?;
         }
         Ok(())
+    }
+
+    /// Random writes with an fsync each, to so many files that are filled with `piece` before.
+    fn synced_writes(&mut self, work: &str, files: u64, piece: &[u8]) -> anyhow::Result<()> {
+        let path = |directory: &Path, job: u64| directory.join(format!("writes-{}", job % files));
+        let bytes = RANDOM_WRITE_BYTES / files;
+        (0..files).try_for_each(|job| fill(&path(&self.directory, job), bytes, piece))?;
+        self.make_cold()?;
+        self.jobs(
+            &format!("random 4 KiB writes with fsync, {work}"),
+            WRITES_PER_JOB,
+            |directory, job| Ok(OpenOptions::new().write(true).open(path(directory, job))?),
+            |file, rng| {
+                let mut page = [0; PAGE];
+                rng.fill_bytes(&mut page);
+                let offset = rng.random_range(0..bytes / PAGE as u64) * PAGE as u64;
+                file.write_all_at(&page, offset)?;
+                file.sync_all()?;
+                Ok(())
+            },
+        )?;
+        Ok((0..files).try_for_each(|job| fs::remove_file(path(&self.directory, job)))?)
     }
 
     /// Each job has a handle and random numbers of its own.
@@ -320,11 +321,11 @@ impl Place<'_> {
         &mut self,
         work: &str,
         per_job: u64,
-        open: impl Fn(&Path) -> anyhow::Result<File> + Sync,
+        open: impl Fn(&Path, u64) -> anyhow::Result<File> + Sync,
         operation: impl Fn(&File, &mut StdRng) -> anyhow::Result<()> + Sync,
     ) -> anyhow::Result<()> {
         self.rate(work, JOBS, JOBS, |directory, job| {
-            let file = open(directory)?;
+            let file = open(directory, job)?;
             let mut rng = StdRng::seed_from_u64(job);
             (0..per_job).try_for_each(|_| operation(&file, &mut rng))
         })?;
@@ -337,6 +338,7 @@ impl Place<'_> {
 
     fn work(&mut self, sources: &Sources) -> anyhow::Result<()> {
         sources.warm()?;
+        touch_memory();
         self.seconds("untar 9,000 files, 200 MB", |directory| {
             let arguments = [
                 "xf".as_ref(),
@@ -456,6 +458,21 @@ fn run(program: &str, arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<()> {
         .with_context(|| program.to_owned())?;
     ensure!(status.success(), "{program}: {status}");
     Ok(())
+}
+
+/// A virtual machine may have given its free memory back to the host, and then its first touch costs more than a copy. As before the peers'
+/// figures, the page cache gets memory that was touched a moment ago.
+fn touch_memory() {
+    std::hint::black_box(vec![1_u8; (STREAM_BYTES + (1 << 30)) as usize]);
+}
+
+/// Makes a file of so many bytes out of one piece again and again, and syncs it.
+fn fill(path: &Path, bytes: u64, piece: &[u8]) -> anyhow::Result<()> {
+    let mut file = File::create(path)?;
+    for _ in 0..bytes / piece.len() as u64 {
+        file.write_all(piece)?;
+    }
+    Ok(file.sync_all()?)
 }
 
 fn read_all(path: &Path, length: u64) -> anyhow::Result<()> {

@@ -20,6 +20,8 @@ use crate::security::Security;
 
 /// Callers at once where the issue says so.
 const CALLERS: usize = 64;
+/// And where only the result counts: as many changes as one client may have on their way.
+const FILLERS: usize = 1024;
 /// Operations of each metadata figure.
 const METADATA_COUNT: u64 = 100_000;
 /// Files of each small-file figure.
@@ -60,11 +62,24 @@ async fn rate<F>(cpu: &Cpu, count: u64, operation: impl Fn(u64) -> F) -> anyhow:
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
+    rate_of(CALLERS, cpu, count, operation).await
+}
+
+/// The same with so many at once.
+async fn rate_of<F>(
+    callers: usize,
+    cpu: &Cpu,
+    count: u64,
+    operation: impl Fn(u64) -> F,
+) -> anyhow::Result<(f64, f64)>
+where
+    F: Future<Output = anyhow::Result<()>> + Send + 'static,
+{
     let before = cpu.seconds();
     let begin = Instant::now();
     let next = AtomicU64::new(0);
     let (next, operation) = (&next, &operation);
-    stream::iter(0..CALLERS)
+    stream::iter(0..callers)
         .map(|_| async move {
             loop {
                 let index = next.fetch_add(1, Ordering::Relaxed);
@@ -74,7 +89,7 @@ where
                 operation(index).await?;
             }
         })
-        .buffer_unordered(CALLERS)
+        .buffer_unordered(callers)
         .try_collect::<()>()
         .await?;
     let seconds = begin.elapsed().as_secs_f64();
@@ -443,7 +458,7 @@ pub(crate) async fn fill(
     for directory in 0..files.div_ceil(PER_DIRECTORY) {
         fs.mkdir(format!("/bench/fill/{directory}"), 0o755).await?;
     }
-    let (value, per_op) = rate(cpu, files, |index| {
+    let (value, per_op) = rate_of(FILLERS, cpu, files, |index| {
         let (fs, content) = (fs.clone(), content.clone());
         async move {
             let path = format!(
@@ -458,7 +473,7 @@ pub(crate) async fn fill(
     })
     .await?;
     report.add(
-        "create+write 64 B files while filling",
+        "create+write 64 B files while filling, 1,024 at once",
         value,
         "ops/s",
         Some(per_op),
