@@ -17,6 +17,7 @@ use cairn_daemon::telemetry::init_logs;
 use cairn_gateway::HttpListener;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net::Tls;
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::cluster::client_config;
 
@@ -44,6 +45,15 @@ fn cluster_of_gateway(namenodes: Vec<String>, tls: Option<&Tls>) -> ClusterConfi
     }
 }
 
+/// Raises the soft limit of open files to the hard one. The 1,024 that shells give are for programs that use select(2); a namenode's tables
+/// alone may take 1,000.
+fn allow_open_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    // A small cluster does with what there is, and an open that fails says why.
+    let _ = setrlimit(Resource::Nofile, limit);
+}
+
 /// Runs one role until a signal or a failure ends it.
 async fn serve(
     follow_stdin: bool,
@@ -51,6 +61,7 @@ async fn serve(
 ) -> anyhow::Result<()> {
     // Who is silent is told once by our own log, and not for each heartbeat.
     init_logs("info,openraft=warn,openraft::core::heartbeat=error")?;
+    allow_open_files();
     let tasks = Tasks::new();
     tasks.shutdown_on_signals()?;
     if follow_stdin {

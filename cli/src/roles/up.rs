@@ -33,6 +33,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Runs the cluster until Ctrl-C, SIGTERM or a failure.
 pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
     init_logs("warn,audit=info,openraft=error")?;
+    super::allow_open_files();
     let began = Instant::now();
     let mut held = Folder::open(&up.dir)?;
     let layout = layout(&up, &held.path).await?;
