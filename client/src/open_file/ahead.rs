@@ -47,8 +47,17 @@ struct Run {
     next_block: u64,
 }
 
+impl Run {
+    fn block_with(&self, offset: u64) -> Option<&Block> {
+        let block = self.blocks.get(&(offset / READ_BYTES));
+        block.filter(|block| block.start <= offset)
+    }
+}
+
 struct Block {
     number: u64,
+    /// Its first byte: what lies before the read that asked for it is not read.
+    start: u64,
     coming: Coming,
 }
 
@@ -65,26 +74,31 @@ impl AsRef<[u8]> for Counted {
 }
 
 impl Ahead {
-    /// Forgets what was read ahead: the file has changed.
+    /// Forgets what was read ahead: the file has changed. It may go on so, and all would be read in vain: reads are counted anew.
     pub(super) fn clear(&self) {
-        lock(&self.0).blocks.clear();
+        let mut run = lock(&self.0);
+        run.blocks.clear();
+        run.reads = 0;
     }
 
     /// Bytes at `offset`, at most `length`, from a block of this version of the file that was read ahead; `None` if there is
     /// none. Cancel-safe.
     pub(super) async fn read(&self, offset: u64, length: u64, version: u64) -> Option<Bytes> {
-        let index = offset / READ_BYTES;
-        let coming = lock(&self.0).blocks.get(&index)?.coming.clone();
+        let (start, coming) = {
+            let run = lock(&self.0);
+            let block = run.block_with(offset)?;
+            (block.start, block.coming.clone())
+        };
         let come = unless_given_up(coming).await.ok()?;
         let (block, _) = come.filter(|(_, of)| *of == version)?;
-        let at = (offset - index * READ_BYTES) as usize;
+        let at = (offset - start) as usize;
         let end = block.len().min(at.saturating_add(length as usize));
         (at < end).then(|| block.slice(at..end))
     }
 
     /// True if the block around `offset` was read ahead, or is on its way.
     pub(super) fn has(&self, offset: u64) -> bool {
-        lock(&self.0).blocks.contains_key(&(offset / READ_BYTES))
+        lock(&self.0).block_with(offset).is_some()
     }
 
     /// Notes a read, and asks for what will follow it in a file of `size` committed bytes.
@@ -103,7 +117,7 @@ impl Ahead {
         }
         run.to = run.to.max(end);
         run.reads = run.reads.saturating_add(1);
-        if run.reads < READS_MIN {
+        if run.reads < READS_MIN || run.to >= size {
             return;
         }
         let first = run.to / READ_BYTES;
@@ -111,7 +125,7 @@ impl Ahead {
         run.blocks = run.blocks.split_off(&keep);
         let depth = depth.min(u64::from(run.reads) - 1);
         for index in first..first + depth {
-            let start = index * READ_BYTES;
+            let start = offset.max(index * READ_BYTES);
             if start >= size {
                 return;
             }
@@ -124,9 +138,16 @@ impl Ahead {
             };
             let number = run.next_block;
             run.next_block += 1;
-            let range = start..size.min(start + READ_BYTES);
+            let range = start..size.min((index + 1) * READ_BYTES);
             let coming = fetch(file, index, number, range, permit);
-            run.blocks.insert(index, Block { number, coming });
+            run.blocks.insert(
+                index,
+                Block {
+                    number,
+                    start,
+                    coming,
+                },
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 //! First it is decided where all bytes of a read are: the extents as of one version of the file, and at one moment the overlay
 //! above them. Nothing of that changes any more, so a read sees each write and each commit of others wholly or not at
 //! all. A commit of our own makes the extents known before it be forgotten, before its bytes leave the overlay; a read during which that
-//! happened decides anew. So no byte is missed that was written before the read began.
+//! happened decides anew, unless the file has only grown. So no byte is missed that was written before the read began.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -77,39 +77,36 @@ impl Inner {
         Some(bytes)
     }
 
-    /// `None` if the file changed meanwhile.
+    /// As of the moment of the call; `None` if the file changed meanwhile, other than by appends.
     async fn plan(&self, offset: u64, length: usize) -> Result<Option<Plan>> {
         let end = offset.saturating_add(length as u64);
-        let (changes, below) = {
+        let (mut plan, changes, version) = {
             let state = lock(&self.state);
             let range = offset..state.size().min(end).max(offset);
-            if state.overlay.covered_to(offset) >= range.end {
-                return Ok(Some(Plan {
-                    dirty: state.overlay.slices(&range),
-                    below: None,
-                    below_to: offset,
-                    range,
-                }));
-            }
-            (state.changes(), offset..range.end.min(state.committed_size))
+            let below_to = match state.overlay.covered_to(offset) >= range.end {
+                true => offset,
+                false => range.end.min(state.committed_size),
+            };
+            let plan = Plan {
+                dirty: state.overlay.slices(&range),
+                below: None,
+                below_to,
+                range,
+            };
+            (plan, state.changes(), state.version())
         };
-        let below_to = below.end;
-        let below = match below.is_empty() {
-            true => None,
-            false => Some(self.reader.pin(below).await?),
-        };
-        let state = lock(&self.state);
-        let range = offset..state.size().min(end).max(offset);
-        // What others have committed meanwhile is not in what was pinned, and no zeros either.
-        if state.changes() != changes || range.end.min(state.committed_size) != below_to {
-            return Ok(None);
+        if plan.below_to <= offset {
+            return Ok(Some(plan));
         }
-        Ok(Some(Plan {
-            dirty: state.overlay.slices(&range),
-            below,
-            below_to,
-            range,
-        }))
+        let below = self.reader.pin(offset..plan.below_to).await?;
+        let is_unchanged = {
+            let state = lock(&self.state);
+            // What others have committed meanwhile is not in what was pinned, and no zeros either.
+            state.changes() == changes && end.min(state.committed_size) == plan.below_to
+        };
+        let has_only_grown = below.holds_for(version) && below.attributes().size >= plan.below_to;
+        plan.below = Some(below);
+        Ok((is_unchanged || has_only_grown).then_some(plan))
     }
 
     /// `None` if what was pinned is gone.

@@ -28,6 +28,8 @@ pub(crate) struct ExtentPage {
     /// In order of their offset in the file, without overlaps, inside `range`.
     extents: Vec<PageExtent>,
     expires_at_ms: u64,
+    /// Since this version of the file its bytes have only been added to; 0 if that is not known.
+    appended_since: u64,
 }
 
 /// An extent with all that is needed to read it.
@@ -80,6 +82,7 @@ impl ExtentPage {
             range: 0..0,
             extents: Vec::new(),
             expires_at_ms: 0,
+            appended_since: 0,
         }
     }
 
@@ -124,7 +127,15 @@ impl ExtentPage {
             range: offset..range_end.max(offset),
             extents,
             expires_at_ms: located.expires_at_ms,
+            appended_since: located.appended_since,
         })
+    }
+
+    /// True if the file had the same bytes at this version, as far as it reached then.
+    pub(crate) fn holds_for(&self, version: u64) -> bool {
+        let own = self.attributes.version;
+        version == own
+            || (self.appended_since != 0 && (self.appended_since..own).contains(&version))
     }
 
     /// True while its tokens are good.
@@ -217,6 +228,17 @@ mod tests {
         assert_eq!(page.range, 5..20);
         let page = ExtentPage::new(60, located(&[], 50, false)).unwrap();
         assert_eq!(page.range, 60..60);
+    }
+
+    #[test]
+    fn a_page_holds_for_the_versions_that_were_only_appended_to() {
+        for (appended_since, expected) in [(0, vec![9]), (7, vec![7, 8, 9]), (11, vec![9])] {
+            let mut reply = located(&[], 50, false);
+            (reply.attributes.version, reply.appended_since) = (9, appended_since);
+            let page = ExtentPage::new(0, reply).unwrap();
+            let held: Vec<u64> = (0..13).filter(|&at| page.holds_for(at)).collect();
+            assert_eq!(held, expected);
+        }
     }
 
     #[test]

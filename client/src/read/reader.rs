@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::{ErrorCode, Failure};
+use futures::future::join_all;
 use tokio::task::coop::consume_budget;
 
 use super::extents::{ExtentPage, PageExtent, Piece};
@@ -32,6 +33,12 @@ const PAGES_MAX: usize = 32;
 /// How often pages of one version are looked for without a pause.
 const PINS_AT_ONCE: u32 = 3;
 
+/// A piece of less than this costs its round trip rather than its bytes: a log that several write to has one for each line.
+const SMALL_PIECE_BYTES: u64 = 32 << 10;
+
+/// Small pieces that one read asks for at the same time.
+const SMALL_PIECES_AT_ONCE: usize = 64;
+
 /// Zeros for holes, shared by all.
 static ZEROS: [u8; READ_BYTES as usize] = [0; READ_BYTES as usize];
 
@@ -54,7 +61,8 @@ struct Inner {
 
 /// Where the bytes of a range are, all as of one version of the file.
 pub(crate) struct Pinned {
-    /// One after the other: from the first byte of the range to its last, or to the end of the file.
+    /// One after the other: from the first byte of the range to its last, or to the end of the file. The version is that of
+    /// the first; the others may know of bytes that were appended since.
     pages: Vec<Arc<ExtentPage>>,
 }
 
@@ -62,6 +70,11 @@ impl Pinned {
     /// The file then. There is always a page.
     pub(crate) fn attributes(&self) -> &Attributes {
         &self.pages[0].attributes
+    }
+
+    /// True if the file had the same bytes at this version, as far as it reached then.
+    pub(crate) fn holds_for(&self, version: u64) -> bool {
+        self.pages[0].holds_for(version)
     }
 
     fn page(&self, offset: u64) -> Option<&ExtentPage> {
@@ -292,7 +305,7 @@ impl Reader {
         let mut backoff = self.backoff();
         let mut attempts = 0;
         loop {
-            if let Some(pinned) = self.pin_once(&range).await? {
+            if let Some(pinned) = self.pin_once(&range, attempts > 0).await? {
                 return Ok(pinned);
             }
             attempts += 1;
@@ -302,19 +315,27 @@ impl Reader {
         }
     }
 
-    /// `None` if the file changed between two pages.
-    async fn pin_once(&self, range: &Range<u64>) -> Result<Option<Pinned>> {
+    /// `None` if the file changed between two pages. Appends do not count, or a log that is written to could never be read. The end of the
+    /// file is asked for again, unless all begins `anew` with the file as it is now.
+    async fn pin_once(&self, range: &Range<u64>, anew: bool) -> Result<Option<Pinned>> {
         let mut pages: Vec<Arc<ExtentPage>> = Vec::with_capacity(1);
         let mut at = range.start;
         loop {
-            let page = self.page_at(at).await?;
-            let first = pages.first().unwrap_or(&page);
-            if first.attributes.version != page.attributes.version {
+            let page = match anew && pages.is_empty() {
+                true => self.fetch(at).await?,
+                false => self.page_at(at).await?,
+            };
+            let Attributes { version, size, .. } = pages.first().unwrap_or(&page).attributes;
+            let agrees = match at < size {
+                true => page.holds_for(version),
+                false => page.attributes.version == version,
+            };
+            if !agrees {
                 return Ok(None);
             }
-            let end = page.range.end;
+            let end = page.range.end.min(size);
             pages.push(page);
-            if end <= at || end >= range.end {
+            if end <= at || end >= range.end || (end == size && anew) {
                 return Ok(Some(Pinned { pages }));
             }
             at = end;
@@ -380,7 +401,7 @@ impl Reader {
         }
     }
 
-    /// Bytes of one extent or hole from `offset`, at most `length` and at most 1 MiB; none only at the end of the file.
+    /// Bytes of one hole, one extent or several small ones from `offset`, at most `length` and at most 1 MiB; none only at the end of the file.
     pub(crate) async fn read_piece(
         &self,
         offset: u64,
@@ -406,6 +427,7 @@ impl Reader {
         length: u64,
         sequential: bool,
     ) -> Result<Option<Bytes>> {
+        let length = length.min(pinned.attributes().size.saturating_sub(offset));
         let Some(page) = pinned.page(offset).filter(|_| length > 0) else {
             return Ok(Some(Bytes::new()));
         };
@@ -432,14 +454,17 @@ impl Reader {
             Piece::Bytes {
                 extent,
                 offset_in_extent,
-                length,
+                length: first,
             } => {
-                match self
-                    .read_extent(extent, offset_in_extent, length, sequential)
-                    .await
-                {
+                let read = if first < length.min(SMALL_PIECE_BYTES) {
+                    Box::pin(self.read_small_pieces(page, offset..offset + length)).await
+                } else {
+                    self.read_extent(extent, offset_in_extent, first, sequential)
+                        .await
+                };
+                match read {
                     Ok(bytes) => return Ok((bytes, version)),
-                    Err(failure) => (failure, length),
+                    Err(failure) => (failure, first),
                 }
             }
         };
@@ -474,6 +499,44 @@ impl Reader {
                 }
             }
         }
+    }
+
+    /// The small pieces with which a range of a page begins, all asked for at once; as many of them as came whole, one after the other.
+    /// Fails if the first one does.
+    async fn read_small_pieces(
+        &self,
+        page: &ExtentPage,
+        range: Range<u64>,
+    ) -> std::result::Result<Bytes, Failure> {
+        let (mut reads, mut at) = (Vec::new(), range.start);
+        while reads.len() < SMALL_PIECES_AT_ONCE
+            && let Piece::Bytes {
+                extent,
+                offset_in_extent,
+                length: length @ 1..SMALL_PIECE_BYTES,
+            } = page.piece(at, range.end - at)
+        {
+            reads.push(async move {
+                let read = self.read_extent(extent, offset_in_extent, length, false);
+                (read.await, length)
+            });
+            at += length;
+        }
+        let mut all = BytesMut::with_capacity((at - range.start) as usize);
+        for (read, length) in join_all(reads).await {
+            match read {
+                Ok(bytes) => {
+                    all.extend_from_slice(&bytes);
+                    if (bytes.len() as u64) < length {
+                        break;
+                    }
+                }
+                Err(failure) if all.is_empty() => return Err(failure),
+                // The next read begins with it.
+                Err(_) => break,
+            }
+        }
+        Ok(all.freeze())
     }
 
     async fn read_extent(

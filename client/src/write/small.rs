@@ -7,7 +7,7 @@
 //! caller with bytes in it has committed or lost interest, because no commit may name it afterwards.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -61,9 +61,22 @@ pub(crate) struct SmallFiles {
     streams: Mutex<Option<BTreeMap<StreamKind, Streams>>>,
 }
 
-struct Streams {
-    senders: Vec<mpsc::Sender<Append>>,
-    next: AtomicUsize,
+/// Those of one kind, each with the file that it was given bytes of last; the one that has waited longest comes first.
+struct Streams(Vec<(mpsc::Sender<Append>, Subject)>);
+
+impl Streams {
+    /// A file stays with its stream: what follows in the file then follows in the chunk, and makes its last extent longer. Others take turns.
+    fn choose(&mut self, subject: &Subject) -> mpsc::Sender<Append> {
+        let own = self.0.iter().position(|(_, last)| last == subject);
+        let index = own.unwrap_or(0);
+        let (sender, last) = &mut self.0[index];
+        if own.is_none() {
+            *last = subject.clone();
+        }
+        let sender = sender.clone();
+        self.0[index..].rotate_left(1);
+        sender
+    }
 }
 
 /// Bytes that all replicas have, at a place in an open chunk. Until it is dropped the chunk can be committed.
@@ -113,7 +126,7 @@ impl SmallFiles {
         sync: bool,
     ) -> Result<Placed> {
         let closed = || Error::refused(subject, closed_failure());
-        let sender = self.sender(replication, sync).ok_or_else(closed)?;
+        let sender = self.sender(subject, replication, sync).ok_or_else(closed)?;
         let (answer, answered) = oneshot::channel();
         let append = Append {
             packet,
@@ -145,7 +158,12 @@ impl SmallFiles {
         *lock(&self.streams) = None;
     }
 
-    fn sender(&self, replication: u32, sync: bool) -> Option<mpsc::Sender<Append>> {
+    fn sender(
+        &self,
+        subject: &Subject,
+        replication: u32,
+        sync: bool,
+    ) -> Option<mpsc::Sender<Append>> {
         // Those who ask for the default and those who ask for as many share streams.
         let replication = match replication {
             0 => self.core.namenode.settings().replication,
@@ -153,28 +171,28 @@ impl SmallFiles {
         };
         let kind = StreamKind { replication, sync };
         let mut streams = lock(&self.streams);
-        let streams = streams.as_mut()?.entry(kind).or_insert_with(|| Streams {
-            senders: (0..if sync { 1 } else { STREAMS })
-                .map(|_| {
-                    let (sender, queue) = mpsc::channel(QUEUE);
-                    let stream = Stream {
-                        core: self.core.clone(),
-                        placement: Placement::new(replication, false, WINDOW_BYTES),
-                        sync,
-                        queue,
-                        waiting: VecDeque::new(),
-                        waiting_bytes: 0,
-                        open: None,
-                        closing: false,
-                    };
-                    self.core.background.spawn_for_all(stream.run());
-                    sender
-                })
-                .collect(),
-            next: AtomicUsize::new(0),
+        let streams = streams.as_mut()?.entry(kind).or_insert_with(|| {
+            Streams(
+                (0..if sync { 1 } else { STREAMS })
+                    .map(|_| {
+                        let (sender, queue) = mpsc::channel(QUEUE);
+                        let stream = Stream {
+                            core: self.core.clone(),
+                            placement: Placement::new(replication, false, WINDOW_BYTES),
+                            sync,
+                            queue,
+                            waiting: VecDeque::new(),
+                            waiting_bytes: 0,
+                            open: None,
+                            closing: false,
+                        };
+                        self.core.background.spawn_for_all(stream.run());
+                        (sender, Subject::Cluster)
+                    })
+                    .collect(),
+            )
         });
-        let index = streams.next.fetch_add(1, Ordering::Relaxed) % streams.senders.len();
-        Some(streams.senders[index].clone())
+        Some(streams.choose(subject))
     }
 }
 

@@ -355,5 +355,25 @@ async fn a_file_that_others_make_longer_during_a_read_does_not_end_in_zeros() {
     assert_eq!(file.observe(&attributes), Some(10_000));
     let bytes = read.await.unwrap();
     assert!(bytes[..5000] == pattern(5000, 1));
-    assert!(bytes[5000..] == pattern(5000, 2));
+    // The read began before the append: it has all of it or nothing.
+    assert!(bytes.len() == 5000 || bytes[5000..] == pattern(5000, 2));
+}
+
+#[tokio::test]
+async fn who_reads_the_end_of_a_file_has_nothing_before_it_read_ahead() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let file = create(&fs, "/log").await;
+    // Last to first, so that each line is an extent.
+    for line in (0..50).rev() {
+        file.write(line * 10, pattern(10, 1)).await.unwrap();
+        file.flush().await.unwrap();
+    }
+    for line in 46..50 {
+        assert!(file.read(line * 10, 10).await.unwrap() == pattern(10, 1));
+    }
+    drop(file);
+    fs.close().await.unwrap();
+    let reads = cluster.state().reads;
+    assert!(reads < 20, "{reads} reads for 4 lines");
 }

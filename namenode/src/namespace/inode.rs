@@ -151,6 +151,29 @@ pub(super) fn store_content(
     node: &mut Node,
     mtime_ns: u64,
 ) -> Result<(), OpError> {
+    node.inode.appended_since = 0;
+    store_changed(txn, ctx, node, mtime_ns)
+}
+
+/// The same of a file that is as it was up to its former end: whoever is reading that need not begin anew.
+pub(super) fn store_appended(
+    txn: &mut Txn,
+    ctx: &Context,
+    node: &mut Node,
+    mtime_ns: u64,
+) -> Result<(), OpError> {
+    if node.inode.appended_since == 0 {
+        node.inode.appended_since = node.inode.version;
+    }
+    store_changed(txn, ctx, node, mtime_ns)
+}
+
+fn store_changed(
+    txn: &mut Txn,
+    ctx: &Context,
+    node: &mut Node,
+    mtime_ns: u64,
+) -> Result<(), OpError> {
     delegation::note_content(txn, ctx, &mut node.inode)?;
     touch_content(&mut node.inode, ctx.stamp, mtime_ns);
     store::inode::note_content(txn, node.id, &node.inode);

@@ -113,6 +113,9 @@ pub struct InodeRecord {
     /// Index of the last log entry that moved a directory with entries to anywhere below this directory; 0 if none has.
     #[prost(uint64, tag = "29")]
     pub moved_into_index: u64,
+    /// The version of a file since which nothing but appends changed its content; 0 if the last change was none.
+    #[prost(uint64, tag = "30")]
+    pub appended_since: u64,
 }
 
 /// To whom a directory is delegated.
@@ -189,7 +192,7 @@ pub struct ChunkRecord {
     /// Where the current epoch began: its writer may commit only at or above.
     #[prost(uint64, tag = "4")]
     pub epoch_start: u64,
-    /// Distinct bytes that extents use (I4).
+    /// Distinct bytes that extents use; perhaps more while it is listed as overcounted (I4).
     #[prost(uint64, tag = "5")]
     pub live_bytes: u64,
     /// fsynced on every replica through here.
@@ -207,7 +210,7 @@ pub struct ChunkRecord {
     /// Largest length.
     #[prost(uint64, tag = "10")]
     pub capacity: u64,
-    /// Uses may overlap (clones, or a writer that committed bytes twice): accounting must look around.
+    /// Uses may overlap (clones, or a writer that committed bytes twice): live bytes are counted by the leader.
     #[prost(bool, tag = "11")]
     pub shared: bool,
     /// Longest use there ever was: how far back an overlapping use can begin.

@@ -239,6 +239,10 @@ pub struct LocatedExtents {
     /// The tokens expire at this cluster time.
     #[prost(uint64, tag = "6")]
     pub expires_at_ms: u64,
+    /// Since this version of the file its bytes have only been added to, behind its end; 0 if that is not known. The answer then tells
+    /// of each version from that one on, up to the size that it had.
+    #[prost(uint64, tag = "7")]
+    pub appended_since: u64,
 }
 
 /// One extended attribute.

@@ -18,6 +18,7 @@ mod leader;
 mod linearizable;
 mod local_reads;
 mod locks;
+mod logs;
 mod members;
 mod mount;
 mod mount_delegated;

@@ -40,9 +40,16 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<Outcom
     if cmd.size_at_least > FILE_BYTES_MAX {
         return Err(too_large(cmd.size_at_least));
     }
+    let size_before = node.inode.size;
     let attached = attach_extents(txn, ctx, node.id, &mut node.inode, &cmd.extents, place)?;
     node.inode.size = node.inode.size.max(cmd.size_at_least);
-    inode::store_content(txn, ctx, &mut node, cmd.mtime_ns)?;
+    let is_behind = |piece: &CommitExtent| piece.offset_in_file >= size_before;
+    // Of an empty file nobody is reading anything, and most files are written once: their inodes stay small.
+    if size_before > 0 && (place == CommitPlace::Append || cmd.extents.iter().all(is_behind)) {
+        inode::store_appended(txn, ctx, &mut node, cmd.mtime_ns)?;
+    } else {
+        inode::store_content(txn, ctx, &mut node, cmd.mtime_ns)?;
+    }
     let mut outcome = inode::outcome(&node);
     outcome.offset_in_file = attached.offset_in_file;
     outcome.synced_since = attached.synced.then_some(version_before);

@@ -39,6 +39,7 @@ pub(super) fn query(
     let mut answer = LocatedExtents {
         attributes: inode::attributes(node.id, &node.inode),
         more,
+        appended_since: node.inode.appended_since,
         ..LocatedExtents::default()
     };
     let mut indexes = BTreeMap::new();
