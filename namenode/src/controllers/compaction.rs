@@ -292,7 +292,9 @@ fn find(
         let Some(replicas) = soft.replicas_that(&record, is_good) else {
             continue;
         };
-        let Some(source) = source(&snapshot, id, &record, replicas, pieces_left)? else {
+        let source = source(&snapshot, id, &record, replicas, pieces_left)?;
+        // One that is overcounted may have no uses at all.
+        let Some(source) = source.filter(|source| !source.pieces.is_empty()) else {
             continue;
         };
         pieces_left -= source.pieces.len();

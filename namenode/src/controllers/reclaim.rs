@@ -1,25 +1,28 @@
 //! Takes back what nobody uses: sweeps of detached trees, orphans and dead maps while there are any, sealed chunks without
-//! live bytes whose grace is over, and replicas that no file asks for any more. The replicas of a chunk are deleted after it is gone from the
+//! live bytes whose grace is over, bytes that were counted as live in doubt, and replicas that no file asks for any more. The replicas of a chunk are deleted after it is gone from the
 //! committed state.
 
 use std::sync::Arc;
 
+use cairn_daemon::blocking;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation, InodeId, MapId};
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use super::soft::settings;
 use super::{Controllers, NS_PER_MS, until_stopped};
+use crate::namespace;
 use crate::namespace::command::{CommandKind, DropChunk, SettleReplication, Sweep};
 use crate::store::records::ChunkRecord;
 use crate::store::{
     Read, StoreError, chunk, dead_chunk, dead_map, detached, generous_chunk, orphan,
+    overcounted_chunk,
 };
 
 /// Orphans and dead chunks that one look goes through: the next look goes on behind them.
 const LOOK_MAX: usize = 1000;
 
-/// So long nobody has changed what the files of a generous chunk ask for: the next one would have to look at all of them, too.
+/// So long nobody has changed the files of a generous or an overcounted chunk: after the next one all would have to be looked at again.
 const QUIET_NS: u64 = 2_000 * NS_PER_MS;
 
 /// Sweeps between two looks.
@@ -30,6 +33,7 @@ const SWEEPS_IN_A_ROW: usize = 16;
 struct Walks {
     orphan: InodeId,
     chunk: ChunkId,
+    overcounted: ChunkId,
 }
 
 /// Reclaims until `stop`.
@@ -75,7 +79,38 @@ async fn step(controllers: &Controllers, walks: &mut Walks) -> Result<bool, Stor
         }
     }
     let more = sweeps && sweep(controllers).await;
-    Ok(more || is_full)
+    let recounted = recount(controllers, &mut walks.overcounted).await?;
+    Ok(more || is_full || recounted)
+}
+
+/// Counts the live bytes of the next overcounted chunk that is quiet. False at the end of their list.
+async fn recount(controllers: &Controllers, walk: &mut ChunkId) -> Result<bool, StoreError> {
+    let store = controllers.store();
+    let (mut found, mut looks) = (None, 0);
+    {
+        let snapshot = store.snapshot();
+        let now_ns = controllers.now_ns(&snapshot.cluster_record()?);
+        overcounted_chunk::scan(&snapshot, *walk, &mut |id, doubt| {
+            looks += 1;
+            *walk = ChunkId(id.0.saturating_add(1));
+            found = (doubt.time_ns.saturating_add(QUIET_NS) <= now_ns).then_some(id);
+            Ok(found.is_none() && looks < LOOK_MAX)
+        })?;
+    }
+    let Some(chunk) = found else {
+        if looks < LOOK_MAX {
+            *walk = ChunkId(0);
+        }
+        return Ok(false);
+    };
+    let counted = blocking(move || namespace::recount(&store.snapshot(), chunk)).await?;
+    // Refused if it has changed meanwhile: the next walk counts again.
+    if let Some(command) = counted.map(CommandKind::Recount)
+        && let Err(error) = controllers.group.propose(command).await
+    {
+        tracing::debug!(%chunk, %error, "cannot correct a chunk's live bytes now");
+    }
+    Ok(true)
 }
 
 /// A chunk that may do with fewer replicas, if nobody changes that just now.

@@ -20,6 +20,7 @@ use super::context::{Context, Stamp};
 use super::error::OpError;
 use super::inode::REPLICATION_MAX;
 use crate::store::chunk_use::ChunkUse;
+use crate::store::overcounted_chunk::Doubt;
 use crate::store::records::{ChunkRecord, ChunkState, ReplicaRecord};
 use crate::store::{self, Read, StoreError, Txn};
 
@@ -30,9 +31,6 @@ pub(super) const OPEN_CHUNKS_MAX: usize = 1024;
 const HAND_ON_BYTES_MIN: u64 = 64 << 10;
 /// … or with less than this part of its capacity.
 const HAND_ON_FRACTION: u64 = 64;
-
-/// How far before a range its neighbour is looked for at first: some small files.
-const LOOK_BACK_BYTES: u64 = 64 << 10;
 
 /// The chunk, which must exist.
 pub(super) fn load(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, OpError> {
@@ -79,15 +77,21 @@ pub(super) fn add_fresh_use(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord,
 /// Adds a use of bytes that others may use already. The caller stores the chunk.
 pub(super) fn add_use(
     txn: &mut Txn,
+    stamp: Stamp,
     id: ChunkId,
     chunk: &mut ChunkRecord,
     added: &ChunkUse,
 ) -> Result<(), StoreError> {
-    let covered = covered_bytes(txn, id, chunk, added.offset_in_chunk..added.end())?;
-    chunk.shared |= covered > 0;
+    chunk.shared = chunk.shared || is_used(txn, id, chunk, added.offset_in_chunk..added.end())?;
+    let mut bytes = added.length;
+    if chunk.shared {
+        doubt(txn, stamp, id);
+        let all = chunk.length.max(added.end());
+        bytes = bytes.min(all.saturating_sub(chunk.live_bytes));
+    }
     store::chunk_use::put(txn, id, added);
     chunk.longest_use = chunk.longest_use.max(added.length);
-    add_live(txn, id, chunk, added.length - covered);
+    add_live(txn, id, chunk, bytes);
     Ok(())
 }
 
@@ -138,67 +142,33 @@ pub(super) fn release(
     for kept in kept {
         store::chunk_use::put(txn, id, kept);
     }
-    let bytes = gone.end - gone.start;
+    if chunk.shared {
+        doubt(txn, stamp, id);
+        return Ok(());
+    }
     // Without sharing, what one use lets go is nobody's.
-    let covered = if chunk.shared {
-        covered_bytes(txn, id, &chunk, gone)?
-    } else {
-        0
-    };
-    remove_live(txn, stamp, id, &mut chunk, bytes - covered)?;
+    remove_live(txn, stamp, id, &mut chunk, gone.end - gone.start)?;
     store::chunk::put(txn, id, &chunk);
     Ok(())
 }
 
-/// How many bytes of a range uses cover. May read all uses of the chunk, and cannot stop early: the count must be exact (I4), and
-/// neither a sweep nor a mount's write may be refused for it. See "The work of one entry" in `docs/ARCHITECTURE.md`.
-fn covered_bytes(
+/// Whether any byte of a range is used, in a chunk whose uses do not overlap: the last one that begins before its end tells.
+fn is_used(
     read: &impl Read,
     id: ChunkId,
     chunk: &ChunkRecord,
     range: Range<u64>,
-) -> Result<u64, StoreError> {
-    let mut covered = 0;
-    let mut up_to = range.start;
-    let start = first_reaching(read, id, chunk, range.start)?;
-    store::chunk_use::scan(read, id, start, &mut |chunk_use| {
-        if chunk_use.offset_in_chunk >= range.end {
-            return Ok(false);
-        }
-        let from = chunk_use.offset_in_chunk.max(up_to);
-        let to = chunk_use.end().min(range.end);
-        if from < to {
-            covered += to - from;
-            up_to = to;
-        }
-        Ok(up_to < range.end)
-    })?;
-    Ok(covered)
+) -> Result<bool, StoreError> {
+    let begins = range.start.saturating_sub(chunk.longest_use)..range.end;
+    let last = store::chunk_use::last_beginning_in(read, id, begins)?;
+    Ok(last.is_some_and(|last| last.end() > range.start))
 }
 
-/// An offset before which no use begins that reaches beyond `offset`.
-fn first_reaching(
-    read: &impl Read,
-    id: ChunkId,
-    chunk: &ChunkRecord,
-    offset: u64,
-) -> Result<u64, StoreError> {
-    // One long use would make each of many small commits behind it read as far back as that is long. Where uses do not overlap, none
-    // reaches past the beginning of a later one: so look a little back, and further only if none begins there.
-    let mut back = LOOK_BACK_BYTES;
-    while !chunk.shared && back < chunk.longest_use {
-        let start = offset.saturating_sub(back);
-        let mut begins = false;
-        store::chunk_use::scan(read, id, start, &mut |chunk_use| {
-            begins = chunk_use.offset_in_chunk <= offset;
-            Ok(false)
-        })?;
-        if begins {
-            return Ok(start);
-        }
-        back = back.saturating_mul(8);
-    }
-    Ok(offset.saturating_sub(chunk.longest_use))
+/// Who else uses some bytes of a shared chunk only all its uses can tell, and clones make any number of them. So the bytes count as
+/// live until the leader has counted (ADR 17).
+fn doubt(txn: &mut Txn, stamp: Stamp, id: ChunkId) {
+    let Stamp { index, time_ns, .. } = stamp;
+    store::overcounted_chunk::put(txn, id, Doubt { index, time_ns });
 }
 
 fn add_live(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord, bytes: u64) {
@@ -213,7 +183,8 @@ fn add_live(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord, bytes: u64) {
     txn.cluster_mut().live_bytes += bytes;
 }
 
-fn remove_live(
+/// So many bytes are not used any more. The caller stores the chunk.
+pub(super) fn remove_live(
     txn: &mut Txn,
     stamp: Stamp,
     id: ChunkId,

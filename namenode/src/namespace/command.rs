@@ -26,7 +26,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -89,6 +89,8 @@ pub enum CommandKind {
     SettleReplication(SettleReplication),
     #[prost(message, tag = "24")]
     EndDelegations(EndDelegations),
+    #[prost(message, tag = "25")]
+    Recount(Recount),
 }
 
 /// A client's mutation, exactly once under (session, sequence).
@@ -433,6 +435,23 @@ pub struct SettleReplication {
     /// Chunk id.
     #[prost(uint64, tag = "1")]
     pub chunk: u64,
+}
+
+/// Makes the live bytes of an overcounted chunk exact again.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Recount {
+    /// Chunk id.
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
+    /// With which index it was listed when its uses were counted.
+    #[prost(uint64, tag = "2")]
+    pub doubt_index: u64,
+    /// Its committed length then.
+    #[prost(uint64, tag = "3")]
+    pub length: u64,
+    /// The count.
+    #[prost(uint64, tag = "4")]
+    pub live_bytes: u64,
 }
 
 /// Replaces the cluster's settings.

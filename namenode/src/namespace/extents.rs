@@ -144,7 +144,7 @@ pub(super) fn add_committed(
         if fresh {
             chunks::add_fresh_use(txn, chunk_id, &mut chunk, &chunk_use);
         } else {
-            chunks::add_use(txn, chunk_id, &mut chunk, &chunk_use)?;
+            chunks::add_use(txn, stamp, chunk_id, &mut chunk, &chunk_use)?;
         }
     }
     inode.allocated += added.length;

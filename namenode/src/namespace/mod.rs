@@ -44,6 +44,7 @@ pub use context::{Context, Stamp};
 pub use delegation::kept_by;
 pub use error::OpError;
 pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
+pub use internal::recount::recount;
 pub use reach::check_reach;
 pub use read::{Interest, Onlooker, check_remove_tree, query};
 

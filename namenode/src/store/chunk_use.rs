@@ -3,6 +3,8 @@
 //! The owner of a use is the inode while the extent is inline, and the map once extents are in their table, so that a
 //! map can be dropped without touching its uses.
 
+use std::ops::Range;
+
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
 
 use super::error::StoreError;
@@ -170,6 +172,19 @@ pub fn scan(
     scan_prefix(reader, start, prefix(chunk), &mut |key, value| {
         visit(decode_pair(key, value)?.1)
     })
+}
+
+/// The last use that begins in a range of the chunk.
+pub fn last_beginning_in(
+    reader: &(impl Read + ?Sized),
+    chunk: ChunkId,
+    range: Range<u64>,
+) -> Result<Option<ChunkUse>, StoreError> {
+    let key = |offset| prefix(chunk).u64(offset).finish();
+    let found = reader.last_before(&key(range.start), &key(range.end))?;
+    found
+        .map(|(key, value)| Ok(decode_pair(&key, &value)?.1))
+        .transpose()
 }
 
 #[cfg(test)]

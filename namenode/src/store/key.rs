@@ -44,6 +44,8 @@ pub enum KeyKind {
     OpenChunk = 0x25,
     /// chunk
     GenerousChunk = 0x26,
+    /// chunk
+    OvercountedChunk = 0x27,
     /// datanode
     Datanode = 0x30,
     /// uuid

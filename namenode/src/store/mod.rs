@@ -32,6 +32,7 @@ pub mod map_owner;
 pub mod open_chunk;
 pub mod orphan;
 pub mod outcome;
+pub mod overcounted_chunk;
 pub mod records;
 pub mod replica;
 pub mod session;

@@ -109,6 +109,38 @@ async fn a_chunk_that_small_files_share_stays_until_the_last_is_gone() {
     cluster.check(&fs).await.unwrap();
 }
 
+/// No entry of the log knows that: the leader has to count.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bytes_that_are_deleted_beside_a_thousand_clones_stop_being_live() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    for (path, length) in [("/original", 5000), ("/clones", 0)] {
+        let written = fs
+            .write_file(path, content(1, length), &WriteOptions::default())
+            .await;
+        written.unwrap();
+    }
+    fs.clone_range("/original", 100, 1, "/clones", 0)
+        .await
+        .unwrap();
+    for count in (0..10).map(|power| 1 << power) {
+        fs.clone_range("/clones", 0, count, "/clones", count)
+            .await
+            .unwrap();
+    }
+    fs.truncate("/original", 0).await.unwrap();
+    cluster
+        .until("one byte is live", async || {
+            let counts = fs.status().await?.counts;
+            ensure!(counts.live_bytes == 1, "{counts:?}");
+            Ok(())
+        })
+        .await
+        .unwrap();
+    assert!(fs.read_file("/clones").await.unwrap() == [content(1, 5000)[100]; 1024][..]);
+    cluster.check(&fs).await.unwrap();
+}
+
 /// More files than are looked at for each of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tree_of_small_files_that_asks_for_fewer_replicas_has_fewer() {

@@ -36,6 +36,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &DropChunk, ctx: &Context) -> Result<Out
     }
     store::dead_chunk::delete(txn, id);
     store::generous_chunk::delete(txn, id);
+    store::overcounted_chunk::delete(txn, id);
     store::chunk::delete(txn, id);
     let cluster = txn.cluster_mut();
     cluster.chunk_count = cluster.chunk_count.saturating_sub(1);

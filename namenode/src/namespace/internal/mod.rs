@@ -20,6 +20,7 @@ mod found_cluster;
 pub(super) mod issue_user_token;
 mod open_session;
 mod recall_delegation;
+pub(super) mod recount;
 mod register_datanode;
 mod remove_replica;
 mod repoint;
@@ -67,6 +68,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::ChangeUserToken(cmd) => change_user_token::apply(txn, cmd, ctx),
         CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd),
         CommandKind::EndDelegations(cmd) => end_delegations::apply(txn, *cmd, ctx),
+        CommandKind::Recount(cmd) => recount::apply(txn, *cmd, ctx),
         CommandKind::SettleReplication(cmd) => settle_replication::apply(txn, *cmd),
     }
 }

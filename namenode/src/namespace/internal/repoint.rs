@@ -16,6 +16,9 @@ use crate::store::chunk_use::{ChunkUse, UseOwner};
 use crate::store::records::{ChunkRecord, ChunkState, ExtentRecord};
 use crate::store::{self, Read, StoreError, Txn};
 
+/// Most uses that reach out of the range and are stepped over. Those behind them stay where they are.
+const PASSED_MAX: usize = 65_536;
+
 /// `more` if uses inside the range are left. A use that reaches out of the range is not the copy's business.
 ///
 /// Fails with `PreconditionFailed` unless the source is sealed and the target holds the copy, fsynced on all replicas.
@@ -79,14 +82,15 @@ fn uses_inside(
 ) -> Result<(Vec<ChunkUse>, bool), StoreError> {
     let end = cmd.source_offset + cmd.length;
     let mut uses = Vec::new();
-    let mut more = false;
+    let (mut more, mut passed) = (false, 0);
     let source = ChunkId(cmd.source_chunk);
     store::chunk_use::scan(read, source, cmd.source_offset, &mut |chunk_use| {
         if chunk_use.offset_in_chunk >= end {
             return Ok(false);
         }
         if chunk_use.end() > end {
-            return Ok(true);
+            passed += 1;
+            return Ok(passed < PASSED_MAX);
         }
         more = uses.len() == limit;
         if !more {
@@ -118,7 +122,7 @@ fn repoint(txn: &mut Txn, cmd: &Repoint, ctx: &Context, old: &ChunkUse) -> Resul
     if new.offset_in_chunk >= chunk.length {
         chunks::add_fresh_use(txn, target, &mut chunk, &new);
     } else {
-        chunks::add_use(txn, target, &mut chunk, &new)?;
+        chunks::add_use(txn, ctx.stamp, target, &mut chunk, &new)?;
     }
     chunks::advance_length(txn, &mut chunk, new.end());
     store::chunk::put(txn, target, &chunk);

@@ -45,6 +45,9 @@ pub(super) fn check(
     } else if kind == KeyKind::GenerousChunk as u8 {
         let id = store::generous_chunk::decode(key)?;
         check_listed(read, id, "generous", |_: &ChunkRecord| true, page)?;
+    } else if kind == KeyKind::OvercountedChunk as u8 {
+        let id = store::overcounted_chunk::decode(key)?;
+        check_listed(read, id, "overcounted", |_: &ChunkRecord| true, page)?;
     } else if kind == KeyKind::IdleChunk as u8 {
         let (replication, id) = store::idle_chunk::decode(key)?;
         let expect = |chunk: &ChunkRecord| {
@@ -130,7 +133,8 @@ fn check_live_bytes(
         up_to = up_to.max(chunk_use.end());
         Ok(true)
     })?;
-    if live != chunk.live_bytes {
+    let may_be_more = store::overcounted_chunk::get(read, id)?.is_some();
+    if live > chunk.live_bytes || (live < chunk.live_bytes && !may_be_more) {
         let message = format!(
             "chunk {} has {live} live bytes, not {}",
             id, chunk.live_bytes

@@ -9,11 +9,11 @@ use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use super::cluster::{Cluster, piece, register};
 use super::world::{GRACE_NS, user};
-use crate::namespace::apply_batch;
 use crate::namespace::command::{
     AddReplica, AdvanceSynced, Batch, BeginCopy, CommandKind, ExpireSession, ForgetDatanode,
     Placement, RemoveReplica, SealOpenChunk, SetDatanodeState,
 };
+use crate::namespace::{apply_batch, recount};
 use crate::store;
 use crate::store::records::ChunkState;
 
@@ -631,6 +631,10 @@ fn large_edits_take_steps_and_are_right_after_each() {
     assert_eq!(cluster.extents(file).1.len(), 1);
     assert_eq!(live(&cluster), 2500, "the clone still uses them");
     assert_eq!(cluster.punch(copy, 0, 4000, false), 2);
+    let counted = recount(&cluster.world.store.snapshot(), ChunkId(chunk)).unwrap();
+    cluster
+        .world
+        .command(CommandKind::Recount(counted.unwrap()));
     assert_eq!(
         live(&cluster),
         505 - 1,
@@ -749,9 +753,7 @@ fn small_commits_out_of_order_do_not_read_as_far_back_as_a_long_extent_is_long()
     assert!(read < PAGES * 30 / 10, "{read} bytes were read");
     // Bytes that are used already are found, however far back their extent begins.
     commit(&mut cluster, LONG - KIB, KIB);
-    assert_eq!(
-        cluster.chunk(grant.chunk).unwrap().live_bytes,
-        page(PAGES + 2)
-    );
+    let chunk = cluster.chunk(grant.chunk).unwrap();
+    assert_eq!((chunk.shared, chunk.live_bytes), (true, page(PAGES + 2)));
     cluster.check();
 }

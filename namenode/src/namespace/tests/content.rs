@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::checksum::crc32c;
-use cairn_protocol::ids::InodeId;
+use cairn_protocol::ids::{ChunkId, InodeId};
 use cairn_protocol::messages::operation::{ChunkGrant, CommitExtent, CommitPlace};
 use proptest::prelude::{ProptestConfig, Strategy, any, prop, prop_oneof, proptest};
 
 use super::cluster::{Cluster, piece};
 use super::world::GRACE_NS;
 use crate::namespace::command::{
-    AdvanceSynced, AllocateCompactionChunk, CommandKind, Repoint, SealOpenChunk,
+    AdvanceSynced, AllocateCompactionChunk, CommandKind, Recount, Repoint, SealOpenChunk,
 };
+use crate::namespace::recount;
 use crate::store::records::{ChunkRecord, ChunkState};
-use crate::store::{Change, What};
+use crate::store::{self, Change, What};
 
 const FILES: usize = 4;
 
@@ -24,6 +25,10 @@ type Range = (usize, u64, u64);
 
 #[derive(Clone, Debug)]
 enum Step {
+    /// The leader counts all overcounted chunks. It proposes what it had counted before, and this `now` or the next time.
+    Recount {
+        now: bool,
+    },
     Allocate {
         session: u64,
         reuse: bool,
@@ -125,6 +130,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => file().prop_map(|file| Step::Remove { file }),
         2 => (1..20u32).prop_map(|limit| Step::Sweep { limit }),
         2 => chunk().prop_map(|chunk| Step::Drop { chunk }),
+        4 => any::<bool>().prop_map(|now| Step::Recount { now }),
         5 => (chunk(), offset(), 1..64u64, 1..4u32).prop_map(|(chunk, offset, length, limit)| {
             Step::Compact { chunk, offset, length, limit }
         }),
@@ -143,6 +149,7 @@ struct Model {
     files: Vec<File>,
     /// What the replicas of each chunk hold.
     disks: BTreeMap<u64, Vec<u8>>,
+    counted: Vec<Recount>,
 }
 
 impl Model {
@@ -158,6 +165,7 @@ impl Model {
             cluster,
             files,
             disks: BTreeMap::new(),
+            counted: Vec::new(),
         };
         for session in [1, 2, 1, 2] {
             model.allocate(session, false);
@@ -262,6 +270,7 @@ impl Model {
                 self.cluster.sweep(limit);
             }
             Step::Drop { chunk } => self.drop_chunk(chunk),
+            Step::Recount { now } => self.recount(now),
             Step::Compact {
                 chunk,
                 offset,
@@ -269,6 +278,22 @@ impl Model {
                 limit,
             } => {
                 self.compact(chunk, offset, length, limit);
+            }
+        }
+    }
+
+    fn recount(&mut self, now: bool) {
+        let world = &mut self.cluster.world;
+        for late in std::mem::take(&mut self.counted) {
+            world.command(CommandKind::Recount(late));
+        }
+        for &id in self.disks.keys() {
+            let counted = recount(&world.store.snapshot(), ChunkId(id)).unwrap();
+            match counted {
+                Some(counted) if now => {
+                    assert_eq!(world.command(CommandKind::Recount(counted)).code, 0);
+                }
+                counted => self.counted.extend(counted),
             }
         }
     }
@@ -560,6 +585,17 @@ impl Model {
         }
     }
 
+    /// Readers rely on it: a file that says that it was only appended to begins with what it was.
+    fn check_appends(&self, before: &[File]) {
+        let snapshot = self.cluster.world.store.snapshot();
+        for (before, after) in before.iter().zip(&self.files) {
+            let inode = store::inode::get(&snapshot, after.id).unwrap().unwrap();
+            if before.id == after.id && inode.appended_since != 0 {
+                assert!(after.bytes.starts_with(&before.bytes));
+            }
+        }
+    }
+
     fn check(&self) {
         self.cluster.check();
         for file in &self.files {
@@ -606,6 +642,7 @@ proptest! {
             model.cut_sealed();
             model.check();
             model.check_changes(step, &before);
+            model.check_appends(&before);
         }
     }
 }

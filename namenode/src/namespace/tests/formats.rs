@@ -9,7 +9,7 @@ use crate::namespace::command::{
     AddReplica, AdvanceSynced, AllocateCompactionChunk, Batch, BeginCopy, ChangeUserToken,
     ClientCommand, Command, CommandKind, DeclareLost, DropChunk, EndDelegations, ExpireSession,
     ForgetDatanode, FoundCluster, IssueUserToken, OpenSession, Outcome, Placement,
-    RecallDelegation, RegisterDatanode, RemoveReplica, Repoint, RotateKeys, SealOpenChunk,
+    RecallDelegation, Recount, RegisterDatanode, RemoveReplica, Repoint, RotateKeys, SealOpenChunk,
     SetDatanodeState, SetSettings, SettleReplication, Sweep,
 };
 use crate::store::records::{InodeRecord, SessionRecord};
@@ -88,6 +88,7 @@ fn each_kind_of_command_has_its_number() {
         CommandKind::RecallDelegation(RecallDelegation::default()),
         CommandKind::SettleReplication(SettleReplication::default()),
         CommandKind::EndDelegations(EndDelegations::default()),
+        CommandKind::Recount(Recount::default()),
     ];
     for (index, kind) in kinds.into_iter().enumerate() {
         let command = Command::from(kind);
@@ -186,6 +187,15 @@ fn commands_of_the_leader_have_these_bytes() {
         ),
         (hex(&RecallDelegation { directory: 1 }), "0801"),
         (hex(&SettleReplication { chunk: 1 }), "0801"),
+        (
+            hex(&Recount {
+                chunk: 1,
+                doubt_index: 2,
+                length: 3,
+                live_bytes: 4,
+            }),
+            "0801100218032004",
+        ),
         (hex(&EndDelegations { session: 1 }), "0801"),
         (
             hex(&AllocateCompactionChunk {

@@ -16,6 +16,7 @@ mod locks;
 mod model;
 mod queries;
 mod reads;
+mod recount;
 mod reference;
 mod replication;
 mod retry;

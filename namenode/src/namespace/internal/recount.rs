@@ -1,0 +1,52 @@
+//! Makes the live bytes of an overcounted chunk what the leader has counted in a snapshot.
+//!
+//! The count holds as long as the same bytes are used. In a shared chunk each entry that changes them either makes the chunk longer or
+//! lists it with its own index.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::ChunkId;
+
+use super::done;
+use crate::namespace::chunks;
+use crate::namespace::command::{Outcome, Recount};
+use crate::namespace::context::Context;
+use crate::namespace::error::OpError;
+use crate::store::{self, Read, StoreError, Txn};
+
+/// What to propose for a chunk; `None` if it is not overcounted. Reads all its uses, so it is for a snapshot, outside of apply.
+pub fn recount(read: &impl Read, id: ChunkId) -> Result<Option<Recount>, StoreError> {
+    let doubt = store::overcounted_chunk::get(read, id)?;
+    let (Some(doubt), Some(chunk)) = (doubt, store::chunk::get(read, id)?) else {
+        return Ok(None);
+    };
+    let (mut live_bytes, mut up_to) = (0, 0);
+    store::chunk_use::scan(read, id, 0, &mut |chunk_use| {
+        let from = chunk_use.offset_in_chunk.max(up_to);
+        live_bytes += chunk_use.end().saturating_sub(from);
+        up_to = up_to.max(chunk_use.end());
+        Ok(true)
+    })?;
+    Ok(Some(Recount {
+        chunk: id.0,
+        doubt_index: doubt.index,
+        length: chunk.length,
+        live_bytes,
+    }))
+}
+
+/// Fails with `PreconditionFailed` unless the chunk is as it was when it was counted.
+pub(super) fn apply(txn: &mut Txn, cmd: Recount, ctx: &Context) -> Result<Outcome, OpError> {
+    let id = ChunkId(cmd.chunk);
+    let mut chunk = chunks::load(txn, id)?;
+    let doubt_index = store::overcounted_chunk::get(txn, id)?.map(|doubt| doubt.index);
+    let is_unchanged = doubt_index == Some(cmd.doubt_index) && chunk.length == cmd.length;
+    let surplus = chunk.live_bytes.checked_sub(cmd.live_bytes);
+    let Some(surplus) = surplus.filter(|_| is_unchanged) else {
+        let message = format!("chunk {id} has changed since it was counted");
+        return Err(OpError::new(ErrorCode::PreconditionFailed, message));
+    };
+    store::overcounted_chunk::delete(txn, id);
+    chunks::remove_live(txn, ctx.stamp, id, &mut chunk, surplus)?;
+    store::chunk::put(txn, id, &chunk);
+    Ok(done(0, false))
+}
