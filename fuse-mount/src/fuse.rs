@@ -256,6 +256,9 @@ impl Filesystem for Adapter {
         let (fs, name) = (self.fs.clone(), name.to_owned());
         let answered = async move {
             let found = fs.lookup(parent.0, name.as_bytes()).await;
+            if let Ok(attributes) = &found {
+                fs.before_telling(attributes).await;
+            }
             reply_lookup(reply, &fs, asked, (parent, &name), found);
         };
         self.run(request, answered);
@@ -280,7 +283,9 @@ impl Filesystem for Adapter {
         }
         let fs = self.fs.clone();
         self.answer_attr(request, reply, Told::answer, async move {
-            fs.attributes_or_remains(inode.0).await
+            let attributes = fs.attributes_or_remains(inode.0).await?;
+            fs.before_telling(&attributes).await;
+            Ok(attributes)
         });
     }
 
@@ -338,7 +343,13 @@ impl Filesystem for Adapter {
         };
         let (fs, who) = (self.fs.clone(), requester(request));
         self.answer_attr(request, reply, Told::answer_change, async move {
-            fs.set_attributes(who, inode.0, new).await
+            let attributes = fs.set_attributes(who, inode.0, new).await?;
+            match size {
+                // It writes no page back meanwhile, so it could drop none that is dirty.
+                Some(_) => fs.note_resized(inode.0, attributes.size),
+                None => fs.before_telling(&attributes).await,
+            }
+            Ok(attributes)
         });
     }
 

@@ -75,6 +75,8 @@ struct Open {
     losses: u64,
     /// Writes of the kernel that were refused.
     refused: u64,
+    /// Below this byte no page of the kernel has zeros that only stand for an end of the file.
+    true_to: u64,
 }
 
 /// What opening gave.
@@ -171,6 +173,7 @@ impl Inodes {
                 // The kernel has nothing from before them: see `look`.
                 losses: file.losses(),
                 refused: 0,
+                true_to: file.size(),
                 file,
             }
         });
@@ -182,6 +185,30 @@ impl Inodes {
             open.times = times;
         }
         Some(Opened { unchanged })
+    }
+
+    /// Where an open file may end in the kernel's pages, if that is before this size, which the kernel is about to be told.
+    pub(crate) fn old_end(&self, inode: u64, size: u64) -> Option<u64> {
+        let mut state = self.lock();
+        let open = state.open.get_mut(&inode)?;
+        if size < open.true_to {
+            open.true_to = open.true_to.min(size.max(open.file.size()));
+        }
+        (open.true_to < size).then_some(open.true_to)
+    }
+
+    /// The kernel has no pages of an open file that end before this byte: it has dropped them, or made the file so long itself.
+    pub(crate) fn reaches(&self, inode: u64, size: u64) {
+        if let Some(open) = self.lock().open.get_mut(&inode) {
+            open.true_to = open.true_to.max(size);
+        }
+    }
+
+    /// A read of the kernel found the end of an open file here.
+    pub(crate) fn ends_at(&self, inode: u64, size: u64) {
+        if let Some(open) = self.lock().open.get_mut(&inode) {
+            open.true_to = open.true_to.min(size);
+        }
     }
 
     /// A write to an open file was refused: the kernel lets go of the bytes.

@@ -106,10 +106,45 @@ impl MountedFs {
         }
     }
 
+    /// To be waited for before the kernel is told attributes. It fills the last page of a file with zeros, and when it learns a larger size it
+    /// first takes that over and then drops its pages: a program that reads in between, as `tail -f` does, gets the zeros. So the old
+    /// end is dropped before. The kernel then disregards the answer that it waits for, and has to be told the size apart.
+    pub async fn before_telling(&self, attributes: &Attributes) {
+        let is_file = attributes.kind == InodeKind::File as i32;
+        if is_file
+            && self
+                .inodes
+                .old_end(attributes.inode, attributes.size)
+                .is_some()
+        {
+            Box::pin(self.show_size(attributes)).await;
+        }
+    }
+
+    /// The kernel has made a file so long itself, and seen to its pages.
+    pub(crate) fn note_resized(&self, inode: u64, size: u64) {
+        self.inodes.reaches(inode, size);
+    }
+
+    /// Has the kernel drop the pages in which a file may end before `size`.
+    async fn drop_old_end(&self, inode: u64, size: u64) {
+        let Some(from) = self.inodes.old_end(inode, size) else {
+            return;
+        };
+        self.sizes.doubt(inode);
+        if timeout(CHANGES_WAIT, self.caches.write_back(inode, from, size))
+            .await
+            .is_ok()
+        {
+            self.inodes.reaches(inode, size);
+        }
+    }
+
     /// Returns when the kernel has no smaller size of a file than this one, and takes none over any more that is older. What holds it up for
     /// long is a page that cannot be read: then nobody can go on at that end anyhow.
     pub(super) async fn show_size(&self, newest: &Attributes) {
         let (inode, size) = (newest.inode, newest.size);
+        self.drop_old_end(inode, size).await;
         // Another program may cut it here at the same time.
         let is_cut = || {
             self.inodes
@@ -164,6 +199,10 @@ impl MountedFs {
         }
         let read = self.file(inode)?.read(offset, length).await;
         let read = read.map_err(number)?;
+        if read.len() < length {
+            self.inodes
+                .ends_at(inode, offset.saturating_add(read.len() as u64));
+        }
         // It may have taken long, and who has the lock by now may have written this.
         self.check_locks(inode).await?;
         self.note_read(inode);
@@ -222,6 +261,7 @@ impl MountedFs {
         written.map_err(number)?;
         let end = offset.saturating_add(bytes.len() as u64);
         self.sizes.written(inode, end);
+        self.inodes.reaches(inode, end);
         self.inodes.changes(inode);
         self.recent.write(inode, offset, &bytes);
         self.behind.written(inode);
@@ -243,6 +283,7 @@ impl MountedFs {
             .forget_pages(inode, expected.min(appended))
             .await;
         self.sizes.written(inode, end);
+        self.inodes.reaches(inode, end);
         Ok(appended)
     }
 
@@ -405,6 +446,9 @@ impl MountedFs {
         let changed = changed.map_err(number);
         self.doubt_if_unknown(&changed);
         self.inodes.see(changed?);
+        if !keep_size {
+            self.inodes.reaches(inode, end);
+        }
         Ok(())
     }
 
@@ -481,6 +525,10 @@ impl MountedFs {
             _ => number(error),
         });
         self.doubt_if_unknown(&shared);
+        if let Ok(length @ 1..) = shared {
+            self.inodes
+                .reaches(target, target_offset.saturating_add(length));
+        }
         shared
     }
 }

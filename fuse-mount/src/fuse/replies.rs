@@ -34,6 +34,7 @@ impl Adapter {
         let answered = async move {
             match work.await {
                 Ok(attributes) => {
+                    fs.before_telling(&attributes).await;
                     let answer = fs.told.answer_change(asked);
                     reply_entry(reply, &fs, &answer, (parent, &name), &attributes);
                 }
@@ -184,6 +185,9 @@ pub(super) async fn with_attributes(
             }),
             found => Some(found?),
         };
+    }
+    for attributes in entries.iter().filter_map(|entry| entry.attributes.as_ref()) {
+        fs.before_telling(attributes).await;
     }
     Ok(entries)
 }

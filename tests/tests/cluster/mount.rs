@@ -922,3 +922,35 @@ async fn what_was_listed_ahead_is_not_answered_once_it_has_changed() {
     renamed.await.unwrap();
     is_as_changed(ours).await;
 }
+
+/// It would show the zeros with which it has filled that page.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_kernel_drops_the_old_end_of_a_file_before_it_learns_that_others_have_appended() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let (mount, mut forgets) = mount(cluster.client().await.unwrap());
+    let other = cluster.client().await.unwrap();
+    let inode = put(&mount, "log", "one\n").await;
+    let mut forgotten_before_telling = async || {
+        let attributes = mount.attributes(inode).await.unwrap();
+        let mut told = Box::pin(mount.before_telling(&attributes));
+        let mut forgotten = Vec::new();
+        loop {
+            tokio::select! {
+                () = &mut told => return forgotten,
+                Some(forget) = forgets.next() => {
+                    forgotten.push(forget.what.clone());
+                    forget.done();
+                }
+            }
+        }
+    };
+    assert_eq!(forgotten_before_telling().await, [], "its own write");
+    other.record_append("/log", "two\n".into()).await.unwrap();
+    let (from, to, size) = (4, 8, 8);
+    let expected = [
+        Forgotten::PagesOf { inode, from, to },
+        Forgotten::SmallerSize { inode, size },
+    ];
+    assert_eq!(forgotten_before_telling().await, expected);
+    assert_eq!(forgotten_before_telling().await, [], "once");
+}
