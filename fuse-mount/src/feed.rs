@@ -180,8 +180,16 @@ impl MountedFs {
             self.behind.want_back();
             self.everything()
         };
-        let forgotten = self.caches.forget_within(forget, SILENCE, late);
-        forgotten.await
+        let open = forget.iter().filter_map(|what| match *what {
+            Forgotten::Pages { inode, from: 0 } => Some((inode, self.inodes.ends(inode)?)),
+            _ => None,
+        });
+        let open: Vec<_> = open.collect();
+        let in_time = self.caches.forget_within(forget, SILENCE, late).await;
+        for (inode, ends) in open {
+            self.inodes.has_dropped(inode, ends);
+        }
+        in_time
     }
 
     /// Returns when changes were missed, or may be.

@@ -553,7 +553,7 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        _handle: FileHandle,
+        handle: FileHandle,
         offset: u64,
         size: u32,
         _flags: OpenFlags,
@@ -564,7 +564,12 @@ impl Filesystem for Adapter {
             return reply.data(&bytes);
         }
         let fs = self.fs.clone();
-        let work = async move { fs.read(inode.0, offset, size as usize).await };
+        let work = async move {
+            match bypasses_cache(handle) {
+                true => Box::pin(fs.read(inode.0, offset, size as usize)).await,
+                false => fs.read_pages(inode.0, offset, size as usize).await,
+            }
+        };
         self.answer(request, reply, work, |reply, bytes| reply.data(&bytes));
     }
 

@@ -75,8 +75,20 @@ struct Open {
     losses: u64,
     /// Writes of the kernel that were refused.
     refused: u64,
-    /// Below this byte no page of the kernel has zeros that only stand for an end of the file.
-    true_to: u64,
+    /// Where a page of the kernel may go on with zeros that only stand for an end of the file.
+    padded_from: Option<u64>,
+    /// How many reads have found an end.
+    ends: Ends,
+    /// Mode, owner and group that the kernel was told last.
+    told_access: (u32, u32, u32),
+}
+
+/// How many reads of an open file had found its end at some moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ends(u64);
+
+fn access(attributes: &Attributes) -> (u32, u32, u32) {
+    (attributes.mode, attributes.uid, attributes.gid)
 }
 
 /// What opening gave.
@@ -173,7 +185,10 @@ impl Inodes {
                 // The kernel has nothing from before them: see `look`.
                 losses: file.losses(),
                 refused: 0,
-                true_to: file.size(),
+                // It may have kept pages.
+                padded_from: Some(file.size()).filter(|&size| size > 0),
+                ends: Ends::default(),
+                told_access: access(attributes),
                 file,
             }
         });
@@ -187,27 +202,46 @@ impl Inodes {
         Some(Opened { unchanged })
     }
 
-    /// Where an open file may end in the kernel's pages, if that is before this size, which the kernel is about to be told.
-    pub(crate) fn old_end(&self, inode: u64, size: u64) -> Option<u64> {
-        let mut state = self.lock();
-        let open = state.open.get_mut(&inode)?;
-        if size < open.true_to {
-            open.true_to = open.true_to.min(size.max(open.file.size()));
-        }
-        (open.true_to < size).then_some(open.true_to)
+    /// True if the kernel may have a page in which an open file ends before this size.
+    pub(crate) fn is_padded_before(&self, inode: u64, size: u64) -> bool {
+        let state = self.lock();
+        let padded_from = state.open.get(&inode).and_then(|open| open.padded_from);
+        padded_from.is_some_and(|from| from < size)
     }
 
-    /// The kernel has no pages of an open file that end before this byte: it has dropped them, or made the file so long itself.
+    /// The kernel is about to be told these attributes. True if they are of an open file and give it another mode, owner or group.
+    pub(crate) fn tells_other_access(&self, attributes: &Attributes) -> bool {
+        let (mut state, now) = (self.lock(), access(attributes));
+        let open = state.open.get_mut(&attributes.inode);
+        open.is_some_and(|open| std::mem::replace(&mut open.told_access, now) != now)
+    }
+
+    /// The kernel has made an open file so long itself, and seen to its pages.
     pub(crate) fn reaches(&self, inode: u64, size: u64) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
-            open.true_to = open.true_to.max(size);
+            open.padded_from = open.padded_from.map(|from| from.max(size));
         }
     }
 
-    /// A read of the kernel found the end of an open file here.
+    /// A read for the kernel's cache found the end of an open file here.
     pub(crate) fn ends_at(&self, inode: u64, size: u64) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
-            open.true_to = open.true_to.min(size);
+            open.padded_from = Some(size);
+            open.ends.0 += 1;
+        }
+    }
+
+    /// For [`Inodes::has_dropped`]; `None` if the file is not open.
+    pub(crate) fn ends(&self, inode: u64) -> Option<Ends> {
+        self.lock().open.get(&inode).map(|open| open.ends)
+    }
+
+    /// The kernel has dropped all pages that it had of an open file at that moment.
+    pub(crate) fn has_dropped(&self, inode: u64, then: Ends) {
+        if let Some(open) = self.lock().open.get_mut(&inode)
+            && open.ends == then
+        {
+            open.padded_from = None;
         }
     }
 

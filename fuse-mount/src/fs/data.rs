@@ -107,15 +107,15 @@ impl MountedFs {
     }
 
     /// To be waited for before the kernel is told attributes. It fills the last page of a file with zeros, and when it learns a larger size it
-    /// first takes that over and then drops its pages: a program that reads in between, as `tail -f` does, gets the zeros. So the old
-    /// end is dropped before. The kernel then disregards the answer that it waits for, and has to be told the size apart.
+    /// first takes that over and then drops its pages: a program that reads in between, as `tail -f` does, gets the zeros. So if the
+    /// feed has not had them dropped yet, that is done here. The kernel then disregards the answer that it waits for, and is told the size
+    /// apart; which is why an answer that changes who may open the file goes as it is.
     pub async fn before_telling(&self, attributes: &Attributes) {
-        let is_file = attributes.kind == InodeKind::File as i32;
-        if is_file
+        if attributes.kind == InodeKind::File as i32
+            && !self.inodes.tells_other_access(attributes)
             && self
                 .inodes
-                .old_end(attributes.inode, attributes.size)
-                .is_some()
+                .is_padded_before(attributes.inode, attributes.size)
         {
             Box::pin(self.show_size(attributes)).await;
         }
@@ -126,18 +126,16 @@ impl MountedFs {
         self.inodes.reaches(inode, size);
     }
 
-    /// Has the kernel drop the pages in which a file may end before `size`.
+    /// Has the kernel drop the pages of a file if it may end in them before `size`: all, for more than its end may have changed.
     async fn drop_old_end(&self, inode: u64, size: u64) {
-        let Some(from) = self.inodes.old_end(inode, size) else {
+        let ends = self.inodes.ends(inode);
+        let Some(ends) = ends.filter(|_| self.inodes.is_padded_before(inode, size)) else {
             return;
         };
         self.sizes.doubt(inode);
-        if timeout(CHANGES_WAIT, self.caches.write_back(inode, from, size))
-            .await
-            .is_ok()
-        {
-            self.inodes.reaches(inode, size);
-        }
+        // What holds it up is a page that is being read, and that one reaches as far: nobody else need wait for it.
+        let _ = timeout(CHANGES_WAIT, self.caches.write_back(inode, 0, size)).await;
+        self.inodes.has_dropped(inode, ends);
     }
 
     /// Returns when the kernel has no smaller size of a file than this one, and takes none over any more that is older. What holds it up for
@@ -199,17 +197,32 @@ impl MountedFs {
         }
         let read = self.file(inode)?.read(offset, length).await;
         let read = read.map_err(number)?;
-        if read.len() < length {
-            self.inodes
-                .ends_at(inode, offset.saturating_add(read.len() as u64));
-        }
         // It may have taken long, and who has the lock by now may have written this.
         self.check_locks(inode).await?;
         self.note_read(inode);
         Ok(read)
     }
 
-    /// The same without a message to anybody, if that can be. Blocks for the disk.
+    /// The same for the kernel's cache, which fills the rest of the last page with zeros. It may have been told a larger size meanwhile, so
+    /// what the file has grown by is read, too. Whoever tells it one later finds the end noted: see [`MountedFs::before_telling`].
+    pub async fn read_pages(&self, inode: u64, offset: u64, length: usize) -> Outcome<Bytes> {
+        let mut all = self.read(inode, offset, length).await?;
+        while all.len() < length {
+            let end = offset.saturating_add(all.len() as u64);
+            self.inodes.ends_at(inode, end);
+            if self.file(inode)?.size() <= end {
+                break;
+            }
+            let more = Box::pin(self.read(inode, end, length - all.len())).await?;
+            if more.is_empty() {
+                break;
+            }
+            all = [all, more].concat().into();
+        }
+        Ok(all)
+    }
+
+    /// Bytes without a message to anybody, if that can be. Blocks for the disk.
     pub fn read_here(&self, inode: u64, offset: u64, length: usize) -> Option<Bytes> {
         if !self.fs.has_certain_locks(InodeId(inode)) {
             return None;
@@ -296,8 +309,11 @@ impl MountedFs {
         bytes: Bytes,
         drop_set_ids: bool,
     ) -> Outcome<()> {
+        let end = expected.saturating_add(bytes.len() as u64);
         let appended = self.put_at_end(inode, bytes, drop_set_ids).await?;
-        if appended != expected {
+        if appended == expected {
+            self.inodes.reaches(inode, end);
+        } else {
             let from = expected.min(appended);
             self.caches.forget_soon(Forgotten::Pages { inode, from });
         }

@@ -930,6 +930,7 @@ async fn the_kernel_drops_the_old_end_of_a_file_before_it_learns_that_others_hav
     let (mount, mut forgets) = mount(cluster.client().await.unwrap());
     let other = cluster.client().await.unwrap();
     let inode = put(&mount, "log", "one\n").await;
+    assert_eq!(mount.read_pages(inode, 0, 4096).await.unwrap(), "one\n");
     let mut forgotten_before_telling = async || {
         let attributes = mount.attributes(inode).await.unwrap();
         let mut told = Box::pin(mount.before_telling(&attributes));
@@ -946,11 +947,39 @@ async fn the_kernel_drops_the_old_end_of_a_file_before_it_learns_that_others_hav
     };
     assert_eq!(forgotten_before_telling().await, [], "its own write");
     other.record_append("/log", "two\n".into()).await.unwrap();
-    let (from, to, size) = (4, 8, 8);
+    let (from, to, size) = (0, 8, 8);
     let expected = [
         Forgotten::PagesOf { inode, from, to },
         Forgotten::SmallerSize { inode, size },
     ];
     assert_eq!(forgotten_before_telling().await, expected);
     assert_eq!(forgotten_before_telling().await, [], "once");
+    mount.read_pages(inode, 0, 4096).await.unwrap();
+    other.record_append("/log", "three\n".into()).await.unwrap();
+    let private = cairn_client::AttributeChange {
+        mode: Some(0o600),
+        ..Default::default()
+    };
+    other.set_attributes("/log", private).await.unwrap();
+    assert_eq!(
+        forgotten_before_telling().await,
+        [],
+        "the new mode must not be disregarded"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pages_that_are_being_read_when_the_kernel_learns_a_larger_size_reach_that_far() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let mut tasks = JoinSet::new();
+    let mount = forgetful_mount(cluster.client().await.unwrap(), &mut tasks);
+    let (other, options) = (cluster.client().await.unwrap(), Default::default());
+    let written = other.write_file("/log", "one\n".into(), &options).await;
+    let inode = written.unwrap().inode;
+    mount.open(inode).await.unwrap();
+    let mut read = Box::pin(mount.read_pages(inode, 0, 4096));
+    assert!(futures::poll!(&mut read).is_pending());
+    other.record_append("/log", "two\n".into()).await.unwrap();
+    assert_eq!(mount.attributes(inode).await.unwrap().size, 8);
+    assert_eq!(read.await.unwrap(), "one\ntwo\n");
 }
