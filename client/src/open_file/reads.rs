@@ -41,7 +41,7 @@ impl Inner {
         let mut backoff = self.reader.backoff();
         let mut attempts = 0;
         loop {
-            if let Some(plan) = self.plan(offset, length).await?
+            if let Some(plan) = self.plan(offset, length, attempts > 0).await?
                 && let Some(bytes) = self.carry_out(plan).await?
             {
                 return Ok(bytes);
@@ -77,8 +77,9 @@ impl Inner {
         Some(bytes)
     }
 
-    /// As of the moment of the call; `None` if the file changed meanwhile, other than by appends.
-    async fn plan(&self, offset: u64, length: usize) -> Result<Option<Plan>> {
+    /// As of the moment of the call; `None` if the file changed meanwhile, other than by appends. Those count, too, for a read that the
+    /// old end would cut short, unless it is planned `again`: it would never catch up with a log.
+    async fn plan(&self, offset: u64, length: usize, again: bool) -> Result<Option<Plan>> {
         let end = offset.saturating_add(length as u64);
         let (mut plan, changes, version) = {
             let state = lock(&self.state);
@@ -105,8 +106,9 @@ impl Inner {
             state.changes() == changes && end.min(state.committed_size) == plan.below_to
         };
         let has_only_grown = below.holds_for(version) && below.attributes().size >= plan.below_to;
+        let is_enough = again || plan.range.end == end;
         plan.below = Some(below);
-        Ok((is_unchanged || has_only_grown).then_some(plan))
+        Ok((is_unchanged || (has_only_grown && is_enough)).then_some(plan))
     }
 
     /// `None` if what was pinned is gone.

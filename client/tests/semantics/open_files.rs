@@ -355,8 +355,7 @@ async fn a_file_that_others_make_longer_during_a_read_does_not_end_in_zeros() {
     assert_eq!(file.observe(&attributes), Some(10_000));
     let bytes = read.await.unwrap();
     assert!(bytes[..5000] == pattern(5000, 1));
-    // The read began before the append: it has all of it or nothing.
-    assert!(bytes.len() == 5000 || bytes[5000..] == pattern(5000, 2));
+    assert!(bytes[5000..] == pattern(5000, 2));
 }
 
 #[tokio::test]
