@@ -119,6 +119,33 @@ pub(super) fn check_late(
     Ok(())
 }
 
+/// Fails if a step takes a name from a file that others have written to since its client fell silent. [`note_content`] sees to that
+/// where a file knows its directory; one with several names does not.
+pub(super) fn check_late_link(
+    read: &impl Read,
+    ctx: &Context,
+    session: &SessionRecord,
+    step: &OperationKind,
+) -> Result<(), OpError> {
+    let done_ms = ctx.stamp.at_ns / 1_000_000;
+    let place = match step {
+        _ if session.silenced_ms <= done_ms => return Ok(()),
+        OperationKind::Unlink(unlink) => &unlink.location,
+        OperationKind::Rename(rename) => &rename.target,
+        _ => return Ok(()),
+    };
+    let Some(dirent) = store::dirent::get(read, InodeId(place.inode), &place.path)? else {
+        return Ok(());
+    };
+    let id = InodeId(dirent.inode);
+    match store::inode::get(read, id)? {
+        Some(file) if !inode::is_directory(&file) && (file.nlink > 1 || file.has_lost_name) => {
+            check_late_bytes(read, ctx, done_ms, (id, &file))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Fails if what is in a directory, or the directory as such, is another session's business. Anything but a directory passes.
 pub(super) fn check(read: &impl Read, caller: &Caller, node: &Node) -> Result<(), OpError> {
     check_names(read, caller, node.id, node.inode.delegation())

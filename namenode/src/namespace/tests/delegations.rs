@@ -513,6 +513,31 @@ fn what_others_write_into_a_file_is_not_removed_by_a_client_that_was_silent_then
     delegating.write_behind(vec![remove()]).unwrap();
 }
 
+#[test]
+fn nor_is_it_if_the_file_was_named_last_in_another_directory() {
+    for others_write in [false, true] {
+        let mut delegating = Delegating::new();
+        let link = OperationKind::Link(Link {
+            source: at("/d/file"),
+            location: at("/second"),
+            if_exists: 0,
+        });
+        delegating.send(A, link).unwrap();
+        delegating.send(A, unlink("/second")).unwrap();
+        let done_ns = delegating.later() * 1_000_000;
+        delegating.later();
+        delegating.end_delegations(A);
+        if others_write {
+            delegating.send(B, write(delegating.file, 0)).unwrap();
+        }
+        let location = Location::entry(InodeId(delegating.directory), "file");
+        let remove = step(OperationKind::Unlink(Unlink { location }), 0, done_ns);
+        let refusal = delegating.write_behind(vec![remove]).err();
+        let expected = others_write.then_some(ErrorCode::PreconditionFailed);
+        assert_eq!(refusal, expected);
+    }
+}
+
 fn write(file: u64, written_ms: u64) -> OperationKind {
     OperationKind::Commit(Commit {
         location: Location::inode(InodeId(file)),
