@@ -236,6 +236,13 @@ impl Inodes {
         self.lock().open.get(&inode).map(|open| open.ends)
     }
 
+    /// Where a page of the kernel may go on with zeros, and the moment for [`Inodes::has_dropped`]; `None` if none does.
+    pub(crate) fn padding(&self, inode: u64) -> Option<(u64, Ends)> {
+        let state = self.lock();
+        let open = state.open.get(&inode)?;
+        Some((open.padded_from?, open.ends))
+    }
+
     /// The kernel has dropped all pages that it had of an open file at that moment.
     pub(crate) fn has_dropped(&self, inode: u64, then: Ends) {
         if let Some(open) = self.lock().open.get_mut(&inode)

@@ -16,6 +16,8 @@ use crate::inodes::Opened;
 
 /// How long an open waits for what others have changed before it. Longer than the feed takes when all is well.
 const CHANGES_WAIT: Duration = Duration::from_secs(1);
+/// No kernel has smaller pages.
+const PAGE_BYTES_MIN: u64 = 4096;
 /// Most bytes that one request copies.
 const COPY_BYTES_MAX: u64 = 1 << 30;
 
@@ -128,13 +130,19 @@ impl MountedFs {
 
     /// Has the kernel drop the pages of a file if it may end in them before `size`: all, for more than its end may have changed.
     async fn drop_old_end(&self, inode: u64, size: u64) {
-        let ends = self.inodes.ends(inode);
-        let Some(ends) = ends.filter(|_| self.inodes.is_padded_before(inode, size)) else {
+        let Some((end, ends)) = self.inodes.padding(inode).filter(|(end, _)| *end < size) else {
             return;
         };
         self.sizes.doubt(inode);
-        // What holds it up is a page that is being read, and that one reaches as far: nobody else need wait for it.
-        let _ = timeout(CHANGES_WAIT, self.caches.write_back(inode, 0, size)).await;
+        let dropped = async {
+            // The kernel goes from front to back, and waits at each page that is being read.
+            if end >= PAGE_BYTES_MIN {
+                self.caches.write_back(inode, end, size).await;
+            }
+            self.caches.write_back(inode, 0, size).await;
+        };
+        // If it is the last page that is being read, that one reaches as far: nobody else need wait for it.
+        let _ = timeout(CHANGES_WAIT, dropped).await;
         self.inodes.has_dropped(inode, ends);
     }
 

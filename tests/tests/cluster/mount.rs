@@ -966,6 +966,15 @@ async fn the_kernel_drops_the_old_end_of_a_file_before_it_learns_that_others_hav
         [],
         "the new mode must not be disregarded"
     );
+    let page = Bytes::from(vec![b'x'; 4096]);
+    other.record_append("/log", page).await.unwrap();
+    forgotten_before_telling().await;
+    mount.read_pages(inode, 4096, 4096).await.unwrap();
+    other.record_append("/log", "four\n".into()).await.unwrap();
+    let (end, to) = (14 + 4096, 19 + 4096);
+    let expected = [end, 0].map(|from| Forgotten::PagesOf { inode, from, to });
+    let forgotten = forgotten_before_telling().await;
+    assert_eq!(forgotten[..2], expected, "no page before holds up the last");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
