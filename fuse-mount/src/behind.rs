@@ -8,7 +8,7 @@
 //! | *own* | an inode whose attributes are known here, and are changed by this mount alone: what was made in a delegated directory, and such directories |
 //! | *step* | something that was done here and is still to be told |
 //!
-//! An inode stays its own until something is done to it that is not done here (a hard link, a lock, an attribute): then all steps are
+//! An inode stays its own until something is done to it that is not done here (a name elsewhere, a lock, an attribute): then all steps are
 //! told first, and it is an inode like any other. The session that the directories are delegated to is the condition of it all: if
 //! it ends, nothing of this counts any more.
 
@@ -70,6 +70,8 @@ struct Own {
     committed: bool,
     /// Made here, so that it has no extended attributes.
     made_here: bool,
+    /// Of anything but a directory: where its names are, one for each.
+    directories: Vec<u64>,
     /// The last step about it.
     step: u64,
 }
@@ -94,6 +96,8 @@ struct Waiting {
     number: u64,
     step: Step,
     told: Option<Teller>,
+    /// Directories with a name that a program may take away because this step has given the file another one.
+    sources: Vec<u64>,
 }
 
 /// So long after a change of unknown outcome there may be strays.
@@ -152,6 +156,8 @@ struct State {
     closing: BTreeMap<u64, u64>,
     /// Those of them that nobody has begun to store.
     closed: BTreeSet<u64>,
+    /// Those of them that got another name here since they were closed.
+    linked: BTreeSet<u64>,
     /// Closed files whose bytes may be lost: none of them takes the place of another one before somebody has heard of that.
     lost: BTreeSet<u64>,
     /// Directories that may be delegated to this session without being known here: to be given back.
@@ -205,6 +211,13 @@ impl Batch {
     /// Whether somebody hears what becomes of the first step, and sees to it.
     pub(crate) fn is_seen_to(&self) -> bool {
         self.waiting.first().is_some_and(|it| it.told.is_some())
+    }
+
+    /// Directories in which no name may be taken away any more if these steps are refused: it may be the last one of a file that
+    /// has not got its new one.
+    pub(crate) fn sources(&self) -> BTreeSet<u64> {
+        let sources = self.waiting.iter().flat_map(|it| &it.sources);
+        sources.copied().collect()
     }
 
     /// Keeps the first half of the steps.
@@ -318,6 +331,7 @@ impl Behind {
             attributes: made.clone(),
             committed: false,
             made_here: false,
+            directories: Vec::new(),
             step: 0,
         };
         state.own.insert(made.inode, own);
@@ -483,6 +497,11 @@ impl Behind {
         self.lock().closing.keys().copied().collect()
     }
 
+    /// Those of them that were linked since.
+    pub(crate) fn linked(&self) -> BTreeSet<u64> {
+        self.lock().linked.clone()
+    }
+
     /// True if the bytes of a file are still to be stored though it was closed.
     pub(crate) fn is_closing(&self, inode: u64) -> bool {
         self.lock().closing.contains_key(&inode)
@@ -498,6 +517,7 @@ impl Behind {
     pub(crate) fn closed(&self, inode: u64, losses: Option<u64>) {
         let mut state = self.lock();
         let before = state.closing.remove(&inode);
+        state.linked.remove(&inode);
         if before.is_some() && losses.is_some() && before != losses {
             state.failures += 1;
             state.harmed.insert(inode);
@@ -618,6 +638,7 @@ impl Behind {
             attributes: attributes.clone(),
             committed: false,
             made_here: false,
+            directories: Vec::new(),
             step,
         });
     }
@@ -1001,8 +1022,22 @@ impl State {
             caller,
         };
         let number = self.last;
-        self.waiting.push_back(Waiting { number, step, told });
+        self.waiting.push_back(Waiting {
+            number,
+            step,
+            told,
+            sources: Vec::new(),
+        });
         self.touch();
+        number
+    }
+
+    /// A step that gives a file a new name; see [`Batch::sources`].
+    fn push_naming(&mut self, operation: OperationKind, at_ns: u64, sources: Vec<u64>) -> u64 {
+        let number = self.push(operation, 0, at_ns, None, None);
+        if let Some(waiting) = self.waiting.back_mut() {
+            waiting.sources = sources;
+        }
         number
     }
 

@@ -662,7 +662,9 @@ impl MountedFs {
 
     /// Another name for an inode.
     pub async fn link(&self, inode: u64, parent: u64, name: &[u8]) -> Outcome<Attributes> {
-        self.is_ours(parent, true).await?;
+        if let Some(linked) = self.link_here(inode, parent, name).await? {
+            return Ok(linked);
+        }
         self.tell_all().await?;
         self.let_common_wholly(inode).await?;
         self.expect_name(inode).await?;
@@ -737,7 +739,9 @@ impl MountedFs {
             let is_open = |inode| self.inodes.is_open(inode);
             match self.behind.unlink(parent, name, is_open) {
                 Moved::Here(inode) => {
-                    self.recent.forget(inode);
+                    if self.behind.attributes(inode).is_none() {
+                        self.recent.forget(inode);
+                    }
                     self.changed_here(parent, Some(inode));
                     return Ok(());
                 }
@@ -799,6 +803,7 @@ impl MountedFs {
         (new_parent, new_name): (u64, &[u8]),
         mode: RenameMode,
     ) -> Outcome<()> {
+        self.store_linked().await?;
         while self.can_change(parent).await? && self.can_change(new_parent).await? {
             self.store_before_rename((parent, name), (new_parent, new_name))
                 .await?;

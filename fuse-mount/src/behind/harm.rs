@@ -32,6 +32,10 @@ impl Harmed {
                 self.insert(rename.source.inode);
                 &rename.target
             }
+            Some(OperationKind::Link(link)) => {
+                self.insert(link.source.inode);
+                &link.location
+            }
             _ => return,
         };
         self.insert(place.inode);

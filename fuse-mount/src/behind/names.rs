@@ -1,10 +1,10 @@
-//! Names in delegated directories: found, made, removed and moved here.
+//! Names in delegated directories: found, made, linked, removed and moved here.
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::NAME_BYTES_MAX;
 use cairn_protocol::messages::common::{Attributes, Caller, InodeKind, Location};
 use cairn_protocol::messages::operation::{
-    Create, IfExists, Mkdir, OperationKind, Rename, RenameMode, Rmdir, Symlink, Unlink,
+    Create, IfExists, Link, Mkdir, OperationKind, Rename, RenameMode, Rmdir, Symlink, Unlink,
 };
 use cairn_protocol::messages::query::ListingEntry;
 
@@ -12,6 +12,8 @@ use super::{Actor, Behind, Directory, Named, OWN_VERSION, Own, State};
 
 /// Files without a name that are remembered. What was written to others arrives for nothing.
 const GONE_MAX: usize = 65_536;
+/// Names of an own file. Further ones are made by the cluster, which knows their limit.
+pub(super) const LINKS_MAX: u32 = 16;
 
 /// Something to make.
 #[derive(Clone, Debug)]
@@ -124,16 +126,61 @@ impl Behind {
             inode,
             kind: attributes.kind,
         };
-        state.add(new.parent, new.name, named, (now, step));
         let own = Own {
             attributes: attributes.clone(),
             committed: false,
             made_here: true,
+            directories: Vec::new(),
             step,
         };
         state.own.insert(inode, own);
+        state.add(new.parent, new.name, named, (now, step));
         if new.kind == InodeKind::Directory {
             state.insert(inode, Directory::default());
+        }
+        drop(state);
+        self.work.notify_one();
+        Made::Here(attributes)
+    }
+
+    /// Gives an own inode, but no directory, another name in a delegated directory. `who`: the mount, in whose name that is told.
+    pub(crate) fn link(&self, who: &Caller, inode: u64, parent: u64, name: &[u8]) -> Made {
+        let mut state = self.lock();
+        if state.giving_back {
+            return Made::Busy;
+        }
+        let (Some(file), Some(above)) = (state.own.get(&inode), state.own.get(&parent)) else {
+            return Made::Elsewhere;
+        };
+        let (kind, above) = (file.attributes.kind, &above.attributes);
+        let is_plain = kind != InodeKind::Directory as i32
+            && file.attributes.nlink < LINKS_MAX
+            && !state.lost.contains(&inode);
+        let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
+        let here = state.delegated.contains_key(&parent) && !above.has_acl && may_make(who, above);
+        if !is_plain || !fits || !here {
+            return Made::Elsewhere;
+        }
+        if state.named(parent, name).is_some() {
+            return Made::Exists;
+        }
+        let link = Link {
+            source: Location::inode(InodeId(inode)),
+            location: location(parent, name),
+            if_exists: IfExists::Fail as i32,
+        };
+        let (mut attributes, sources) = (file.attributes.clone(), file.directories.clone());
+        let now = state.now();
+        let step = state.push_naming(OperationKind::Link(link), now, sources);
+        state.add(parent, name, Named { inode, kind }, (now, step));
+        attributes.nlink += 1;
+        attributes.ctime_ns = now;
+        if let Some(own) = state.own.get_mut(&inode) {
+            own.attributes = attributes.clone();
+            own.step = step;
+        }
+        if state.closing.contains_key(&inode) {
+            state.linked.insert(inode);
         }
         drop(state);
         self.work.notify_one();
@@ -160,8 +207,7 @@ impl Behind {
         let unlink = OperationKind::Unlink(Unlink { location });
         let step = state.push(unlink, 0, now, None, None);
         state.remove(parent, name, (now, step));
-        state.note_common(named.inode, step);
-        state.bury(named.inode);
+        state.drop_link(named.inode, (now, step));
         drop(state);
         self.work.notify_one();
         Moved::Here(named.inode)
@@ -239,11 +285,10 @@ impl Behind {
             mode: mode as i32,
         };
         let now = state.now();
-        let step = state.push(OperationKind::Rename(rename), 0, now, None, None);
+        let step = state.push_naming(OperationKind::Rename(rename), now, both.to_vec());
         if let Some(target) = target {
             state.remove(new_parent, new_name, (now, step));
-            state.note_common(target.inode, step);
-            state.bury(target.inode);
+            state.drop_link(target.inode, (now, step));
         }
         state.remove(parent, name, (now, step));
         state.add(new_parent, new_name, source, (now, step));
@@ -297,21 +342,39 @@ impl State {
         }
     }
 
-    /// A file has no name any more, and nobody has it open.
-    fn bury(&mut self, inode: u64) {
-        // Of any other one somebody may know another name, and wait for its bytes.
-        if self.own.remove(&inode).is_some() {
-            self.closing.remove(&inode);
-            self.lost.remove(&inode);
-            if self.gone.len() >= GONE_MAX {
-                self.gone.clear();
+    /// A file that nobody has open has one name fewer.
+    fn drop_link(&mut self, inode: u64, (now, step): (u64, u64)) {
+        match self.own.get_mut(&inode) {
+            // Somebody may know another name, and wait for its bytes.
+            None => self.note_common(inode, step),
+            Some(own) if own.attributes.nlink > 1 => {
+                own.attributes.nlink -= 1;
+                own.attributes.ctime_ns = now;
+                own.step = step;
             }
-            self.gone.insert(inode);
+            Some(_) => self.bury(inode),
         }
+    }
+
+    /// An own file has no name any more.
+    fn bury(&mut self, inode: u64) {
+        self.own.remove(&inode);
+        self.closing.remove(&inode);
+        self.linked.remove(&inode);
+        self.lost.remove(&inode);
+        if self.gone.len() >= GONE_MAX {
+            self.gone.clear();
+        }
+        self.gone.insert(inode);
     }
 
     fn add(&mut self, directory: u64, name: &[u8], named: Named, at: (u64, u64)) {
         self.name(directory, name, Some(named));
+        if named.kind != InodeKind::Directory as i32
+            && let Some(own) = self.own.get_mut(&named.inode)
+        {
+            own.directories.push(directory);
+        }
         self.change_directory(directory, at, |attributes| {
             attributes.size += 1;
             attributes.nlink += u32::from(named.kind == InodeKind::Directory as i32);
@@ -322,6 +385,11 @@ impl State {
         let Some(named) = self.name(directory, name, None) else {
             return;
         };
+        if let Some(Own { directories, .. }) = self.own.get_mut(&named.inode)
+            && let Some(at) = directories.iter().position(|&it| it == directory)
+        {
+            directories.swap_remove(at);
+        }
         self.change_directory(directory, at, |attributes| {
             attributes.size = attributes.size.saturating_sub(1);
             let links = u32::from(named.kind == InodeKind::Directory as i32);

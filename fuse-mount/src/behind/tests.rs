@@ -6,6 +6,7 @@ use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{Commit, RenameMode};
 use tokio::sync::oneshot::Receiver;
 
+use super::names::LINKS_MAX;
 use super::{Actor, Behind, Made, Moved, NAMES_MAX, Named, New, Untold, WORKED_IN_MAX};
 
 const SESSION: u64 = 7;
@@ -206,4 +207,71 @@ fn a_batch_is_halved_in_order_and_each_half_answers_for_its_own_steps() {
     assert!(late.try_recv().is_err());
     behind.told(rest);
     assert!(matches!(late.try_recv(), Ok(Ok(()))));
+}
+
+fn link(behind: &Behind, inode: u64, parent: u64, name: &str) -> Made {
+    behind.link(&Default::default(), inode, parent, name.as_bytes())
+}
+
+#[test]
+fn a_file_goes_with_its_last_name_however_it_loses_them() {
+    let behind = delegate(&[]);
+    let file = make(&behind, "a");
+    let links = || behind.attributes(file).map(|it| it.nlink);
+    for name in ["b", "c"] {
+        assert!(matches!(link(&behind, file, TOP, name), Made::Here(_)));
+    }
+    assert!(matches!(link(&behind, file, TOP, "c"), Made::Exists));
+    assert_eq!(links(), Some(3));
+    assert!(behind.close_soon(file, 0));
+    assert_eq!(behind.unlink(TOP, b"a", |_| false), Moved::Here(file));
+    make(&behind, "other");
+    let (from, to) = ((TOP, &b"other"[..]), (TOP, &b"b"[..]));
+    behind.rename(from, to, RenameMode::Replace, |_| false);
+    assert_eq!(links(), Some(1));
+    assert!(behind.is_closing(file) && !behind.is_gone(file));
+    assert_eq!(behind.unlink(TOP, b"c", |_| false), Moved::Here(file));
+    assert!(links().is_none() && behind.is_gone(file));
+}
+
+#[test]
+fn links_that_could_be_refused_are_left_to_the_cluster() {
+    let behind = delegate(&[("common", 50)]);
+    let (file, lost) = (make(&behind, "file"), make(&behind, "lost"));
+    assert!(behind.close_soon(lost, 0));
+    behind.closed(lost, Some(1));
+    let long = "x".repeat(256);
+    let left = [
+        (50, TOP, "a"),
+        (TOP, TOP, "a"),
+        (lost, TOP, "a"),
+        (file, TOP + 1, "a"),
+        (file, lost, "a"),
+        (file, TOP, long.as_str()),
+    ];
+    for (inode, parent, name) in left {
+        let made = link(&behind, inode, parent, name);
+        assert!(matches!(made, Made::Elsewhere), "{inode} in {parent}");
+    }
+    for count in 2..=LINKS_MAX {
+        let made = link(&behind, file, TOP, &count.to_string());
+        assert!(matches!(made, Made::Here(it) if it.nlink == count));
+    }
+    assert!(matches!(link(&behind, file, TOP, "a"), Made::Elsewhere));
+}
+
+#[test]
+fn a_link_knows_where_the_other_names_are_by_then() {
+    let behind = delegate(&[]);
+    for inode in TOP + 1..TOP + 4 {
+        assert!(behind.begin(TENURE, &directory(inode)));
+    }
+    let file = make(&behind, "a");
+    let (from, to) = ((TOP, &b"a"[..]), (TOP + 1, &b"a"[..]));
+    behind.rename(from, to, RenameMode::Replace, |_| false);
+    link(&behind, file, TOP + 2, "b");
+    behind.told(behind.take_batch().unwrap());
+    link(&behind, file, TOP + 3, "c");
+    let batch = behind.take_batch().unwrap();
+    assert_eq!(batch.sources(), [TOP + 1, TOP + 2].into());
 }

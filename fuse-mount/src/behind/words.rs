@@ -30,6 +30,10 @@ fn of(step: &Step) -> String {
             let (from, to) = (named(&rename.source), named(&rename.target));
             return format!("rename {from} to {to}");
         }
+        Some(OperationKind::Link(link)) => {
+            let (from, to) = (named(&link.source), named(&link.location));
+            return format!("link {from} as {to}");
+        }
         _ => return "another change".to_owned(),
     };
     format!("{what} {}", named(place))

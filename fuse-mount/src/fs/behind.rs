@@ -94,16 +94,6 @@ fn session_over(inode: u64) -> Error {
     }
 }
 
-/// Directories that names should have left with these steps.
-fn left_by(steps: &[Step]) -> Vec<InodeId> {
-    let kinds = steps.iter().filter_map(|step| step.operation.kind.as_ref());
-    let left = kinds.filter_map(|kind| match kind {
-        OperationKind::Rename(rename) => Some([&rename.source, &rename.target]),
-        _ => None,
-    });
-    left.flatten().map(|place| InodeId(place.inode)).collect()
-}
-
 /// While this lives there is somebody who tells.
 struct Working<'a>(&'a Behind);
 
@@ -204,8 +194,8 @@ impl MountedFs {
                 // Whatever was to leave a directory is still there, and nothing that was done after it may take it for gone.
                 // What is known here of it is wrong.
                 self.behind.want_back();
-                let left = left_by(&batch.steps);
-                self.give_back_names(batch.session, left).await;
+                let sources = batch.sources().into_iter().map(InodeId).collect();
+                self.give_back_names(batch.session, sources).await;
                 self.behind.failed(batch, &error);
                 return;
             }
@@ -315,8 +305,21 @@ impl MountedFs {
     async fn store_closed(&self) -> Outcome<()> {
         let mut closing = BTreeSet::from_iter(self.behind.closing());
         closing.extend(self.inodes.left());
-        let closing = stream::iter(closing);
-        let stored = closing.map(|inode| self.store(inode));
+        self.store_all(closing).await
+    }
+
+    /// Before a rename: the bytes of files that were published by a link are there. Git links its objects into place and then renames
+    /// a reference to them, which must not outlive them when this process dies.
+    pub(super) async fn store_linked(&self) -> Outcome<()> {
+        let linked = self.behind.linked();
+        if linked.is_empty() {
+            return Ok(());
+        }
+        self.in_time(Box::pin(self.store_all(linked))).await?
+    }
+
+    async fn store_all(&self, closed: BTreeSet<u64>) -> Outcome<()> {
+        let stored = stream::iter(closed).map(|inode| self.store(inode));
         // A file may be removed while its bytes are on their way, and that is no failure of whoever syncs another one. If a close
         // has promised bytes that are still wanted, `store` has counted their loss, and `wait_told` tells of it.
         let stored = stored.buffer_unordered(FILES_MAX).map(|one| match one {
@@ -655,6 +658,28 @@ impl MountedFs {
                 }
             }
         }
+    }
+
+    /// Gives an own inode another name in a delegated directory; `None` if that is not done here.
+    pub(super) async fn link_here(
+        &self,
+        inode: u64,
+        parent: u64,
+        name: &[u8],
+    ) -> Outcome<Option<Attributes>> {
+        while self.is_ours(parent, true).await? {
+            self.attributes_here(parent).await?;
+            match self.behind.link(&self.fs.asker(), inode, parent, name) {
+                Made::Here(linked) => {
+                    self.changed_here(parent, Some(inode));
+                    return Ok(Some(self.own_attributes(inode).unwrap_or(linked)));
+                }
+                Made::Exists => return Err(libc::EEXIST),
+                Made::Busy => {}
+                Made::NoNumber | Made::Elsewhere => break,
+            }
+        }
+        Ok(None)
     }
 
     /// What was answered before this is not kept by the kernel.

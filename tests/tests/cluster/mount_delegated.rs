@@ -224,6 +224,10 @@ async fn things_that_are_not_done_here_are_done_after_what_was() {
     let file = a.put(top, "file", "abc").await;
     let linked = mount.link(file, top, b"second").await.unwrap();
     assert_eq!((linked.inode, linked.nlink), (file, 2));
+    let common = fs.mkdir("/common", 0o755).await.unwrap().inode;
+    let linked = mount.link(file, common, b"third").await.unwrap();
+    assert_eq!((linked.inode, linked.nlink), (file, 3));
+    assert_eq!(fs.read_file("/common/third").await.unwrap(), "abc");
     mount
         .set_xattr(SUPERUSER, file, b"user.a", b"b", XattrMode::Set)
         .await
@@ -467,6 +471,79 @@ async fn many_things_are_told_in_few_entries() {
     assert!(tree_names(&fs, "/top").await.is_empty());
     let entries = fs.changed_index().max(before) - before;
     assert!(entries < 1000, "{entries} entries for 4,000 changes");
+}
+
+/// As git stores an object.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let a = Delegate::start(impatient(&cluster, Duration::from_secs(3)).await).await;
+    let mount = &a.mount;
+    let top = a.directory("top").await;
+    let twice = a.put(top, "one", "both").await;
+    mount.link(twice, top, b"two").await.unwrap();
+    mount.sync_names().await.unwrap();
+    // A link that waited for the cluster would wait for the file's bytes.
+    kill_datanodes(&mut cluster).await;
+    let file = a.put(top, "tmp", "object").await;
+    let linked = mount.link(file, top, b"final").await.unwrap();
+    assert_eq!((linked.inode, linked.nlink, linked.size), (file, 2, 6));
+    assert_eq!(mount.link(file, top, b"one").await, Err(libc::EEXIST));
+    mount.unlink(top, b"tmp").await.unwrap();
+    let here = mount.lookup(top, b"final").await.unwrap();
+    assert_eq!((here.nlink, here.size), (1, 6));
+    // What is renamed later may refer to it.
+    let renamed = mount.rename((top, b"one"), (top, b"ref"), RenameMode::Replace);
+    renamed.await.unwrap_err();
+    for index in 0..3 {
+        cluster.start_datanode(index).await.unwrap();
+        cluster.wait_registered(index).await.unwrap();
+    }
+    let renamed = mount.rename((top, b"one"), (top, b"ref"), RenameMode::Replace);
+    renamed.await.unwrap();
+    assert_eq!(fs.stat(InodeId(file)).await.unwrap().size, 6);
+    assert_eq!(tree_names(&fs, "/top").await, ["final", "ref", "two"]);
+    assert_eq!(fs.read_file("/top/final").await.unwrap(), "object");
+    let there = fs.stat("/top/final").await.unwrap();
+    assert_eq!((there.inode, there.nlink), (file, 1));
+    assert_eq!(
+        (there.mtime_ns, there.ctime_ns),
+        (here.mtime_ns, here.ctime_ns)
+    );
+    let there = fs.stat("/top/two").await.unwrap();
+    assert_eq!((there.inode, there.nlink), (twice, 2));
+    cluster.check(&fs).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_keeps_its_old_name_if_its_new_one_was_taken_while_the_mount_slept() {
+    let options = ClusterOptions {
+        namenodes: 1,
+        session_ttl: Duration::from_secs(3),
+        ..ClusterOptions::default()
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let config = ClusterConfig::new(cluster.addresses().to_vec(), Caller::default());
+    let sleeper = Sleeper::new().unwrap();
+    let begun = async move {
+        let a = Delegate::start(FileSystem::connect(config).await.unwrap()).await;
+        let (from, to) = (a.directory("from").await, a.directory("to").await);
+        let file = a.put(from, "file", "mine").await;
+        a.mount.sync_names().await.unwrap();
+        (a, from, to, file)
+    };
+    let (a, from, to, file) = sleeper.run(begun).await.unwrap();
+    let asleep = sleeper.sleep().await.unwrap();
+    a.mount.link(file, to, b"file").await.unwrap();
+    a.mount.unlink(from, b"file").await.unwrap();
+    fs.create("/to/file", 0o644, IfExists::Fail).await.unwrap();
+    drop(asleep);
+    assert_eq!(a.mount.sync_names().await, Err(libc::EIO));
+    assert_eq!(fs.read_file("/from/file").await.unwrap(), "mine");
+    assert_eq!(fs.read_file("/to/file").await.unwrap(), "");
+    cluster.check(&fs).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
