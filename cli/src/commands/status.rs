@@ -76,10 +76,11 @@ fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()> {
     print_counts(out, &status.counts)?;
     writeln!(out, "\nNamenodes")?;
     print_namenodes(out, &status.namenodes)?;
-    writeln!(out, "\nDatanodes")?;
     if status.datanodes.is_empty() {
-        return writeln!(out, "  none has ever registered");
+        return writeln!(out, "\nDatanodes\n  none has ever registered");
     }
+    // Right after a write the space is still that of before, under a verdict that counts the write.
+    writeln!(out, "\nDatanodes (space as of each one's last heartbeat)")?;
     print_datanodes(out, &status.datanodes)
 }
 

@@ -173,12 +173,14 @@ fn nothing_needs_to_be_configured() {
         return;
     }
     let recipes = recipes("A quick tour");
-    let written = recipes.iter().find(|(it, _)| it == "dfs up --dir ~/cairn");
+    let written = recipes
+        .iter()
+        .find(|(it, _)| it == "dfs up --dir ~/cairn-data");
     let (_, written) = written.expect("the README starts a cluster");
     let own = directory.display().to_string();
     let told: Vec<String> = said
         .iter()
-        .map(|line| without_numbers(&line.replace(&own, "/root/cairn")))
+        .map(|line| without_numbers(&line.replace(&own, "/root/cairn-data")))
         .collect();
     let written: Vec<String> = written.iter().map(|it| without_numbers(it)).collect();
 
