@@ -25,6 +25,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cairn_client::{Error, Tenure};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 use cairn_protocol::messages::operation::{OperationKind, ReadNote, SetAttributes, Step};
 use tokio::sync::{Notify, oneshot, watch};
@@ -96,7 +97,7 @@ struct Waiting {
     number: u64,
     step: Step,
     told: Option<Teller>,
-    /// Directories with a name that a program may take away because this step has given the file another one.
+    /// Directories in which later steps count on this one: that a name is free, or that a file has another one.
     sources: Vec<u64>,
 }
 
@@ -156,8 +157,10 @@ struct State {
     closing: BTreeMap<u64, u64>,
     /// Those of them that nobody has begun to store.
     closed: BTreeSet<u64>,
-    /// Those of them that got another name here since they were closed.
+    /// Those of them that got another name here.
     linked: BTreeSet<u64>,
+    /// Such files whose bytes were lost, until a rename has heard of it.
+    linked_lost: BTreeSet<u64>,
     /// Closed files whose bytes may be lost: none of them takes the place of another one before somebody has heard of that.
     lost: BTreeSet<u64>,
     /// Directories that may be delegated to this session without being known here: to be given back.
@@ -213,11 +216,15 @@ impl Batch {
         self.waiting.first().is_some_and(|it| it.told.is_some())
     }
 
-    /// Directories in which no name may be taken away any more if these steps are refused: it may be the last one of a file that
-    /// has not got its new one.
-    pub(crate) fn sources(&self) -> BTreeSet<u64> {
-        let sources = self.waiting.iter().flat_map(|it| &it.sources);
-        sources.copied().collect()
+    /// Directories in which no name may be taken away any more if these steps are refused so: it may be the last one of a file that
+    /// has not got its new one, or mean another file than was thought.
+    pub(crate) fn sources(&self, refusal: ErrorCode) -> BTreeSet<u64> {
+        let is_as_wanted = |it: &Waiting| {
+            let unlinks = matches!(it.step.operation.kind, Some(OperationKind::Unlink(_)));
+            unlinks && refusal == ErrorCode::NotFound
+        };
+        let missed = self.waiting.iter().filter(|it| !is_as_wanted(it));
+        missed.flat_map(|it| &it.sources).copied().collect()
     }
 
     /// Keeps the first half of the steps.
@@ -469,6 +476,10 @@ impl Behind {
         if soon {
             state.closing.entry(inode).or_insert(losses);
             state.closed.insert(inode);
+            let own = state.own.get(&inode);
+            if own.is_some_and(|own| own.attributes.nlink > 1) {
+                state.linked.insert(inode);
+            }
             drop(state);
             self.work.notify_one();
         }
@@ -497,7 +508,12 @@ impl Behind {
         self.lock().closing.keys().copied().collect()
     }
 
-    /// Those of them that were linked since.
+    /// True, once, if bytes of a linked file were lost.
+    pub(crate) fn take_linked_lost(&self) -> bool {
+        !std::mem::take(&mut self.lock().linked_lost).is_empty()
+    }
+
+    /// Files that were linked here, and closed before their bytes were stored.
     pub(crate) fn linked(&self) -> BTreeSet<u64> {
         self.lock().linked.clone()
     }
@@ -517,8 +533,11 @@ impl Behind {
     pub(crate) fn closed(&self, inode: u64, losses: Option<u64>) {
         let mut state = self.lock();
         let before = state.closing.remove(&inode);
-        state.linked.remove(&inode);
+        let is_linked = state.linked.remove(&inode);
         if before.is_some() && losses.is_some() && before != losses {
+            if is_linked && state.linked_lost.len() < LOST_MAX {
+                state.linked_lost.insert(inode);
+            }
             state.failures += 1;
             state.harmed.insert(inode);
             if state.lost.len() >= LOST_MAX {
@@ -1032,7 +1051,7 @@ impl State {
         number
     }
 
-    /// A step that gives a file a new name; see [`Batch::sources`].
+    /// A step that changes the names of a file; see [`Batch::sources`].
     fn push_naming(&mut self, operation: OperationKind, at_ns: u64, sources: Vec<u64>) -> u64 {
         let number = self.push(operation, 0, at_ns, None, None);
         if let Some(waiting) = self.waiting.back_mut() {

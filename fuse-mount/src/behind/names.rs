@@ -205,7 +205,7 @@ impl Behind {
         let location = location(parent, name);
         let now = state.now();
         let unlink = OperationKind::Unlink(Unlink { location });
-        let step = state.push(unlink, 0, now, None, None);
+        let step = state.push_naming(unlink, now, vec![parent]);
         state.remove(parent, name, (now, step));
         state.drop_link(named.inode, (now, step));
         drop(state);
@@ -361,6 +361,7 @@ impl State {
         self.own.remove(&inode);
         self.closing.remove(&inode);
         self.linked.remove(&inode);
+        self.linked_lost.remove(&inode);
         self.lost.remove(&inode);
         if self.gone.len() >= GONE_MAX {
             self.gone.clear();

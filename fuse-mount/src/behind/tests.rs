@@ -273,5 +273,33 @@ fn a_link_knows_where_the_other_names_are_by_then() {
     behind.told(behind.take_batch().unwrap());
     link(&behind, file, TOP + 3, "c");
     let batch = behind.take_batch().unwrap();
-    assert_eq!(batch.sources(), [TOP + 1, TOP + 2].into());
+    let sources = batch.sources(ErrorCode::AlreadyExists);
+    assert_eq!(sources, [TOP + 1, TOP + 2].into());
+}
+
+#[test]
+fn nothing_counts_on_a_name_being_free_that_could_not_be_removed() {
+    let behind = delegate(&[("a", 50)]);
+    behind.unlink(TOP, b"a", |_| false);
+    let batch = behind.take_batch().unwrap();
+    assert_eq!(batch.sources(ErrorCode::PreconditionFailed), [TOP].into());
+    assert!(batch.sources(ErrorCode::NotFound).is_empty());
+}
+
+#[test]
+fn linked_files_are_known_until_they_are_stored_and_their_loss_until_it_is_heard() {
+    let behind = delegate(&[]);
+    let [early, late, plain] = ["early", "late", "plain"].map(|name| make(&behind, name));
+    link(&behind, early, TOP, "before its close");
+    for file in [early, late, plain] {
+        assert!(behind.close_soon(file, 0));
+    }
+    link(&behind, late, TOP, "after its close");
+    assert_eq!(behind.linked(), [early, late].into());
+    behind.closed(early, Some(0));
+    behind.closed(plain, Some(1));
+    assert!(!behind.take_linked_lost());
+    behind.closed(late, Some(1));
+    assert!(behind.linked().is_empty());
+    assert!(behind.take_linked_lost() && !behind.take_linked_lost());
 }

@@ -194,7 +194,7 @@ impl MountedFs {
                 // Whatever was to leave a directory is still there, and nothing that was done after it may take it for gone.
                 // What is known here of it is wrong.
                 self.behind.want_back();
-                let sources = batch.sources().into_iter().map(InodeId).collect();
+                let sources = batch.sources(code).into_iter().map(InodeId).collect();
                 self.give_back_names(batch.session, sources).await;
                 self.behind.failed(batch, &error);
                 return;
@@ -309,13 +309,17 @@ impl MountedFs {
     }
 
     /// Before a rename: the bytes of files that were published by a link are there. Git links its objects into place and then renames
-    /// a reference to them, which must not outlive them when this process dies.
+    /// a reference to them, which must not outlive them when this process dies. Fails if they cannot be stored, or, once, if they were lost.
     pub(super) async fn store_linked(&self) -> Outcome<()> {
         let linked = self.behind.linked();
-        if linked.is_empty() {
-            return Ok(());
+        let stored = match linked.is_empty() {
+            true => Ok(()),
+            false => self.in_time(Box::pin(self.store_all(linked))).await?,
+        };
+        match self.behind.take_linked_lost() {
+            true => stored.and(Err(libc::EIO)),
+            false => stored,
         }
-        self.in_time(Box::pin(self.store_all(linked))).await?
     }
 
     async fn store_all(&self, closed: BTreeSet<u64>) -> Outcome<()> {

@@ -96,13 +96,7 @@ pub(super) fn check_late(
     ctx: &Context,
     step: &OperationKind,
 ) -> Result<(), OpError> {
-    let places: [Option<&Location>; 2] = match step {
-        OperationKind::Unlink(unlink) => [Some(&unlink.location), None],
-        OperationKind::Rmdir(rmdir) => [Some(&rmdir.location), None],
-        OperationKind::Rename(rename) => [Some(&rename.source), Some(&rename.target)],
-        _ => return Ok(()),
-    };
-    for place in places.into_iter().flatten() {
+    for place in names_taken(step) {
         if place.inode == 0 {
             // By its path, as it is for everybody.
             continue;
@@ -128,22 +122,33 @@ pub(super) fn check_late_link(
     step: &OperationKind,
 ) -> Result<(), OpError> {
     let done_ms = ctx.stamp.at_ns / 1_000_000;
-    let place = match step {
-        _ if session.silenced_ms <= done_ms => return Ok(()),
-        OperationKind::Unlink(unlink) => &unlink.location,
-        OperationKind::Rename(rename) => &rename.target,
-        _ => return Ok(()),
-    };
-    let Some(dirent) = store::dirent::get(read, InodeId(place.inode), &place.path)? else {
+    if session.silenced_ms <= done_ms {
         return Ok(());
-    };
-    let id = InodeId(dirent.inode);
-    match store::inode::get(read, id)? {
-        Some(file) if !inode::is_directory(&file) && (file.nlink > 1 || file.has_lost_name) => {
-            check_late_bytes(read, ctx, done_ms, (id, &file))
-        }
-        _ => Ok(()),
     }
+    for place in names_taken(step) {
+        let Some(dirent) = store::dirent::get(read, InodeId(place.inode), &place.path)? else {
+            continue;
+        };
+        let id = InodeId(dirent.inode);
+        if let Some(file) = store::inode::get(read, id)?
+            && !inode::is_directory(&file)
+            && (file.nlink > 1 || file.has_lost_name)
+        {
+            check_late_bytes(read, ctx, done_ms, (id, &file))?;
+        }
+    }
+    Ok(())
+}
+
+/// The names that a step removes, moves or replaces.
+fn names_taken(step: &OperationKind) -> impl Iterator<Item = &Location> {
+    let places = match step {
+        OperationKind::Unlink(unlink) => [Some(&unlink.location), None],
+        OperationKind::Rmdir(rmdir) => [Some(&rmdir.location), None],
+        OperationKind::Rename(rename) => [Some(&rename.source), Some(&rename.target)],
+        _ => [None, None],
+    };
+    places.into_iter().flatten()
 }
 
 /// Fails if what is in a directory, or the directory as such, is another session's business. Anything but a directory passes.

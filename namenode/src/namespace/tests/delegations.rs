@@ -515,7 +515,7 @@ fn what_others_write_into_a_file_is_not_removed_by_a_client_that_was_silent_then
 
 #[test]
 fn nor_is_it_if_the_file_was_named_last_in_another_directory() {
-    for others_write in [false, true] {
+    for (others_write, moves) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut delegating = Delegating::new();
         let link = OperationKind::Link(Link {
             source: at("/d/file"),
@@ -530,11 +530,19 @@ fn nor_is_it_if_the_file_was_named_last_in_another_directory() {
         if others_write {
             delegating.send(B, write(delegating.file, 0)).unwrap();
         }
-        let location = Location::entry(InodeId(delegating.directory), "file");
-        let remove = step(OperationKind::Unlink(Unlink { location }), 0, done_ns);
-        let refusal = delegating.write_behind(vec![remove]).err();
+        let entry = |name: &str| Location::entry(InodeId(delegating.directory), name);
+        let (location, source, target) = (entry("file"), entry("file"), entry("moved"));
+        let taken = match moves {
+            true => OperationKind::Rename(Rename {
+                source,
+                target,
+                mode: RenameMode::Replace as i32,
+            }),
+            false => OperationKind::Unlink(Unlink { location }),
+        };
+        let refusal = delegating.write_behind(vec![step(taken, 0, done_ns)]).err();
         let expected = others_write.then_some(ErrorCode::PreconditionFailed);
-        assert_eq!(refusal, expected);
+        assert_eq!(refusal, expected, "moves: {moves}");
     }
 }
 
