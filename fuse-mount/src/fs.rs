@@ -8,6 +8,7 @@ mod behind;
 mod data;
 mod keeper;
 mod locks;
+mod maps;
 mod reads;
 mod shared_memory;
 mod stat_ahead;
@@ -31,6 +32,8 @@ use tokio::time::{Instant, timeout};
 
 pub use self::locks::LockCall;
 use self::locks::Locks;
+use self::maps::Openers;
+use self::shared_memory::SharedMemory;
 use self::stat_ahead::StatAhead;
 use crate::behind::{Behind, Condition, Made, Moved, Named, New};
 use crate::caches::{Forgotten, KernelCaches};
@@ -79,6 +82,8 @@ pub struct MountedFs {
     /// The listener to changes says here that a directory which the kernel knows may have another name.
     pub(crate) directory_moved: tokio::sync::Notify,
     locks: Locks,
+    shared_memory: SharedMemory,
+    pub(crate) openers: Openers,
     last_handle: AtomicU64,
     pub(crate) caches: KernelCaches,
     pub(crate) told: Told,
@@ -148,6 +153,8 @@ impl MountedFs {
             directory_moved: tokio::sync::Notify::new(),
             caches,
             locks: Locks::default(),
+            shared_memory: SharedMemory::default(),
+            openers: Openers::default(),
             last_handle: AtomicU64::new(0),
             told: Told::new(keep),
             sizes: Sizes::default(),

@@ -141,7 +141,11 @@ impl Adapter {
     ) {
         let fs = self.fs.clone();
         let (asked, handle) = (fs.told.asked(), new_handle(&fs, flags));
+        let thread = Thread(request.pid());
         self.answer(request, reply, make, move |reply, (attributes, name)| {
+            if is_writable(handle) {
+                fs.openers.note(attributes.inode, handle.0, thread);
+            }
             let answer = fs.told.answer_change(asked);
             let name = name.as_ref().map(|(parent, name)| (*parent, &name[..]));
             reply_created(reply, &fs, &answer, (handle, flags), &attributes, name);
@@ -536,9 +540,13 @@ impl Filesystem for Adapter {
         reply: ReplyOpen,
     ) {
         let (fs, handle) = (self.fs.clone(), new_handle(&self.fs, flags.0));
+        let thread = Thread(request.pid());
         let work = async move {
             let unchanged = fs.open(inode.0).await?;
             fs.opened_as(inode.0, handle.0);
+            if is_writable(handle) {
+                fs.openers.note(inode.0, handle.0, thread);
+            }
             if unchanged && flags.0 & libc::O_ACCMODE != libc::O_WRONLY {
                 fs.note_read_in_cache(inode.0);
             }
@@ -590,6 +598,9 @@ impl Filesystem for Adapter {
         let length = data.len() as u32;
         // Pages of a memory map go where they were, however the file was opened.
         let from_cache = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        if from_cache {
+            fs.openers.note_mapped(inode.0, handle.0);
+        }
         let append = flags.0 & libc::O_APPEND != 0 && !from_cache;
         let drop_set_ids = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let direct = bypasses_cache(handle);
@@ -602,6 +613,9 @@ impl Filesystem for Adapter {
                 }
                 (true, false) => {
                     Box::pin(fs.append_cached(inode.0, offset, bytes, drop_set_ids)).await?
+                }
+                (false, true) if !from_cache => {
+                    Box::pin(fs.write_uncached(inode.0, offset, bytes, drop_set_ids)).await?;
                 }
                 (false, _) => fs.write(inode.0, offset, bytes, drop_set_ids).await?,
             }

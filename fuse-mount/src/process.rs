@@ -1,7 +1,9 @@
-//! The thread behind a request, as `/proc` shows it. Two things cannot be had from the kernel's requests: whether a whole file is
-//! locked by `flock` or by `fcntl`, and that somebody who waits has got a signal.
+//! The thread behind a request, as `/proc` shows it. Three things cannot be had from the kernel's requests: whether a whole file is
+//! locked by `flock` or by `fcntl`, that somebody who waits has got a signal, and whether a file is mapped.
 
+use std::fs::File;
 use std::future::pending;
+use std::io::Read;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -17,9 +19,11 @@ const ASLEEP_LOOKS: u32 = 50;
 const ASLEEP_LOOK: Duration = Duration::from_millis(1);
 /// `flock` of 32-bit programs on x86.
 const SYS_FLOCK_32: i64 = 143;
+/// So much is read of the list of a process's maps: some thousands of them, in as many microseconds.
+const MAPS_BYTES_MAX: usize = 512 << 10;
 
 /// A thread's number in the mount's own view; 0 if it has none there.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Thread(pub u32);
 
 impl Thread {
@@ -40,6 +44,16 @@ impl Thread {
             sleep(ASLEEP_LOOK).await;
         }
         None
+    }
+
+    /// False if its process is seen to have no shared map of an inode with this number. Blocks while the process changes its maps, for which
+    /// it may wait for this mount.
+    pub(crate) fn may_have_mapped(self, inode: u64) -> bool {
+        let mut maps = Vec::with_capacity(32 << 10);
+        let read = File::open(format!("/proc/{}/maps", self.0))
+            .and_then(|file| file.take(MAPS_BYTES_MAX as u64).read_to_end(&mut maps));
+        // The list of a thread that has ended is empty, whatever the others do.
+        !matches!(read, Ok(1..MAPS_BYTES_MAX)) || has_shared_map(&maps, inode)
     }
 
     /// Returns when a signal waits for it that it does not block. Never, if it cannot be seen. Cancel-safe.
@@ -139,6 +153,16 @@ fn is_killed(stat: &str) -> bool {
     is_exiting && field(52).is_some_and(|code| code & 0x7f != 0)
 }
 
+/// Lines of proc_pid_maps(5): range, rights, offset, device, inode, path. A map that can only be read may have been writable before.
+fn has_shared_map(maps: &[u8], inode: u64) -> bool {
+    let inode = inode.to_string();
+    maps.split(|&byte| byte == b'\n').any(|line| {
+        let mut fields = line.split(|&byte| byte == b' ');
+        fields.nth(1).is_some_and(|rights| rights.ends_with(b"s"))
+            && fields.nth(2) == Some(inode.as_bytes())
+    })
+}
+
 /// The number of the system call in which a thread sleeps.
 fn parse_syscall(line: &str) -> Option<i64> {
     line.split_whitespace().next()?.parse().ok()
@@ -146,7 +170,7 @@ fn parse_syscall(line: &str) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Signals, Thread, is_killed, parse_syscall};
+    use super::{Signals, Thread, has_shared_map, is_killed, parse_syscall};
 
     #[test]
     fn the_system_call_is_the_first_number() {
@@ -205,6 +229,17 @@ mod tests {
         assert!(!is_killed(""));
         let own = std::fs::read_to_string("/proc/self/stat").unwrap();
         assert!(!is_killed(&own) && own.split_whitespace().count() >= 52);
+    }
+
+    #[test]
+    fn only_a_shared_map_of_the_inode_counts() {
+        let maps = b"7f00-7f10 rw-p 00000000 00:2f 41        /mnt/private\n\
+            7f10-7f20 r--s 00001000 00:2f 42        /mnt/\xff 43\n\
+            7f20-7f30 rw-s 00000000 00:2f 440 /mnt/other (deleted)\n";
+        let found = [41, 42, 43, 44, 440].map(|inode| has_shared_map(maps, inode));
+        assert_eq!(found, [false, true, false, false, true]);
+        assert!(!Thread(std::process::id()).may_have_mapped(u64::MAX));
+        assert!(Thread(0).may_have_mapped(u64::MAX));
     }
 
     #[test]

@@ -100,8 +100,8 @@ pub(crate) struct Told {
     directories: Mutex<Directories>,
     /// Changes up to this entry of the log have reached the kernel; `None` while nothing is heard.
     reached: watch::Sender<Option<u64>>,
-    /// Something was heard, now or before.
-    has_heard: AtomicBool,
+    /// How often changes have begun to be heard.
+    hearings: AtomicU64,
     /// What the kernel was told within [`SETTLING`] before nothing was heard any more. Taken alone or after `told`.
     lost_lately: Mutex<Vec<Key>>,
     /// Changes of our own may happen that we were not told of.
@@ -186,7 +186,7 @@ impl Told {
             told: Mutex::default(),
             directories: Mutex::default(),
             reached: watch::Sender::new(None),
-            has_heard: AtomicBool::new(false),
+            hearings: AtomicU64::new(0),
             lost_lately: Mutex::default(),
             doubted: AtomicBool::new(false),
             mistaken: AtomicBool::new(false),
@@ -325,7 +325,7 @@ impl Told {
     pub(crate) fn hear(&self, index: u64) {
         let mut gate = self.change();
         gate.live = true;
-        self.has_heard.store(true, Ordering::SeqCst);
+        self.hearings.fetch_add(1, Ordering::SeqCst);
         self.step(&mut gate);
         gate.floor = gate.noted;
         self.reached.send_replace(Some(index));
@@ -357,7 +357,7 @@ impl Told {
     /// otherwise the kernel has nothing that it could keep.
     pub(crate) fn note_unheard(&self, inode: u64) -> bool {
         self.note(&[Key::attributes(inode)]);
-        self.has_heard.load(Ordering::SeqCst)
+        self.hearings.load(Ordering::SeqCst) > 0
     }
 
     /// What the kernel may know of the names in a directory.
@@ -415,6 +415,11 @@ impl Told {
     /// True while changes are heard of.
     pub(crate) fn hears(&self) -> bool {
         self.reached.borrow().is_some()
+    }
+
+    /// A number that stays the same for as long as no change is missed; `None` while some may be.
+    pub(crate) fn hearing(&self) -> Option<u64> {
+        (self.hears() && !self.is_doubted()).then(|| self.hearings.load(Ordering::SeqCst))
     }
 
     /// The kernel has been told of all changes up to this entry of the log.

@@ -264,6 +264,19 @@ impl MountedFs {
         taken
     }
 
+    /// The same through a handle that bypasses the kernel's cache, whose `O_APPEND` was cleared: other handles may have the old bytes there.
+    pub(crate) async fn write_uncached(
+        &self,
+        inode: u64,
+        offset: u64,
+        bytes: Bytes,
+        drop_set_ids: bool,
+    ) -> Outcome<()> {
+        self.write(inode, offset, bytes, drop_set_ids).await?;
+        self.caches.forget_pages(inode, offset).await;
+        Ok(())
+    }
+
     async fn take_over(
         &self,
         inode: u64,

@@ -5,6 +5,7 @@
 //! an open file ends what belongs to it alone (`flock`, `F_OFD_SETLK`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -46,10 +47,18 @@ struct State {
     /// Held by whoever is granted locks for an owner or releases all of them, and never while somebody waits for a lock of others;
     /// here while anybody has one. So what an owner left is released before it is granted anything anew, and not after.
     turns: BTreeMap<(u64, Owner), Arc<tokio::sync::Mutex<()>>>,
-    /// Version of each file when the kernel last forgot its pages for a lock.
-    versions: BTreeMap<u64, u64>,
+    /// When the kernel's pages of each file were last known to be right, for a lock.
+    checked: BTreeMap<u64, Checked>,
     /// When somebody was last told that memory cannot be shared.
     warned_at: Option<Instant>,
+}
+
+/// A moment at which the kernel had no pages of a file that were out of date.
+#[derive(Clone, Copy, Debug)]
+struct Checked {
+    version: u64,
+    /// Since before that, changes of others are heard; see `Told::hearing`.
+    hearing: Option<u64>,
 }
 
 /// A lock as a program asks for it. Offsets are the kernel's: the last byte is included.
@@ -111,7 +120,7 @@ impl Locks {
         }
     }
 
-    fn note(&self, call: &LockCall, space: LockSpace) {
+    pub(super) fn note(&self, call: &LockCall, space: LockSpace) {
         let mut state = self.lock();
         let owners = state.owners.entry(call.inode).or_default();
         owners.insert((space, call.owner), call.handle);
@@ -190,9 +199,11 @@ impl Locks {
         may
     }
 
-    /// Whether anybody on this mount may hold something on a file.
-    pub(super) fn is_locked(&self, inode: u64) -> bool {
-        self.lock().owners.contains_key(&inode)
+    /// Whether an owner may hold `fcntl` locks on a file.
+    pub(super) fn may_hold(&self, inode: u64, owner: u64) -> bool {
+        let state = self.lock();
+        let owners = state.owners.get(&inode);
+        owners.is_some_and(|owners| owners.contains_key(&(LockSpace::Posix, owner)))
     }
 
     pub(super) fn turn(&self, inode: u64, owner: Owner) -> Arc<tokio::sync::Mutex<()>> {
@@ -201,17 +212,20 @@ impl Locks {
         state.turns.entry((inode, owner)).or_default().clone()
     }
 
-    /// True if the kernel may have pages from before this version.
-    fn is_new(&self, inode: u64, version: u64) -> bool {
-        self.lock().versions.get(&inode) != Some(&version)
+    /// True if the kernel's pages are still right: nobody has changed the file, or it was told of all that others did. Its own
+    /// writes went through them.
+    fn has_right_pages(&self, inode: u64, now: Checked) -> bool {
+        self.lock().checked.get(&inode).is_some_and(|then| {
+            then.version == now.version || (now.hearing.is_some() && then.hearing == now.hearing)
+        })
     }
 
-    fn forgot(&self, inode: u64, version: u64) {
+    fn note_checked(&self, inode: u64, now: Checked) {
         let mut state = self.lock();
-        if state.versions.len() >= VERSIONS_MAX {
-            state.versions.clear();
+        if state.checked.len() >= VERSIONS_MAX {
+            state.checked.clear();
         }
-        state.versions.insert(inode, version);
+        state.checked.insert(inode, now);
     }
 
     /// Ends every wait.
@@ -242,20 +256,24 @@ impl MountedFs {
     pub async fn set_lock(&self, call: LockCall, thread: Thread, waits: bool) -> Outcome<()> {
         self.let_common(call.inode).await?;
         let space = self.lock_space(&call, thread).await;
+        if space == LockSpace::Posix && self.set_slots(&call, thread, waits).await? {
+            return Ok(());
+        }
         let request = call.request(space);
         let wrote = self.locks.is_writer(call.inode, &request);
-        match call.mode {
-            LockMode::Unlocked => return self.unlock(&call, request, wrote).await,
-            LockMode::Read if wrote => self.publish(call.inode, wrote).await?,
-            LockMode::Read | LockMode::Write => {}
+        if call.mode == LockMode::Unlocked || (call.mode == LockMode::Read && wrote) {
+            if wrote {
+                self.hear_maps(call.inode, space, thread).await?;
+            }
+            // Before others can have the lock: they see what was written under it, and nothing of it comes later.
+            self.flush_wholly(call.inode).await?;
+        }
+        if call.mode == LockMode::Unlocked {
+            return self.unlock(&call, request, wrote).await;
         }
         if waits {
-            tokio::select! {
-                biased;
-                () = self.locks.ended.cancelled() => return Err(libc::EINTR),
-                locked = self.wait_for_grant(&call, request) => locked?,
-                () = thread.signalled() => return Err(libc::EINTR),
-            }
+            let granted = self.wait_for_grant(&call, request);
+            self.until_signalled(thread, granted).await??;
         } else if !self.grant(&call, request).await? {
             return Err(libc::EAGAIN);
         }
@@ -270,8 +288,21 @@ impl MountedFs {
         Ok(())
     }
 
+    /// Waits for a lock, unless the thread gets a signal or the mount ends.
+    pub(super) async fn until_signalled<T>(
+        &self,
+        thread: Thread,
+        wait: impl Future<Output = T>,
+    ) -> Outcome<T> {
+        tokio::select! {
+            biased;
+            () = self.locks.ended.cancelled() => Err(libc::EINTR),
+            done = wait => Ok(done),
+            () = thread.signalled() => Err(libc::EINTR),
+        }
+    }
+
     async fn unlock(&self, call: &LockCall, request: LockRequest, wrote: bool) -> Outcome<()> {
-        self.publish(call.inode, wrote).await?;
         // Before it is sent: another thread of the owner may be granted a lock right after it.
         self.locks.forget_writer(call.inode, &request);
         let unlocked = self.fs.unlock(InodeId(call.inode), request).await;
@@ -281,14 +312,19 @@ impl MountedFs {
         unlocked.map_err(number)
     }
 
-    /// Before others can have a lock: they see what was written under it, and nothing of it comes later. With `maps` also what was
-    /// written to memory maps, which costs the file its cached pages.
-    async fn publish(&self, inode: u64, maps: bool) -> Outcome<()> {
-        if maps && !self.is_shared_memory(inode) {
-            self.in_time(self.write_back(inode, 0, i64::MAX as u64))
-                .await??;
+    /// Has the kernel tell what was written to maps under a lock, which costs the file its cached pages.
+    async fn hear_maps(&self, inode: u64, space: LockSpace, thread: Thread) -> Outcome<()> {
+        if self.is_shared_memory(inode) {
+            return Ok(());
         }
-        self.flush_wholly(inode).await
+        let heard = async {
+            // An `flock` is handed down to children, of which nothing is known here.
+            if space == LockSpace::Posix && !self.may_be_mapped(inode, thread).await {
+                return Ok(());
+            }
+            self.write_back(inode, 0, i64::MAX as u64).await
+        };
+        self.in_time(heard).await?
     }
 
     /// Locks if nothing forbids it; false if something does. Cancel-safe.
@@ -329,12 +365,17 @@ impl MountedFs {
 
     /// A lock was granted: nothing that is older is read under it, here or anywhere else.
     async fn see_newest(&self, inode: u64) -> Outcome<()> {
+        let hearing = self.told.hearing();
         let attributes = self.ask(InodeId(inode).into()).await?;
-        self.hear_changes().await;
-        if self.locks.is_new(inode, attributes.version) {
+        let reached = self.hear_changes().await;
+        let now = Checked {
+            version: attributes.version,
+            hearing: hearing.filter(|_| reached && hearing == self.told.hearing()),
+        };
+        if !self.locks.has_right_pages(inode, now) {
             self.caches.forget_pages(inode, 0).await;
-            self.locks.forgot(inode, attributes.version);
         }
+        self.locks.note_checked(inode, now);
         if attributes.kind == InodeKind::File as i32 {
             self.show_size(&attributes).await;
             self.sizes.expect_question(inode);
@@ -345,6 +386,9 @@ impl MountedFs {
     /// A lock that is in the way of this one, if any is. Its process is told if it is one of this mount's.
     pub async fn get_lock(&self, call: LockCall) -> Outcome<Option<LockHolder>> {
         self.let_common(call.inode).await?;
+        if let Some(found) = self.shared_memory.test(&call) {
+            return Ok(found);
+        }
         let request = call.request(LockSpace::Posix);
         let found = self.fs.test_lock(InodeId(call.inode), request).await;
         let mut found = found.map_err(number)?;
@@ -394,6 +438,12 @@ impl MountedFs {
 
     /// The keeper tries again what does not work: without it nobody could write the file for as long as this mount lives.
     async fn release_owners(&self, inode: u64, owners: Vec<Owner>) {
+        for &(_, owner) in owners
+            .iter()
+            .filter(|(space, _)| *space == LockSpace::Posix)
+        {
+            self.shared_memory.release(inode, owner);
+        }
         for owner in owners {
             if let Err(errno) = Box::pin(self.release_owner(inode, owner)).await {
                 tracing::warn!(inode, errno, "locks are not released yet");
@@ -424,6 +474,7 @@ impl MountedFs {
 
     /// An open file is closed for good, and what was locked through it and is not unlocked yet goes.
     pub async fn release_for(&self, inode: u64, handle: u64) -> Outcome<()> {
+        self.openers.forget(inode, handle);
         if self.store_soon(inode) {
             self.inodes.close_as(handle);
             self.let_close(inode).await;
@@ -449,5 +500,24 @@ impl MountedFs {
     /// Ends the waits of programs that are gone with the kernel's mount.
     pub fn stop_waiting(&self) {
         self.locks.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Checked, Locks};
+
+    #[test]
+    fn pages_of_another_version_are_right_only_if_no_change_was_missed() {
+        let at = |version, hearing| Checked { version, hearing };
+        let locks = Locks::default();
+        assert!(!locks.has_right_pages(7, at(10, Some(1))), "never checked");
+        locks.note_checked(7, at(10, Some(1)));
+        assert!(locks.has_right_pages(7, at(10, None)));
+        assert!(locks.has_right_pages(7, at(11, Some(1))));
+        assert!(!locks.has_right_pages(7, at(11, Some(2))));
+        assert!(!locks.has_right_pages(7, at(11, None)));
+        locks.note_checked(7, at(11, None));
+        assert!(!locks.has_right_pages(7, at(12, None)));
     }
 }

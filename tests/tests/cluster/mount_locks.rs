@@ -410,3 +410,104 @@ async fn a_lock_that_is_granted_is_held_whatever_fails_after_it() {
     timeout(PATIENCE, granted_and_gone).await.unwrap();
     assert_eq!(locking.await, Ok(()));
 }
+
+/// As the first user of a database with a write-ahead log does with its shared memory.
+async fn open_as_sqlite(mount: &MountedFs, inode: u64, owner: u64) -> Result<(), i32> {
+    try_lock(mount, call(inode, owner, LockMode::Write, (128, 128))).await?;
+    mount.write(inode, 0, "\0\0\0".into(), false).await?;
+    try_lock(mount, call(inode, owner, LockMode::Read, (128, 128))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_slots_of_shared_memory_are_granted_by_the_mount_that_has_it() {
+    let mut at = setting().await;
+    let (here, there, inode) = (&at.here, &at.there, at.inode);
+    let slots = |owner, mode, first, last| call(inode, owner, mode, (first, last));
+    let (read, write, unlocked) = (LockMode::Read, LockMode::Write, LockMode::Unlocked);
+    let (busy, end) = (Err(libc::EAGAIN), i64::MAX as u64);
+    open_as_sqlite(here, inode, 1).await.unwrap();
+    let asked = at.fs.changes_made();
+    try_lock(here, slots(1, read, 123, 124)).await.unwrap();
+    try_lock(here, slots(2, read, 124, 124)).await.unwrap();
+    assert_eq!(try_lock(here, slots(2, write, 121, 123)).await, busy);
+    try_lock(here, slots(1, write, 120, 123)).await.unwrap();
+    assert_eq!(try_lock(here, slots(2, read, 121, 121)).await, busy);
+    assert_eq!(try_lock(here, slots(1, write, 124, 124)).await, busy);
+    let found = here.get_lock(slots(2, read, 122, 127)).await.unwrap();
+    assert_eq!(
+        found.map(|it| (it.start, it.mode(), it.pid)),
+        Some((122, write, 7))
+    );
+    assert_eq!(here.get_lock(slots(2, read, 124, 127)).await, Ok(None));
+    // Whoever waits is let through by an unlock, a weaker lock, an unlock of everything, and a close.
+    let mut waiting = Box::pin(here.set_lock(slots(2, write, 120, 120), NOBODY, true));
+    assert!(poll!(&mut waiting).is_pending());
+    try_lock(here, slots(1, unlocked, 120, 120)).await.unwrap();
+    waiting.await.unwrap();
+    let mut waiting = Box::pin(here.set_lock(slots(2, read, 121, 121), NOBODY, true));
+    assert!(poll!(&mut waiting).is_pending());
+    try_lock(here, slots(1, read, 121, 121)).await.unwrap();
+    waiting.await.unwrap();
+    assert!(
+        asked.is_some() && at.fs.changes_made() == asked,
+        "the cluster was asked"
+    );
+    try_lock(here, slots(2, unlocked, 0, end)).await.unwrap();
+    try_lock(here, slots(1, write, 120, 127)).await.unwrap();
+    let waiting = wait(here, slots(2, write, 127, 127));
+    try_lock(here, slots(2, read, 128, 128)).await.unwrap();
+    here.flush_for(inode, 0, 1).await.unwrap();
+    ended(waiting).await.unwrap();
+    // Elsewhere nobody gets one, held or not, until the last one here has closed the file.
+    assert_eq!(try_lock(there, slots(3, read, 120, 120)).await, busy);
+    // Whoever waits for more than slots is not one who keeps them.
+    let mut outsider = Box::pin(here.set_lock(slots(4, write, 0, 200), NOBODY, true));
+    assert!(poll!(&mut outsider).is_pending());
+    let (locked, closed) = tokio::join!(outsider, here.flush_for(inode, 0, 2));
+    locked.and(closed).unwrap();
+    here.flush_for(inode, 0, 4).await.unwrap();
+    try_lock(there, slots(3, write, 120, 127)).await.unwrap();
+    assert_eq!(try_lock(here, slots(1, read, 127, 127)).await, busy);
+    // Nor does a mount take them while somebody holds one.
+    open_as_sqlite(here, inode, 1).await.unwrap();
+    assert_eq!(try_lock(here, slots(1, read, 127, 127)).await, busy);
+    let fs = at.cluster.client().await.unwrap();
+    at.cluster.check(&fs).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_locks_byte_128_of_an_empty_file_keeps_nobody_from_its_neighbours() {
+    let at = setting().await;
+    let byte = |mode, byte| call(at.inode, 1, mode, (byte, byte));
+    try_lock(&at.here, byte(LockMode::Read, 128)).await.unwrap();
+    try_lock(&at.there, byte(LockMode::Write, 127))
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shared_memory_that_was_lost_grants_no_slot_and_can_be_had_anew() {
+    let at = setting().await;
+    let inode = at.inode;
+    let slot = move |owner| call(inode, owner, LockMode::Write, (120, 120));
+    let (sleeper, mut kernels) = (Sleeper::new().unwrap(), JoinSet::new());
+    let config = ClusterConfig::new(at.cluster.addresses().to_vec(), Caller::default());
+    let fs = sleeper.run(FileSystem::connect(config)).await.unwrap();
+    let here = mount(fs.unwrap(), &mut kernels);
+    let opened = {
+        let here = here.clone();
+        async move {
+            here.open(inode).await?;
+            open_as_sqlite(&here, inode, 1).await
+        }
+    };
+    sleeper.run(opened).await.unwrap().unwrap();
+    let asleep = sleeper.sleep().await.unwrap();
+    ended(wait(&at.there, slot(2))).await.unwrap();
+    drop(asleep);
+    assert_eq!(try_lock(&here, slot(1)).await, Err(libc::EIO));
+    here.flush_for(inode, 0, 1).await.unwrap();
+    at.there.flush_for(inode, 0, 2).await.unwrap();
+    open_as_sqlite(&here, inode, 1).await.unwrap();
+    try_lock(&here, slot(1)).await.unwrap();
+}

@@ -11,7 +11,7 @@ use crate::program::{Cluster, eventually, signal};
 
 /// Does what each line says, and says what came of it.
 const LOCKER: &str = "
-import errno, fcntl, mmap, os, signal, struct, sys
+import ctypes, errno, fcntl, mmap, os, signal, struct, sys
 
 class Alarm(Exception):
     pass
@@ -20,6 +20,10 @@ def alarm(*_):
     raise Alarm
 
 signal.signal(signal.SIGUSR1, alarm)
+# Python's own maps have a descriptor each, whose close would commit and unlock.
+libc, word = ctypes.CDLL(None), ctypes.c_long
+libc.mmap.restype, libc.mmap.argtypes = word, [word] * 6
+libc.munmap.argtypes, libc.mincore.argtypes = [word] * 2, [word, word, ctypes.c_void_p]
 fd = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT, 0o644)
 kinds = {'r': fcntl.LOCK_SH, 'w': fcntl.LOCK_EX, 'u': fcntl.LOCK_UN}
 print('ready', flush=True)
@@ -44,10 +48,19 @@ for line in sys.stdin:
         elif word == 'write':
             os.pwrite(fd, rest[0].encode(), 0)
         elif word == 'map':
-            mapped = mmap.mmap(fd, len(rest[0]))
-            mapped[:] = rest[0].encode()
+            mapped = libc.mmap(0, mmap.PAGESIZE, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, fd, 0)
+            ctypes.memmove(mapped, rest[0].encode(), len(rest[0]))
+        elif word == 'unmap':
+            assert libc.munmap(mapped, mmap.PAGESIZE) == 0
+        elif word == 'cached':
+            pages, length = (ctypes.c_ubyte * int(rest[0]))(), int(rest[0]) * mmap.PAGESIZE
+            private = libc.mmap(0, length, mmap.PROT_READ, mmap.MAP_PRIVATE, fd, 0)
+            assert libc.mincore(private, length, pages) == 0 and libc.munmap(private, length) == 0
+            said = str(sum(page & 1 for page in pages))
         elif word == 'read':
             said = os.pread(fd, 100, 0).decode()
+        elif word == 'fill':
+            os.pwrite(fd, b'.' * (int(rest[0]) * mmap.PAGESIZE), 0)
         elif word == 'reopen':
             os.close(fd)
             fd = os.open(sys.argv[1], os.O_RDWR)
@@ -416,4 +429,50 @@ fn who_unlocks_or_downgrades_shows_what_was_written_also_to_a_map() {
         there.does("lock r 0 0", "ok");
         there.does("read", "new");
     }
+}
+
+#[test]
+fn who_unlocks_shows_what_another_process_wrote_to_a_map_and_what_is_unmapped() {
+    let Some(setting) = setting() else {
+        return;
+    };
+    for (text, unmaps) in [("one", false), ("two", true)] {
+        let on = |mount: &Mounted| Locker::on(&mount.path().join(text));
+        let (mut here, mut helper) = (on(&setting.first), on(&setting.first));
+        here.does("write old", "ok");
+        here.does("reopen", "ok");
+        let mut there = on(&setting.second);
+        here.does("lock w 0 9", "ok");
+        helper.does(&format!("map {text}"), "ok");
+        if unmaps {
+            helper.does("unmap", "ok");
+        }
+        here.does("lock u 0 9", "ok");
+        there.does("lock r 0 9", "ok");
+        there.does("read", text);
+    }
+}
+
+#[test]
+fn a_file_that_nobody_has_mapped_keeps_its_pages_over_writes_under_locks() {
+    let Some(setting) = setting() else {
+        return;
+    };
+    let mut here = Locker::on(&setting.first.path().join("file"));
+    here.does("lock w 0 9", "ok");
+    here.does("fill 8", "ok");
+    for text in ["one", "two"] {
+        here.does("lock u 0 9", "ok");
+        here.does("lock w 0 9", "ok");
+        here.does(&format!("write {text}"), "ok");
+        here.does("cached 8", "8");
+    }
+    here.does("lock u 0 9", "ok");
+    // Not over those of others.
+    let mut there = Locker::on(&setting.second.path().join("file"));
+    there.does("lock w 0 9", "ok");
+    there.does("write new", "ok");
+    there.does("lock u 0 9", "ok");
+    here.does("lock r 0 9", "ok");
+    here.does("read", &format!("{:.<100}", "new"));
 }
