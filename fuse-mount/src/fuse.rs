@@ -599,7 +599,7 @@ impl Filesystem for Adapter {
         // Pages of a memory map go where they were, however the file was opened.
         let from_cache = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         if from_cache {
-            fs.openers.note_mapped(inode.0, handle.0);
+            fs.openers.note_mapped(inode.0);
         }
         let append = flags.0 & libc::O_APPEND != 0 && !from_cache;
         let drop_set_ids = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);

@@ -35,9 +35,9 @@ impl Openers {
         self.lock().insert((inode, handle), thread);
     }
 
-    /// The kernel tells what was written to a map.
-    pub(crate) fn note_mapped(&self, inode: u64, handle: u64) {
-        if let Some(opener) = self.lock().get_mut(&(inode, handle)) {
+    /// A file counts as mapped until all who have it open now have closed it: the kernel tells a map's pages through any of their handles.
+    pub(crate) fn note_mapped(&self, inode: u64) {
+        for (_, opener) in self.lock().range_mut((inode, 0)..=(inode, u64::MAX)) {
             *opener = MAPPER;
         }
     }
@@ -63,7 +63,11 @@ impl MountedFs {
             return true;
         }
         let look = blocking(move || threads.iter().any(|it| it.may_have_mapped(inode)));
-        let is_seen = timeout(LOOK_WITHIN, look).await.unwrap_or(true);
+        let Ok(is_seen) = timeout(LOOK_WITHIN, look).await else {
+            // Each further look would hold up another thread.
+            self.openers.note_mapped(inode);
+            return true;
+        };
         // One may have gone during the look.
         is_seen || self.openers.of(inode).contains(&MAPPER)
     }

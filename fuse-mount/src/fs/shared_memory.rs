@@ -27,8 +27,8 @@ use crate::process::Thread;
 /// What SQLite locks.
 const SWITCH: u64 = 128;
 
-/// Such a file grows by so much.
-const REGION_BYTES: u64 = 32 << 10;
+/// Such a file grows by so much at a time, and others may open it between two steps.
+const STEP_BYTES: u64 = 4096;
 
 /// Its first user cuts it to this size before it locks the switch; old versions of SQLite cut it to none.
 const FIRST_BYTES: u64 = 3;
@@ -89,7 +89,7 @@ impl MountedFs {
         }
         let (inode, files) = (call.inode, &self.shared_memory);
         let size = self.attributes(inode).await?.size;
-        if size > FIRST_BYTES && !size.is_multiple_of(REGION_BYTES) {
+        if size > FIRST_BYTES && !size.is_multiple_of(STEP_BYTES) {
             return Ok(true);
         }
         let turn = self.locks.turn(inode, (LockSpace::Posix, MOUNT));

@@ -511,3 +511,20 @@ async fn shared_memory_that_was_lost_grants_no_slot_and_can_be_had_anew() {
     open_as_sqlite(&here, inode, 1).await.unwrap();
     try_lock(&here, slot(1)).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shared_memory_is_one_mounts_also_for_those_who_come_while_it_grows() {
+    let at = setting().await;
+    let (here, there, inode) = (&at.here, &at.there, at.inode);
+    let switch = |owner| call(inode, owner, LockMode::Read, (128, 128));
+    open_as_sqlite(here, inode, 1).await.unwrap();
+    here.write(inode, 12_287, "\0".into(), false).await.unwrap();
+    here.flush(inode).await.unwrap();
+    assert_eq!(try_lock(there, switch(3)).await, Err(libc::EAGAIN));
+    try_lock(here, switch(2)).await.unwrap();
+    here.write(inode, 32_767, "\0".into(), false).await.unwrap();
+    here.flush_for(inode, 0, 1).await.unwrap();
+    assert_eq!(try_lock(there, switch(3)).await, Err(libc::EAGAIN));
+    here.flush_for(inode, 0, 2).await.unwrap();
+    try_lock(there, switch(3)).await.unwrap();
+}
