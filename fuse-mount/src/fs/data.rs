@@ -462,7 +462,6 @@ impl MountedFs {
         mode: i32,
     ) -> Outcome<()> {
         let file = self.file(inode)?;
-        self.let_common(inode).await?;
         let (offset, length) = range;
         let end = offset.checked_add(length).ok_or(libc::EFBIG)?;
         if end > i64::MAX as u64 {
@@ -473,8 +472,12 @@ impl MountedFs {
         if who.uid != 0 {
             self.drop_set_ids(inode).await?;
         }
+        if mode == libc::FALLOC_FL_KEEP_SIZE {
+            // Nothing changes, so an own file stays one.
+            return Ok(());
+        }
+        self.let_common(inode).await?;
         let changed = match mode & !libc::FALLOC_FL_KEEP_SIZE {
-            0 if keep_size => return Ok(()),
             0 => file.grow(end).await,
             libc::FALLOC_FL_PUNCH_HOLE if keep_size => file.punch_hole(offset, length, false).await,
             libc::FALLOC_FL_ZERO_RANGE => file.punch_hole(offset, length, !keep_size).await,

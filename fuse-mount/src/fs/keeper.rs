@@ -105,6 +105,8 @@ impl MountedFs {
             // Closed meanwhile, and its release may have overtaken this.
             Ok(()) if self.inodes.file(inode).is_none() => self.let_go(inode).await,
             Ok(()) => {}
+            // It may have been closed and removed here since the look.
+            Err(_) if !self.inodes.is_open(inode) => {}
             Err(error) if error.code() == ErrorCode::NotFound => {
                 tracing::warn!(
                     inode,
