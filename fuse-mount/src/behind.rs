@@ -27,7 +27,7 @@ use std::time::Duration;
 use cairn_client::{Error, Tenure};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
-use cairn_protocol::messages::operation::{OperationKind, ReadNote, SetAttributes, Step};
+use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes, Step};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
@@ -685,19 +685,13 @@ impl Behind {
     /// Puts a commit among what is to be told; `None` if the inode is not an own one. The answer comes when it is told.
     pub(crate) fn commit(
         &self,
-        mut commit: cairn_protocol::messages::operation::Commit,
+        mut commit: Commit,
     ) -> Option<(oneshot::Receiver<Result<(), Untold>>, Attributes)> {
         let mut state = self.lock();
         let inode = commit.location.inode;
         let own = state.own.get_mut(&inode)?;
-        let end = commit
-            .extents
-            .iter()
-            .map(|extent| extent.offset_in_file.saturating_add(extent.length))
-            .max()
-            .unwrap_or(0);
         let attributes = &mut own.attributes;
-        attributes.size = attributes.size.max(end);
+        attributes.size = attributes.size.max(size_after(&commit));
         let added: u64 = commit.extents.iter().map(|extent| extent.length).sum();
         // Close enough: bytes that are written over are counted twice until the cluster is asked.
         attributes.allocated = attributes.allocated.saturating_add(added);
@@ -956,6 +950,13 @@ impl Behind {
         let none = *session != state.tenure.session || range.is_empty();
         (state.tenure.session != 0 && none).then_some(state.tenure.session)
     }
+}
+
+/// How large a file is at least after a commit.
+pub(crate) fn size_after(commit: &Commit) -> u64 {
+    let extents = commit.extents.iter();
+    let ends = extents.map(|extent| extent.offset_in_file.saturating_add(extent.length));
+    ends.fold(commit.size_at_least, u64::max)
 }
 
 impl State {

@@ -412,9 +412,14 @@ impl MountedFs {
         }
         self.inodes.changes(inode);
         if self.is_ours(inode, true).await? {
-            if new.size.is_none()
-                && let Some(set) = self.set_attributes_here(inode, &new.change).await?
-            {
+            let set = match new.size {
+                None => self.set_attributes_here(inode, &new.change).await?,
+                Some(size) if new.is_open && is_only_modified(&new.change) => {
+                    self.grow_here(inode, size).await?
+                }
+                Some(_) => None,
+            };
+            if let Some(set) = set {
                 self.inodes.times_are(&set);
                 return Ok(set);
             }
@@ -492,6 +497,11 @@ impl MountedFs {
         if *change == AttributeChange::default() {
             return Ok(self.own_attributes(inode));
         }
+        // With that time a crash would leave what `rsync` takes for complete.
+        let file = self.inodes.file(inode);
+        if change.mtime_ns.is_some() && file.is_some_and(|file| file.has_size_before_bytes()) {
+            return Ok(None);
+        }
         let set = change.of(Location {
             inode,
             path: Vec::new(),
@@ -504,6 +514,23 @@ impl MountedFs {
             // When all is given back, it is done as anywhere.
             _ => Ok(None),
         }
+    }
+
+    /// Gives an own file that is open a size that is no smaller than the one it has; `None` if that is not done here.
+    async fn grow_here(&self, inode: u64, size: u64) -> Outcome<Option<Attributes>> {
+        let (Some(before), Some(file)) = (self.own_attributes(inode), self.inodes.file(inode))
+        else {
+            return Ok(None);
+        };
+        if size < before.size || without_set_ids(before.mode).is_some() {
+            return Ok(None);
+        }
+        if size == before.size {
+            return self.set_attributes_here(inode, &modified_now()).await;
+        }
+        file.grow_later(size).await.map_err(number)?;
+        self.behind.written(inode);
+        Ok(self.own_attributes(inode))
     }
 
     /// A file that is changed by its path has a name. If it has none another one took its place since the kernel looked the name up, and it
@@ -1044,6 +1071,18 @@ impl MountedFs {
 
 fn entry(parent: u64, name: &[u8]) -> Place {
     Place::entry(InodeId(parent), name)
+}
+
+fn modified_now() -> AttributeChange {
+    AttributeChange {
+        mtime_now: true,
+        ..AttributeChange::default()
+    }
+}
+
+/// True if this says no more than a new size does by itself.
+fn is_only_modified(change: &AttributeChange) -> bool {
+    *change == AttributeChange::default() || *change == modified_now()
 }
 
 /// The mode after a change of content by somebody who may not keep these bits; `None` if it has none. Set-group-id without

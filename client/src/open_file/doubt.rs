@@ -55,6 +55,10 @@ async fn look(
     inode: InodeId,
     doubt: &Doubt,
 ) -> Result<Settled> {
+    if doubt.sent.extents().is_empty() {
+        // A size alone: committed once more, it replaces nobody's bytes.
+        return Ok(Settled::NotCommitted);
+    }
     for ours in doubt.sent.extents().iter().take(LOOKS_MAX) {
         let query = Extents {
             location: Location::inode(inode),

@@ -48,6 +48,8 @@ pub(super) struct Engine {
     doubt: Option<Doubt>,
     /// There was no place for as many replicas as the file asked for.
     misplaced: bool,
+    /// The last commit of a size failed. A custodian may have told that size nevertheless.
+    size_failed: bool,
 }
 
 /// A bug that ends the task costs the bytes that it had, and whoever wrote them is told: nobody waits for it for ever.
@@ -87,6 +89,8 @@ enum Next {
 #[derive(Default)]
 struct Work {
     taken: Vec<Taken>,
+    /// The file is to be at least this large when that is committed; 0 if it need not.
+    size: u64,
     /// A doubt is to be settled, and nothing else is done.
     settle: bool,
     /// Nothing else is on its way, and all of it is to be committed at once.
@@ -122,6 +126,7 @@ impl Engine {
             stream_until: Instant::now(),
             doubt: None,
             misplaced: false,
+            size_failed: false,
         };
         let broken = IfBroken(file.clone());
         core.background.spawn_for_all(async move {
@@ -200,6 +205,7 @@ impl Engine {
         Next::Work(Work {
             alone: settled && due.commit && self.stream.is_none(),
             taken,
+            size: if due.commit { state.take_size() } else { 0 },
             commit: due.commit,
             sync: due.commit && std::mem::take(&mut state.sync_wanted),
             flushes: std::mem::take(&mut state.flushes),
@@ -310,7 +316,22 @@ impl Engine {
         Ok(())
     }
 
+    /// The size comes last, and only if the bytes do not bring it: if this process dies before it has stored them, the file is too short.
     async fn write(&mut self, taken: Vec<Taken>, work: &Work) -> Result<()> {
+        self.write_bytes(taken, work).await?;
+        if work.size == 0 {
+            return Ok(());
+        }
+        if self.size_failed || lock(&self.file.state).committed_size < work.size {
+            let outcome = self.write_group(&[], work.size, false).await;
+            self.size_failed = outcome.is_err();
+            self.file.committed(0, &outcome?);
+        }
+        lock(&self.file.state).has_grown(work.size);
+        Ok(())
+    }
+
+    async fn write_bytes(&mut self, taken: Vec<Taken>, work: &Work) -> Result<()> {
         if std::mem::take(&mut self.misplaced) {
             // Perhaps it asks for fewer by now. Where it is not known yet, all stays as it was.
             if let Ok(now) = self.file.fs.stat_link(self.file.inode).await {
@@ -355,7 +376,7 @@ impl Engine {
             };
             let count = made.iter().take_while(fits).count().max(1);
             let group: Vec<Made> = made.drain(..count).collect();
-            let outcome = self.write_group(&group, sync).await?;
+            let outcome = self.write_group(&group, 0, sync).await?;
             if let Some(last) = group.last() {
                 self.file.committed(last.unit, &outcome);
             }
@@ -363,7 +384,12 @@ impl Engine {
         Ok(())
     }
 
-    async fn write_group(&mut self, group: &[Made], sync: bool) -> Result<InodeOutcome> {
+    async fn write_group(
+        &mut self,
+        group: &[Made],
+        size_at_least: u64,
+        sync: bool,
+    ) -> Result<InodeOutcome> {
         let file = &self.file;
         let last = group.last().map_or(0, |last| last.unit);
         let mut attempts = 0;
@@ -390,7 +416,7 @@ impl Engine {
                 place: CommitPlace::At as i32,
                 written_ms: file.written_ms(),
                 mtime_ns: file.mtime_ns(),
-                ..Commit::default()
+                size_at_least,
             };
             attempts += 1;
             match file.commit_in_custody(&commit).await {

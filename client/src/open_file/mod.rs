@@ -344,9 +344,14 @@ impl OpenFile {
         lock(&self.inner().state).size()
     }
 
-    /// True if there are bytes that are not committed.
+    /// True if there are bytes, or a size, that are not committed.
     pub fn is_dirty(&self) -> bool {
         lock(&self.inner().state).is_dirty()
+    }
+
+    /// True if a crash could leave the file with the size that it has here, and without some of the bytes that were written to it.
+    pub fn has_size_before_bytes(&self) -> bool {
+        lock(&self.inner().state).has_size_before_bytes()
     }
 
     /// Forgets what was written and is not committed: the file has been removed, and nobody has it open.
@@ -483,6 +488,32 @@ impl OpenFile {
         let outcome = inner.fs.change(&inner.subject, commit).await?;
         inner.changed(&outcome.attributes);
         Ok(outcome.attributes)
+    }
+
+    /// The same as a write of zeros would do it: seen here at once, and committed later, after the bytes that are written until then. Others
+    /// may cut the file meanwhile, and find it grown again. Cancel-safe.
+    ///
+    /// # Errors
+    /// `FileTooLarge` beyond 2^63 - 1 bytes.
+    pub async fn grow_later(&self, size: u64) -> Result<()> {
+        let inner = self.inner();
+        if size > i64::MAX as u64 {
+            return Err(Error::refused(&inner.subject, ErrorCode::FileTooLarge));
+        }
+        let _order = inner.in_turn(inner.order.read()).await?;
+        let heard_ms = inner.fs.core().sessions.last_heard_ms();
+        {
+            let mut state = lock(&inner.state);
+            if size <= state.size() {
+                return Ok(());
+            }
+            if !state.has_gathered() {
+                state.begin(heard_ms);
+            }
+            state.grow(size);
+        }
+        Engine::wake(inner);
+        Ok(())
     }
 
     /// Makes a range read as zeros; with `extend` the file may grow to its end. Flushes first. Not cancel-safe.
@@ -645,7 +676,8 @@ impl Inner {
         let answered = {
             let mut state = lock(&self.state);
             state.held_back = true;
-            if state.is_settled() {
+            // A size may be on its way without any bytes.
+            if state.is_settled() && !state.is_growing() {
                 return Ok(HeldBack(self));
             }
             let (answer, answered) = oneshot::channel();

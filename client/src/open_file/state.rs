@@ -81,6 +81,10 @@ pub(super) struct State {
     /// Of the attributes last heard of.
     version: u64,
     pub(super) committed_size: u64,
+    /// A size that the file was given without bytes, until the engine has seen to it; 0 for none.
+    grown: u64,
+    /// The last one of those that the engine took.
+    growing: u64,
     pub(super) mtime: Mtime,
     /// How often the committed file has changed, or the overlay in step with it.
     changes: u64,
@@ -153,6 +157,8 @@ impl State {
             all: None,
             version: attributes.version,
             committed_size: attributes.size,
+            grown: 0,
+            growing: 0,
             mtime: Mtime::default(),
             changes: 0,
             invalidations: 0,
@@ -218,11 +224,45 @@ impl State {
     }
 
     pub(super) fn size(&self) -> u64 {
-        self.committed_size.max(self.overlay.end())
+        self.committed_size.max(self.overlay.end()).max(self.grown)
     }
 
     pub(super) fn is_dirty(&self) -> bool {
-        !self.overlay.is_empty() || !self.sent.is_empty()
+        !self.overlay.is_empty() || !self.sent.is_empty() || self.is_growing()
+    }
+
+    /// True if a size is still to be committed.
+    pub(super) fn is_growing(&self) -> bool {
+        self.grown > 0
+    }
+
+    /// That size, for the engine; 0 for none.
+    pub(super) fn take_size(&mut self) -> u64 {
+        self.growing = self.grown;
+        self.grown
+    }
+
+    /// True if the committed file has its whole size, or will have it, before it has all bytes.
+    pub(super) fn has_size_before_bytes(&self) -> bool {
+        let size = self.size();
+        (self.committed_size >= size && !self.overlay.is_empty())
+            || (self.growing >= size && self.has_gathered())
+    }
+
+    /// Takes a larger size over, as a write would.
+    pub(super) fn grow(&mut self, size: u64) {
+        self.grown = self.grown.max(size);
+        self.note_written();
+    }
+
+    /// The committed file has reached a size that [`State::take_size`] told.
+    pub(super) fn has_grown(&mut self, size: u64) {
+        if self.grown == size {
+            self.grown = 0;
+        }
+        if !self.is_dirty() {
+            self.mtime.forget();
+        }
     }
 
     /// Nothing is on its way to a commit.
@@ -277,6 +317,7 @@ impl State {
     pub(super) fn cut(&mut self, size: u64) {
         self.changes += 1;
         self.overlay.cut(size..u64::MAX);
+        self.grown = 0;
         self.release();
     }
 
@@ -288,7 +329,10 @@ impl State {
 
     /// What is written next is the first that is gathered; by the cluster's time, the client was heard then.
     pub(super) fn begin(&mut self, heard_ms: u64) {
-        self.gathered_since_ms = heard_ms;
+        // A size that waits is older.
+        if !self.is_growing() {
+            self.gathered_since_ms = heard_ms;
+        }
     }
 
     pub(super) fn has_gathered(&self) -> bool {
@@ -314,8 +358,6 @@ impl State {
 
     /// Takes a write over. True if the engine should look.
     pub(super) fn write(&mut self, offset: u64, bytes: Bytes, room: Room) -> bool {
-        self.unwanted = false;
-        self.mtime.written();
         self.overlay.write(offset, bytes);
         match &mut self.own {
             Some(own) => own.merge(room.own),
@@ -327,10 +369,16 @@ impl State {
             (Some(_), None) => {}
         }
         self.release();
-        self.written_at = Instant::now();
-        self.dirty_since.get_or_insert(self.written_at);
+        self.note_written();
         self.overlay.gathered_bytes() >= self.wake_at
             || self.overlay.gathered_count() >= GATHERED_COUNT_MAX
+    }
+
+    fn note_written(&mut self) {
+        self.unwanted = false;
+        self.mtime.written();
+        self.written_at = Instant::now();
+        self.dirty_since.get_or_insert(self.written_at);
     }
 
     /// Gives memory back that no bytes need any more.
@@ -453,7 +501,7 @@ impl State {
     pub(super) fn succeeded(&mut self, now: Instant) {
         self.retry_at = None;
         self.retry_pause = RETRY_PAUSE_MIN;
-        self.dirty_since = (!self.overlay.is_empty()).then_some(now);
+        self.dirty_since = (!self.overlay.is_empty() || self.is_growing()).then_some(now);
     }
 
     /// No unit after `doubtful` will be committed any more, or none at all: their bytes are gathered again.
@@ -514,6 +562,8 @@ impl State {
 
     /// Bytes were given up: every open file is told once, as Linux does it since `errseq_t`.
     fn lost(&mut self, error: &Error) {
+        // With its size the file would look complete.
+        self.grown = 0;
         self.mtime.forget();
         let number = self.losses() + 1;
         let error = error.clone();

@@ -1,10 +1,11 @@
 //! A file open for reads and writes at any offset: what it costs, and what failures do to what it holds.
 
 use cairn_client::{FileSystem, OpenFile};
+use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::IfExists;
 use cairn_protocol::{ErrorCode, Failure};
 
-use crate::fake::{FakeCluster, pattern};
+use crate::fake::{FakeCluster, Interrupted, pattern};
 
 async fn create(fs: &FileSystem, path: &str) -> OpenFile {
     let created = fs.create(path, 0o644, IfExists::Fail).await;
@@ -50,6 +51,126 @@ async fn a_small_new_file_is_one_append_and_one_commit_however_it_is_written() {
     assert_eq!(state.applied[applied..], ["commit"]);
     assert_eq!(state.queries, queries);
     assert!(state.content("/file").unwrap() == content);
+}
+
+#[tokio::test]
+async fn a_size_that_the_bytes_reach_costs_no_commit() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    warm_up(&fs).await;
+    let file = create(&fs, "/file").await;
+    let applied = cluster.state().applied.len();
+    file.grow_later(6).await.unwrap();
+    assert_eq!(file.read(0, 9).await.unwrap(), [0; 6][..]);
+    file.write(0, "filled".into()).await.unwrap();
+    assert_eq!(file.flush().await.unwrap().unwrap().size, 6);
+    assert!(!file.is_dirty());
+    assert_eq!(cluster.state().applied[applied..], ["commit"]);
+    let error = file.grow_later(1 << 63).await.unwrap_err();
+    assert_eq!(error.code(), ErrorCode::FileTooLarge);
+}
+
+#[tokio::test]
+async fn a_size_is_committed_after_the_bytes_and_lost_with_them() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let refuse = |code: ErrorCode| {
+        let refusal = vec![Failure::from(code)];
+        cluster.state().faults.refusals.insert("commit", refusal);
+    };
+    // In one go, and through a stream.
+    for (path, length) in [("/small", 1000), ("/large", 6 << 20)] {
+        let content = pattern(length, 1);
+        let file = create(&fs, path).await;
+        file.grow_later(length as u64 + 3).await.unwrap();
+        file.write(0, content.clone()).await.unwrap();
+        refuse(ErrorCode::NoSpace);
+        assert!(!file.has_size_before_bytes());
+        file.flush().await.unwrap_err();
+        // It goes on trying in the background.
+        let so_far = cluster.state().content(path).unwrap();
+        assert!(so_far.len() <= length || so_far[..length] == content);
+        file.flush().await.unwrap();
+        let expected = [&content[..], &[0; 3]].concat();
+        assert!(cluster.state().content(path).unwrap() == expected);
+    }
+    let file = create(&fs, "/lost").await;
+    file.grow_later(6).await.unwrap();
+    file.write(0, "abc".into()).await.unwrap();
+    refuse(ErrorCode::PreconditionFailed);
+    file.flush().await.unwrap_err();
+    file.flush().await.unwrap();
+    assert_eq!(cluster.state().content("/lost").unwrap(), b"");
+    assert_eq!(file.size(), 0);
+}
+
+#[tokio::test]
+async fn a_size_that_was_refused_is_committed_again_whatever_is_heard_of_the_file() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let file = create(&fs, "/file").await;
+    file.grow_later(6).await.unwrap();
+    let refusal = vec![Failure::from(ErrorCode::NoSpace)];
+    cluster.state().faults.refusals.insert("commit", refusal);
+    file.flush().await.unwrap_err();
+    // As a mount has it that wrote the commit behind.
+    file.observe(&Attributes {
+        size: 6,
+        version: file.version(),
+        ..Attributes::default()
+    });
+    file.flush().await.unwrap();
+    assert_eq!(cluster.state().content("/file").unwrap(), [0; 6]);
+}
+
+#[tokio::test]
+async fn a_size_outlives_a_session_that_ends_in_the_midst_of_its_commit() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let file = create(&fs, "/file").await;
+    file.grow_later(6).await.unwrap();
+    cluster.state().faults.interrupted = Some(("commit", Interrupted::Before));
+    file.try_commit().await;
+    file.flush().await.unwrap();
+    assert_eq!(cluster.state().content("/file").unwrap(), [0; 6]);
+}
+
+#[tokio::test]
+async fn bytes_that_are_written_while_the_size_is_on_its_way_are_known_to_come_after_it() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    warm_up(&fs).await;
+    let file = create(&fs, "/file").await;
+    file.grow_later(6).await.unwrap();
+    file.write(0, "abc".into()).await.unwrap();
+    let packets = cluster.state().packets;
+    file.commit_soon();
+    while cluster.state().packets == packets {
+        tokio::task::yield_now().await;
+    }
+    file.write(3, "def".into()).await.unwrap();
+    assert!(file.has_size_before_bytes());
+    file.flush().await.unwrap();
+    assert!(!file.has_size_before_bytes());
+}
+
+#[tokio::test]
+async fn a_file_that_is_cut_does_not_grow_by_what_was_done_before() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let file = create(&fs, "/file").await;
+    for round in 0..50 {
+        file.grow_later(100).await.unwrap();
+        // The commit of the size is on its way, or is not.
+        file.commit_soon();
+        for _ in 0..round {
+            tokio::task::yield_now().await;
+        }
+        file.truncate(2).await.unwrap();
+        file.flush().await.unwrap();
+        assert_eq!(file.size(), 2);
+        assert_eq!(cluster.state().content("/file").unwrap(), [0; 2]);
+    }
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{MountedFs, Outcome, Requester, number};
-use crate::behind::{Actor, Batch, Behind, Condition, Made, Named, New, Untold, words};
+use crate::behind::{Actor, Batch, Behind, Condition, Made, Named, New, Untold, size_after, words};
 use crate::inodes::add_dirty;
 
 /// How long what is done waits for more to be told with it, while nobody waits for it.
@@ -50,14 +50,7 @@ struct InOrder {
 impl Custodian for InOrder {
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Option<InCustody>> {
         Box::pin(async move {
-            let end = |commit: &Commit| {
-                let ends = commit
-                    .extents
-                    .iter()
-                    .map(|it| it.offset_in_file + it.length);
-                ends.max().unwrap_or(0)
-            };
-            let size = end(&commit);
+            let size = size_after(&commit);
             if let Some((told, attributes)) = self.behind.commit(commit) {
                 return Some(match told.await {
                     Ok(Ok(())) => InCustody::Committed(attributes),

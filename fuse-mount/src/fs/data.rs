@@ -476,6 +476,14 @@ impl MountedFs {
             // Nothing changes, so an own file stays one.
             return Ok(());
         }
+        if mode == 0
+            && self.is_ours(inode, true).await?
+            && self.grow_here(inode, end.max(file.size())).await?.is_some()
+        {
+            self.inodes.changes(inode);
+            self.inodes.reaches(inode, end);
+            return Ok(());
+        }
         self.let_common(inode).await?;
         let changed = match mode & !libc::FALLOC_FL_KEEP_SIZE {
             0 => file.grow(end).await,

@@ -1046,6 +1046,90 @@ async fn what_this_mount_does_takes_no_directory_away_after_a_change_of_unknown_
     assert!(mount.is_delegated(top));
 }
 
+fn of_size(size: u64) -> NewAttributes {
+    NewAttributes {
+        size: Some(size),
+        is_open: true,
+        ..NewAttributes::default()
+    }
+}
+
+fn modified_at(mtime_ns: u64) -> NewAttributes {
+    let mut new = NewAttributes::default();
+    new.change.mtime_ns = Some(mtime_ns);
+    new
+}
+
+/// As `restic restore` and `rsync --preallocate` do.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_without_its_bytes() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let a = Delegate::start(cluster.client().await.unwrap()).await;
+    let mount = &a.mount;
+    let top = a.directory("top").await;
+    // Whatever waited for the cluster would wait for the file's bytes.
+    kill_datanodes(&mut cluster).await;
+    let mut files = Vec::new();
+    for (name, size) in [("filled", 6), ("sparse", 9)] {
+        let made = mount.create(SUPERUSER, top, name.as_bytes(), 0o644, true);
+        let inode = made.await.unwrap().inode;
+        mount.write(inode, 0, "abc".into(), false).await.unwrap();
+        mount.allocate(SUPERUSER, inode, (0, 5), 0).await.unwrap();
+        assert_eq!(mount.read(inode, 0, 99).await.unwrap(), "abc\0\0");
+        mount.write(inode, 3, "def".into(), false).await.unwrap();
+        let grown = mount.set_attributes(SUPERUSER, inode, of_size(size)).await;
+        assert_eq!(grown.unwrap().size, size);
+        mount.flush_for(inode, 0, 0).await.unwrap();
+        mount.release_for(inode, 0).await.unwrap();
+        let set = mount.set_attributes(SUPERUSER, inode, modified_at(7)).await;
+        assert_eq!(set.unwrap().size, size);
+        files.push(inode);
+    }
+    // What a crash would leave.
+    for &inode in &files {
+        let told = async {
+            loop {
+                match fs.stat(InodeId(inode)).await {
+                    Ok(told) if told.mtime_ns == 7 => break told,
+                    _ => tokio::time::sleep(Duration::from_millis(5)).await,
+                }
+            }
+        };
+        let told = tokio::time::timeout(Duration::from_secs(60), told).await;
+        assert_eq!(told.expect("its time is told").size, 0);
+    }
+    for index in 0..3 {
+        cluster.start_datanode(index).await.unwrap();
+        cluster.wait_registered(index).await.unwrap();
+    }
+    mount.sync_names().await.unwrap();
+    for (path, content) in [("/top/filled", "abcdef"), ("/top/sparse", "abcdef\0\0\0")] {
+        assert_eq!(fs.read_file(path).await.unwrap(), content);
+        assert_eq!(fs.stat(path).await.unwrap().mtime_ns, 7, "{path}");
+    }
+    cluster.check(&fs).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_whose_size_is_told_gets_its_time_after_its_bytes() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let a = Delegate::start(impatient(&cluster, Duration::from_secs(3)).await).await;
+    let mount = &a.mount;
+    let top = a.directory("top").await;
+    let made = mount.create(SUPERUSER, top, b"file", 0o644, true).await;
+    let inode = made.unwrap().inode;
+    mount.allocate(SUPERUSER, inode, (0, 3), 0).await.unwrap();
+    mount.flush(inode).await.unwrap();
+    assert_eq!(fs.stat(InodeId(inode)).await.unwrap().size, 3);
+    kill_datanodes(&mut cluster).await;
+    mount.write(inode, 0, "abc".into(), false).await.unwrap();
+    let set = mount.set_attributes(SUPERUSER, inode, modified_at(7)).await;
+    set.unwrap_err();
+    assert_ne!(fs.stat(InodeId(inode)).await.unwrap().mtime_ns, 7);
+}
+
 /// As `tar` does with an archive that is to be the same whenever it is made.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_was_written_may_be_from_the_first_second() {

@@ -337,6 +337,7 @@ pub(super) fn apply_commit(state: &mut State, commit: Commit) -> Result<OutcomeK
     };
     let before = file.version;
     add_extents(file, &commit.extents, base);
+    file.size = file.size.max(commit.size_at_least);
     let brought = (commit.extents.as_slice(), before);
     Ok(outcome_with(state, inode, base, brought))
 }
