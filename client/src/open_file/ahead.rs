@@ -25,6 +25,9 @@ const NEAR_BYTES: u64 = 2 << 20;
 const NEAR_READS: u64 = 16;
 /// Reads in order before anything is read ahead.
 const READS_MIN: u32 = 2;
+/// Bytes read in order for each block that is read ahead. It bounds what is read in vain where threads take turns at different places,
+/// page by page, and each ends the other's run.
+const BYTES_FOR_BLOCK: u64 = 128 << 10;
 /// Blocks that are kept behind the reader, for reads that come late.
 const BLOCKS_BEHIND: u64 = 2;
 /// A block that nobody asked for is dropped after this long.
@@ -43,6 +46,8 @@ struct Run {
     /// Where the furthest read ended.
     to: u64,
     reads: u32,
+    /// Of those reads together.
+    bytes: u64,
     blocks: BTreeMap<u64, Block>,
     next_block: u64,
 }
@@ -78,7 +83,7 @@ impl Ahead {
     pub(super) fn clear(&self) {
         let mut run = lock(&self.0);
         run.blocks.clear();
-        run.reads = 0;
+        (run.reads, run.bytes) = (0, 0);
     }
 
     /// Bytes at `offset`, at most `length`, from a block of this version of the file that was read ahead; `None` if there is
@@ -112,18 +117,20 @@ impl Ahead {
             offset <= run.to.saturating_add(reach / 8) && end.saturating_add(reach) >= run.to;
         if !near {
             run.blocks.clear();
-            (run.to, run.reads) = (end, 1);
+            (run.to, run.reads, run.bytes) = (end, 1, length);
             return;
         }
         run.to = run.to.max(end);
         run.reads = run.reads.saturating_add(1);
+        run.bytes = run.bytes.saturating_add(length);
         if run.reads < READS_MIN || run.to >= size {
             return;
         }
         let first = run.to / READ_BYTES;
         let keep = first.saturating_sub(BLOCKS_BEHIND);
         run.blocks = run.blocks.split_off(&keep);
-        let depth = depth.min(u64::from(run.reads) - 1);
+        let earned = (u64::from(run.reads) - 1).min(run.bytes / BYTES_FOR_BLOCK);
+        let depth = depth.min(earned);
         for index in first..first + depth {
             let start = offset.max(index * READ_BYTES);
             if start >= size {

@@ -419,6 +419,25 @@ async fn reads_in_order_are_fetched_ahead_and_extents_are_asked_for_once() {
     assert_eq!(file.read(5, 5).await.unwrap(), "other");
 }
 
+/// As the threads of pandas fault in the pages of a map that the kernel lacks.
+#[tokio::test]
+async fn nothing_is_fetched_ahead_of_two_who_read_a_few_pages_in_turns() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    cluster.state().chunk_size = 64 << 20;
+    let content = pattern(8 << 20, 9);
+    let options = cairn_client::WriteOptions::default();
+    let written = fs.write_file("/file", content.clone(), &options).await;
+    let file = fs.open_file_known(&written.unwrap());
+    for turn in 0..20 {
+        let start = turn % 2 * (4 << 20) + turn / 2 * (32 << 10);
+        for at in (start..start + (32 << 10)).step_by(8 << 10) {
+            assert!(file.read(at as u64, 4096).await.unwrap() == content[at..at + 4096]);
+            assert_eq!(fs.memory_use().read_ahead_bytes, 0);
+        }
+    }
+}
+
 #[tokio::test]
 async fn what_streams_through_does_not_stay() {
     let cluster = FakeCluster::start(1, 3).await;
@@ -489,8 +508,15 @@ async fn who_reads_the_end_of_a_file_has_nothing_before_it_read_ahead() {
         file.write(line * 10, pattern(10, 1)).await.unwrap();
         file.flush().await.unwrap();
     }
-    for line in 46..50 {
-        assert!(file.read(line * 10, 10).await.unwrap() == pattern(10, 1));
+    // Long enough to be read ahead of, and in the same block.
+    let long = pattern(100_000, 2);
+    let places = (0..4).map(|line| 500 + line * long.len() as u64);
+    for at in places.clone() {
+        file.write(at, long.clone()).await.unwrap();
+    }
+    file.flush().await.unwrap();
+    for at in places {
+        assert!(file.read(at, long.len()).await.unwrap() == long);
     }
     drop(file);
     fs.close().await.unwrap();
