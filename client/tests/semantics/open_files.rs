@@ -1,5 +1,6 @@
 //! A file open for reads and writes at any offset: what it costs, and what failures do to what it holds.
 
+use bytes::Bytes;
 use cairn_client::{FileSystem, OpenFile};
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::IfExists;
@@ -391,14 +392,7 @@ async fn a_truncate_is_not_overtaken_by_writes_before_it() {
 async fn reads_in_order_are_fetched_ahead_and_extents_are_asked_for_once() {
     let cluster = FakeCluster::start(1, 3).await;
     let fs = cluster.connect().await;
-    cluster.state().chunk_size = 64 << 20;
-    let content = pattern(12 << 20, 9);
-    let options = cairn_client::WriteOptions::default();
-    let attributes = fs
-        .write_file("/file", content.clone(), &options)
-        .await
-        .unwrap();
-    let file = fs.open_file_known(&attributes);
+    let (file, content) = unread(&cluster, &fs, 12 << 20).await;
     let (queries, reads) = {
         let state = cluster.state();
         (state.queries, state.reads)
@@ -419,19 +413,60 @@ async fn reads_in_order_are_fetched_ahead_and_extents_are_asked_for_once() {
     assert_eq!(file.read(5, 5).await.unwrap(), "other");
 }
 
-/// As the threads of pandas fault in the pages of a map that the kernel lacks.
-#[tokio::test]
-async fn nothing_is_fetched_ahead_of_two_who_read_a_few_pages_in_turns() {
-    let cluster = FakeCluster::start(1, 3).await;
-    let fs = cluster.connect().await;
+/// A file of `size` bytes that is open, and nothing of which was read.
+async fn unread(cluster: &FakeCluster, fs: &FileSystem, size: usize) -> (OpenFile, Bytes) {
     cluster.state().chunk_size = 64 << 20;
-    let content = pattern(8 << 20, 9);
+    let content = pattern(size, 9);
     let options = cairn_client::WriteOptions::default();
     let written = fs.write_file("/file", content.clone(), &options).await;
-    let file = fs.open_file_known(&written.unwrap());
-    for turn in 0..20 {
-        let start = turn % 2 * (4 << 20) + turn / 2 * (32 << 10);
-        for at in (start..start + (32 << 10)).step_by(8 << 10) {
+    (fs.open_file_known(&written.unwrap()), content)
+}
+
+/// As the threads of pandas fault in the pages of a map that the kernel lacks.
+#[tokio::test]
+async fn each_of_those_who_read_in_turns_is_read_ahead_of() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let (file, content) = unread(&cluster, &fs, 16 << 20).await;
+    for step in (0..4 << 20).step_by(8 << 10) {
+        for at in (step..content.len()).step_by(4 << 20) {
+            assert!(file.read(at as u64, 4096).await.unwrap() == content[at..at + 4096]);
+        }
+    }
+    // Each earns its first block with 32 pages.
+    let reads = cluster.state().reads;
+    assert!(reads < 200, "{reads} requests for 2,048 pages of 16 blocks");
+}
+
+#[tokio::test]
+async fn who_seeks_leaves_no_blocks_behind() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let (file, content) = unread(&cluster, &fs, 40 << 20).await;
+    for at in (0..4 << 20).step_by(128 << 10) {
+        assert!(file.read(at as u64, 128 << 10).await.unwrap() == content[at..at + (128 << 10)]);
+    }
+    assert!(fs.memory_use().read_ahead_bytes > 0);
+    // They have come when they can be read.
+    for block in 4..12 {
+        file.read(block << 20, 1).await.unwrap();
+    }
+    for at in [20 << 20, 30 << 20] {
+        assert!(file.read(at as u64, 1 << 20).await.unwrap() == content[at..at + (1 << 20)]);
+    }
+    let before = cluster.state().reads;
+    // It was read ahead, and is asked for again.
+    file.read(5 << 20, 1).await.unwrap();
+    assert!(cluster.state().reads > before);
+}
+
+#[tokio::test]
+async fn nothing_is_fetched_ahead_of_who_reads_a_few_pages_here_and_there_or_the_same_again() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let (file, content) = unread(&cluster, &fs, 8 << 20).await;
+    for start in (0..content.len()).step_by(256 << 10) {
+        for at in (start..start + (32 << 10)).step_by(4096).cycle().take(64) {
             assert!(file.read(at as u64, 4096).await.unwrap() == content[at..at + 4096]);
             assert_eq!(fs.memory_use().read_ahead_bytes, 0);
         }
