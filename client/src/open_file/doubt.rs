@@ -56,8 +56,13 @@ async fn look(
     doubt: &Doubt,
 ) -> Result<Settled> {
     if doubt.sent.extents().is_empty() {
-        // A size alone: committed once more, it replaces nobody's bytes.
-        return Ok(Settled::NotCommitted);
+        // A size alone replaces nobody's bytes, and is committed once more either way. But if it is there, the change that brought it must
+        // count as ours: else bytes that wait would be refused as older than somebody else's.
+        let now = fs.stat_link(inode).await?;
+        return Ok(match now.size == doubt.size_at_least {
+            true => Settled::Committed(now),
+            false => Settled::NotCommitted,
+        });
     }
     for ours in doubt.sent.extents().iter().take(LOOKS_MAX) {
         let query = Extents {

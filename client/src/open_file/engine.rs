@@ -440,6 +440,7 @@ impl Engine {
                     self.doubt = Some(Doubt {
                         sent: InDoubt::Step(commit.extents),
                         version_before,
+                        size_at_least,
                         last,
                     });
                     return Err(custody::unknown(&file.subject));
@@ -462,6 +463,7 @@ impl Engine {
                     self.doubt = unanswered.map(|unanswered| Doubt {
                         sent: InDoubt::Mutation(unanswered),
                         version_before,
+                        size_at_least,
                         last,
                     });
                     return Err(error);

@@ -94,6 +94,9 @@ async fn a_size_is_committed_after_the_bytes_and_lost_with_them() {
         file.flush().await.unwrap();
         let expected = [&content[..], &[0; 3]].concat();
         assert!(cluster.state().content(path).unwrap() == expected);
+        let commits = std::mem::take(&mut cluster.state().commits);
+        let size = commits.iter().position(|commit| commit.size_at_least > 0);
+        assert_eq!(size, Some(commits.len() - 1));
     }
     let file = create(&fs, "/lost").await;
     file.grow_later(6).await.unwrap();
@@ -134,6 +137,25 @@ async fn a_size_outlives_a_session_that_ends_in_the_midst_of_its_commit() {
     file.try_commit().await;
     file.flush().await.unwrap();
     assert_eq!(cluster.state().content("/file").unwrap(), [0; 6]);
+}
+
+/// A namenode refuses bytes that are older than a change by another session, if their client has been silent since.
+#[tokio::test]
+async fn a_size_whose_answer_was_lost_with_the_session_is_not_taken_for_a_change_by_others() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let file = create(&fs, "/file").await;
+    file.grow_later(6).await.unwrap();
+    let changed_ms = u64::MAX / 2_000_000;
+    cluster.state().ctime_ns = changed_ms * 1_000_000;
+    cluster.state().faults.interrupted = Some(("commit", Interrupted::After));
+    file.try_commit().await;
+    file.write(0, "filled".into()).await.unwrap();
+    file.flush().await.unwrap();
+    let state = cluster.state();
+    assert_eq!(state.content("/file").unwrap(), b"filled");
+    let with_bytes = state.commits.iter().find(|it| !it.extents.is_empty());
+    assert_eq!(with_bytes.unwrap().written_ms, changed_ms);
 }
 
 #[tokio::test]

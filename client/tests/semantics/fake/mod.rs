@@ -54,6 +54,10 @@ pub struct State {
 
     /// Who asked for each commit.
     pub committers: Vec<Caller>,
+    /// What each of them asked for.
+    pub commits: Vec<cairn_protocol::messages::operation::Commit>,
+    /// When every inode was last changed.
+    pub ctime_ns: u64,
     /// Every attempt of a mutation: (session, sequence, name of the operation).
     pub attempts: Vec<(u64, u64, &'static str)>,
     /// Mutations that took effect.

@@ -179,8 +179,9 @@ fn mutate(state: &mut State, request: MutateRequest) -> Result<MutateReply, RpcE
     state
         .attempts
         .push((request.session, request.sequence, what));
-    if let OperationKind::Commit(_) = kind {
+    if let OperationKind::Commit(commit) = &kind {
         state.committers.push(request.caller);
+        state.commits.push(commit.clone());
     }
     if state.faults.lost_answers == 0 && state.faults.unproved > 0 {
         state.faults.unproved -= 1;
@@ -476,6 +477,7 @@ fn attributes(state: &State, inode: u64) -> Attributes {
         size: file.size,
         version: file.version,
         replication: state.replication,
+        ctime_ns: state.ctime_ns,
         ..Attributes::default()
     }
 }
