@@ -4,6 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -334,6 +335,29 @@ fn holes_copies_and_sizes_beyond_a_terabyte() {
     drop((file, copy));
     let sizes = cluster.run(["stat", "-c", "%s", "/sparse", "/copy"]);
     assert_eq!(sizes.text(), format!("{}\n300010\n", 6 << 20));
+    mounted.unmount();
+}
+
+#[test]
+fn pipes_and_sockets_connect_programs_and_devices_are_only_kept() {
+    let Some((_work, _cluster, mounted)) = setting() else {
+        return;
+    };
+    let folder = mounted.path();
+    let piped = shell(folder, "mkfifo pipe && { echo through > pipe & cat pipe; }");
+    assert_eq!(piped.trim(), "through");
+    let listener = UnixListener::bind(folder.join("socket")).expect("bind");
+    let mut caller = UnixStream::connect(folder.join("socket")).expect("connect");
+    caller.write_all(b"hello").expect("send");
+    drop(caller);
+    let (called, _) = listener.accept().expect("accept");
+    assert_eq!(std::io::read_to_string(called).expect("receive"), "hello");
+    let device = shell(folder, "mknod zero c 1 5 && stat -c %t:%T zero");
+    assert_eq!(device.trim(), "1:5");
+    // Mounts are `nodev`.
+    let refused = File::open(folder.join("zero")).expect_err("it does not open");
+    assert_eq!(refused.raw_os_error(), Some(libc::EACCES));
+    drop(listener);
     mounted.unmount();
 }
 

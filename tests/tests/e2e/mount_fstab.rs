@@ -72,6 +72,10 @@ umount asked ro
 # Also of those that are in the table alone.
 umount -a -t fuse.cairn
 for at in all ro soft owned asked; do gone "$W/$at"; done
+mount -t cairn "$A" all
+cmp all/file - <<< one
+umount all
+gone "$W/all"
 mount -T fstab all
 cat all/file all/other
 umount all

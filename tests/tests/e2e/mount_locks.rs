@@ -351,9 +351,14 @@ fn whoever_dies_lets_go() {
     holder.does("lock w 100 10", "ok");
     let mut waiter = Locker::on(&second);
     waiter.waits("wait w 100 10");
+    let mut flock_holder = Locker::on(&first.with_extension("other"));
+    flock_holder.does("flock w", "ok");
+    let mut flock_waiter = Locker::on(&second.with_extension("other"));
+    flock_waiter.waits("flockwait w");
     setting.first.kill();
     assert_eq!(waiter.said(), "ok");
-    drop((holder, waiter));
+    assert_eq!(flock_waiter.said(), "ok");
+    drop((holder, waiter, flock_holder, flock_waiter));
     setting.second.unmount();
 }
 

@@ -9,7 +9,7 @@ use crate::mounted::{Mounted, can_mount, shell};
 use crate::program::{Cluster, eventually};
 
 /// Long ago: whatever is read then counts.
-const LONG_AGO: &str = "2001-02-03T04:05:06.789Z";
+const LONG_AGO: &str = "2001-02-03T04:05:06.789012345Z";
 
 fn setting(options: &[&str]) -> Option<(TempDir, Cluster, Mounted)> {
     if !can_mount() {
@@ -137,18 +137,19 @@ fn a_time_that_is_set_stays_whatever_was_read_before() {
     };
     let folder = mounted.path().to_owned();
     shell(&folder, "mkdir own && echo text | tee file > own/file");
-    let expected = 981_173_106_789_000_000;
+    let expected = 981_173_106_789_012_345;
     for name in ["file", "own/file"] {
         shell(
             &folder,
             &format!("cat {name} && touch -a -d {LONG_AGO} {name}"),
         );
         assert_eq!(times(&folder, name)[0], expected);
+        shell(&folder, &format!("touch -m -d {LONG_AGO} {name}"));
     }
     mounted.unmount();
     let again = Mounted::on(&cluster, work.path().join("mnt"), &[]);
     for name in ["file", "own/file"] {
-        assert_eq!(times(&folder, name)[0], expected, "{name}");
+        assert_eq!(times(&folder, name)[..2], [expected; 2], "{name}");
         shell(&folder, &format!("cat {name}"));
         assert!(times(&folder, name)[0] > expected, "{name}");
     }
