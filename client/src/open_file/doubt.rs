@@ -30,11 +30,16 @@ pub(super) enum Settled {
     Unknown(Error),
 }
 
-/// Fails if nobody answers, or if the file takes such bytes no more.
-pub(super) async fn settle(fs: &FileSystem, inode: InodeId, doubt: &Doubt) -> Result<Settled> {
+/// Fails if nobody answers, or if the file takes such bytes no more. `size` is what a commit without bytes was to bring.
+pub(super) async fn settle(
+    fs: &FileSystem,
+    inode: InodeId,
+    doubt: &Doubt,
+    size: Option<u64>,
+) -> Result<Settled> {
     let subject = Subject::Inode(inode);
     let InDoubt::Mutation(unanswered) = &doubt.sent else {
-        return look(fs, &subject, inode, doubt).await;
+        return look(fs, &subject, inode, doubt, size).await;
     };
     match fs.core().sessions.ask_again(&subject, unanswered).await {
         Answer::Known(Ok(OutcomeKind::Inode(outcome))) => {
@@ -44,7 +49,7 @@ pub(super) async fn settle(fs: &FileSystem, inode: InodeId, doubt: &Doubt) -> Re
         // The next attempt will hear of it, too.
         Answer::Known(Err(_)) => Ok(Settled::NotCommitted),
         Answer::None(error) => Err(error),
-        Answer::SessionOver => look(fs, &subject, inode, doubt).await,
+        Answer::SessionOver => look(fs, &subject, inode, doubt, size).await,
     }
 }
 
@@ -54,12 +59,13 @@ async fn look(
     subject: &Subject,
     inode: InodeId,
     doubt: &Doubt,
+    size: Option<u64>,
 ) -> Result<Settled> {
     if doubt.sent.extents().is_empty() {
         // A size alone replaces nobody's bytes, and is committed once more either way. But if it is there, the change that brought it must
         // count as ours: else bytes that wait would be refused as older than somebody else's.
         let now = fs.stat_link(inode).await?;
-        return Ok(match now.size == doubt.size_at_least {
+        return Ok(match Some(now.size) == size {
             true => Settled::Committed(now),
             false => Settled::NotCommitted,
         });

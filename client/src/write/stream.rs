@@ -150,8 +150,6 @@ pub(crate) struct Doubt {
     pub(crate) sent: InDoubt,
     /// The commit makes a later version than this; the file had it before it was sent, or an earlier one.
     pub(crate) version_before: u64,
-    /// As [`Commit::size_at_least`].
-    pub(crate) size_at_least: u64,
     /// The last unit in it; the first is the oldest that is not committed.
     pub(crate) last: u64,
 }
@@ -635,7 +633,6 @@ impl Stream {
                 let doubt = unanswered.zip(last).map(|(unanswered, last)| Doubt {
                     sent: InDoubt::Mutation(unanswered),
                     version_before: self.version_before,
-                    size_at_least: 0,
                     last: last.number,
                 });
                 Err(StreamFailure { error, doubt })
