@@ -441,7 +441,10 @@ async fn unread(cluster: &FakeCluster, fs: &FileSystem, size: usize) -> (OpenFil
     let content = pattern(size, 9);
     let options = cairn_client::WriteOptions::default();
     let written = fs.write_file("/file", content.clone(), &options).await;
-    (fs.open_file_known(&written.unwrap()), content)
+    (
+        fs.open_file_known(&written.expect("there is room")),
+        content,
+    )
 }
 
 /// As the threads of pandas fault in the pages of a map that the kernel lacks.
