@@ -50,6 +50,8 @@ pub(crate) struct Sessions {
     client_name: String,
     /// The session for new mutations.
     current: Mutex<Option<Arc<Session>>>,
+    /// The numbers of all that were opened: one more for each that was lost.
+    opened: Mutex<Vec<u64>>,
     /// Held while a session is opened, so that all who need one share it.
     opening: tokio::sync::Mutex<()>,
     /// Keep-alive of the current session; replaced with it, ended by drop.
@@ -191,6 +193,7 @@ impl Sessions {
             namenode,
             client_name,
             current: Mutex::new(None),
+            opened: Mutex::new(Vec::new()),
             opening: tokio::sync::Mutex::new(()),
             keep_alive: Mutex::new(JoinSet::new()),
             turns: Semaphore::new(MUTATIONS_MAX),
@@ -543,6 +546,11 @@ impl Sessions {
         }
     }
 
+    /// Whether a session is this client's, or was.
+    pub(crate) fn is_own(&self, session: u64) -> bool {
+        lock(&self.opened).contains(&session)
+    }
+
     fn current(&self) -> Option<Arc<Session>> {
         lock(&self.current).clone()
     }
@@ -570,6 +578,7 @@ impl Sessions {
             expired: false,
         };
         self.namenode.feed.opened(reply.session);
+        lock(&self.opened).push(reply.session);
         let session = Arc::new(Session {
             id: reply.session,
             state: Mutex::new(state),

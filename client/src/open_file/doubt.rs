@@ -5,6 +5,9 @@
 //! the commit happens no more if it has not, and the file shows which: a place in a chunk is written once, so an extent of
 //! ours in the file proves that the commit happened; and if the version is not later than the one from before, it has not. Else somebody
 //! has changed the file since, and perhaps written over all of it: then nobody can tell.
+//!
+//! The file as it is now also tells who wrote to it last. If that was somebody else, bytes that still wait here must stay older than theirs,
+//! so that the namenodes refuse them.
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Extent, Location};
@@ -22,24 +25,21 @@ const LOOKS_MAX: usize = 32;
 
 /// What became of a commit.
 pub(super) enum Settled {
-    /// It happened; the file as it is now.
+    /// It happened; the file as it left it, or as it is now, with nothing written by others since.
     Committed(Attributes),
+    /// It happened, and others have written to the file since; the file as it is now.
+    Overtaken(Attributes),
     /// It has not happened, and will not.
     NotCommitted,
     /// Nobody will ever know.
     Unknown(Error),
 }
 
-/// Fails if nobody answers, or if the file takes such bytes no more. `size` is what a commit without bytes was to bring.
-pub(super) async fn settle(
-    fs: &FileSystem,
-    inode: InodeId,
-    doubt: &Doubt,
-    size: Option<u64>,
-) -> Result<Settled> {
+/// Fails if nobody answers, or if the file takes such bytes no more.
+pub(super) async fn settle(fs: &FileSystem, inode: InodeId, doubt: &Doubt) -> Result<Settled> {
     let subject = Subject::Inode(inode);
     let InDoubt::Mutation(unanswered) = &doubt.sent else {
-        return look(fs, &subject, inode, doubt, size).await;
+        return look(fs, &subject, inode, doubt).await;
     };
     match fs.core().sessions.ask_again(&subject, unanswered).await {
         Answer::Known(Ok(OutcomeKind::Inode(outcome))) => {
@@ -49,7 +49,7 @@ pub(super) async fn settle(
         // The next attempt will hear of it, too.
         Answer::Known(Err(_)) => Ok(Settled::NotCommitted),
         Answer::None(error) => Err(error),
-        Answer::SessionOver => look(fs, &subject, inode, doubt, size).await,
+        Answer::SessionOver => look(fs, &subject, inode, doubt).await,
     }
 }
 
@@ -59,29 +59,38 @@ async fn look(
     subject: &Subject,
     inode: InodeId,
     doubt: &Doubt,
-    size: Option<u64>,
 ) -> Result<Settled> {
-    if doubt.sent.extents().is_empty() {
-        // A size alone replaces nobody's bytes, and is committed once more either way. But if it is there, the change that brought it must
-        // count as ours: else bytes that wait would be refused as older than somebody else's.
-        let now = fs.stat_link(inode).await?;
-        return Ok(match Some(now.size) == size {
-            true => Settled::Committed(now),
-            false => Settled::NotCommitted,
-        });
-    }
-    for ours in doubt.sent.extents().iter().take(LOOKS_MAX) {
+    let extents = |offset, length| {
         let query = Extents {
             location: Location::inode(inode),
-            offset: ours.offset_in_file,
-            length: ours.length,
+            offset,
+            length,
             limit: 0,
             without_locations: true,
         };
-        let found = fs.located_extents(subject, query).await?;
+        fs.located_extents(subject, query)
+    };
+    let sessions = &fs.core().sessions;
+    if doubt.sent.extents().is_empty() {
+        // A size alone replaces nobody's bytes, and is committed once more either way. But a change of ours must count as ours: else bytes
+        // that wait would be refused as older than somebody else's.
+        return match extents(0, 0).await {
+            Ok(found) if sessions.is_own(found.changed_by) => {
+                Ok(Settled::Committed(found.attributes))
+            }
+            // One may write what one may not read.
+            Err(error) if error.code() != ErrorCode::PermissionDenied => Err(error),
+            Ok(_) | Err(_) => Ok(Settled::NotCommitted),
+        };
+    }
+    for ours in doubt.sent.extents().iter().take(LOOKS_MAX) {
+        let found = extents(ours.offset_in_file, ours.length).await?;
         let is_ours = |found: &Extent| is_part_of(found, ours);
         if found.extents.iter().any(|found| is_ours(&found.extent)) {
-            return Ok(Settled::Committed(found.attributes));
+            return Ok(match sessions.is_own(found.changed_by) {
+                true => Settled::Committed(found.attributes),
+                false => Settled::Overtaken(found.attributes),
+            });
         }
         if found.attributes.version <= doubt.version_before {
             return Ok(Settled::NotCommitted);

@@ -48,8 +48,8 @@ pub(super) struct Engine {
     doubt: Option<Doubt>,
     /// There was no place for as many replicas as the file asked for.
     misplaced: bool,
-    /// The size whose commit failed, if the last one did. A custodian may have told it nevertheless.
-    failed_size: Option<u64>,
+    /// The last commit of a size failed. A custodian may have told that size nevertheless.
+    size_failed: bool,
 }
 
 /// A bug that ends the task costs the bytes that it had, and whoever wrote them is told: nobody waits for it for ever.
@@ -126,7 +126,7 @@ impl Engine {
             stream_until: Instant::now(),
             doubt: None,
             misplaced: false,
-            failed_size: None,
+            size_failed: false,
         };
         let broken = IfBroken(file.clone());
         core.background.spawn_for_all(async move {
@@ -300,11 +300,15 @@ impl Engine {
             return Ok(());
         };
         let file = &self.file;
-        match doubt::settle(&file.fs, file.inode, doubt, self.failed_size).await? {
+        match doubt::settle(&file.fs, file.inode, doubt).await? {
             Settled::Committed(attributes) => {
                 // In this order: see `reads`.
                 file.forget();
                 lock(&file.state).turned_out_committed(doubt.last, &attributes);
+            }
+            Settled::Overtaken(attributes) => {
+                file.forget();
+                lock(&file.state).turned_out_overtaken(doubt.last, &attributes);
             }
             Settled::NotCommitted => lock(&file.state).turned_out_failed(),
             Settled::Unknown(error) => {
@@ -322,9 +326,9 @@ impl Engine {
         if work.size == 0 {
             return Ok(());
         }
-        if self.failed_size.is_some() || lock(&self.file.state).committed_size < work.size {
+        if self.size_failed || lock(&self.file.state).committed_size < work.size {
             let outcome = self.write_group(&[], work.size, false).await;
-            self.failed_size = outcome.is_err().then_some(work.size);
+            self.size_failed = outcome.is_err();
             self.file.committed(0, &outcome?);
         }
         lock(&self.file.state).has_grown(work.size);

@@ -461,16 +461,33 @@ impl OpenFile {
     pub async fn truncate(&self, size: u64) -> Result<Attributes> {
         let inner = self.inner();
         let _order = inner.in_turn(inner.order.write()).await?;
-        let now_ms = inner.fs.core().namenode.cluster_time_ms();
-        let is_late = lock(&inner.state).is_late(now_ms);
-        if size > 0 && is_late {
-            // Others may have written to it since: a commit is told, and after this it would seem to be our own file.
-            inner.flush(false).await?;
-        }
-        let _held = inner.hold_back().await?;
-        let attributes = inner.fs.truncate(inner.inode, size).await?;
+        let held = inner.hold_back().await?;
+        let written_ms = {
+            let state = lock(&inner.state);
+            if size > 0 && state.is_dirty() {
+                state.written_ms()
+            } else {
+                0
+            }
+        };
+        let cut = inner
+            .fs
+            .truncate_before_commit(inner.inode.into(), size, written_ms);
+        let attributes = match cut.await {
+            Err(error) if error.code() == ErrorCode::PreconditionFailed => {
+                // What waits came too late. A commit gives it up, so that it does not refuse the next call, too.
+                drop(held);
+                inner.flush(false).await?;
+                return Err(error);
+            }
+            cut => cut?,
+        };
         inner.forget();
-        lock(&inner.state).cut(size);
+        {
+            let mut state = lock(&inner.state);
+            state.cut(size);
+            state.wrote_last(&attributes);
+        }
         inner.changed(&attributes);
         Ok(attributes)
     }

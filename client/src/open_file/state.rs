@@ -28,8 +28,6 @@ const GATHERED_COUNT_MAX: usize = 4096;
 const QUIET: Duration = Duration::from_secs(1);
 /// The same for a file to which somebody goes on to write.
 const AGE_MAX: Duration = Duration::from_secs(5);
-/// By then it is written, unless this client, or the cluster, was away.
-const LATE_MS: u64 = 10_000;
 /// Pauses between attempts to write what could not be written: they double from the first to the last.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -339,11 +337,6 @@ impl State {
         self.overlay.gathered_bytes() > 0
     }
 
-    /// Whether what is not committed has waited for longer than it takes.
-    pub(super) fn is_late(&self, now_ms: u64) -> bool {
-        self.is_dirty() && now_ms.saturating_sub(self.written_ms()) > LATE_MS
-    }
-
     /// When the first byte of the next commit was written, by the cluster's time.
     pub(super) fn written_ms(&self) -> u64 {
         let oldest = self.sent.front();
@@ -461,21 +454,26 @@ impl State {
 
     /// Units up to `last` are committed, and the file is as that left it.
     pub(super) fn committed(&mut self, last: u64, outcome: &InodeOutcome) {
+        self.wrote_last(&outcome.attributes);
         self.arrived(last, &outcome.attributes);
         self.commit_is_synced = self.synced.committed(outcome);
     }
 
-    fn arrived(&mut self, last: u64, attributes: &Attributes) {
-        while let Some(sent) = self.sent.pop_front_if(|sent| sent.unit <= last) {
-            self.overlay.committed(sent.unit, &sent.ranges);
-            self.sent_bytes -= sent.length;
-        }
+    /// The last change of the file's content is this client's: what waits counts as written after it.
+    pub(super) fn wrote_last(&mut self, attributes: &Attributes) {
         // What others wrote before that they wrote while this client was heard; and what it wrote itself is nobody else's, whatever session it
         // is in by now.
         let committed_ms = attributes.ctime_ns / 1_000_000;
         self.gathered_since_ms = self.gathered_since_ms.max(committed_ms);
         for sent in &mut self.sent {
             sent.written_ms = sent.written_ms.max(committed_ms);
+        }
+    }
+
+    fn arrived(&mut self, last: u64, attributes: &Attributes) {
+        while let Some(sent) = self.sent.pop_front_if(|sent| sent.unit <= last) {
+            self.overlay.committed(sent.unit, &sent.ranges);
+            self.sent_bytes -= sent.length;
         }
         self.changes += 1;
         self.learn(attributes);
@@ -539,6 +537,12 @@ impl State {
 
     /// Units that were in doubt are committed.
     pub(super) fn turned_out_committed(&mut self, last: u64, attributes: &Attributes) {
+        self.wrote_last(attributes);
+        self.turned_out_overtaken(last, attributes);
+    }
+
+    /// The same, but others have written since: what waits stays older than that.
+    pub(super) fn turned_out_overtaken(&mut self, last: u64, attributes: &Attributes) {
         self.arrived(last, attributes);
         self.settled();
     }

@@ -260,7 +260,7 @@ impl Custodian for Unsure {
             let version_before = state.inodes[&inode].version;
             match interrupted {
                 Interrupted::Before => {}
-                Interrupted::After => state.commit(commit),
+                Interrupted::After | Interrupted::Overtaken => state.commit(commit),
                 Interrupted::LongAfter => {
                     state.commit(commit);
                     state.empty(inode);

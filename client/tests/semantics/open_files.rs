@@ -141,21 +141,29 @@ async fn a_size_outlives_a_session_that_ends_in_the_midst_of_its_commit() {
 
 /// A namenode refuses bytes that are older than a change by another session, if their client has been silent since.
 #[tokio::test]
-async fn a_size_whose_answer_was_lost_with_the_session_is_not_taken_for_a_change_by_others() {
-    let cluster = FakeCluster::start(1, 3).await;
-    let fs = cluster.connect().await;
-    let file = create(&fs, "/file").await;
-    file.grow_later(6).await.unwrap();
+async fn after_a_commit_in_doubt_bytes_stay_older_than_what_others_wrote_and_only_than_that() {
     let changed_ms = u64::MAX / 2_000_000;
-    cluster.state().ctime_ns = changed_ms * 1_000_000;
-    cluster.state().faults.interrupted = Some(("commit", Interrupted::After));
-    file.try_commit().await;
-    file.write(0, "filled".into()).await.unwrap();
-    file.flush().await.unwrap();
-    let state = cluster.state();
-    assert_eq!(state.content("/file").unwrap(), b"filled");
-    let with_bytes = state.commits.iter().find(|it| !it.extents.is_empty());
-    assert_eq!(with_bytes.unwrap().written_ms, changed_ms);
+    for (interrupted, is_ours) in [(Interrupted::After, true), (Interrupted::Overtaken, false)] {
+        for is_size in [true, false] {
+            let cluster = FakeCluster::start(1, 3).await;
+            let fs = cluster.connect().await;
+            let file = create(&fs, "/file").await;
+            match is_size {
+                true => file.grow_later(6).await.unwrap(),
+                false => file.write(0, "before".into()).await.unwrap(),
+            }
+            cluster.state().ctime_ns = changed_ms * 1_000_000;
+            cluster.state().faults.interrupted = Some(("commit", interrupted));
+            file.try_commit().await;
+            file.write(0, "filled".into()).await.unwrap();
+            file.flush().await.unwrap();
+            let state = cluster.state();
+            assert_eq!(state.content("/file").unwrap(), b"filled");
+            let with_bytes = state.commits.iter().rfind(|it| !it.extents.is_empty());
+            let written_ms = with_bytes.unwrap().written_ms;
+            assert_eq!(written_ms >= changed_ms, is_ours, "a size: {is_size}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -390,6 +398,29 @@ async fn writers_do_not_wait_for_memory_that_bytes_hold_for_which_the_cluster_ha
         file.write(0, pattern(1000, 2)).await
     };
     assert_eq!(written.await.unwrap_err().code(), ErrorCode::NoSpace);
+}
+
+/// After a truncate the namenodes take the file for this client's, and could not tell any more that bytes are late.
+#[tokio::test]
+async fn a_truncate_says_how_old_the_bytes_are_that_outlast_it() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    let file = create(&fs, "/file").await;
+    let times = [u64::MAX / 4_000_000, u64::MAX / 2_000_000];
+    file.write(0, "waits".into()).await.unwrap();
+    for (size, changed_ms) in [(4, times[0]), (3, times[1])] {
+        cluster.state().ctime_ns = changed_ms * 1_000_000;
+        file.truncate(size).await.unwrap();
+    }
+    file.flush().await.unwrap();
+    file.truncate(2).await.unwrap();
+    file.write(0, "gone".into()).await.unwrap();
+    file.truncate(0).await.unwrap();
+    let state = cluster.state();
+    let said: Vec<u64> = state.truncates.iter().map(|it| it.written_ms).collect();
+    // Its own change is nobody else's, in whatever session the bytes are committed.
+    assert_eq!(said[1..], [times[0], 0, 0]);
+    assert_eq!(state.commits[0].written_ms, times[1]);
 }
 
 #[tokio::test]

@@ -268,6 +268,7 @@ impl Operation {
             Self::Truncate { path, size } => OperationKind::Truncate(wire::Truncate {
                 location: location(&path)?,
                 size,
+                written_ms: 0,
             }),
             Self::CloneRange {
                 source,

@@ -218,6 +218,9 @@ pub struct Truncate {
     /// New size.
     #[prost(uint64, tag = "2")]
     pub size: u64,
+    /// As [`Commit::written_ms`], of bytes that the client will commit afterwards: by then the file would seem to be its own again.
+    #[prost(uint64, tag = "3")]
+    pub written_ms: u64,
 }
 
 /// Makes a range read as zeros without data.

@@ -243,6 +243,9 @@ pub struct LocatedExtents {
     /// of each version from that one on, up to the size that it had.
     #[prost(uint64, tag = "7")]
     pub appended_since: u64,
+    /// The session that changed the file's content last; 0 if none has, or the namenode does not say.
+    #[prost(uint64, tag = "8")]
+    pub changed_by: u64,
 }
 
 /// One extended attribute.

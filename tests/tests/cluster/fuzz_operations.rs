@@ -233,6 +233,7 @@ impl Imagination {
             Kind::Truncate(_) => Kind::Truncate(Truncate {
                 location: self.location(),
                 size: self.bytes(),
+                written_ms: self.number(),
             }),
             Kind::PunchHole(_) => Kind::PunchHole(PunchHole {
                 location: self.location(),

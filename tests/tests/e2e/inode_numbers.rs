@@ -104,7 +104,11 @@ async fn a_number_does_not_lead_into_a_closed_directory() {
         ..Precondition::default()
     };
     denied("precondition", fs.transaction(vec![probe], Vec::new())).await;
-    let cut = OperationKind::Truncate(Truncate { location, size: 0 });
+    let cut = OperationKind::Truncate(Truncate {
+        location,
+        size: 0,
+        written_ms: 0,
+    });
     denied("transaction", fs.transaction(Vec::new(), vec![cut.clone()])).await;
     let step = Step {
         operation: cut.into(),

@@ -56,6 +56,8 @@ pub struct State {
     pub committers: Vec<Caller>,
     /// What each of them asked for.
     pub commits: Vec<cairn_protocol::messages::operation::Commit>,
+    /// The same of truncates.
+    pub truncates: Vec<cairn_protocol::messages::operation::Truncate>,
     /// When every inode was last changed.
     pub ctime_ns: u64,
     /// Every attempt of a mutation: (session, sequence, name of the operation).
@@ -118,6 +120,8 @@ pub enum Interrupted {
     After,
     /// And somebody else has truncated the file it changed since.
     LongAfter,
+    /// And somebody else has written to the file since, elsewhere in it.
+    Overtaken,
 }
 
 pub struct FakeSession {
@@ -132,6 +136,8 @@ pub struct FakeInode {
     pub size: u64,
     pub version: u64,
     pub extents: Vec<Extent>,
+    /// The session of the last commit.
+    pub changed_by: u64,
 }
 
 pub struct FakeChunk {

@@ -216,6 +216,9 @@ fn mutate(state: &mut State, request: MutateRequest) -> Result<MutateReply, RpcE
             };
             if outcome.is_ok() {
                 state.applied.push(what);
+                if let Some(file) = state.inodes.get_mut(&changed) {
+                    file.changed_by = request.session;
+                }
             }
             let session = live_session(state, request.session)?;
             session.outcomes.insert(request.sequence, outcome.clone());
@@ -227,6 +230,12 @@ fn mutate(state: &mut State, request: MutateRequest) -> Result<MutateReply, RpcE
     {
         cut(file, 0, u64::MAX);
         file.size = 0;
+        file.version += 1;
+    }
+    if let Some((_, Interrupted::Overtaken)) = interrupted
+        && let Some(file) = state.inodes.get_mut(&changed)
+    {
+        file.changed_by = u64::MAX;
         file.version += 1;
     }
     if interrupted.is_some() {
@@ -267,6 +276,7 @@ fn apply(state: &mut State, kind: OperationKind) -> Result<OutcomeKind, Failure>
         }
         OperationKind::Commit(commit) => apply_commit(state, commit),
         OperationKind::Truncate(truncate) => {
+            state.truncates.push(truncate.clone());
             let inode = find(state, &truncate.location)?;
             let file = state.inodes.get_mut(&inode).ok_or(ErrorCode::NotFound)?;
             file.size = truncate.size;
@@ -525,6 +535,7 @@ fn located(state: &State, query: Extents) -> Result<LocatedExtents, Failure> {
     };
     let mut reply = LocatedExtents {
         attributes: attributes(state, inode),
+        changed_by: state.inodes[&inode].changed_by,
         ..LocatedExtents::default()
     };
     // Two extents per page, so that pages matter.

@@ -40,6 +40,7 @@ pub(super) fn query(
         attributes: inode::attributes(node.id, &node.inode),
         more,
         appended_since: node.inode.appended_since,
+        changed_by: node.inode.changed_by,
         ..LocatedExtents::default()
     };
     let mut indexes = BTreeMap::new();

@@ -128,6 +128,7 @@ fn numbers_that_mean_nothing_are_refused() {
     let truncate = Truncate {
         location: at("/f"),
         size: large,
+        written_ms: 0,
     };
     for operation in [
         OperationKind::Create(create),

@@ -167,6 +167,7 @@ impl Cluster {
         let truncate = Truncate {
             location: Location::inode(file),
             size,
+            written_ms: 0,
         };
         self.steps(OperationKind::Truncate(truncate))
     }

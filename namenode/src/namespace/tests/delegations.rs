@@ -8,7 +8,9 @@ use cairn_protocol::messages::operation::{
     OutcomeKind, Precondition, RemoveTree, RemoveXattr, Rename, RenameMode, ReserveInodes, Rmdir,
     SetAttributes, SetXattr, Step, Symlink, Transaction, Truncate, Unlink, WriteBehind,
 };
-use cairn_protocol::messages::query::{Access, GetXattr, List, ListXattrs, QueryKind, Stat};
+use cairn_protocol::messages::query::{
+    Access, Extents, GetXattr, List, ListXattrs, QueryKind, QueryResult, Stat,
+};
 
 use super::acl;
 use super::world::{EPOCH_NS, GRACE_NS, Row, World, create, mkdir, user};
@@ -505,6 +507,7 @@ fn what_others_write_into_a_file_is_not_removed_by_a_client_that_was_silent_then
     let cut = OperationKind::Truncate(Truncate {
         location: at("/d/file"),
         size: 5,
+        written_ms: 0,
     });
     delegating.send(B, cut).unwrap();
     let refused = delegating.write_behind(vec![remove()]);
@@ -582,8 +585,39 @@ fn bytes_that_come_late_do_not_come_into_what_others_wrote_since() {
     assert_eq!(refused.unwrap_err(), ErrorCode::PreconditionFailed);
     let refused = delegating.write_behind(vec![step(write(gathered), 0, 0)]);
     assert_eq!(refused.unwrap_err(), ErrorCode::PreconditionFailed);
+    let cut = OperationKind::Truncate(Truncate {
+        location: Location::inode(InodeId(file)),
+        size: 5,
+        written_ms: gathered,
+    });
+    let refused = delegating.send(A, cut);
+    assert_eq!(refused.unwrap_err(), ErrorCode::PreconditionFailed);
     // As for everybody.
     delegating.send(A, write(back)).unwrap();
+}
+
+#[test]
+fn the_extents_of_a_file_tell_who_changed_its_content_last() {
+    let mut delegating = Delegating::new();
+    let location = Location::inode(InodeId(delegating.file));
+    for (writer, other) in [(A, B), (B, A)] {
+        delegating.send(writer, write(delegating.file, 0)).unwrap();
+        let mode = OperationKind::SetAttributes(SetAttributes {
+            location: location.clone(),
+            mode: Some(0o666),
+            ..SetAttributes::default()
+        });
+        delegating.send(other, mode).unwrap();
+        let query = QueryKind::Extents(Extents {
+            location: location.clone(),
+            ..Extents::default()
+        });
+        let Ok(QueryResult::LocatedExtents(found)) = delegating.world.query(&user(1), &query)
+        else {
+            panic!("no extents")
+        };
+        assert_eq!(found.changed_by, delegating.sessions[writer].0);
+    }
 }
 
 #[test]

@@ -257,7 +257,13 @@ fn an_owner_writes_through_a_handle_what_the_mode_forbids_by_path() {
         .change(&user(1), OperationKind::Create(readonly))
         .unwrap()
         .attributes;
-    let truncate = |location: Location| OperationKind::Truncate(Truncate { location, size: 7 });
+    let truncate = |location: Location| {
+        OperationKind::Truncate(Truncate {
+            location,
+            size: 7,
+            written_ms: 0,
+        })
+    };
     let by_path = world.change(&user(1), truncate(Location::path("/f")));
     assert_eq!(by_path, Err(ErrorCode::PermissionDenied));
     let handle = Location::inode(InodeId(made.inode));

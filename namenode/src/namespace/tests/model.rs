@@ -152,6 +152,7 @@ pub(super) fn operation(step: &Step) -> OperationKind {
         Step::Truncate(path, size) => OperationKind::Truncate(Truncate {
             location: at(path),
             size: *size,
+            written_ms: 0,
         }),
         Step::Stat(..) => unreachable!("a query"),
     }

@@ -73,6 +73,7 @@ fn what_removes_or_replaces_is_accepted() {
     let truncate = OperationKind::Truncate(Truncate {
         location: Location::path("/e"),
         size: 0,
+        written_ms: 0,
     });
     world.apply(&own, truncate).unwrap();
     world
