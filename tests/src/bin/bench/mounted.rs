@@ -159,6 +159,17 @@ impl Place<'_> {
         count: u64,
         operation: impl Fn(&Path, u64) -> anyhow::Result<()> + Sync,
     ) -> anyhow::Result<()> {
+        self.rate_of_runs(work, threads, (count, 1), operation)
+    }
+
+    /// The same where each call makes `per_call` operations.
+    fn rate_of_runs(
+        &mut self,
+        work: &str,
+        threads: u64,
+        (count, per_call): (u64, u64),
+        operation: impl Fn(&Path, u64) -> anyhow::Result<()> + Sync,
+    ) -> anyhow::Result<()> {
         let before = self.cpu_seconds();
         let begin = Instant::now();
         let next = AtomicU64::new(0);
@@ -185,8 +196,9 @@ impl Place<'_> {
         })
         .context(work.to_owned())?;
         let seconds = begin.elapsed().as_secs_f64();
-        let cpu = (self.cpu_seconds() - before) * 1e6 / count as f64;
-        self.take(work, count as f64 / seconds, "ops/s", Some(cpu));
+        let operations = (count * per_call) as f64;
+        let cpu = (self.cpu_seconds() - before) * 1e6 / operations;
+        self.take(work, operations / seconds, "ops/s", Some(cpu));
         Ok(())
     }
 
@@ -324,16 +336,11 @@ impl Place<'_> {
         open: impl Fn(&Path, u64) -> anyhow::Result<File> + Sync,
         operation: impl Fn(&File, &mut StdRng) -> anyhow::Result<()> + Sync,
     ) -> anyhow::Result<()> {
-        self.rate(work, JOBS, JOBS, |directory, job| {
+        self.rate_of_runs(work, JOBS, (JOBS, per_job), |directory, job| {
             let file = open(directory, job)?;
             let mut rng = StdRng::seed_from_u64(job);
             (0..per_job).try_for_each(|_| operation(&file, &mut rng))
-        })?;
-        if let Some(taken) = self.taken.last_mut() {
-            taken.value *= per_job as f64;
-            taken.cpu = taken.cpu.map(|cpu| cpu / per_job as f64);
-        }
-        Ok(())
+        })
     }
 
     fn work(&mut self, sources: &Sources) -> anyhow::Result<()> {
