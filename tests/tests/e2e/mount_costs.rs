@@ -124,6 +124,42 @@ fn the_kernel_keeps_what_it_was_told_and_a_listing_brings_attributes() {
 }
 
 #[test]
+fn what_needs_no_wait_is_answered_by_the_thread_that_took_the_request() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &["-o", "wsync"]);
+    let handed_on = |mounted: &Mounted, directory: &str| {
+        shell(mounted.path(), &format!("mkdir {directory}"));
+        let before = (mounted.requests(), mounted.handed_on());
+        for number in 0..100 {
+            let path = mounted.path().join(format!("{directory}/{number}"));
+            write_in_pieces(&path);
+            fs::read(path).expect("read it");
+        }
+        let asked = mounted.requests() - before.0;
+        assert!(asked >= 1000, "{asked} requests");
+        mounted.handed_on() - before.1
+    };
+    // Each create and each close waits for the cluster.
+    let count = handed_on(&mounted, "waited");
+    assert!(count >= 200, "{count}");
+
+    // Directories are delegated only once the mount hears of changes. What is left are threads that wake each other.
+    let (mounted, mut round) = (mounted.afresh(&cluster), 0);
+    eventually(
+        "fewer requests are handed on than one for each file",
+        || {
+            round += 1;
+            handed_on(&mounted, &round.to_string()) < 100
+        },
+    );
+    mounted.unmount();
+}
+
+#[test]
 fn many_names_of_one_directory_are_not_asked_for_one_by_one() {
     if !can_mount() {
         return;

@@ -84,6 +84,74 @@ gone "$W/all"
 for at in all ro soft owned asked; do grep -qx "$W/$at" unmounted; done
 "#;
 
+/// Each way to call umount(8), while the only datanode stands still: it finds its helper by another way in each.
+const UNMOUNT: &str = r#"
+mkdir all
+mount=
+trap 'kill -CONT "$DATANODE"; kill -KILL $mount 2> /dev/null || true; end' EXIT
+requests() { for thread in $(grep -ls ^fuser /proc/$mount/task/*/comm); do grep ^syscr "${thread%comm}io"; done; }
+is_kept() { stat all > /dev/null; local before=$(requests); stat all > /dev/null; test "$before" = "$(requests)"; }
+round=0
+# The third is how systemd calls it.
+for how in "$W/all" all "-c $W/all" "-a -t fuse.cairn"; do
+    round=$((round + 1))
+    "$DFS" mount -f all > /dev/null & mount=$!
+    until grep -q " $W/all " /proc/self/mounts; do kill -0 $mount; sleep 0.05; done
+    # Once the mount hears of changes the kernel keeps what it is told, and files of a new directory are closed without a wait.
+    until is_kept; do kill -0 $mount; sleep 0.05; done
+    mkdir all/$round
+    kill -STOP "$DATANODE"
+    echo "$round" > all/$round/file
+    mkfifo said-$round
+    umount $how 2> said-$round & unmounting=$!
+    exec 3< said-$round
+    read -r said <&3 || true
+    [[ $said == *"still storing"* ]] || { echo "umount $how has not waited: $said" >&2; exit 3; }
+    kill -CONT "$DATANODE"
+    wait $unmounting
+    # As if the machine had lost its power.
+    kill -KILL $mount 2> /dev/null || true
+    wait $mount 2> /dev/null || true
+    mount=
+done
+"#;
+
+/// Runs `script` after [`PREPARE`]. If it hangs it is ended before the test is, so that it can clear up.
+fn in_its_own_place(script: &str, cluster: &Cluster, work: &Path) -> Command {
+    let mut command = Command::new("timeout");
+    command
+        .args([
+            "110",
+            "unshare",
+            "--mount",
+            "--propagation",
+            "private",
+            "bash",
+            "-c",
+        ])
+        .arg(format!("{PREPARE}{script}"))
+        .env("DFS", cluster.command(["mount"]).get_program())
+        .env("CAIRN_CLUSTER", &cluster.address)
+        .env("A", &cluster.address)
+        .env("W", work)
+        .env("LC_ALL", "C");
+    command
+}
+
+#[test]
+fn all_is_stored_when_umount_8_returns() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &["--processes", "--datanodes", "1"]);
+    let datanode = cluster.process("datanode-1").expect("it runs");
+    let mut command = in_its_own_place(UNMOUNT, &cluster, work.path());
+    let done = finish(command.env("DATANODE", datanode.to_string()), b"");
+    assert_eq!(done.status, Some(0), "{}", done.err);
+    assert_eq!(cluster.run(["cat", "/*/file"]).text(), "1\n2\n3\n4\n");
+}
+
 #[test]
 fn lines_of_fstab_mean_what_they_say() {
     if !can_mount() {
@@ -91,16 +159,7 @@ fn lines_of_fstab_mean_what_they_say() {
     }
     let work = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::up(&work, &[]);
-    let mut command = Command::new("unshare");
-    command
-        .args(["--mount", "--propagation", "private", "bash", "-c"])
-        .arg(format!("{PREPARE}{USE}"))
-        .env("DFS", cluster.command(["mount"]).get_program())
-        .env("CAIRN_CLUSTER", &cluster.address)
-        .env("A", &cluster.address)
-        .env("W", work.path())
-        .env("LC_ALL", "C");
-    let done = finish(&mut command, b"");
+    let done = finish(&mut in_its_own_place(USE, &cluster, work.path()), b"");
     let out = String::from_utf8_lossy(&done.out).into_owned();
     assert_eq!(done.status, Some(0), "{out}\n{}", done.err);
     assert_eq!(out, "one\none\none\ntwo\none\ntwo\n");

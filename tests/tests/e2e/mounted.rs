@@ -122,8 +122,20 @@ impl Mounted {
 
     /// How many requests the kernel has sent so far: each is one read(2) of the device by one of these threads.
     pub(crate) fn requests(&self) -> u64 {
-        let line = "for thread in $(grep -ls ^fuser */comm); do grep ^syscr ${thread%comm}io; done";
-        let counts = shell(Path::new(&format!("/proc/{}/task", self.pid())), line);
+        self.calls_of("fuser", "syscr")
+    }
+
+    /// At most so many of them were answered by the runtime's threads instead: each is one writev(2) there.
+    pub(crate) fn handed_on(&self) -> u64 {
+        self.calls_of("tokio", "syscw")
+    }
+
+    /// A counter of `/proc/PID/io`, summed over the threads whose names begin so.
+    fn calls_of(&self, threads: &str, counter: &str) -> u64 {
+        let line = format!(
+            "for thread in $(grep -ls ^{threads} */comm); do grep ^{counter} ${{thread%comm}}io; done"
+        );
+        let counts = shell(Path::new(&format!("/proc/{}/task", self.pid())), &line);
         counts.split_whitespace().flat_map(str::parse::<u64>).sum()
     }
 
