@@ -257,21 +257,11 @@ impl FileSystem {
 
     /// Cuts or extends a file.
     pub async fn truncate(&self, place: impl Into<Place>, size: u64) -> Result<Attributes> {
-        self.truncate_before_commit(place.into(), size, 0).await
-    }
-
-    /// The same while bytes wait that were written at `written_ms`: see [`Truncate::written_ms`].
-    pub(crate) async fn truncate_before_commit(
-        &self,
-        place: Place,
-        size: u64,
-        written_ms: u64,
-    ) -> Result<Attributes> {
-        let (location, subject) = place.resolve()?;
+        let (location, subject) = place.into().resolve()?;
         let truncate = OperationKind::Truncate(Truncate {
             location,
             size,
-            written_ms,
+            written_ms: 0,
         });
         Ok(self.change_until_done(&subject, truncate).await?.attributes)
     }

@@ -33,7 +33,9 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
-use cairn_protocol::messages::operation::{Commit, CommitPlace, InodeOutcome, OperationKind};
+use cairn_protocol::messages::operation::{
+    Commit, CommitPlace, InodeOutcome, OperationKind, Truncate,
+};
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::sync::{Notify, RwLock, Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
@@ -461,33 +463,41 @@ impl OpenFile {
     pub async fn truncate(&self, size: u64) -> Result<Attributes> {
         let inner = self.inner();
         let _order = inner.in_turn(inner.order.write()).await?;
-        let held = inner.hold_back().await?;
-        let written_ms = {
-            let state = lock(&inner.state);
-            if size > 0 && state.is_dirty() {
-                state.written_ms()
-            } else {
-                0
+        let mut held = inner.hold_back().await?;
+        // A file of many extents is cut in steps.
+        let attributes = loop {
+            let written_ms = {
+                let state = lock(&inner.state);
+                if size > 0 && state.is_dirty() {
+                    state.written_ms()
+                } else {
+                    0
+                }
+            };
+            let location = Location::inode(inner.inode);
+            let cut = OperationKind::Truncate(Truncate {
+                location,
+                size,
+                written_ms,
+            });
+            match inner.fs.change(&inner.subject, cut).await {
+                Ok(step) => {
+                    lock(&inner.state).wrote_last(&step.attributes);
+                    if step.done {
+                        break step.attributes;
+                    }
+                }
+                Err(error) if written_ms > 0 && error.code() == ErrorCode::PreconditionFailed => {
+                    // What waits comes too late. A commit gives it up and says so, or finds that nothing is left to commit.
+                    drop(held);
+                    inner.flush(false).await?;
+                    held = inner.hold_back().await?;
+                }
+                Err(error) => return Err(error),
             }
-        };
-        let cut = inner
-            .fs
-            .truncate_before_commit(inner.inode.into(), size, written_ms);
-        let attributes = match cut.await {
-            Err(error) if error.code() == ErrorCode::PreconditionFailed => {
-                // What waits came too late. A commit gives it up, so that it does not refuse the next call, too.
-                drop(held);
-                inner.flush(false).await?;
-                return Err(error);
-            }
-            cut => cut?,
         };
         inner.forget();
-        {
-            let mut state = lock(&inner.state);
-            state.cut(size);
-            state.wrote_last(&attributes);
-        }
+        lock(&inner.state).cut(size);
         inner.changed(&attributes);
         Ok(attributes)
     }

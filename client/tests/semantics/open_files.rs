@@ -424,6 +424,25 @@ async fn a_truncate_says_how_old_the_bytes_are_that_outlast_it() {
 }
 
 #[tokio::test]
+async fn a_truncate_that_is_refused_for_late_bytes_ends_as_their_commit_does() {
+    for is_refused in [true, false] {
+        let cluster = FakeCluster::start(1, 3).await;
+        let fs = cluster.connect().await;
+        let file = create(&fs, "/file").await;
+        file.write(0, "waits".into()).await.unwrap();
+        let late = || vec![Failure::new(ErrorCode::PreconditionFailed, "late")];
+        cluster.state().faults.refusals.insert("truncate", late());
+        if is_refused {
+            cluster.state().faults.refusals.insert("commit", late());
+            file.truncate(2).await.unwrap_err();
+        }
+        file.truncate(2).await.unwrap();
+        let expected = if is_refused { b"\0\0" } else { b"wa" };
+        assert_eq!(cluster.state().content("/file").unwrap(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_truncate_is_not_overtaken_by_writes_before_it() {
     let cluster = FakeCluster::start(1, 3).await;
     let fs = cluster.connect().await;
