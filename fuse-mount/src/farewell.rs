@@ -85,6 +85,16 @@ pub struct Unmounting {
     processes: Vec<UnixStream>,
     /// Who mounted it.
     user: Option<u32>,
+    /// As `0:51`.
+    device: String,
+    /// What [`instance`] said while it was mounted.
+    instance: Option<u64>,
+}
+
+/// Tells a file system from later ones with the same device. `None` once no mount of any namespace shows it, or without sysfs.
+fn instance(device: &str) -> Option<u64> {
+    let found = std::fs::metadata(format!("/sys/class/bdi/{device}"));
+    found.ok().map(|found| found.ino())
 }
 
 impl Unmounting {
@@ -100,7 +110,14 @@ impl Unmounting {
         Ok(Self {
             processes: reached.collect(),
             user: mounted.user,
+            instance: instance(&mounted.device),
+            device: mounted.device,
         })
+    }
+
+    /// Whether the same is still mounted somewhere else, as after `mount --bind` or in a container: its process does not end then.
+    pub fn goes_on(&self) -> bool {
+        self.instance.is_some() && instance(&self.device) == self.instance
     }
 
     /// Returns when all is stored that was done there. To be called when it is unmounted.

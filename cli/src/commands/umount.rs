@@ -60,7 +60,7 @@ impl Umount {
             // umount(8) has said why.
             return Ok(Ending::Failed);
         };
-        if let Some(unmounting) = unmounting {
+        if let Some(unmounting) = unmounting.filter(|unmounting| !unmounting.goes_on()) {
             let text = format!(
                 "{shown} is unmounted, and its process goes on: it stores what was done last, or a container still has the mount, too. \
                  Nobody has to wait for it: Ctrl-C ends this command alone"

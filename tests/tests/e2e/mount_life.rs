@@ -103,6 +103,26 @@ fn all_is_stored_when_dfs_umount_returns() {
 }
 
 #[test]
+fn a_second_place_of_a_mount_is_unmounted_without_a_wait_for_the_first() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let mut mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let second = work.path().join("second");
+    let _unmount = Unmount(&second);
+    shell(
+        work.path(),
+        "mkdir second mnt/dir; mount --bind mnt/dir second; echo kept > second/file",
+    );
+    finish(cluster.command(["umount"]).arg(&second), b"").ok();
+    assert!(!is_mounted(&second) && is_mounted(mounted.path()));
+    mounted.kill();
+    assert_eq!(cluster.run(["cat", "/dir/file"]).text(), "kept\n");
+}
+
+#[test]
 fn what_cannot_be_stored_is_told_and_stays_mounted() {
     if !can_mount() {
         return;
