@@ -16,9 +16,16 @@ use tokio::io::AsyncReadExt;
 
 use crate::mount::{Entry, mounted_at, read_table};
 
-/// Mounts that follow each other may have the same device: the number of the process is behind this.
+/// Tells a file system from later ones with the same device. `None` once no mount of any namespace shows it, or without sysfs.
+fn instance(device: &str) -> Option<u64> {
+    let found = std::fs::metadata(format!("/sys/class/bdi/{device}"));
+    found.ok().map(|found| found.ino())
+}
+
+/// The process of an earlier mount with the same device may still be storing, and is not this one's. The number of the process is behind this.
 fn prefix(mounted: &Entry) -> String {
-    format!("cairn-mount-{}-", mounted.device)
+    let instance = instance(&mounted.device).unwrap_or(0);
+    format!("cairn-mount-{}-{instance}-", mounted.device)
 }
 
 /// The end of the mount's process.
@@ -89,12 +96,6 @@ pub struct Unmounting {
     device: String,
     /// What [`instance`] said while it was mounted.
     instance: Option<u64>,
-}
-
-/// Tells a file system from later ones with the same device. `None` once no mount of any namespace shows it, or without sysfs.
-fn instance(device: &str) -> Option<u64> {
-    let found = std::fs::metadata(format!("/sys/class/bdi/{device}"));
-    found.ok().map(|found| found.ino())
 }
 
 impl Unmounting {

@@ -579,6 +579,23 @@ fn a_strangers_socket_whose_name_is_no_text_hinders_no_unmount() {
 }
 
 #[test]
+fn the_process_of_an_earlier_mount_with_the_same_device_is_not_waited_for() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let device = shell(work.path(), "mountpoint -d mnt");
+    let name = format!("cairn-mount-{}-1-{}", device.trim(), std::process::id());
+    let name = SocketAddr::from_abstract_name(name).expect("a name");
+    let _never_ends = UnixListener::bind_addr(&name).expect("listen");
+    let done = finish(cluster.command(["umount"]).arg(mounted.path()), b"");
+    assert_eq!(done.status, Some(0), "{}", done.err);
+    mounted.wait_for_its_end();
+}
+
+#[test]
 fn what_the_cluster_will_not_make_is_refused_at_once() {
     if !can_mount() {
         return;
