@@ -161,7 +161,11 @@ async fn after_a_commit_in_doubt_bytes_stay_older_than_what_others_wrote_and_onl
             assert_eq!(state.content("/file").unwrap(), b"filled");
             let with_bytes = state.commits.iter().rfind(|it| !it.extents.is_empty());
             let written_ms = with_bytes.unwrap().written_ms;
-            assert_eq!(written_ms >= changed_ms, is_ours, "a size: {is_size}");
+            if is_ours {
+                assert_eq!(written_ms, changed_ms, "a size: {is_size}");
+            } else {
+                assert!(written_ms < changed_ms, "a size: {is_size}");
+            }
         }
     }
 }

@@ -84,7 +84,7 @@ gone "$W/all"
 for at in all ro soft owned asked; do grep -qx "$W/$at" unmounted; done
 "#;
 
-/// Each way to call umount(8), while the only datanode stands still: it finds its helper by another way in each.
+/// Four ways to call umount(8), while the only datanode stands still: not in all of them does it learn the type alike.
 const UNMOUNT: &str = r#"
 mkdir all
 mount=
