@@ -53,7 +53,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} namenodes do not answer: the next loss may stop the cluster"
-          description: "Everything works. Start them; if a disk is lost, see \"A namenode is gone\" in docs/OPERATIONS.md."
+          description: "Everything works. Start them; if a disk is lost, see \"Replace a namenode\" in docs/guide/operations.md."
       - alert: CairnNamenodeDiskLow
         expr: max(dfs_namenode_cluster_namenodes_disk_low) > 0
         labels: {severity: page}
