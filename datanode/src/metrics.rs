@@ -31,22 +31,22 @@ impl Metrics {
     pub(crate) fn new() -> Self {
         let registry = Registry::new("datanode");
         Self {
-            received: registry.counter("received", "bytes", "Bytes that write streams brought"),
+            received: registry.counter("received", "bytes", "Bytes received on write streams"),
             appends: registry.counter("appends", "", "Batches appended to replicas"),
-            syncs: registry.counter("syncs", "", "Replicas synced because somebody asked"),
+            syncs: registry.counter("syncs", "", "Replicas synced to disk on request"),
             read: registry.counter("read", "bytes", "Bytes of replicas sent to readers"),
             reads: registry.counter("reads", "", "Reads served"),
-            copied: registry.counter("copied", "bytes", "Bytes of replicas copied from others"),
+            copied: registry.counter("copied", "bytes", "Bytes copied from other datanodes"),
             scrubbed: registry.counter("scrubbed", "bytes", "Bytes of sealed replicas verified"),
             bad_blocks: registry.counter(
                 "bad_blocks",
                 "",
-                "Times that a checksum block was found bad",
+                "Checksum blocks that failed verification",
             ),
             full_windows: registry.counter(
                 "full_windows",
                 "",
-                "Packets of write streams after which another as large would not have fitted the window",
+                "Packets that left too little of their stream's window for another of the same size",
             ),
             write_streams: registry.gauge("write_streams", "", "Open write streams"),
             stream_errors: registry.counters(

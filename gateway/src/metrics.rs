@@ -25,7 +25,7 @@ impl Metrics {
             errors: registry.counters("http_errors", "", "Requests that failed, by exception"),
             durations: registry.seconds_by(
                 "http_request",
-                "Time until the answer began, or until all was uploaded, by operation",
+                "Time until the response started or the upload ended, by operation",
             ),
             received: registry.counter("http_received", "bytes", "Bytes of files uploaded"),
             sent: registry.counter("http_sent", "bytes", "Bytes of files downloaded"),
@@ -33,7 +33,7 @@ impl Metrics {
             refused: registry.counter(
                 "http_connections_refused",
                 "",
-                "Connections beyond the limits",
+                "Connections refused by a connection limit",
             ),
             registry,
         }
