@@ -10,14 +10,15 @@ use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
 use crate::session::Usage;
 use crate::{commands, quantity};
 
-/// Cairn, a distributed file system: the one command for its users, its operators and its roles.
+/// Use, administer and run Cairn, a distributed file system.
 ///
-/// Paths in the cluster start with `/`; others begin at /user/YOU (`dfs mkdir -p /user/YOU` makes it). In paths of the cluster `*`, `?`, `[a-z]` and
-/// `{a,b}` stand for all that match: quote them, or the shell tries them on local files first. Commands of `hdfs dfs` may
-/// keep their dash and their names: `dfs -copyFromLocal`, `dfs -rm -r -skipTrash`.
+/// Absolute cluster paths start with `/`. Relative paths start at your home directory, /user/YOU;
+/// create it with `dfs mkdir -p /user/YOU`. Cluster paths may contain the patterns `*`, `?`,
+/// `[a-z]` and `{a,b}`. Quote them, or the shell expands them against local files first. The
+/// command syntax of `hdfs dfs` also works: `dfs -copyFromLocal`, `dfs -rm -r -skipTrash`.
 ///
-/// Exit status: 0 all done, 1 something failed and was named on standard error, 2 the command line makes no sense, 130
-/// interrupted, 141 whoever read the output, such as `head`, wanted no more.
+/// Exit status: 0 on success, 1 on a failure (reported on standard error), 2 on a usage error, 130
+/// if interrupted, 141 if the reader of the output, such as `head`, closed the pipe.
 #[derive(Debug, Parser)]
 #[command(
     name = "dfs",
@@ -31,7 +32,7 @@ pub(crate) struct Arguments {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// Print help. Some commands have another use for -h: `dfs COMMAND --help` works for all.
+    /// Print help. Some commands use -h for something else; `dfs COMMAND --help` always works.
     #[arg(short = 'h', action = ArgAction::HelpShort, hide = true)]
     short_help: Option<bool>,
 }
@@ -39,8 +40,9 @@ pub(crate) struct Arguments {
 /// Options of every command that talks to a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Global {
-    /// Namenodes of the cluster, one that answers is enough; else `namenodes` in ~/.config/cairn/cluster.toml or
-    /// /etc/cairn/cluster.toml, else 127.0.0.1:9000, where `dfs up` listens. [env: CAIRN_CLUSTER]
+    /// Namenode addresses; one reachable namenode is enough. Defaults to `namenodes` in
+    /// ~/.config/cairn/cluster.toml or /etc/cairn/cluster.toml, then to 127.0.0.1:9000, where
+    /// `dfs up` listens. [env: CAIRN_CLUSTER]
     #[arg(
         long,
         global = true,
@@ -49,26 +51,28 @@ pub(crate) struct Global {
         help_heading = "Cluster"
     )]
     pub(crate) cluster: Vec<String>,
-    /// Act as this user of this machine, by name or number; root (0) is the superuser of a cluster that trusts its clients.
-    /// [env: CAIRN_USER]
+    /// Act as this local user, given by name or ID. On a cluster that trusts its clients, root (0)
+    /// is the superuser. [env: CAIRN_USER]
     #[arg(long, global = true, value_name = "USER", help_heading = "Cluster")]
     pub(crate) user: Option<String>,
-    /// Certificate of the cluster's CA: says that the cluster speaks TLS. Else `ca` in the section `security` of cluster.toml, if the
-    /// namenodes come from there. [env: CAIRN_CA]
+    /// The cluster's CA certificate; setting it enables TLS. Defaults to `ca` in the `security`
+    /// section of cluster.toml, if the namenode addresses also come from that file. [env: CAIRN_CA]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub(crate) ca: Option<PathBuf>,
-    /// A file that holds a token of `dfs token issue`, and that nobody else can read; else the token in CAIRN_TOKEN, else
-    /// `token_file` in cluster.toml. [env: CAIRN_TOKEN_FILE]
+    /// File containing a token from `dfs token issue`; it must not be readable by other users.
+    /// Defaults to the token in CAIRN_TOKEN, then to `token_file` in cluster.toml.
+    /// [env: CAIRN_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub(crate) token_file: Option<PathBuf>,
-    /// An operator's certificate and key, instead of a token; else `certificate` and `key` in the section `security` of cluster.toml.
-    /// [env: CAIRN_CERTIFICATE]
+    /// Authenticate with this operator certificate and --key instead of a token. Defaults to
+    /// `certificate` and `key` in the `security` section of cluster.toml. [env: CAIRN_CERTIFICATE]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub(crate) certificate: Option<PathBuf>,
-    /// The key of --certificate. [env: CAIRN_KEY]
+    /// Private key for --certificate. [env: CAIRN_KEY]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub(crate) key: Option<PathBuf>,
-    /// How long one operation is tried while the cluster does not answer; 6 seconds at most if nobody is found there at its start.
+    /// How long to retry an operation while the cluster does not respond. If no namenode is
+    /// reachable when the command starts, it waits at most 6 seconds.
     #[arg(
         long, global = true, default_value = "60s", value_name = "TIME", value_parser = quantity::time,
         help_heading = "Cluster"

@@ -12,9 +12,10 @@ use clap::{Args, Subcommand};
 use crate::authority::{self, Request};
 use crate::session::Ending;
 
-/// Make and look at the certificates that prove who is who when the cluster runs with `auth = "tokens"`.
+/// Create and inspect the certificates that authenticate nodes and operators when the cluster runs
+/// with `auth = "tokens"`.
 ///
-/// None of it needs a cluster: it works with files.
+/// These commands work on local files and do not need a running cluster.
 #[derive(Debug, Args)]
 pub(crate) struct Admin {
     #[command(subcommand)]
@@ -23,7 +24,7 @@ pub(crate) struct Admin {
 
 #[derive(Debug, Subcommand)]
 enum AdminCommand {
-    /// The cluster's certificate authority.
+    /// Manage the cluster's certificate authority (CA).
     Ca {
         #[command(subcommand)]
         command: CaCommand,
@@ -32,52 +33,58 @@ enum AdminCommand {
 
 #[derive(Debug, Subcommand)]
 enum CaCommand {
-    /// Make the cluster's CA: `ca.pem`, which every node and client gets, and `ca.key`, which stays here.
+    /// Create the cluster's CA. Copy `ca.pem` to every node and client; keep `ca.key` on this
+    /// machine.
     Init {
-        /// Where; made if it does not exist.
+        /// Directory for the CA; created if it does not exist.
         #[arg(long, value_name = "DIR", default_value = "/etc/cairn/ca")]
         dir: PathBuf,
-        /// What it calls itself.
+        /// Name of the CA.
         #[arg(long, default_value = "Cairn cluster CA")]
         name: String,
-        /// How long it is good.
+        /// Validity period in days.
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
-    /// Issue a certificate for a node or an operator: NAME.pem and NAME.key. Issued again, it is renewed: nodes read changed
-    /// files by themselves.
+    /// Issue a certificate for a node or an operator, as NAME.pem and NAME.key.
+    ///
+    /// To renew a certificate, issue it again. Nodes reload changed files automatically.
     Issue {
-        /// Whom it is for, such as its host name.
+        /// Name of the certificate's holder, such as a host name.
         name: String,
-        /// What its owner may be; several for a machine with several roles. An operator acts as the superuser.
+        /// Role that the holder may take; repeat for a machine with several roles. An operator acts
+        /// as the superuser.
         #[arg(long = "role", value_name = "ROLE", required = true, value_parser = role)]
         roles: Vec<Role>,
-        /// A name or address by which others reach it; several are allowed. Needed for namenodes and datanodes.
+        /// Host name or address at which the node is reached; may be repeated. Required for
+        /// namenodes and datanodes.
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
-        /// The directory of `dfs admin ca init`.
+        /// CA directory created by `dfs admin ca init`.
         #[arg(long, value_name = "DIR", default_value = "/etc/cairn/ca")]
         dir: PathBuf,
-        /// Where to put the files; the directory of the CA if it is not given.
+        /// Output directory; defaults to the CA directory.
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// How long it is good.
+        /// Validity period in days.
         #[arg(long, value_name = "N", default_value_t = 397, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
-    /// Take certificates back before they end, say of a machine that was broken into: they are listed in `ca.pem`, which then goes to
-    /// every node again. Revoke the old certificate before you issue another of its name.
+    /// Revoke certificates before they expire, for example those of a compromised machine.
+    ///
+    /// Revoked certificates are listed in `ca.pem`, so copy that file to every node again. Revoke
+    /// the old certificate before you issue a new one with the same name.
     Revoke {
-        /// Files with certificates.
+        /// Certificate files.
         #[arg(required = true)]
         files: Vec<PathBuf>,
-        /// The directory of `dfs admin ca init`.
+        /// CA directory created by `dfs admin ca init`.
         #[arg(long, value_name = "DIR", default_value = "/etc/cairn/ca")]
         dir: PathBuf,
     },
-    /// Tell what certificates say.
+    /// Print the contents of certificates.
     Show {
-        /// Files with certificates.
+        /// Certificate files.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },

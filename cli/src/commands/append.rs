@@ -20,14 +20,14 @@ use super::{about_new, file_path};
 use crate::progress::Progress;
 use crate::session::{Session, Usage, local_error};
 
-/// Add local files, or standard input, to the end of a file of the cluster. A file that does not exist is made.
+/// Append local files or standard input to a cluster file, creating it if it does not exist.
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs append [OPTIONS] SOURCE... TARGET")]
 pub(crate) struct Append {
-    /// No progress, even on a terminal.
+    /// Do not show progress, even on a terminal.
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Local files, `-` for standard input, and last the file that grows.
+    /// Local files (`-` for standard input), followed by the cluster file to append to.
     #[arg(required = true, value_name = "SOURCE")]
     paths: Vec<OsString>,
 }

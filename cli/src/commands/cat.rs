@@ -10,10 +10,10 @@ use clap::Args;
 use super::expand;
 use crate::session::Session;
 
-/// Write the content of files to standard output.
+/// Write the contents of files to standard output.
 #[derive(Debug, Args)]
 pub(crate) struct Cat {
-    /// Files; `-` is standard input.
+    /// Files to print; `-` is standard input.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

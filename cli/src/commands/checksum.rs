@@ -10,13 +10,15 @@ use super::expand;
 use crate::output::{JsonArray, escape, json_name};
 use crate::session::Session;
 
-/// Print the CRC32C of files, their length in bytes, and their paths. The cluster knows them: no data is read.
+/// Print the CRC32C, length in bytes and path of each file.
+///
+/// The cluster stores the checksums, so no file data is read.
 #[derive(Debug, Args)]
 pub(crate) struct Checksum {
-    /// One JSON array of objects.
+    /// Print a JSON array of objects.
     #[arg(long)]
     json: bool,
-    /// Files.
+    /// Files to print checksums for.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -14,13 +14,13 @@ use crate::session::{Session, Usage, about};
 /// Change permission bits.
 #[derive(Debug, Args)]
 pub(crate) struct Chmod {
-    /// Everything below directories, too; symbolic links are left alone.
+    /// Change directories recursively, skipping symbolic links.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Octal, such as 750, or clauses, such as u=rwX,go-w.
+    /// An octal mode such as 750, or a symbolic mode such as u=rwX,go-w.
     #[arg(allow_hyphen_values = true)]
     mode: String,
-    /// Paths.
+    /// Files and directories to change.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -13,12 +13,12 @@ use cairn_daemon::users::Users;
 /// Change owner and group.
 #[derive(Debug, Args)]
 pub(crate) struct Chown {
-    /// Everything below directories, too.
+    /// Change directories recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// USER, USER:GROUP, USER: (with the user's own group) or :GROUP, as names of this machine or as numbers.
+    /// USER, USER:GROUP, USER: (the user's primary group) or :GROUP, as local names or numeric IDs.
     owner: String,
-    /// Paths.
+    /// Files and directories to change.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }
@@ -26,12 +26,12 @@ pub(crate) struct Chown {
 /// Change the group.
 #[derive(Debug, Args)]
 pub(crate) struct Chgrp {
-    /// Everything below directories, too.
+    /// Change directories recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// A group, as a name of this machine or as a number.
+    /// A local group name or a numeric ID.
     group: String,
-    /// Paths.
+    /// Files and directories to change.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

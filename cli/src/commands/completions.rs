@@ -10,12 +10,13 @@ use clap_complete::env::Shells;
 use crate::completion::VARIABLE;
 use crate::session::Ending;
 
-/// Print completions for a shell, such as `dfs completions bash > /etc/bash_completion.d/dfs`.
+/// Print a shell completion script.
 ///
-/// Names of the cluster are completed, too, by asking it: the one that `dfs ls` would list.
+/// Example: `dfs completions bash > /etc/bash_completion.d/dfs`. The script also completes cluster
+/// paths, by querying the same cluster that `dfs ls` would use.
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
-    /// For which shell.
+    /// Shell to generate the script for.
     shell: Shell,
 }
 

@@ -8,12 +8,12 @@ use clap::Args;
 use super::{expand, file_path};
 use crate::session::{Session, about_any};
 
-/// Move the content of files, in order, to the end of another, and remove them. No data moves.
+/// Append files, in order, to another file and remove them. No data is copied.
 #[derive(Debug, Args)]
 pub(crate) struct Concat {
-    /// The file that grows.
+    /// File to append to.
     target: OsString,
-    /// The files that go.
+    /// Files to append and remove.
     #[arg(required = true)]
     sources: Vec<OsString>,
 }

@@ -11,22 +11,23 @@ use crate::output::{JsonArray, escape, is_directory, json_name, size};
 use crate::session::Session;
 use crate::walk::{Step, Walk};
 
-/// Count directories, files and bytes at and below paths.
+/// Count the directories, files and bytes at and below each path.
 #[derive(Debug, Args)]
 pub(crate) struct Count {
-    /// Sizes for people: 1.5K, 12M.
+    /// Print human-readable sizes, such as 1.5K and 12M.
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// Quotas, too: names and space that are allowed and left. There are none: `none` and `inf`, as HDFS says it.
+    /// Also print the name and space quotas and what remains of each. Cairn has no quotas, so these
+    /// columns show `none` and `inf`, as in HDFS.
     #[arg(short = 'q', long)]
     quotas: bool,
-    /// A line of titles first.
+    /// Print a header line.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// One JSON array.
+    /// Print a JSON array.
     #[arg(long, conflicts_with_all = ["human_readable", "quotas", "verbose"])]
     json: bool,
-    /// Paths.
+    /// Paths to count.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -22,46 +22,50 @@ use crate::transfer::attributes::{Keeping, copy_xattrs, found, give, lists_of};
 use crate::transfer::{FILLING, lent_mode, mode_to_fill};
 use crate::walk::{Crew, Found, MANY, Step, Walk};
 
-/// Copy files inside the cluster, and with -r directories with all they hold.
+/// Copy files, and with -r directories, within the cluster.
 ///
-/// No data moves: a copy shares the bytes of its source, takes no space, and costs as much for a large file as for a small
-/// one. When either is changed, the other stays as it is. A copy appears under its name when it is complete. A file with several names
-/// becomes several files. A file that is replaced leaves its mode, owner, access control list and number of replicas to the copy, unless
-/// those of the source are kept; one that is named by a symbolic link is replaced where the link leads.
+/// A copy shares its source's data, so it uses no extra space and takes as long for a large file as
+/// for a small one. Changing either file does not affect the other. A copy appears under its name
+/// only when it is complete. Hard links are copied as separate files.
+///
+/// A copy that replaces a file takes over that file's mode, owner, access control list and
+/// replication factor, unless the source's are preserved. If the target is a symbolic link, the
+/// file it points to is replaced.
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs cp [OPTIONS] SOURCE... TARGET")]
 pub(crate) struct Cp {
-    /// Directories, too.
+    /// Copy directories recursively.
     #[arg(short = 'r', short_alias = 'R', long)]
     recursive: bool,
-    /// Keep mode, access control lists, times and owner, as far as you may.
+    /// Preserve mode, access control lists, timestamps and ownership, as far as your permissions
+    /// allow.
     #[arg(short = 'p', long)]
     preserve: bool,
-    /// Keep extended attributes `user.…`, too.
+    /// Preserve extended attributes in the `user` namespace.
     #[arg(long)]
     xattrs: bool,
-    /// Directories, too, and keep all that can be kept: -r -p --xattrs.
+    /// Copy recursively and preserve all attributes; same as -r -p --xattrs.
     #[arg(short = 'a', long)]
     archive: bool,
-    /// Links as links, as -r has it.
+    /// Copy symbolic links as links, as -r does.
     #[arg(short = 'd', hide = true)]
     links: bool,
-    /// Tell what is copied.
+    /// Print each path that is copied.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// Fail instead of replacing a file that exists.
+    /// Fail instead of replacing an existing file.
     #[arg(short = 'n', long, overrides_with_all = ["interactive", "force"])]
     no_clobber: bool,
-    /// Ask before a file that exists is replaced.
+    /// Prompt before replacing an existing file.
     #[arg(short = 'i', long, overrides_with_all = ["no_clobber", "force"])]
     interactive: bool,
-    /// Replace files that exist, which is the default.
+    /// Replace existing files (the default).
     #[arg(short = 'f', long, overrides_with_all = ["no_clobber", "interactive"])]
     force: bool,
-    /// Directories with all they hold, and what named links lead to.
+    /// Copy recursively, and follow symbolic links given on the command line.
     #[arg(long, hide = true)]
     as_hdfs: bool,
-    /// What to copy, and last where it goes: a directory that exists, or a new name.
+    /// Paths to copy, followed by the target: an existing directory or a new name.
     #[arg(required = true, num_args = 2.., value_names = ["SOURCE", "TARGET"])]
     paths: Vec<OsString>,
 }

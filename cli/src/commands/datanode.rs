@@ -15,9 +15,9 @@ use crate::output::print_json;
 use crate::roles;
 use crate::session::{Ending, Session, about_member, complain};
 
-/// Run a datanode, or list those of a cluster and change what they are to be.
+/// Run a datanode, or list and manage the cluster's datanodes.
 ///
-/// Without one of the commands below it runs a datanode in the foreground.
+/// Without a subcommand, run a datanode in the foreground.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -32,33 +32,36 @@ pub(crate) struct Datanode {
 
 #[derive(Debug, Subcommand)]
 enum DatanodeCommand {
-    /// List the datanodes of the cluster.
+    /// List the cluster's datanodes.
     List {
-        /// One JSON array of objects.
+        /// Print a JSON array of objects.
         #[arg(long)]
         json: bool,
     },
-    /// Copy all its replicas elsewhere, so that it can go for good; `dfs datanode list` tells when that is done, or what it waits for.
+    /// Copy a datanode's replicas to other datanodes so that it can be removed permanently.
+    ///
+    /// `dfs datanode list` shows when decommissioning is complete, or what it is waiting for.
     Decommission {
-        /// Which, see `dfs datanode list`.
+        /// Datanode IDs, as shown by `dfs datanode list`.
         #[arg(required = true, value_parser = datanode_number)]
         ids: Vec<u64>,
     },
-    /// Back into service, from decommissioning or maintenance.
+    /// Return a datanode to service from decommissioning or maintenance.
     Recommission {
-        /// Which, see `dfs datanode list`.
+        /// Datanode IDs, as shown by `dfs datanode list`.
         #[arg(required = true, value_parser = datanode_number)]
         ids: Vec<u64>,
     },
-    /// Away for a while on purpose: its replicas are not copied meanwhile.
+    /// Mark a datanode as down for planned maintenance; its replicas are not re-replicated
+    /// meanwhile.
     Maintenance {
-        /// Which, see `dfs datanode list`.
+        /// Datanode IDs, as shown by `dfs datanode list`.
         #[arg(required = true, value_parser = datanode_number)]
         ids: Vec<u64>,
     },
-    /// Forget one that is dead or decommissioned.
+    /// Remove a dead or decommissioned datanode from the cluster's records.
     Forget {
-        /// Which, see `dfs datanode list`.
+        /// Datanode IDs, as shown by `dfs datanode list`.
         #[arg(required = true, value_parser = datanode_number)]
         ids: Vec<u64>,
     },

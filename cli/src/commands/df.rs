@@ -10,19 +10,19 @@ use super::expand;
 use crate::output::{Align, Table, print_json, size};
 use crate::session::Session;
 
-/// Tell how much space the cluster has, over all datanodes and replicas.
+/// Show the cluster's disk space, summed over all datanodes and counting every replica.
 #[derive(Debug, Args)]
 pub(crate) struct Df {
-    /// Sizes for people: 1.5K, 12M.
+    /// Print human-readable sizes, such as 1.5K and 12M.
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// One JSON object.
+    /// Print a JSON object.
     #[arg(long)]
     json: bool,
-    /// The columns of `hdfs dfs -df`.
+    /// Print the columns of `hdfs dfs -df`.
     #[arg(long, hide = true)]
     as_hdfs: bool,
-    /// Paths, which all have the same space: the cluster's.
+    /// Paths in the cluster; each reports the space of the whole cluster.
     paths: Vec<OsString>,
 }
 

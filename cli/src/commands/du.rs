@@ -11,39 +11,42 @@ use crate::output::{JsonArray, escape, is_directory, json_name, size};
 use crate::session::Session;
 use crate::walk::{Step, Walk};
 
-/// Tell how much space files and directories take: bytes once, bytes over all replicas, and the path.
+/// Show the space that files and directories use.
 ///
-/// Files that share bytes, as copies do, count in full each. A file with several names counts with each of them.
+/// The columns are bytes before replication, bytes across all replicas, and path. Files that share
+/// data, such as copies, each count in full. A file with several hard links counts once for each
+/// link.
 #[derive(Debug, Args)]
 pub(crate) struct Du {
-    /// One line for each path, not for each directory below it.
+    /// Print only a total for each path, not a line for each subdirectory.
     #[arg(short = 's', long)]
     summarize: bool,
-    /// Directories no deeper than this; 0 is -s.
+    /// List directories at most DEPTH levels deep; 0 is the same as -s.
     #[arg(short = 'd', long, value_name = "DEPTH", conflicts_with = "summarize")]
     max_depth: Option<usize>,
-    /// Files, too.
+    /// List files as well as directories.
     #[arg(short = 'a', long, conflicts_with = "summarize")]
     all: bool,
-    /// A total at the end.
+    /// Print a grand total.
     #[arg(short = 'c', long)]
     total: bool,
-    /// Sizes as `ls` has them: holes count, too.
+    /// Print apparent sizes, which include holes, as `ls` does.
     #[arg(short = 'b', long)]
     apparent_size: bool,
-    /// Sizes for people: 1.5K, 12M.
+    /// Print human-readable sizes, such as 1.5K and 12M.
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// A line of titles first.
+    /// Print a header line.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// One JSON array.
+    /// Print a JSON array.
     #[arg(long, conflicts_with_all = ["human_readable", "total", "verbose"])]
     json: bool,
-    /// What `hdfs dfs -du` prints: without -s each thing that a directory holds, and not the directory.
+    /// Print in the format of `hdfs dfs -du`: without -s, each entry of a directory but not the
+    /// directory itself.
     #[arg(long, hide = true)]
     as_hdfs: bool,
-    /// Paths; your home directory if there are none.
+    /// Paths to measure; defaults to your home directory.
     paths: Vec<OsString>,
 }
 

@@ -19,21 +19,27 @@ use crate::walk::{Found, Step, Walk};
 use condition::Facts;
 use expression::{Action, Search};
 
-/// Find paths below directories that meet all conditions.
+/// Search directory trees for paths that match all conditions.
 ///
-/// Conditions: -name PATTERN, -iname PATTERN (in either case), -path PATTERN (of the whole path; `*` also stands for slashes
-/// there), -type f|d|l|p|s|c|b, -size [+-]N[c|w|b|k|M|G|T] (rounded up; blocks of 512 bytes without a letter), -mtime, -atime, -ctime
-/// [+-]DAYS, -mmin, -amin, -cmin [+-]MINUTES, -newer FILE, -empty, -user NAME, -group NAME, -perm [-/]MODE, -links [+-]N. They are
-/// joined with -a (or nothing), -o, ! or -not, and ( ), which the shell wants quoted.
+/// Conditions: -name PATTERN, -iname PATTERN (ignores case), -path PATTERN (matches the whole path;
+/// `*` also matches slashes), -type f|d|l|p|s|c|b, -size [+-]N[c|w|b|k|M|G|T] (rounded up; the
+/// default unit is 512-byte blocks), -mtime, -atime, -ctime [+-]DAYS, -mmin, -amin, -cmin
+/// [+-]MINUTES, -newer FILE, -empty, -user NAME, -group NAME, -perm [-/]MODE, -links [+-]N.
 ///
-/// What to do with what is found: -print, which is the default; -print0, with a NUL at the end of each path and nothing escaped;
-/// -exec COMMAND {} `;` runs a command of this machine with each path, -exec COMMAND {} + with many; -delete removes files and empty
-/// directories, what a directory holds before itself; -prune goes into no directory that comes to it. -maxdepth N, -mindepth N and -depth
-/// (what a directory holds first) are for the whole search.
+/// Operators: -a (implied between conditions), -o, ! or -not, and parentheses. Quote parentheses to
+/// protect them from the shell.
+///
+/// Actions: -print is the default. -print0 prints each path unescaped, followed by a NUL. -exec
+/// COMMAND {} `;` runs a local command once for each path, and -exec COMMAND {} + runs it with many
+/// paths at once. -delete removes files and empty directories, processing a directory's contents
+/// before the directory. -prune skips the contents of a matching directory.
+///
+/// Options that apply to the whole search: -maxdepth N, -mindepth N and -depth (process a
+/// directory's contents before the directory).
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs [CLUSTER OPTIONS] find [PATH...] [CONDITION...]")]
 pub(crate) struct Find {
-    /// Paths, then conditions.
+    /// Paths to search, followed by conditions.
     #[arg(
         trailing_var_arg = true,
         allow_hyphen_values = true,

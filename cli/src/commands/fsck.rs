@@ -17,16 +17,18 @@ use crate::paths::is_below;
 use crate::session::{Ending, Session};
 use crate::walk::{Step, Walk};
 
-/// Check that everything that is stored is consistent and has its replicas.
+/// Check that all stored data is consistent and fully replicated.
 ///
-/// It changes nothing: repair goes on by itself. Only the superuser may ask. Exit status 1 if data is lost or the state is
-/// broken; replicas that are being restored are told, and fine.
+/// This command changes nothing; the cluster repairs itself automatically. Only the superuser can
+/// run it. The exit status is 1 if data is lost or the metadata is inconsistent. Replicas that are
+/// being restored are reported, but are not an error.
 #[derive(Debug, Args)]
 pub(crate) struct Fsck {
-    /// One JSON object.
+    /// Print a JSON object.
     #[arg(long)]
     json: bool,
-    /// Tell and count only this path and what is below it, by file. What cannot be said to be elsewhere is told, too.
+    /// Report and count only this path and what is below it, by file. Severe problems whose path is
+    /// unknown are also reported.
     path: Option<OsString>,
 }
 

@@ -17,31 +17,35 @@ use crate::transfer::download::{DownloadOptions, download};
 use crate::transfer::local_write::Target;
 use crate::transfer::mounted::{Overlap, is_within, overlap};
 
-/// Copy files and directories of the cluster to the local disk.
+/// Copy files and directories from the cluster to the local disk.
 ///
-/// Directories are copied with all they hold, many files at once. Every byte is verified by its checksum on the way. A file
-/// appears under its name when it is complete; a get that is killed with -9 leaves a hidden `.….part` file beside it, which
-/// nobody needs. Pipes and devices are written as the bytes come, and a symbolic link to a file is followed. `dfs get DIR/. TARGET`
-/// goes on with what was interrupted: files in a directory that are there already with the same content count as copied.
+/// Directories are copied recursively, many files in parallel. All data is verified against its
+/// checksums. A file appears under its name only when it is complete. If the command is killed with
+/// SIGKILL, it leaves a hidden `.….part` file next to the target, which you can delete. Pipes and
+/// devices are written as the data arrives, and a symbolic link to a file is followed.
 ///
-/// Holes of 1 MiB and more stay holes. A file with several names becomes several files.
+/// To resume an interrupted copy, run `dfs get DIR/. TARGET`: files in the directory that already
+/// exist with the same content count as copied.
+///
+/// Holes of 1 MiB or more are preserved. Hard links are copied as separate files.
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs get [OPTIONS] SOURCE... [TARGET]")]
 pub(crate) struct Get {
-    /// Replace files that exist.
+    /// Replace existing files.
     #[arg(short = 'f', long)]
     force: bool,
-    /// Keep mode, access control lists and times, and as root also owner and group.
+    /// Preserve mode, access control lists and timestamps; as root, also owner and group.
     #[arg(short = 'p', long)]
     preserve: bool,
-    /// Copy symbolic links that are named as links, as cp -r does; directories are copied with all they hold in any case.
+    /// Copy symbolic links given on the command line as links, as cp -r does. Directories are
+    /// always copied recursively.
     #[arg(short = 'r', short_alias = 'R', long)]
     recursive: bool,
-    /// No progress, even on a terminal.
+    /// Do not show progress, even on a terminal.
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Paths in the cluster, and last where they go: a local directory that exists, a new name, or `-` for standard output.
-    /// With one path alone, the current directory.
+    /// Cluster paths, followed by the target: an existing local directory, a new name, or `-` for
+    /// standard output. If only one path is given, the target is the current directory.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<OsString>,
 }

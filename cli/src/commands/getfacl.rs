@@ -15,15 +15,16 @@ use crate::output::{escape, is_directory, kind};
 use crate::session::{Session, about};
 use crate::walk::{Step, Walk};
 
-/// Print who may what: owner, group and others, and those whom an access control list names.
+/// Print access control lists: the permissions of owner, group, others, and named users and groups.
 ///
-/// `#effective` tells what is left of an entry where the mask takes something from it. `dfs ls -l` marks what has a list with a +.
+/// Where the mask restricts an entry, `#effective` shows the permissions that remain. `dfs ls -l`
+/// marks paths that have an access control list with a +.
 #[derive(Debug, Args)]
 pub(crate) struct Getfacl {
-    /// Everything below, too.
+    /// List directories recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Paths.
+    /// Files and directories to show.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

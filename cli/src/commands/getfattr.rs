@@ -16,22 +16,24 @@ use crate::walk::{Step, Walk};
 /// Attributes that hold access control lists begin so.
 const ACCESS_LISTS: &[u8] = b"system.posix_acl_";
 
-/// Print extended attributes: their names, and with -d or -n their values. Access control lists are for `dfs getfacl`.
+/// Print the names of extended attributes, and with -d or -n their values.
+///
+/// Use `dfs getfacl` for access control lists.
 #[derive(Debug, Args)]
 pub(crate) struct Getfattr {
-    /// Directories with all they hold.
+    /// List directories recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Values, too.
+    /// Print values as well as names.
     #[arg(short = 'd', long)]
     dump: bool,
-    /// Only this one, with its value.
+    /// Print only this attribute, with its value.
     #[arg(short = 'n', long, value_name = "NAME")]
     name: Option<OsString>,
-    /// The values alone, as they are.
+    /// Print only the raw values.
     #[arg(long, requires = "name")]
     only_values: bool,
-    /// Paths.
+    /// Files and directories to show.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

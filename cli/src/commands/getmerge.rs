@@ -20,22 +20,23 @@ use crate::transfer::PIECES_BETWEEN;
 use crate::transfer::local_write::{Target, Unnamed};
 use crate::walk::searched;
 
-/// Join files of the cluster, and the files that lie in its directories in the order of their names, to one local file.
+/// Concatenate cluster files into one local file.
 ///
-/// The local file is replaced when the new one is complete. If a file cannot be read, it stays as it was.
+/// A directory contributes the files directly inside it, sorted by name. The local file is replaced
+/// only when the new one is complete. If a source cannot be read, the local file is left unchanged.
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs getmerge [OPTIONS] SOURCE... TARGET")]
 pub(crate) struct Getmerge {
-    /// A new line after each file.
+    /// Add a newline after each file.
     #[arg(long, visible_alias = "nl")]
     newline: bool,
-    /// No new line after a file without a byte.
+    /// Do not add a newline after an empty file.
     #[arg(long)]
     skip_empty_file: bool,
-    /// No progress, even on a terminal.
+    /// Do not show progress, even on a terminal.
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Files and directories of the cluster, and last the local file; `-` is standard output.
+    /// Cluster files and directories, followed by the local target file (`-` for standard output).
     #[arg(required = true, num_args = 2.., value_names = ["SOURCE", "TARGET"])]
     paths: Vec<OsString>,
 }

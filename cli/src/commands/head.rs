@@ -13,13 +13,13 @@ use crate::session::Session;
 /// Print the first lines of files.
 #[derive(Debug, Args)]
 pub(crate) struct Head {
-    /// So many lines; -N prints all but the last N.
+    /// Print the first N lines; -N prints all but the last N.
     #[arg(short = 'n', long, value_name = "[-]N", default_value = "10", allow_hyphen_values = true, value_parser = Amount::parse)]
     lines: Amount,
-    /// So many bytes instead, such as 100 or 2K; -N prints all but the last N.
+    /// Print the first N bytes, such as 100 or 2K; -N prints all but the last N.
     #[arg(short = 'c', long, value_name = "[-]N", conflicts_with = "lines", allow_hyphen_values = true, value_parser = Amount::parse)]
     bytes: Option<Amount>,
-    /// Files.
+    /// Files to print.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

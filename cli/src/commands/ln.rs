@@ -14,21 +14,21 @@ use crate::output::{escape, is_directory};
 use crate::paths::{base_name, join, temporary_beside};
 use crate::session::{Session, about_any};
 
-/// Give a file another name, or make a symbolic link with -s.
+/// Create a hard link, or a symbolic link with -s.
 #[derive(Debug, Args)]
 pub(crate) struct Ln {
-    /// A symbolic link, which says TARGET exactly as it is typed.
+    /// Create a symbolic link that contains TARGET exactly as given.
     #[arg(short = 's', long)]
     symbolic: bool,
-    /// Replace a file or link that has the name, in one step.
+    /// Atomically replace an existing file or link of that name.
     #[arg(short = 'f', long)]
     force: bool,
-    /// NAME is the new name itself, even if it is a link to a directory.
+    /// Treat NAME as the link to create, even if it is a symbolic link to a directory.
     #[arg(short = 'n', short_alias = 'T', long)]
     no_dereference: bool,
-    /// What the name is to mean.
+    /// Path that the link refers to.
     target: OsString,
-    /// The new name, or a directory for it.
+    /// Name of the new link, or a directory to create it in.
     name: OsString,
 }
 

@@ -10,13 +10,13 @@ use super::expand;
 use crate::output::{Align, JsonArray, Table, escape, json_name};
 use crate::session::Session;
 
-/// Tell who holds locks on files: what kind, which bytes, the process and its client.
+/// List the locks held on files: type, byte range, process and client.
 #[derive(Debug, Args)]
 pub(crate) struct Locks {
-    /// One JSON array of objects.
+    /// Print a JSON array of objects.
     #[arg(long)]
     json: bool,
-    /// Files.
+    /// Files whose locks to list.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -17,52 +17,55 @@ use crate::paths::join;
 use crate::session::Session;
 use crate::walk::searched;
 
-/// List directories, or tell about files.
+/// List files and directories.
 ///
-/// The columns of -l are mode (with a + where there is an access control list: `dfs getfacl`), replicas (- for what has no data), owner, group, size in bytes (entries of a directory),
-/// time of the last change, and name. Names that begin with a dot are shown like all others.
+/// The columns of -l are mode (with a + if there is an access control list; see `dfs getfacl`),
+/// replication factor (- for entries that hold no data), owner, group, size in bytes (for a
+/// directory, the number of entries), modification time and name. Names that begin with a dot are
+/// always shown.
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
-    /// Mode, replicas, owner, group, size and time.
+    /// Use the long format: mode, replication factor, owner, group, size and time.
     #[arg(short = 'l', long)]
     long: bool,
-    /// Sizes for people: 1.5K, 12M.
+    /// Print human-readable sizes, such as 1.5K and 12M.
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// Everything below, too.
+    /// List directories recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Directories themselves, not what they hold.
+    /// List directories themselves, not their contents.
     #[arg(short = 'd', long)]
     directory: bool,
-    /// Newest first.
+    /// Sort by time, newest first.
     #[arg(short = 't', overrides_with = "by_size")]
     by_time: bool,
-    /// Largest first.
+    /// Sort by size, largest first.
     #[arg(short = 'S')]
     by_size: bool,
-    /// The time of the last read, to show with -l and to sort by with -t.
+    /// Use the access time: show it with -l, and sort by it with -t.
     #[arg(short = 'u')]
     by_access: bool,
-    /// The other way round.
+    /// Reverse the sort order.
     #[arg(short = 'r', long)]
     reverse: bool,
-    /// After names: / of directories, * of programs, @ of symbolic links, | of pipes, = of sockets.
+    /// Append a type indicator to names: / for directories, * for executables, @ for symbolic
+    /// links, | for named pipes, = for sockets.
     #[arg(short = 'F', long)]
     classify: bool,
-    /// Names that begin with a dot are always shown.
+    /// Ignored: names that begin with a dot are always shown.
     #[arg(short = 'a', short_alias = 'A', hide = true)]
     all: bool,
-    /// One name on each line, as always without -l.
+    /// Print one name per line (the default without -l).
     #[arg(short = '1', short_alias = 'C', hide = true)]
     lines: bool,
-    /// One JSON array of objects.
+    /// Print a JSON array of objects.
     #[arg(long)]
     json: bool,
-    /// What `hdfs dfs -ls` prints: columns, whole paths, and how many there are.
+    /// Print in the format of `hdfs dfs -ls`: columns, full paths and the number of entries.
     #[arg(long, hide = true)]
     as_hdfs: bool,
-    /// Paths; your home directory if there are none.
+    /// Paths to list; defaults to your home directory.
     paths: Vec<OsString>,
 }
 

@@ -13,15 +13,17 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::arguments::grammar;
 use crate::session::{Ending, Usage, complain, local_error};
 
-/// Show the manual page, or write one for each command into a directory.
+/// Show a manual page, or write the pages of all commands to a directory.
 ///
-/// On a terminal man(1) shows it, or --help where there is none; into a file or a pipe goes what man(1) reads.
+/// On a terminal, the page is shown with man(1), or as --help output if man(1) is not available. A
+/// file or pipe receives the page's roff source.
 #[derive(Debug, Args)]
 pub(crate) struct Man {
-    /// Where to write dfs.1, dfs-put.1 and so on, such as /usr/local/share/man/man1.
+    /// Write dfs.1, dfs-put.1 and the other pages to this directory, such as
+    /// /usr/local/share/man/man1.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// The page of this command, such as `put` or `datanode decommission`.
+    /// Command whose page to show, such as `put` or `datanode decommission`.
     #[arg(conflicts_with = "out", value_name = "COMMAND")]
     words: Vec<String>,
 }

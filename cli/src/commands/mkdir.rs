@@ -10,19 +10,19 @@ use crate::mode::ModeChange;
 use crate::output::escape;
 use crate::session::Session;
 
-/// Make directories.
+/// Create directories.
 #[derive(Debug, Args)]
 pub(crate) struct Mkdir {
-    /// Make what is missing above, too; a directory that exists is fine.
+    /// Create missing parent directories; an existing directory is not an error.
     #[arg(short = 'p', long)]
     parents: bool,
-    /// Mode as chmod takes it, instead of rwxrwxrwx without the umask.
+    /// Set the mode, in chmod syntax; defaults to rwxrwxrwx minus the umask.
     #[arg(short = 'm', long, allow_hyphen_values = true)]
     mode: Option<String>,
-    /// Tell what was made.
+    /// Print each directory that is created.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// Directories to make.
+    /// Directories to create.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -28,34 +28,37 @@ const LOOK: Duration = Duration::from_millis(50);
 
 /// Mount the cluster on an empty directory.
 ///
-/// It returns when the folder can be used. `dfs umount MOUNTPOINT` ends it when all is stored that was done there; in the foreground Ctrl-C
-/// does the same. While the cluster does not answer, programs wait, and fail after --timeout.
+/// The command returns when the mount is ready. `dfs umount MOUNTPOINT` flushes all pending changes
+/// and unmounts; in the foreground, Ctrl-C does the same. While the cluster does not respond, file
+/// operations block, and fail after --timeout.
 #[derive(Debug, Args)]
 pub(crate) struct Mount {
-    /// An empty directory.
+    /// Empty directory to mount on.
     mountpoint: PathBuf,
     /// Stay in the foreground.
     #[arg(short = 'f', long)]
     foreground: bool,
-    /// Wait for ever while the cluster is away, instead of failing after --timeout.
+    /// Wait indefinitely while the cluster is unreachable, instead of failing after --timeout.
     #[arg(long)]
     hard: bool,
-    /// Where a mount in the background says what goes wrong, instead of the system's log. It is appended to.
+    /// Append the errors of a background mount to this file instead of the system log.
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
-    /// Options as of mount(8): ro, suid, dev, noexec, noatime, sync, dirsync, allow_other, remount; hard, timeout=TIME and
-    /// log=FILE as above, token_file=FILE as for every command; wsync: calls return after the cluster knows what
-    /// they did, as with sync and dirsync; read_ahead_max=SIZE: memory for what is read ahead, 64M by default. Unless it says
-    /// otherwise nosuid and nodev hold, also with remount, which sets all flags anew.
+    /// Comma-separated mount options. As in mount(8): ro, suid, dev, noexec, noatime, sync,
+    /// dirsync, allow_other and remount. The options hard, timeout=TIME, log=FILE and
+    /// token_file=FILE correspond to --hard, --timeout, --log and --token-file. With wsync, as with
+    /// sync and dirsync, a call returns only after the cluster has recorded its changes.
+    /// read_ahead_max=SIZE limits the memory for read-ahead (default 64M). Mounts are nosuid and
+    /// nodev unless you specify otherwise; this includes remount, which resets all flags.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<String>,
-    /// What `mount` and `df` show as the source.
+    /// Source name that `mount` and `df` show.
     #[arg(long, hide = true, value_name = "WORD")]
     source: Option<String>,
-    /// Let options pass that are not known.
+    /// Ignore unknown mount options.
     #[arg(long, hide = true)]
     sloppy: bool,
-    /// Look at everything, and mount nothing.
+    /// Check the arguments, but do not mount.
     #[arg(long, hide = true)]
     fake: bool,
 }

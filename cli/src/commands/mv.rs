@@ -11,29 +11,29 @@ use crate::output::escape;
 use crate::paths::base_name;
 use crate::session::{Session, Usage, about_any};
 
-/// Rename or move files and directories. Each move is one step, whatever is in a directory.
+/// Rename or move files and directories. Each move is atomic, whatever a directory contains.
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs mv [OPTIONS] SOURCE... TARGET")]
 pub(crate) struct Mv {
-    /// Fail instead of replacing a file that exists.
+    /// Fail instead of replacing an existing file.
     #[arg(short = 'n', long, overrides_with_all = ["interactive", "force"])]
     no_clobber: bool,
-    /// Ask before something that exists is replaced.
+    /// Prompt before replacing an existing path.
     #[arg(short = 'i', long, overrides_with_all = ["no_clobber", "force"])]
     interactive: bool,
-    /// Replace files that exist, which is the default.
+    /// Replace existing files (the default).
     #[arg(short = 'f', long, overrides_with_all = ["no_clobber", "interactive"])]
     force: bool,
-    /// The target is the new name itself, even if it is a directory.
+    /// Treat the target as the new name, even if it is a directory.
     #[arg(short = 'T', long)]
     no_target_directory: bool,
-    /// Let two paths change places, in one step.
+    /// Atomically swap two paths.
     #[arg(long, conflicts_with = "no_clobber")]
     exchange: bool,
-    /// Tell what was moved.
+    /// Print each path that is moved.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// What to move, and last where it goes: a directory that exists, or a new name.
+    /// Paths to move, followed by the target: an existing directory or a new name.
     #[arg(required = true, num_args = 2.., value_names = ["SOURCE", "TARGET"])]
     paths: Vec<OsString>,
 }

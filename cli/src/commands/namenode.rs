@@ -23,9 +23,9 @@ use crate::session::{Ending, Session, about_member, complain, without_number};
 /// For a look at the address of a new namenode.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// Run a namenode, or list, add, replace and remove those of a cluster.
+/// Run a namenode, or list, add, replace and remove the cluster's namenodes.
 ///
-/// Without one of the commands below it runs a namenode in the foreground.
+/// Without a subcommand, run a namenode in the foreground.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -40,36 +40,38 @@ pub(crate) struct Namenode {
 
 #[derive(Debug, Subcommand)]
 enum NamenodeCommand {
-    /// List the namenodes of the cluster.
+    /// List the cluster's namenodes.
     List {
-        /// One JSON array of objects.
+        /// Print a JSON array of objects.
         #[arg(long)]
         json: bool,
     },
-    /// Found a new cluster with a namenode that is running and belongs to none, and with the others that its settings name.
+    /// Create a new cluster from a running namenode that belongs to no cluster and the other
+    /// namenodes listed in its configuration.
     Found {
-        /// Where it listens: the first of `namenodes` in its settings. [default: the first of --cluster]
+        /// Address of the namenode: the first entry of `namenodes` in its configuration.
+        /// [default: the first of --cluster]
         #[arg(value_name = "HOST:PORT")]
         address: Option<String>,
     },
-    /// Add a namenode that is running and belongs to no cluster yet; it catches up, then votes.
+    /// Add a running namenode that belongs to no cluster yet. It catches up, then becomes a voter.
     Add {
-        /// Where it listens.
+        /// Address of the new namenode.
         #[arg(value_name = "HOST:PORT")]
         address: String,
-        /// Remove this one in the same step.
+        /// Remove the namenode with this ID in the same operation.
         #[arg(long, value_name = "ID", value_parser = namenode_number)]
         replace: Option<u64>,
     },
     /// Remove a namenode.
     Remove {
-        /// Which, see `dfs namenode list`.
+        /// Namenode ID, as shown by `dfs namenode list`.
         #[arg(value_parser = namenode_number)]
         id: u64,
     },
-    /// Hand leadership over.
+    /// Transfer leadership to another namenode.
     Transfer {
-        /// To which; without it, to the one that is furthest.
+        /// ID of the new leader; defaults to the namenode whose log is most up to date.
         #[arg(value_parser = namenode_number)]
         id: Option<u64>,
     },

@@ -19,44 +19,49 @@ use crate::transfer::upload::{UploadOptions, upload, upload_stdin};
 
 /// Copy local files and directories into the cluster.
 ///
-/// Directories are copied with all they hold, many files at once. Pipes and devices that are named are read to their end. A file
-/// appears under its name when it is complete and every replica has checked it by checksums that were made here (a large one is
-/// compared as a whole, too); an interrupted put leaves nothing half-written.
-/// `dfs put DIR/. TARGET` goes on with what was interrupted: files in a directory that are there
-/// already with the same content count as copied.
+/// Directories are copied recursively, many files in parallel. Pipes and devices given on the
+/// command line are read to the end. A file appears under its name only when it is complete and
+/// every replica has verified it against checksums computed by the client; for a large file, a
+/// whole-file checksum is also compared. An interrupted put leaves no partial files.
 ///
-/// Holes of 1 MiB and more stay holes. A file with several names becomes several files. With -f, a file that is replaced leaves its mode, owner,
-/// access control list and number of replicas to the new one (not with -p), and one that is named by a symbolic link is replaced where the link leads.
+/// To resume an interrupted copy, run `dfs put DIR/. TARGET`: files in the directory that already
+/// exist with the same content count as copied.
+///
+/// Holes of 1 MiB or more are preserved. Hard links are copied as separate files. With -f, the new
+/// file takes over the mode, owner, access control list and replication factor of the file it
+/// replaces (not with -p). If the target is a symbolic link, -f replaces the file it points to.
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs put [OPTIONS] SOURCE... [TARGET]")]
 pub(crate) struct Put {
-    /// Replace files that exist.
+    /// Replace existing files.
     #[arg(short = 'f', long)]
     force: bool,
-    /// Keep mode, access control lists and times, and as root also owner and group.
+    /// Preserve mode, access control lists and timestamps; as root, also owner and group.
     #[arg(short = 'p', long)]
     preserve: bool,
-    /// Copy symbolic links that are named as links, as cp -r does; directories are copied with all they hold in any case.
+    /// Copy symbolic links given on the command line as links, as cp -r does. Directories are
+    /// always copied recursively.
     #[arg(short = 'r', short_alias = 'R', long)]
     recursive: bool,
-    /// Copy what symbolic links lead to, also of those in directories. They are stored as links otherwise, and may lead nowhere in the cluster.
+    /// Follow all symbolic links, including those inside directories. By default those are stored
+    /// as links, which may dangle in the cluster.
     #[arg(short = 'L', long, conflicts_with_all = ["recursive", "remove_source"])]
     dereference: bool,
-    /// Replicas of the new files; 0 takes what the directory says.
+    /// Replication factor of the new files; 0 inherits it from the directory.
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=16))]
     replication: u32,
-    /// On the disks of all replicas before a file counts as done.
+    /// Wait until each file is on disk on every replica.
     #[arg(long)]
     sync: bool,
-    /// Remove the local files and directories once all of them are on the disks of the cluster. What has changed or was added
-    /// meanwhile stays; pipes and devices do in any case.
+    /// Remove the local files and directories once all of them are on disk in the cluster. Files
+    /// that were changed or added during the copy are kept, as are pipes and devices.
     #[arg(long)]
     remove_source: bool,
-    /// No progress, even on a terminal.
+    /// Do not show progress, even on a terminal.
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Local files and directories, `-` for standard input, and last where they go: a directory that exists, or a new name.
-    /// With one source alone, your home directory.
+    /// Local files and directories (`-` for standard input), followed by the target: an existing
+    /// directory or a new name. If only one path is given, the target is your home directory.
     #[arg(required = true, value_name = "SOURCE", num_args = 1..)]
     paths: Vec<OsString>,
 }

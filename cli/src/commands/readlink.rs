@@ -10,10 +10,10 @@ use super::expand;
 use crate::output::{escape, kind};
 use crate::session::Session;
 
-/// Print what symbolic links say.
+/// Print the targets of symbolic links.
 #[derive(Debug, Args)]
 pub(crate) struct Readlink {
-    /// Symbolic links.
+    /// Symbolic links to read.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -12,30 +12,31 @@ use crate::output::{escape, is_directory};
 use crate::session::Session;
 use crate::walk::{Step, Walk};
 
-/// Remove files, and with -r directories with all they hold.
+/// Remove files, and with -r directories and their contents.
 ///
-/// A tree goes in one step, however large; its space comes back in the background. There is no undo.
+/// A directory tree of any size is removed atomically, and its space is reclaimed in the
+/// background. Removal cannot be undone.
 #[derive(Debug, Args)]
 pub(crate) struct Rm {
-    /// Directories, too.
+    /// Remove directories and their contents.
     #[arg(short = 'r', short_alias = 'R', long)]
     recursive: bool,
-    /// What does not exist is fine.
+    /// Ignore paths that do not exist.
     #[arg(short = 'f', long)]
     force: bool,
-    /// Tell what was removed.
+    /// Print each path that is removed.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// Ask before each path.
+    /// Prompt before removing each path.
     #[arg(short = 'i', long)]
     interactive: bool,
-    /// Ask before a directory with more than 100 files, as `hdfs dfs -rm -safely` does.
+    /// Prompt before removing a directory with more than 100 files, as `hdfs dfs -rm -safely` does.
     #[arg(long, hide = true)]
     safely: bool,
-    /// There is no trash to be skipped.
+    /// Ignored: Cairn has no trash.
     #[arg(long, hide = true)]
     skip_trash: bool,
-    /// What to remove. With -f it may be nothing, as where a script's list is empty.
+    /// Paths to remove. With -f the list may be empty, which is useful in scripts.
     #[arg(required_unless_present = "force")]
     paths: Vec<OsString>,
 }

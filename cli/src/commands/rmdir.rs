@@ -15,16 +15,17 @@ use crate::session::{Session, about_any};
 /// Remove empty directories.
 #[derive(Debug, Args)]
 pub(crate) struct Rmdir {
-    /// Those above, too, as far as they are typed and become empty: -p a/b is a/b and a.
+    /// Also remove the parent directories named in the path if they become empty: -p a/b removes
+    /// a/b and a.
     #[arg(short = 'p', long)]
     parents: bool,
-    /// It is no failure that a directory is not empty.
+    /// Do not treat a non-empty directory as an error.
     #[arg(long)]
     ignore_fail_on_non_empty: bool,
-    /// Tell what was removed.
+    /// Print each directory that is removed.
     #[arg(short = 'v', long)]
     verbose: bool,
-    /// What to remove.
+    /// Directories to remove.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -16,37 +16,40 @@ use crate::output::{escape, is_directory, kind};
 use crate::session::{Session, Usage, about};
 use crate::walk::Found;
 
-/// Change who may what beyond owner, group and others.
+/// Change access control lists.
 ///
-/// SPEC is one entry or several with commas between them: user:NAME:rwx, group:NAME:r-x, mask::rwx, user::rw-, group::r--,
-/// other::---; with default: before it an entry is for what is made in a directory from then on. Short forms are those of setfacl(1):
-/// u:NAME:rx, d:g:NAME:7. Entries to remove need no permissions:
-/// user:NAME. Unless a mask is given it becomes what takes nothing from anybody who is named.
+/// SPEC is a comma-separated list of entries such as user:NAME:rwx, group:NAME:r-x, mask::rwx,
+/// user::rw-, group::r-- and other::---. An entry with the prefix default: applies to files and
+/// directories created in the directory afterwards. The short forms of setfacl(1) also work:
+/// u:NAME:rx, d:g:NAME:7. Entries to remove need no permissions: user:NAME.
+///
+/// Unless SPEC includes a mask, the mask is recalculated so that it restricts no named user or
+/// group.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "dfs setfacl [OPTIONS] (-m SPEC | -x SPEC | --set SPEC | -b | -k) PATH...",
     group = ArgGroup::new("change").required(true)
 )]
 pub(crate) struct Setfacl {
-    /// Everything below, too. Default entries are for directories alone.
+    /// Change directories recursively. Default entries apply only to directories.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Add these entries, or put them in place of those about the same users and groups.
+    /// Add these entries, replacing existing entries for the same users and groups.
     #[arg(short = 'm', long, value_name = "SPEC", group = "change")]
     modify: Option<String>,
-    /// Remove the entries about these.
+    /// Remove the entries for these users and groups.
     #[arg(short = 'x', long, value_name = "SPEC", group = "change")]
     remove: Option<String>,
-    /// Replace all entries by these, which have to have those of owner, group and others.
+    /// Replace the whole list. SPEC must include entries for owner, group and others.
     #[arg(long, value_name = "SPEC", group = "change")]
     set: Option<String>,
-    /// Remove all but what owner, group and others may.
+    /// Remove all entries except those for owner, group and others.
     #[arg(short = 'b', long, group = "change")]
     remove_all: bool,
-    /// Remove what is for things made in a directory.
+    /// Remove a directory's default entries.
     #[arg(short = 'k', long, group = "change")]
     remove_default: bool,
-    /// Paths.
+    /// Files and directories to change.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -15,7 +15,7 @@ use crate::session::{Session, Usage};
 /// Set or remove an extended attribute, such as user.origin.
 #[derive(Debug, Args)]
 pub(crate) struct Setfattr {
-    /// Set this one.
+    /// Name of the attribute to set.
     #[arg(
         short = 'n',
         long,
@@ -23,13 +23,14 @@ pub(crate) struct Setfattr {
         required_unless_present = "remove"
     )]
     name: Option<OsString>,
-    /// To this: text, hexadecimal after 0x, base64 after 0s, or text in double quotes with \ before \ and ".
+    /// Value to set: text, hexadecimal with the prefix 0x, base64 with the prefix 0s, or
+    /// double-quoted text in which a backslash escapes \ and ".
     #[arg(short = 'v', long, value_name = "VALUE", conflicts_with = "remove")]
     value: Option<OsString>,
-    /// Remove this one.
+    /// Name of the attribute to remove.
     #[arg(short = 'x', long, value_name = "NAME", conflicts_with = "name")]
     remove: Option<OsString>,
-    /// Paths.
+    /// Files and directories to change.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -21,25 +21,26 @@ use crate::walk::{Found, Step, Walk};
 /// Between looks at a file that has too few.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Change how many replicas files have, and new files in directories will have.
+/// Set the replication factor of files, or the one that new files in a directory inherit.
 ///
-/// The cluster copies or deletes replicas in the background; `dfs status` tells what is left to do. More replicas than there are
-/// datanodes can be asked for: they come when there are as many, and that is said.
+/// The cluster adds or deletes replicas in the background; `dfs status` shows the remaining work.
+/// If you request more replicas than there are datanodes, the command prints a notice, and the
+/// cluster adds the missing replicas when there are enough datanodes.
 #[derive(Debug, Args)]
 pub(crate) struct Setrep {
-    /// Directories with all they hold.
+    /// Change directories recursively.
     #[arg(short = 'R', short_alias = 'r', long)]
     recursive: bool,
-    /// Wait until all bytes of the files have so many replicas.
+    /// Wait until all data in the files has the requested number of replicas.
     #[arg(short = 'w', long)]
     wait: bool,
-    /// Only files, and all that directories hold: those have no such number in HDFS.
+    /// Change files recursively, but not directories, which have no replication factor in HDFS.
     #[arg(long, hide = true)]
     as_hdfs: bool,
-    /// Replicas, 1 to 16.
+    /// Replication factor, from 1 to 16.
     #[arg(value_parser = clap::value_parser!(u32).range(1..=16))]
     replication: u32,
-    /// Paths.
+    /// Files and directories to change.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -15,28 +15,31 @@ use crate::paths::base_name;
 use crate::session::Session;
 use cairn_daemon::users::Users;
 
-/// Tell all that is known of files and directories.
+/// Show the metadata of files and directories.
 ///
-/// In a format, %n is the name, %N the name and a link's target, %s the size, %b the bytes that take space, %F the type, %a
-/// the mode in octal and %A in letters, %u %U %g %G owner and group as numbers and names, %i the inode, %h the number of
-/// names, %r the replicas, %o the largest chunk (a block, in HDFS), %x %y %z %w the times of the last read, of the last change, of
-/// the last change of attributes and of creation, %X %Y %Z %W the same in seconds since 1970, %% a percent sign; \n and \t as
-/// usual. For `dfs -stat` the letters mean what they mean for `hdfs dfs`.
+/// Format sequences: %n name; %N name and symbolic link target; %s size; %b bytes that occupy
+/// space; %F type; %a mode in octal; %A mode in symbolic form; %u and %U owner ID and name; %g and
+/// %G group ID and name; %i inode number; %h number of hard links; %r replication factor; %o
+/// maximum chunk size (the block size in HDFS); %x, %y, %z and %w access, modification, attribute
+/// change and creation time; %X, %Y, %Z and %W the same times in seconds since 1970; %% a percent
+/// sign; \n a newline; \t a tab.
+///
+/// With `dfs -stat`, the sequences have the same meaning as in `hdfs dfs -stat`.
 #[derive(Debug, Args)]
 pub(crate) struct Stat {
-    /// Print this, and a new line, for each.
+    /// Print this format, followed by a newline, for each path.
     #[arg(short = 'c', long)]
     format: Option<String>,
-    /// Tell about what a symbolic link points to.
+    /// Follow symbolic links.
     #[arg(short = 'L', long)]
     dereference: bool,
-    /// One JSON array of objects.
+    /// Print a JSON array of objects.
     #[arg(long, conflicts_with = "format")]
     json: bool,
-    /// What the letters mean for `hdfs dfs -stat`.
+    /// Interpret format sequences as `hdfs dfs -stat` does.
     #[arg(long, hide = true)]
     as_hdfs: bool,
-    /// Paths.
+    /// Files and directories to show.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -20,12 +20,13 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(5);
 /// For an answer that needs nobody else.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Tell how the cluster is: first of all whether all data is safe.
+/// Show the cluster's health, starting with whether all data is safe.
 ///
-/// Exit status 1 if no majority of the namenodes answers; what those know that do is told all the same.
+/// If no majority of the namenodes responds, the exit status is 1, and the command prints what the
+/// responding namenodes report.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
-    /// One JSON object.
+    /// Print a JSON object.
     #[arg(long)]
     json: bool,
 }

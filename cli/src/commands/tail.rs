@@ -15,27 +15,29 @@ use crate::output::escape;
 use crate::quantity::{self, Amount};
 use crate::session::{Session, complain};
 
-/// Print the last lines of files, and with -f what is added to one.
+/// Print the last lines of files, and with -f follow a file as it grows.
 ///
-/// When a file that is followed has been cut, or written anew, that is said on standard error, and it is printed from its beginning.
+/// If a followed file is truncated or rewritten, the command reports this on standard error and
+/// prints the file from the beginning.
 #[derive(Debug, Args)]
 pub(crate) struct Tail {
-    /// Go on with what is added, until Ctrl-C.
+    /// Keep printing appended data until Ctrl-C.
     #[arg(short = 'f', long)]
     follow: bool,
-    /// The same, and when the name comes to mean another file, or does not exist yet or for a while, go on with what it means then.
+    /// Like -f, but follow the name: switch to the new file if the file is replaced, and wait for
+    /// it if it is missing.
     #[arg(short = 'F')]
     follow_name: bool,
-    /// So many lines; +N prints from line N on.
+    /// Print the last N lines; +N starts at line N.
     #[arg(short = 'n', long, value_name = "[+]N", default_value = "10", allow_hyphen_values = true, value_parser = Amount::parse)]
     lines: Amount,
-    /// So many bytes instead, such as 100 or 2K; +N prints from byte N on.
+    /// Print the last N bytes, such as 100 or 2K; +N starts at byte N.
     #[arg(short = 'c', long, value_name = "[+]N", conflicts_with = "lines", allow_hyphen_values = true, value_parser = Amount::parse)]
     bytes: Option<Amount>,
-    /// With -f, time between looks at the file.
+    /// With -f, how often to check the file for changes.
     #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = quantity::time)]
     interval: Duration,
-    /// Files; with -f, one.
+    /// Files to print; only one with -f.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -12,42 +12,44 @@ use crate::glob;
 use crate::output::kind;
 use crate::session::{Ending, Session};
 
-/// Ask something about a path: exit status 0 if it is so, 1 if not or if you may not see it, 2 if the cluster does not answer.
+/// Test a condition on a path.
 ///
-/// What a pattern stands for has to be so for each of them.
+/// The exit status is 0 if the condition is true, 1 if it is false or you cannot access the path,
+/// and 2 if the cluster does not respond. With a pattern, the condition must be true for every
+/// matching path.
 #[derive(Debug, Args)]
 pub(crate) struct Test {
     #[command(flatten)]
     question: Question,
-    /// The path; symbolic links are followed.
+    /// Path to test; symbolic links are followed.
     path: OsString,
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Question {
-    /// It exists.
+    /// True if the path exists.
     #[arg(short = 'e')]
     exists: bool,
-    /// It is a directory.
+    /// True if the path is a directory.
     #[arg(short = 'd')]
     directory: bool,
-    /// It is a regular file.
+    /// True if the path is a regular file.
     #[arg(short = 'f')]
     file: bool,
-    /// It is not empty.
+    /// True if the path is not empty.
     #[arg(short = 's')]
     not_empty: bool,
-    /// It is a file without a byte.
+    /// True if the path is an empty file.
     #[arg(short = 'z')]
     empty: bool,
-    /// You may read it.
+    /// True if you have read permission.
     #[arg(short = 'r')]
     readable: bool,
-    /// You may write it.
+    /// True if you have write permission.
     #[arg(short = 'w')]
     writable: bool,
-    /// You may execute it, or search it if it is a directory.
+    /// True if you have execute permission, or search permission for a directory.
     #[arg(short = 'x')]
     executable: bool,
 }

@@ -11,10 +11,10 @@ use super::expand;
 use crate::output::escape;
 use crate::session::Session;
 
-/// Write the text of files to standard output: those that gzip has compressed are unpacked, all others are as they are.
+/// Write files to standard output, decompressing gzip files and leaving others unchanged.
 #[derive(Debug, Args)]
 pub(crate) struct Text {
-    /// Files.
+    /// Files to print.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

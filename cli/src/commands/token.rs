@@ -17,7 +17,8 @@ use crate::output::{Align, Table, print_json};
 use crate::session::Session;
 use crate::users;
 
-/// Issue, list, renew and revoke the tokens by which users prove who they are to a cluster with `auth = "tokens"`.
+/// Issue, list, renew and revoke the tokens that authenticate users to a cluster with
+/// `auth = "tokens"`.
 #[derive(Debug, Args)]
 pub(crate) struct Token {
     #[command(subcommand)]
@@ -26,45 +27,45 @@ pub(crate) struct Token {
 
 #[derive(Debug, Subcommand)]
 enum TokenCommand {
-    /// Issue a token. Without USER it is for yourself; for others only the superuser may.
+    /// Issue a token, by default for yourself. Only the superuser can issue tokens for other users.
     Issue {
-        /// A user of this machine, by name or number.
+        /// Local user to issue the token for, by name or ID.
         #[arg(value_name = "NAME")]
         bearer: Option<String>,
-        /// How long it is good, unless it is renewed.
+        /// How long the token is valid unless it is renewed.
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration::parse)]
         lifetime: Duration,
-        /// How long it can be renewed.
+        /// How long the token can be renewed.
         #[arg(long, value_name = "TIME", default_value = "168h", value_parser = duration::parse)]
         renewable: Duration,
-        /// Its bearer may act for everybody: for a mount that serves all users of a machine.
+        /// Allow the bearer to act as any user, as a mount that serves all users of a machine must.
         #[arg(long)]
         acts_for_others: bool,
-        /// Write it to this file, which nobody else can read, instead of showing it.
+        /// Write the token to this file, readable only by you, instead of printing it.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// List tokens: all for the superuser, else your own.
+    /// List your tokens. The superuser sees all tokens.
     List {
-        /// One JSON array of objects.
+        /// Print a JSON array of objects.
         #[arg(long)]
         json: bool,
     },
-    /// Make a token good for longer, as far as it can be renewed.
+    /// Extend a token's lifetime, up to its renewal limit.
     Renew {
-        /// Its number.
+        /// Token ID.
         id: u64,
-        /// How long from now on.
+        /// New lifetime, counted from now.
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration::parse)]
         lifetime: Duration,
     },
-    /// Make tokens worthless, at once and for ever.
+    /// Revoke tokens immediately and permanently.
     Revoke {
-        /// Their numbers.
+        /// Token IDs.
         #[arg(required = true)]
         ids: Vec<u64>,
     },
-    /// Tell as whom the cluster sees you.
+    /// Print the identity under which the cluster sees you.
     Whoami,
 }
 

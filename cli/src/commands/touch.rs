@@ -16,31 +16,33 @@ use super::{about_new, expand, no_slash};
 use crate::output::{escape, kind};
 use crate::session::{Session, Usage};
 
-/// Set times to now, and make files that do not exist.
+/// Set timestamps to the current time, and create files that do not exist.
 #[derive(Debug, Args)]
 pub(crate) struct Touch {
-    /// Make no files.
+    /// Do not create missing files.
     #[arg(short = 'c', long)]
     no_create: bool,
-    /// Only the time of the last read.
+    /// Change only the access time.
     #[arg(short = 'a')]
     access: bool,
-    /// Only the time of the last change.
+    /// Change only the modification time.
     #[arg(short = 'm')]
     modification: bool,
-    /// This time instead of now: 2026-01-31, 2026-01-31 12:00 (in this machine's zone), 2026-01-31T12:00:00Z or @SECONDS.
+    /// Use this time instead of the current time: 2026-01-31, 2026-01-31 12:00 (local time),
+    /// 2026-01-31T12:00:00Z or @SECONDS.
     #[arg(short = 'd', long, value_name = "TIME", group = "time")]
     date: Option<String>,
-    /// The same as touch(1) has it, in this machine's zone: `[[CC]YY]MMDDhhmm[.ss]`; `CCYYMMDD:hhmmss` as in HDFS.
+    /// Use this local time, given as `[[CC]YY]MMDDhhmm[.ss]` as in touch(1), or as
+    /// `CCYYMMDD:hhmmss` as in HDFS.
     #[arg(short = 't', value_name = "STAMP", group = "time")]
     stamp: Option<String>,
-    /// The times of this file of the cluster.
+    /// Use the timestamps of this cluster file.
     #[arg(short = 'r', long, value_name = "PATH", group = "time")]
     reference: Option<OsString>,
-    /// Only what is empty, as `hdfs dfs -touchz` has it.
+    /// Fail if the path exists and is not an empty file, as `hdfs dfs -touchz` does.
     #[arg(long, hide = true)]
     as_hdfs: bool,
-    /// Paths.
+    /// Paths to update or create.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

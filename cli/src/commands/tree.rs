@@ -13,16 +13,16 @@ use crate::paths::join;
 use crate::session::Session;
 use crate::walk::searched;
 
-/// Draw what is below directories.
+/// List the contents of directories as a tree.
 #[derive(Debug, Args)]
 pub(crate) struct Tree {
-    /// No deeper than this.
+    /// Descend at most DEPTH levels.
     #[arg(short = 'L', long, value_name = "DEPTH", default_value_t = usize::MAX, hide_default_value = true)]
     level: usize,
-    /// Directories only.
+    /// List only directories.
     #[arg(short = 'd', long)]
     directories: bool,
-    /// Paths; your home directory if there are none.
+    /// Paths to list; defaults to your home directory.
     paths: Vec<OsString>,
 }
 

@@ -11,17 +11,18 @@ use crate::output::is_directory;
 use crate::quantity;
 use crate::session::Session;
 
-/// Cut files to a size, or extend them with zeros.
+/// Shrink files to a size, or extend them with zeros.
 #[derive(Debug, Args)]
 pub(crate) struct Truncate {
-    /// The size, such as 0, 4096, 10K or 10MiB; +SIZE and -SIZE change it by that much, <SIZE is at most, >SIZE at least
-    /// that, /SIZE rounds down and %SIZE up to a multiple.
+    /// New size, such as 0, 4096, 10K or 10MiB. `+SIZE` extends and `-SIZE` shrinks by that amount;
+    /// `<SIZE` means at most and `>SIZE` at least that size; `/SIZE` rounds down and `%SIZE` rounds
+    /// up to a multiple of it.
     #[arg(short = 's', long, allow_hyphen_values = true, value_parser = Size::parse)]
     size: Size,
-    /// Make no files.
+    /// Do not create missing files.
     #[arg(short = 'c', long)]
     no_create: bool,
-    /// Files; those that do not exist are made.
+    /// Files to resize; missing files are created.
     #[arg(required = true)]
     paths: Vec<OsString>,
 }

@@ -14,21 +14,22 @@ use tokio::task::spawn_blocking;
 use crate::session::Ending;
 use crate::waiting::told;
 
-/// Unmount, and return when all is stored that was done there.
+/// Flush all pending changes and unmount.
 ///
-/// If something cannot be stored it stays mounted. Plain `umount` does not wait for that: linked to /sbin/umount.fuse this program makes
-/// it wait, too.
+/// If a change cannot be flushed, the file system stays mounted. Plain `umount` does not wait for
+/// the flush unless this program is linked as /sbin/umount.fuse.
 #[derive(Debug, Args)]
 pub(crate) struct Umount {
-    /// Where it is mounted.
+    /// Mount point to unmount.
     mountpoint: PathBuf,
-    /// Take it away at once, also from who is in it. What was written is stored afterwards, and nobody waits for it.
+    /// Detach the mount immediately, even if it is in use. Pending writes are flushed afterwards;
+    /// the command does not wait for them.
     #[arg(short, long)]
     lazy: bool,
-    /// Wait for nothing.
+    /// Force the unmount without waiting for pending writes.
     #[arg(short, long, hide = true)]
     force: bool,
-    /// It may be a mount of others.
+    /// Also accept a mount that is not a Cairn mount.
     #[arg(long, hide = true)]
     any: bool,
 }

@@ -8,42 +8,48 @@ use crate::arguments::Global;
 use crate::roles;
 use crate::session::Ending;
 
-/// Start a whole cluster on this machine, with its data in one folder.
+/// Start a complete cluster on this machine, with its data in one directory.
 ///
-/// It listens on 127.0.0.1 only. Other shells then use it with nothing configured: `dfs ls /`. Ctrl-C stops it, and the
-/// same command starts it again with all its files.
+/// The cluster listens only on 127.0.0.1. Other shells can use it without configuration:
+/// `dfs ls /`. Ctrl-C stops it, and the same command restarts it with all its files.
 ///
-/// Its times are those of a laptop, shorter than the defaults of a daemon: a datanode that is silent for 10 s counts as dead, and its replicas are
-/// copied (30 s by default); a client that is silent for 15 s loses its locks (30 s); what was removed gives its space back after 5 s (30 s).
-/// The settings of each role are in DIR/config.
+/// Its timeouts suit a laptop and are shorter than the daemons' defaults. A datanode that is silent
+/// for 10 s (30 s by default) is declared dead, and its replicas are re-replicated. A client that
+/// is silent for 15 s (30 s by default) loses its locks. The space of removed files is reclaimed
+/// after 5 s (30 s by default). Each node's configuration is in DIR/config.
 #[derive(Debug, Args)]
 pub(crate) struct Up {
-    /// The folder; made if it does not exist.
+    /// Directory for the cluster's data; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// Namenodes: 1, 3 or 5. Chosen when the folder is new. [default: 1]
+    /// Number of namenodes: 1, 3 or 5. Fixed when the cluster is created. [default: 1]
     #[arg(long, value_name = "N", value_parser = namenode_count)]
     pub(crate) namenodes: Option<u16>,
-    /// Datanodes, at most 64. More can be added later. [default: 3]
+    /// Number of datanodes, at most 64. More can be added later. [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) datanodes: Option<u16>,
-    /// Each role as a process of its own, that can be killed.
+    /// Run each node as a separate process, so that it can be killed individually.
     #[arg(long)]
     pub(crate) processes: bool,
-    /// Start processes again that end: after a second, and later each time that they soon end again.
+    /// Restart processes that exit. The delay is one second, and grows while a process keeps
+    /// exiting soon after it starts.
     #[arg(long, requires = "processes")]
     pub(crate) restart: bool,
-    /// TLS on every port, and nobody is believed without a certificate or a token. Chosen when the folder is new.
+    /// Use TLS on every port, and require authentication by certificate or token. Fixed when the
+    /// cluster is created.
     #[arg(long)]
     pub(crate) secure: bool,
-    /// Port of the first namenode; the others follow, datanodes are at this plus 10. 0 takes free ports, also for the status
-    /// page. Chosen when the folder is new. [default: 9000]
+    /// Port of the first namenode. Further namenodes use the following ports, and datanodes start
+    /// at this port plus 10. 0 picks free ports, also for the console. Fixed when the cluster is
+    /// created. [default: 9000]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(0..=65_400))]
     pub(crate) port: Option<u16>,
-    /// Port of the console (HTTP) on the first namenode; those of further namenodes follow. 0 for none. [default: 9870]
+    /// HTTP port of the first namenode's console. Further namenodes use the following ports. 0
+    /// disables the console. [default: 9870]
     #[arg(long, value_name = "PORT")]
     pub(crate) http: Option<u16>,
-    /// Send traces to a collector, such as http://127.0.0.1:4318: OTLP over HTTP. This time only.
+    /// Send traces to this OTLP/HTTP collector, such as `http://127.0.0.1:4318`. Applies to this
+    /// run only.
     #[arg(long, value_name = "URL")]
     pub(crate) otlp: Option<String>,
 }

@@ -17,21 +17,24 @@ use crate::output::{escape, is_directory, json_name, kind_name};
 use crate::session::{Session, Usage, complain};
 use names::Names;
 
-/// Print what changes, one line for each change, until Ctrl-C.
+/// Print changes as they happen, one per line, until Ctrl-C.
 ///
-/// A line is `created`, `removed`, `renamed`, `written` or `attributes`, and a path; of a file that was renamed two paths with
-/// ` -> ` in between. A name that somebody else's rename took over is `removed` first. `lost` says that changes were missed,
-/// which happens after long interruptions: look for yourself. "inode N" stands for what you may not see the path of, or
-/// what is gone. That the watch has begun is said on standard error.
+/// Each line has an event (`created`, `removed`, `renamed`, `written` or `attributes`) and a path.
+/// A `renamed` line has the old and the new path, separated by ` -> `. If a rename replaces an
+/// existing name, that name is first reported as `removed`.
+///
+/// `lost` means that events were missed, which happens after a long interruption; rescan the
+/// watched path. "inode N" appears in place of a path that you have no permission to see or that no
+/// longer exists. A message on standard error shows when the watch has started.
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
-    /// Everything below a directory, not only what lies in it.
+    /// Watch the whole tree below a directory, not only its direct entries.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// One JSON object on each line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
-    /// A directory or a file.
+    /// Directory or file to watch.
     path: OsString,
 }
 
