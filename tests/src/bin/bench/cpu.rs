@@ -14,12 +14,6 @@ impl Cpu {
         Self { pids }
     }
 
-    /// These processes, and perhaps one more.
-    pub(crate) fn with(&self, pid: Option<u32>) -> Self {
-        let pids = self.pids.iter().copied().chain(pid).collect();
-        Self { pids }
-    }
-
     /// User and system seconds so far. A process that has ended counts nothing.
     pub(crate) fn seconds(&self) -> f64 {
         self.pids

@@ -1,4 +1,4 @@
-//! `make bench`: the numbers of the core, each beside the same work on the local disk. See docs/PERFORMANCE.md.
+//! `make bench`: the numbers of the core, each beside the same work on the local disk. See docs/reference/performance.md.
 //!
 //! Works against a running cluster (scripts/bench starts one of separate processes) and charges the CPU time of all its
 //! processes and of this one. Figures belong here and never into tests.
@@ -6,12 +6,9 @@
 mod cpu;
 mod durable;
 mod failover;
-mod heard;
 mod http;
 mod limits;
 mod local;
-mod mount;
-mod mounted;
 mod report;
 mod security;
 mod work;
@@ -32,12 +29,6 @@ struct Arguments {
     pids: Vec<u32>,
     /// A directory on the local disk for the comparison.
     local: PathBuf,
-    /// Where to mount the cluster: then the work is done there, and not through the client library.
-    mounted: Option<PathBuf>,
-    /// The program that mounts it.
-    dfs: PathBuf,
-    /// Another mount, which is up.
-    second: Option<PathBuf>,
     /// Gateways of the namenodes: then the work is done over HTTP.
     http: Vec<String>,
     /// Percent of the work over HTTP; 100 for figures, less for a look whether it runs.
@@ -57,9 +48,6 @@ fn arguments() -> anyhow::Result<Arguments> {
         cluster: Vec::new(),
         pids: Vec::new(),
         local: PathBuf::new(),
-        mounted: None,
-        dfs: "dfs".into(),
-        second: None,
         http: Vec::new(),
         percent: 100,
         out: PathBuf::new(),
@@ -76,9 +64,6 @@ fn arguments() -> anyhow::Result<Arguments> {
             "--cluster" => found.cluster = value.split(',').map(str::to_owned).collect(),
             "--pids" => found.pids = value.split(',').map(str::parse).collect::<Result<_, _>>()?,
             "--local" => found.local = value.into(),
-            "--mounted" => found.mounted = Some(value.into()),
-            "--dfs" => found.dfs = value.into(),
-            "--second" => found.second = Some(value.into()),
             "--http" => found.http = value.split(',').map(str::to_owned).collect(),
             "--percent" => found.percent = value.parse()?,
             "--out" => found.out = value.into(),
@@ -91,7 +76,7 @@ fn arguments() -> anyhow::Result<Arguments> {
     let works = !found.local.as_os_str().is_empty() && !found.cluster.is_empty();
     if (!works && found.figures.is_empty()) || found.out.as_os_str().is_empty() {
         bail!(
-            "usage: bench --cluster HOST:PORT,… [--mounted DIR [--dfs PROGRAM] [--second DIR]] [--http HOST:PORT,… [--percent N]] --pids PID,… --local DIR --out FILE [--part NAME]… [--files N]\n       bench --figure 'WORK=VALUE UNIT' --out FILE"
+            "usage: bench --cluster HOST:PORT,… [--http HOST:PORT,… [--percent N]] --pids PID,… --local DIR --out FILE [--part NAME]… [--files N]\n       bench --figure 'WORK=VALUE UNIT' --out FILE"
         );
     }
     Ok(found)
@@ -118,20 +103,6 @@ fn main() -> anyhow::Result<()> {
     }
     let cpu = Cpu::new(arguments.pids.clone());
     std::fs::create_dir_all(&arguments.local)?;
-    if let Some(mounted) = &arguments.mounted {
-        let mut mount = mount::Mount::new(&arguments.dfs, &arguments.cluster, mounted);
-        match &arguments.second {
-            Some(second) => {
-                mount.start_afresh()?;
-                heard::measure(mounted, second, &mut report)?;
-                mount.stop()?;
-            }
-            None => mounted::measure(&cpu, &arguments.local, mount, &arguments.parts, &mut report)?,
-        }
-        report.write(&arguments.out)?;
-        report.print();
-        return Ok(());
-    }
     runtime.block_on(async {
         let security = Security::of_environment()?;
         let fs = work::connect(&arguments.cluster, security.as_ref()).await?;

@@ -1,0 +1,126 @@
+"""The main program of a run. Start it through bench/run, which provides the tools and the namespaces."""
+
+import argparse
+import os
+import shutil
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+import host
+import inputs
+from hadoop import Hadoop
+from processes import Failed
+from results import Results
+from runner import Runner, say
+from settings import PUBLISHED, Settings, choose
+from systems import SYSTEMS
+from tables import comparison
+from workloads import SUITES, Sizes
+
+
+@dataclass(frozen=True)
+class Job:
+    """One start of one system."""
+
+    suite: str
+    system: str
+    sections: list[str]
+
+
+def plan(suites: list[str], systems: list[str], sections: list[str]) -> list[Job]:
+    jobs = [
+        Job(suite, system, [section for section in SUITES[suite] if section in sections])
+        for suite in suites
+        for system in systems
+        if suite in SYSTEMS[system].suites
+    ]
+    return [job for job in jobs if job.sections]
+
+
+def all_sections() -> list[str]:
+    return [section for sections in SUITES.values() for section in sections]
+
+
+def publishable(settings: Settings, done: list[Job]) -> bool:
+    """Whether a run in which these jobs started may replace the published results."""
+    everything = plan(list(SUITES), list(SYSTEMS), all_sections())
+    return done == everything and not settings.smoke and settings.out is None
+
+
+def isolate_environment() -> None:
+    """Keeps the user's cluster, credentials, proxies and git settings out of the run."""
+    for name in list(os.environ):
+        if name.startswith(("CAIRN_", "HADOOP_", "GIT_")) or name.lower().endswith("_proxy"):
+            del os.environ[name]
+    os.environ.update(GIT_CONFIG_GLOBAL=os.devnull, GIT_CONFIG_SYSTEM=os.devnull, LC_ALL="C")
+
+
+def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
+    """Returns whether every system started and Cairn completed every workload."""
+    out = settings.out or settings.tools / "last-run"
+    out.mkdir(parents=True, exist_ok=True)
+    results = Results(host.origin("bench-peers"))
+    isolate_environment()
+    inputs.build(scratch / "inputs", Sizes(settings))
+    hadoop = Hadoop(settings.tools, scratch / "hadoop")
+    done = []
+    for job in jobs:
+        start = time.monotonic()
+        directory, logs = scratch / job.system, out / f"logs-{job.suite}-{job.system}"
+        directory.mkdir()
+        shutil.rmtree(logs, ignore_errors=True)
+        logs.mkdir()
+        system = SYSTEMS[job.system](settings, hadoop, directory, logs)
+        if Runner(job.system, system, job.suite, scratch / "inputs", results).run(job.sections):
+            done.append(job)
+        results.write(out / "peers.json")
+        shutil.rmtree(directory)
+        say(f"{job.system}: the {job.suite} suite took {time.monotonic() - start:.0f} s")
+
+    for suite in dict.fromkeys(job.suite for job in jobs):
+        print(f"\n{comparison(results, suite)}\n", flush=True)
+    say(f"results and logs are in {out}")
+    if publishable(settings, done):
+        results.write(PUBLISHED / "peers.json")
+        say("wrote bench-results/peers.json; bench/report updates the performance page")
+    else:
+        say("bench-results/ is unchanged: only a complete run at full scale, without OUT, replaces it")
+    return done == jobs and not any(isinstance(row.values.get("cairn"), str) for row in results.rows)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    mode = parser.add_mutually_exclusive_group(required=True)
+    mode.add_argument("--wanted", action="store_true", help="print the names to pass to bench/install")
+    mode.add_argument("--scratch", type=Path, help="measure, with all data in this empty directory")
+    parser.add_argument("--installed", nargs="*", default=[], help="the names that bench/install printed")
+    arguments = parser.parse_args()
+
+    settings = Settings.parse(os.environ)
+    jobs = plan(
+        choose("SUITES", list(SUITES)), choose("SYSTEMS", list(SYSTEMS)), choose("SECTIONS", all_sections())
+    )
+    if not jobs:
+        raise ValueError("SYSTEMS, SUITES and SECTIONS have no workload in common")
+    if any(job.system == "cairn" for job in jobs) and not shutil.which(settings.dfs):
+        raise ValueError(f"DFS: {settings.dfs} is not a program; run `make build`")
+    wanted = list(dict.fromkeys(name for job in jobs for name in (job.suite, job.system)))
+    if arguments.wanted:
+        print(*wanted)
+        return 0
+
+    missing = [name for name in wanted if name not in arguments.installed]
+    jobs = [job for job in jobs if job.suite not in missing and job.system not in missing]
+    succeeded = bool(jobs) and measure(settings, jobs, arguments.scratch.resolve())
+    if missing:
+        say(f"left out because they could not be installed: {' '.join(missing)}")
+    return 0 if succeeded else 1
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except (ValueError, Failed) as error:
+        sys.exit(f"bench: {error}")

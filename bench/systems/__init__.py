@@ -1,0 +1,19 @@
+"""The systems under test, in the order of the columns.
+
+To add one, write a subclass of `System`, list it here, and give it a `need_NAME` function in bench/install.
+"""
+
+from systems.base import System
+from systems.cairn import Cairn
+from systems.hdfs import Hdfs
+from systems.local import Local
+from systems.moosefs import MooseFs
+from systems.seaweedfs import SeaweedFs
+
+SYSTEMS: dict[str, type[System]] = {
+    "local": Local,
+    "cairn": Cairn,
+    "moosefs": MooseFs,
+    "seaweedfs": SeaweedFs,
+    "hdfs": Hdfs,
+}

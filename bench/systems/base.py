@@ -1,0 +1,108 @@
+"""What every system under test provides, and the handling of its servers and mounts."""
+
+import subprocess
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+import processes
+from hadoop import Hadoop
+from processes import Command, Failed
+from settings import Settings
+
+
+@dataclass(frozen=True)
+class Endpoints:
+    """How the batch suite reaches a system."""
+
+    hadoop_url: str
+    webhdfs_url: str
+    cli: Command
+    """Takes the arguments of `hadoop fs`."""
+
+
+class System(ABC):
+    """A cluster with three replicas. The mount suite needs `mount_command`, the batch suite `endpoints`."""
+
+    suites: ClassVar[tuple[str, ...]]
+    shutdown_seconds: ClassVar[float] = 0
+    """The data is discarded, so by default the servers are killed at once."""
+
+    def __init__(self, settings: Settings, hadoop: Hadoop, directory: Path, logs: Path) -> None:
+        self.settings = settings
+        self.hadoop = hadoop
+        self.directory = directory
+        self.logs = logs
+        self.mountpoint = directory / "mount"
+        self.env: dict[str, str] = {}
+        """Added to the environment of the system's programs."""
+        self._servers: list[subprocess.Popen[bytes]] = []
+        self._mounts: dict[Path, subprocess.Popen[bytes]] = {}
+
+    @abstractmethod
+    def title(self) -> str:
+        """The name and version."""
+
+    @abstractmethod
+    def start(self) -> None:
+        """Returns when the cluster can store three replicas."""
+
+    def mount_command(self, path: Path) -> Command:
+        """Mounts with an empty cache, and stays in the foreground."""
+        raise NotImplementedError
+
+    def unmount_command(self, path: Path) -> Command:
+        return ["umount", path]
+
+    def endpoints(self) -> Endpoints:
+        raise NotImplementedError
+
+    def serve(self, name: str, command: Command) -> None:
+        self._servers.append(processes.start(command, self.logs / f"{name}.log", self.env))
+
+    def run(self, command: Command) -> str:
+        return processes.run(command, env=self.env)
+
+    def wait_for(self, what: str, ready: Callable[[], bool]) -> None:
+        processes.wait_until(what, ready, self._servers)
+
+    def mount(self, path: Path) -> None:
+        """Does nothing if `path` is already mounted."""
+        if path in self._mounts:
+            return
+        self.run(["mkdir", "-p", path])
+        process = processes.start(self.mount_command(path), self.logs / "mount.log", self.env)
+        try:
+            processes.wait_until("the mount", lambda: _is_mounted(path), [process], timeout=30)
+        except Failed:
+            processes.stop(process)
+            raise
+        self._mounts[path] = process
+
+    def unmount(self, path: Path) -> None:
+        """Does nothing if `path` is not mounted. The mount is gone afterwards, even if this fails."""
+        if (process := self._mounts.pop(path, None)) is None:
+            return
+        try:
+            self.run(self.unmount_command(path))
+            processes.ended(process, 10)
+        finally:
+            processes.stop(process)
+            if _is_mounted(path):
+                self.run(["umount", "--lazy", "--internal-only", "--no-canonicalize", path])
+
+    def stop(self) -> None:
+        try:
+            for path in list(self._mounts):
+                self.unmount(path)
+        finally:
+            for server in reversed(self._servers):
+                processes.stop(server, grace=self.shutdown_seconds)
+
+
+def _is_mounted(path: Path) -> bool:
+    """Reads the mount table, because a `stat` of the mount could hang."""
+    escaped = str(path).replace(" ", r"\040")
+    return any(line.split()[1] == escaped for line in Path("/proc/self/mounts").read_text().splitlines())

@@ -1,0 +1,40 @@
+"""Tests of the rules that protect the published results. They start no system and time nothing."""
+
+import unittest
+
+from measure import all_sections, plan, publishable
+from settings import PUBLISHED, Settings
+from systems import SYSTEMS
+from workloads import SUITES, Sizes
+
+
+def settings(**variables: str) -> Settings:
+    return Settings.parse({"DFS": "dfs", "CAIRN_CACHE": "cache", **variables})
+
+
+class Publishing(unittest.TestCase):
+    everything = plan(list(SUITES), list(SYSTEMS), all_sections())
+
+    def test_a_complete_run_is_published(self) -> None:
+        self.assertTrue(publishable(settings(), self.everything))
+
+    def test_a_scaled_or_redirected_run_is_not(self) -> None:
+        self.assertFalse(publishable(settings(SCALE="0.5"), self.everything))
+        self.assertFalse(publishable(settings(OUT="elsewhere"), self.everything))
+
+    def test_a_run_without_a_system_or_a_section_is_not(self) -> None:
+        self.assertFalse(publishable(settings(), self.everything[:-1]))
+        self.assertFalse(publishable(settings(), plan(list(SUITES), list(SYSTEMS), all_sections()[1:])))
+
+    def test_invalid_settings_are_refused(self) -> None:
+        for name, value in [("OUT", str(PUBLISHED)), ("SCALE", "0"), ("SCALE", "nan"), ("TIMEOUT", "long")]:
+            with self.assertRaisesRegex(ValueError, name):
+                settings(**{name: value})
+
+
+class Workloads(unittest.TestCase):
+    def test_no_row_overwrites_another(self) -> None:
+        for sections in SUITES.values():
+            for section in sections.values():
+                titles = [workload.title for workload in section(Sizes(settings())) if workload.title]
+                self.assertEqual(len(titles), len(set(titles)))

@@ -1,0 +1,235 @@
+"""The list of workloads. To add a row to the results, add a `Workload` to a section here.
+
+A section starts in an empty directory and runs its workloads in order. inputs.py fills $INPUTS.
+
+A timed script that changes a mount must end with `sync .`, which is an fsync of the directory. It waits for
+Cairn's write-behind on the whole mount. Plain `sync` and `sync -f` do not reach a FUSE file system.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from probes import Probe, fsops, java, java_stream, seconds, throughput, throughput_and_cpu, visibility, wrk
+from settings import Settings
+
+
+@dataclass(frozen=True)
+class Workload:
+    title: str
+    """Unique in its section. An empty title marks a warm-up, whose result is not recorded."""
+    probe: Probe
+    before: str = ""
+    """An untimed script that prepares the workload."""
+    after: str = ""
+    """An untimed script that verifies it."""
+    cold: bool = False
+    """Remount and drop the page cache first."""
+    required: bool = False
+    """If it fails, the rest of the section is skipped: it would measure incomplete data."""
+    memory_mib: int = 0
+    """By how much the page cache will grow: see `host.touch_memory`."""
+    not_on: tuple[str, ...] = ()
+    """Systems to which it does not apply."""
+
+
+class Sizes:
+    """The amount of work. At full scale, all systems together take about a quarter of an hour on two CPUs."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.scaled = settings.scaled
+        self.stream_mib = settings.scaled(1024, least=8)
+        self.stream = "1 GiB" if self.stream_mib == 1024 else f"{self.stream_mib} MiB"
+        self.files = settings.scaled(3000, least=8)
+        self.tree_files = settings.scaled(3000, least=8)
+        self.batch_tree_files = settings.scaled(1000, least=8)
+        self.seconds = settings.scaled(4)
+
+
+def stream(sizes: Sizes) -> Iterator[Workload]:
+    mib = sizes.stream_mib
+    write = 'dd if="$INPUTS/stream" of=file bs=1M conv=fsync status=none'
+    read = "dd if=file of=/dev/null bs=1M status=none"
+    verify = 'cmp "$INPUTS/stream" file'
+    yield Workload(
+        f"Write {sizes.stream}, fsync", throughput_and_cpu(write, mib), required=True, memory_mib=5 * mib
+    )
+    yield Workload(
+        f"Read {sizes.stream}, cold",
+        throughput_and_cpu(read, mib),
+        after=verify,
+        cold=True,
+        required=True,
+        memory_mib=3 * mib,
+    )
+    yield Workload(f"Read {sizes.stream}, warm", throughput(read, mib))
+
+
+def small(sizes: Sizes) -> Iterator[Workload]:
+    for threads, who in ((1, "1 thread"), (8, "8 threads")):
+        path, synced = f"files-{threads}", f"synced-{threads}"
+        create, stat, read, unlink = (
+            fsops(operation, path, threads, sizes.files) for operation in ("create", "stat", "read", "unlink")
+        )
+        yield Workload(
+            f"Create {sizes.files:,} files of 4 KiB, {who}", create, f"mkdir {path}", required=True
+        )
+        yield Workload(f"Stat them, cold, {who}", stat, cold=True, required=True)
+        yield Workload(f"Stat them, warm, {who}", stat)
+        yield Workload(f"Read them, cold, {who}", read, cold=True, required=True)
+        yield Workload(f"Read them, warm, {who}", read)
+        yield Workload(f"Unlink them, cold, {who}", unlink, cold=True)
+        count = sizes.scaled(1000, least=8)
+        yield Workload(
+            f"Create and fsync {count:,} files of 4 KiB, {who}",
+            fsops("create-fsync", synced, threads, count),
+            before=f"mkdir {synced}",
+        )
+
+
+def names(sizes: Sizes) -> Iterator[Workload]:
+    count = sizes.files
+    yield Workload(f"Make {count:,} directories, 8 threads", fsops("mkdir", ".", 8, count), required=True)
+    yield Workload("Rename them, 8 threads", fsops("rename", ".", 8, count), required=True)
+    yield Workload("Remove them, 8 threads", fsops("rmdir", ".", 8, count))
+
+
+def random(sizes: Sizes) -> Iterator[Workload]:
+    duration = sizes.seconds * 1000
+    yield Workload(
+        f"Random 4 KiB reads of {sizes.stream}, cold, 16 threads",
+        fsops("pread", "large", 16, duration),
+        before='dd if="$INPUTS/stream" of=large bs=1M conv=fsync status=none',
+        cold=True,
+    )
+    fill = f'dd if="$INPUTS/stream" bs=1M count={sizes.scaled(8)} conv=fsync status=none'
+    title = "Random 4 KiB writes with fsync"
+    yield Workload(f"{title}, 1 thread", fsops("pwrite", "one", 1, duration), before=f"{fill} of=one")
+    yield Workload(
+        f"{title}, 16 threads, one file", fsops("pwrite", "shared", 16, duration), before=f"{fill} of=shared"
+    )
+    yield Workload(
+        f"{title}, 16 threads, a file each",
+        fsops("pwrite-own", "own", 16, duration),
+        before=f"for thread in {{0..15}}; do {fill} of=own.$thread; done",
+    )
+
+
+def records(sizes: Sizes) -> Iterator[Workload]:
+    lines, commits = sizes.scaled(2000), sizes.scaled(200)
+    yield Workload(
+        f"Append {lines:,} lines with `O_APPEND`",
+        seconds(f'for ((i = 0; i < {lines}; i++)); do echo "line $i"; done >>log; sync .'),
+        after=f'[ "$(wc -l <log)" = {lines} ]',
+    )
+    yield Workload("Extend a file by 8 KiB and `fstat` it", fsops("extend", "table", 1, sizes.scaled(4096)))
+    statements = f'echo "create table t(a);"; seq -f "insert into t values(%g);" {commits}'
+    yield Workload(
+        f"SQLite, {commits} commits",
+        seconds(f"{{ {statements}; }} | sqlite3 -bail db; sync ."),
+        after=f'[ "$(sqlite3 db "select count(*) from t")" = {commits} ]',
+    )
+
+
+def tree(sizes: Sizes) -> Iterator[Workload]:
+    # Status 1 means that grep read everything and found nothing.
+    grep = seconds("grep -rl needle tree || [ $? = 1 ]")
+    yield Workload(
+        f"`tar x` of {sizes.tree_files:,} files",
+        seconds('tar xf "$INPUTS/tree.tar"; sync .'),
+        required=True,
+        memory_mib=sizes.stream_mib,
+    )
+    yield Workload(
+        "`git clone` of the same tree",
+        seconds('git clone --quiet --no-hardlinks "$INPUTS/tree.git" clone; sync .'),
+        required=True,
+    )
+    yield Workload(
+        "`git status`, cold", seconds('changes=$(git -C clone status -s); [ -z "$changes" ]'), cold=True
+    )
+    yield Workload("`grep -r`, cold", grep, cold=True, required=True)
+    yield Workload("`grep -r`, warm", grep)
+    yield Workload("`cp -r` within the mount", seconds("cp -r tree copy; sync ."), required=True)
+    yield Workload("`rm -r` of that copy", seconds("rm -r copy; sync ."))
+    yield Workload("`chmod -R`, cold", seconds("chmod -R g+w tree; sync ."), cold=True)
+    yield Workload("`rm -r`, cold", seconds("rm -r tree; sync ."), cold=True)
+
+
+def coherence(sizes: Sizes) -> Iterator[Workload]:
+    probe = visibility(rounds=sizes.scaled(300), duration=sizes.scaled(10))
+    yield Workload("Delay until a second mount sees a change", probe, not_on=("local",))
+
+
+def java_client(sizes: Sizes) -> Iterator[Workload]:
+    mib, files = sizes.stream_mib, sizes.scaled(2000, least=8)
+    yield Workload("", java("warm-up", sizes.scaled(1000, least=8), 8), required=True)
+    yield Workload(f"Write {sizes.stream}", java_stream("write", mib), required=True, memory_mib=4 * mib)
+    yield Workload(f"Read {sizes.stream}, cold", java_stream("scan", mib), cold=True, memory_mib=2 * mib)
+    yield Workload("Random 4 KiB reads, 8 threads", java("pread", sizes.scaled(2400, least=8), 8))
+    yield Workload(f"Create {files:,} files of 4 KiB, 8 threads", java("create", files, 8), required=True)
+    yield Workload("Read them, 8 threads", java("read", files, 8))
+    yield Workload("Stat them, 8 threads", java("stat", 10 * files, 8))
+    yield Workload(
+        f"Make {sizes.files:,} directories, 8 threads", java("mkdir", sizes.files, 8), required=True
+    )
+    yield Workload("Rename them, 8 threads", java("rename", sizes.files, 8))
+
+
+def cli(sizes: Sizes) -> Iterator[Workload]:
+    mib = sizes.stream_mib
+    yield Workload("`-ls /`", seconds("fs -ls /"), before="fs -ls /")
+    yield Workload(
+        f"`-put` of {sizes.stream}",
+        throughput('fs -put "$INPUTS/stream" /cli-stream', mib),
+        required=True,
+        memory_mib=4 * mib,
+    )
+    yield Workload(
+        f"`-cat` of {sizes.stream}, cold",
+        throughput("fs -cat /cli-stream >/dev/null", mib),
+        after='fs -cat /cli-stream | cmp - "$INPUTS/stream"',
+        cold=True,
+        memory_mib=2 * mib,
+    )
+    yield Workload(
+        f"`-put` of {sizes.batch_tree_files:,} files",
+        seconds('fs -put "$INPUTS/batch-tree" /cli-tree'),
+        required=True,
+    )
+    yield Workload(
+        "`-get` of them", seconds("fs -get /cli-tree tree"), after='diff -r "$INPUTS/batch-tree" tree'
+    )
+
+
+def http(sizes: Sizes) -> Iterator[Workload]:
+    mib = sizes.stream_mib
+    url = "$WEBHDFS/http-stream?user.name=root&op="
+    curl = "curl --silent --show-error --fail --location"
+    yield Workload(
+        f"Upload {sizes.stream}",
+        throughput(f'{curl} --upload-file "$INPUTS/stream" "{url}CREATE"', mib),
+        required=True,
+        memory_mib=4 * mib,
+    )
+    yield Workload(
+        f"Download {sizes.stream}, cold",
+        throughput(f'{curl} --output /dev/null "{url}OPEN"', mib),
+        after=f'{curl} "{url}OPEN" | cmp - "$INPUTS/stream"',
+        cold=True,
+        memory_mib=2 * mib,
+    )
+    yield Workload("`GETFILESTATUS`, 32 connections", wrk(f"{url}GETFILESTATUS", 32, sizes.seconds))
+
+
+SUITES: dict[str, dict[str, Callable[[Sizes], Iterator[Workload]]]] = {
+    "mount": {
+        "stream": stream,
+        "small": small,
+        "names": names,
+        "random": random,
+        "records": records,
+        "tree": tree,
+        "coherence": coherence,
+    },
+    "batch": {"java": java_client, "cli": cli, "http": http},
+}
