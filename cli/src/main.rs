@@ -23,6 +23,8 @@ mod output;
 mod paths;
 mod progress;
 mod quantity;
+#[cfg(test)]
+mod reference;
 mod roles;
 mod session;
 mod transfer;

@@ -19,28 +19,28 @@ use crate::session::Usage;
 /// How to run a datanode.
 #[derive(Debug, Args)]
 pub(crate) struct DatanodeRole {
-    /// Its settings; deploy/config/datanode.toml has all of them with their defaults.
+    /// Settings file. docs/reference/configuration.md lists the keys and their defaults.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Namenodes, one is enough, instead of `namenodes` in the file.
+    /// Addresses of the namenodes; one is enough. Overrides `namenodes`.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     namenodes: Vec<String>,
-    /// Where to listen, instead of `listen` in the file.
+    /// Address to listen on. Overrides `listen`.
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Where others reach it, instead of `advertise` in the file.
+    /// Address at which other processes reach this one. Overrides `advertise`.
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// A directory for each disk, instead of `volumes` in the file.
+    /// Directory for replicas; repeat it for each disk. Overrides `volumes`.
     #[arg(long = "volume", value_name = "DIR")]
     volumes: Vec<PathBuf>,
-    /// Where to listen for HTTP, instead of `http` in the file; empty for none.
+    /// Address to listen on for HTTP; empty for none. Overrides `http`.
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
-    /// Failure domain, instead of `rack` in the file.
+    /// Failure domain. Overrides `rack`.
     #[arg(long, value_name = "/RACK")]
     rack: Option<String>,
-    /// Only check the settings.
+    /// Check the settings and exit.
     #[arg(long)]
     check: bool,
     /// End when standard input does.

@@ -17,25 +17,25 @@ use crate::session::Usage;
 /// How to run a namenode.
 #[derive(Debug, Args)]
 pub(crate) struct NamenodeRole {
-    /// Its settings; deploy/config/namenode.toml has all of them with their defaults.
+    /// Settings file. docs/reference/configuration.md lists the keys and their defaults.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Directory for log, state and identity, instead of `directory` in the file.
+    /// Directory for the Raft log, the metadata and the identity. Overrides `directory`.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Where to listen, instead of `listen` in the file.
+    /// Address to listen on. Overrides `listen`.
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// Where others reach it, instead of `advertise` in the file.
+    /// Address at which other processes reach this one. Overrides `advertise`.
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// All founding namenodes, instead of `namenodes` in the file.
+    /// All founding namenodes. Overrides `namenodes`.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     namenodes: Vec<String>,
-    /// Where to listen for HTTP, instead of `http` in the file; empty for none.
+    /// Address to listen on for HTTP; empty for none. Overrides `http`.
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
-    /// Only check the settings.
+    /// Check the settings and exit.
     #[arg(long)]
     check: bool,
     /// End when standard input does.

@@ -73,9 +73,17 @@ pub(crate) fn start(
 /// Shows in a role's metrics what becomes of this process's spans, if it records any.
 pub(super) fn show_in(metrics: &Metrics) {
     if let Some(Counts { sent, dropped }) = COUNTS.get() {
-        let (unit, taken) = ("spans", "Spans that the collector accepted");
-        metrics.register("traces_sent", unit, taken, sent.clone());
-        let given_up = "Spans dropped because the collector was down or too slow";
-        metrics.register("traces_dropped", unit, given_up, dropped.clone());
+        metrics.register(
+            "traces_sent",
+            "spans",
+            "Spans that the collector accepted",
+            sent.clone(),
+        );
+        metrics.register(
+            "traces_dropped",
+            "spans",
+            "Spans dropped because the collector was down or too slow",
+            dropped.clone(),
+        );
     }
 }
