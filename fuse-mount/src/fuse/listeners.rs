@@ -2,7 +2,7 @@
 //!
 //! Most of a small request's time goes to waking a thread on a CPU that has gone to sleep. So while requests follow each other closely, one
 //! thread looks for the next instead of sleeping, and those that are there only to wait for disks stay away: the kernel wakes a thread for
-//! each request as long as any waits at the device. `docs/PERFORMANCE.md` has the figures.
+//! each request as long as any waits at the device.
 
 use std::os::fd::OwnedFd;
 use std::sync::OnceLock;

@@ -399,7 +399,7 @@ pub struct ClusterRecord {
     /// Sessions.
     #[prost(uint64, tag = "17")]
     pub session_count: u64,
-    /// Agreed format level (DESIGN §8).
+    /// Agreed format level (ADR 11).
     #[prost(uint32, tag = "18")]
     pub feature_level: u32,
     /// Orphan with which the next sweep goes on; 0 at the beginning of a pass.

@@ -9,6 +9,7 @@ mod blame;
 mod commands;
 mod console;
 mod copies;
+mod docs;
 mod failures;
 mod fingers;
 mod guards;

@@ -249,5 +249,5 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     let found = tool("systemd-analyze", &arguments);
     assert_eq!((found.status, found.err.as_str()), (Some(0), ""));
     let point = tool("systemd-escape", &["--path", "/mnt/cairn"]).text();
-    assert_eq!(point, "mnt-cairn\n", "as deploy/README.md says");
+    assert_eq!(point, "mnt-cairn\n", "as docs/guide/mount.md says");
 }

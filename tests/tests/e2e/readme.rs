@@ -1,4 +1,4 @@
-//! What the README says that commands print, and whether they do: the quick tour, and the defaults that it rests on.
+//! Runs the commands of the README and the quickstart and compares their output, and checks the defaults that they rely on.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -8,18 +8,24 @@ use std::process::{Command, Stdio};
 
 use tempfile::tempdir;
 
-use super::program::{Cluster, dfs, eventually, finish, signal};
+use super::mounted::{Unmount, can_mount};
+use super::program::{Cluster, dfs, eventually, finish, free_ports, signal};
+
+const QUICKSTART: &str = "docs/quickstart.md";
 
 /// The ports of `dfs up` that nobody asked for others, as the README and `dfs up --help` tell them.
 const DEFAULT_PORTS: [u16; 5] = [9000, 9010, 9011, 9012, 9870];
 
-/// Commands of one of the README's sections, each with what it prints.
-pub(crate) fn recipes(name: &str) -> Vec<(String, Vec<String>)> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
-    let readme = fs::read_to_string(path).expect("the README");
-    let section = readme
-        .split("\n## ")
-        .find(|section| section.starts_with(name));
+/// The commands in the `console` blocks of a page, each with what it prints. With a heading, only those of that section.
+pub(crate) fn recipes(page: &str, heading: Option<&str>) -> Vec<(String, Vec<String>)> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
+    let text = fs::read_to_string(path).expect("the page");
+    let section = match heading {
+        Some(name) => text
+            .split("\n## ")
+            .find(|section| section.starts_with(name)),
+        None => Some(text.as_str()),
+    };
     let mut recipes: Vec<(String, Vec<String>)> = Vec::new();
     let mut inside = false;
     for line in section.expect("a section of this name").lines() {
@@ -89,15 +95,43 @@ fn id(option: &str) -> String {
 fn the_quick_tour_goes_as_it_is_told() {
     let work = tempdir().unwrap();
     let cluster = Cluster::up(&work, &[]);
+    let mut tour = recipes(QUICKSTART, None);
+    // `nothing_needs_to_be_configured` runs this one.
+    tour.retain(|(command, _)| !command.starts_with("dfs up"));
+    assert!(tour.len() >= 15, "{tour:?}");
+    follow(tour, &cluster, work.path());
+}
+
+#[test]
+fn the_three_ways_of_the_readme_reach_the_same_file() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempdir().unwrap();
+    let port = free_ports();
+    let cluster = Cluster::up(&work, &["--http", &port.to_string()]);
+    let address = format!("127.0.0.1:{port}");
+    eventually("the gateway is ready", || {
+        let mut curl = Command::new("curl");
+        finish(curl.args(["-sf", &format!("{address}/readyz")]), b"").status == Some(0)
+    });
+    let mut ways = recipes("README.md", None);
+    assert!(ways.len() >= 6, "{ways:?}");
+    for (command, _) in &mut ways {
+        *command = command.replace("127.0.0.1:9870", &address);
+    }
+    let _unmount = Unmount(&work.path().join("cairn"));
+    follow(ways, &cluster, work.path());
+}
+
+/// Runs each command in a shell that knows the cluster, and compares its status and output with the page.
+fn follow(recipes: Vec<(String, Vec<String>)>, cluster: &Cluster, work: &Path) {
     let (user, group) = (id("-un"), id("-gn"));
-    let mut seen = 0;
-    for (command, expected) in recipes("A quick tour") {
-        let elsewhere = ["export PATH", "dfs up", "make demo"];
-        if elsewhere.iter().any(|it| command.starts_with(it)) {
-            continue;
-        }
+    for (command, expected) in recipes {
         let program = cluster.command::<&str>([]);
-        let directory = Path::new(program.get_program()).parent().unwrap();
+        let directory = Path::new(program.get_program())
+            .parent()
+            .expect("a directory");
         let path = format!(
             "{}:{}",
             directory.display(),
@@ -112,12 +146,11 @@ fn the_quick_tour_goes_as_it_is_told() {
         }
         bash.args(["-c", &format!("{{ {command}\n}} 2>&1")])
             .env("PATH", path)
-            .current_dir(work.path());
+            .current_dir(work);
         let done = finish(&mut bash, b"");
         let out = String::from_utf8(done.out).expect("text");
         let fails = expected.first().is_some_and(|it| it.starts_with("dfs: "));
         assert_eq!(done.status, Some(i32::from(fails)), "{command}: {out}");
-        seen += 1;
         // Ids, ports and space are another machine's.
         if command == "dfs status" {
             continue;
@@ -137,7 +170,6 @@ fn the_quick_tour_goes_as_it_is_told() {
             lines.len() == expected.len() && expected.iter().zip(&lines).all(|(a, b)| alike(a, b));
         assert!(all, "{command}\nprints {lines:#?}\nand not {expected:#?}");
     }
-    assert!(seen >= 15, "{seen} commands");
 }
 
 #[test]
@@ -172,11 +204,11 @@ fn nothing_needs_to_be_configured() {
         eprintln!("not tested: another program was faster to take a port: {error}");
         return;
     }
-    let recipes = recipes("A quick tour");
+    let recipes = recipes(QUICKSTART, None);
     let written = recipes
         .iter()
         .find(|(it, _)| it == "dfs up --dir ~/cairn-data");
-    let (_, written) = written.expect("the README starts a cluster");
+    let (_, written) = written.expect("the quickstart starts a cluster");
     let own = directory.display().to_string();
     let told: Vec<String> = said
         .iter()

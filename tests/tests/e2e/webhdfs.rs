@@ -190,7 +190,7 @@ fn jobs_finish_though_the_leader_dies_under_them() {
     assert_ne!(cluster.cluster.leader(), leader);
 }
 
-/// `hadoop fs` on `swebhdfs://`, as docs/SECURITY.md tells it.
+/// `hadoop fs` on `swebhdfs://`, as docs/guide/security.md tells it.
 pub(crate) fn hadoop_comes_with_a_token(ca: &Path, http: &str, token: &str, work: &Path) {
     let clients = Clients::installed();
     let url = format!("https://{http}");
@@ -209,11 +209,11 @@ fn whoami() -> String {
 }
 
 #[test]
-fn the_recipes_of_the_readme_do_what_it_says() {
-    let recipes = recipes("HTTP");
+fn the_recipes_of_the_guide_do_what_it_says() {
+    let recipes = recipes("docs/guide/webhdfs.md", Some("Try it with curl"));
     assert!(recipes.len() >= 10, "{recipes:?}");
     let cluster = HttpCluster::up();
-    // As written, but for the address: that of the README may be taken by another cluster.
+    // As written, but for the address: that of the guide may be taken by another cluster.
     let mut script = format!(
         "curl() {{ command curl \"${{@//127.0.0.1:9870/{}}}\"; }}\nset -o pipefail\n",
         cluster.addresses[0]

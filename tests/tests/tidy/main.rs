@@ -1,4 +1,6 @@
-//! The arrows between crates, as `docs/ARCHITECTURE.md` draws them: they never point up or sideways.
+//! The arrows between crates, as `docs/design/architecture.md` draws them: they never point up or sideways.
+
+mod links;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -75,7 +77,8 @@ fn every_crate_of_the_workspace_has_its_arrows() {
     let members: BTreeSet<&str> = members.map(|name| name.as_str().expect("a name")).collect();
     let drawn: BTreeSet<&str> = ARROWS.iter().map(|(folder, _)| *folder).collect();
     assert_eq!(members, drawn);
-    let architecture = std::fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("read");
+    let architecture =
+        std::fs::read_to_string(root().join("docs/design/architecture.md")).expect("read");
     for folder in drawn {
         let line = |line: &str| line.starts_with(&format!("{folder} "));
         assert!(architecture.lines().any(line), "{folder} is not drawn");

@@ -1,4 +1,4 @@
-//! The invariants of the state (`docs/ARCHITECTURE.md`), checked over any view of it: I2 the tree, I3 extents inside committed
+//! The invariants of the state (`docs/design/invariants.md`), checked over any view of it: I2 the tree, I3 extents inside committed
 //! bytes, I4 live bytes, I5 writers, I10 locks, I11 delegations, and that each table agrees with its mirror.
 //!
 //! [`check_page`] looks at records one by one with a few lookups each, so that `dfs fsck` walks a live cluster in pages;
