@@ -1,31 +1,50 @@
-# What people and CI run. `make` alone lists the targets.
+# What people and CI run. `make` alone lists the targets; CONTRIBUTING.md describes the test tiers.
 # Everything built goes to a cache outside the clone, so that the next checkout starts warm: see scripts/env.sh.
 SHELL := /bin/bash
+MAKEFLAGS += --no-print-directory
 ENV := . scripts/env.sh &&
-# With examples cargo chooses the same features of libraries as for tests; without them everything would be compiled twice.
-DEBUG_BUILD := cargo build --workspace --bins --examples
+DEBUG_DFS := "$$CARGO_TARGET_DIR/debug/dfs"
+RELEASE_DFS := "$$CARGO_TARGET_DIR/release/dfs"
 SEEDS ?= 60
 OPERATIONS ?= 100000
 
-.PHONY: help bootstrap http-clients web-tools build demo demo-small test fmt-check clippy unit sim mount-proof three-machines doc fix bench bench-http bench-mount
+.PHONY: help bootstrap http-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
+	lint unit doctests test-bench test-package sim mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers
 
 help: ## Lists the targets.
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
-bootstrap: ## Installs what the machine lacks and compiles RocksDB once.
+bootstrap: ## Installs what the machine lacks, and RocksDB once.
 	@scripts/bootstrap
 
 build: bootstrap ## Builds the release binary.
-	@$(ENV) cargo build --release -p cairn-cli && echo "built $$CARGO_TARGET_DIR/release/dfs"
+	@$(ENV) cargo build --release -p cairn-cli && echo built $(RELEASE_DFS)
+
+# Selecting the tests' targets too gives dependencies the same features as in `cargo nextest`, so nothing compiles twice.
+debug: bootstrap
+	@$(ENV) cargo build --workspace --bins --examples --tests
+
+package: ## Builds a Debian package and a tarball in dist/.
+	@scripts/bootstrap --from-source
+	@$(ENV) cargo build --locked --release -p cairn-cli && scripts/package $(RELEASE_DFS) dist
 
 demo: build ## Starts a cluster, stores a real tree, kills a leader and a datanode, compares every byte.
 	@$(ENV) scripts/demo
 
-demo-small: bootstrap ## The demo with a small tree and a debug build, in half a minute; part of `make test`.
-	@$(ENV) $(DEBUG_BUILD) --quiet && DFS="$$CARGO_TARGET_DIR/debug/dfs" scripts/demo-small
+demo-small: debug ## The demo with a generated tree and a debug build.
+	@$(ENV) DFS=$(DEBUG_DFS) scripts/demo-small
 
-test: bootstrap fmt-check clippy unit demo-small three-machines sim doc ## Everything that guards the project; what CI runs.
+check: fmt-check clippy lint debug ## Formatting, lints and the quick tests that need no root, browser or JVM.
+	@$(ENV) scripts/run-tests check
+
+test: ## Everything that guards the project; what CI runs.
+	@scripts/with-skip-report $(MAKE) fmt-check clippy lint test-bench unit doctests demo-small three-machines test-package sim doc
 	@echo "all checks passed"
+
+test-long: ## The long variants, and the release packages and `cargo install`; needs root.
+	@scripts/with-skip-report $(MAKE) mount-proof sim SEEDS=300 package
+	@scripts/test-install dist/*
+	@scripts/test-git-install
 
 fmt-check:
 	@cargo fmt --all --check
@@ -33,14 +52,26 @@ fmt-check:
 clippy: bootstrap
 	@$(ENV) cargo clippy --workspace --all-targets -- -D warnings
 
+lint: bootstrap ## Lints and type-checks shell, Python, JavaScript and the simulator.
+	@scripts/lint
+
 http-clients: ## Installs the HTTP clients of others that tests run, once per machine.
 	@scripts/http-clients >/dev/null
 
 web-tools: ## Installs the browser and the tools that tests of the console run, once per machine.
 	@scripts/web-tools >/dev/null
 
-unit: bootstrap http-clients web-tools
-	@$(ENV) scripts/test-tools && $(DEBUG_BUILD) && cargo test --workspace
+unit: debug http-clients web-tools
+	@$(ENV) scripts/test-tools && scripts/run-tests default
+
+doctests: bootstrap
+	@$(ENV) cargo test --workspace --doc --quiet
+
+test-bench:
+	@python3 -B -m unittest discover --quiet --start-directory bench && python3 -B bench/report --check
+
+test-package: debug ## Packs the debug build, then installs and uses the package and the tarball; needs root.
+	@$(ENV) out=$$CARGO_TARGET_DIR/debug/dist && rm -rf "$$out" && scripts/package $(DEBUG_DFS) "$$out" && scripts/test-install "$$out"/*
 
 sim: bootstrap ## Deterministic simulation: make sim SEEDS=200
 	@$(ENV) scripts/sim $(SEEDS)
@@ -48,20 +79,26 @@ sim: bootstrap ## Deterministic simulation: make sim SEEDS=200
 mount-proof: bootstrap ## All tests of the mount with fsx at full length; needs root: make mount-proof OPERATIONS=100000
 	@$(ENV) scripts/mount-proof $(OPERATIONS)
 
-three-machines: bootstrap ## deploy/README.md on three machines that are network namespaces, with cut networks and power; needs root. Part of `make test`.
-	@$(ENV) $(DEBUG_BUILD) --quiet && DFS="$$CARGO_TARGET_DIR/debug/dfs" scripts/three-machines
+three-machines: debug ## The deploy guide on three network namespaces, with partitions and power loss; needs root.
+	@$(ENV) DFS=$(DEBUG_DFS) scripts/three-machines
 
 doc: bootstrap
 	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --quiet
 
+reference: bootstrap ## Regenerates the reference pages for commands, settings and metrics.
+	@$(ENV) CAIRN_UPDATE_REFERENCE=1 cargo test --workspace --bin dfs reference::
+
 fix: ## Formats and applies what clippy can mend.
 	@$(ENV) cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged; cargo fmt --all
 
-bench: build ## Measures; writes bench-results/core.json.
-	@$(ENV) scripts/bench
+bench: build ## Measures the client library; writes bench-results/core.json.
+	@$(ENV) scripts/bench && bench/report --stamp core
 
 bench-http: build ## Measures WebHDFS; writes bench-results/http.json.
-	@$(ENV) scripts/bench-http
+	@$(ENV) scripts/bench-http && bench/report --stamp http
 
-bench-mount: build ## Measures a mount beside the local disk; needs root; writes bench-results/mount.json.
-	@$(ENV) scripts/bench-mount
+bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS and HDFS; needs root.
+	@$(ENV) DFS=$(RELEASE_DFS) bench/run
+
+bench-mount: build ## The mount's workloads of bench-peers, on Cairn and the local disk only.
+	@$(ENV) DFS=$(RELEASE_DFS) SYSTEMS="local cairn" SUITES=mount bench/run

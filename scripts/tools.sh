@@ -5,6 +5,7 @@ say() { printf '%s: %s\n' "$script" "$*" >&2; }
 # Names what cannot be had and the tests that are left out for it. With CAIRN_TOOLS=required, as in CI, that is a failure: no test vanishes unseen.
 missing() {
   say "no $*"
+  if [ -n "${CAIRN_SKIPPED:-}" ]; then printf 'no %s\tscripts/%s\n' "$*" "$script" >>"$CAIRN_SKIPPED"; fi
   if [ "${CAIRN_TOOLS:-}" = required ]; then exit 1; fi
 }
 

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -229,7 +229,11 @@ pub(crate) fn free_ports() -> u16 {
         let place = (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 1000;
         let first = 11_000 + place * SPAN;
         let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if (first..first + SPAN).all(free) {
+        // Tests run as separate processes. A UDP socket with the first number reserves the range until this one exits.
+        if let Ok(reservation) = UdpSocket::bind(("127.0.0.1", first))
+            && (first..first + SPAN).all(free)
+        {
+            std::mem::forget(reservation);
             return first;
         }
     }
