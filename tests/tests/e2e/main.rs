@@ -35,6 +35,7 @@ mod mounted;
 mod patterns;
 mod program;
 mod readme;
+mod released_data;
 mod security;
 mod settings;
 mod terminal;

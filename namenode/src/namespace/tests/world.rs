@@ -10,6 +10,7 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::messages::query::{List, QueryKind, QueryResult, Stat};
 use tempfile::TempDir;
 
+use super::recorded::record::Capture;
 use crate::namespace::command::{
     Batch, ClientCommand, Command, CommandKind, FoundCluster, OpenSession, Outcome,
 };
@@ -35,6 +36,7 @@ pub(super) struct World {
     pub changes: Vec<ChangeSet>,
     /// As a leader says it whose group has no room.
     pub no_growth: bool,
+    capture: Option<Capture>,
     _dir: TempDir,
 }
 
@@ -92,6 +94,7 @@ impl World {
             sequence: 0,
             changes: Vec::new(),
             no_growth: false,
+            capture: Capture::if_requested(),
             _dir: dir,
         }
     }
@@ -115,6 +118,9 @@ impl World {
             commands,
             no_growth: self.no_growth,
         };
+        if let Some(capture) = &mut self.capture {
+            capture.push(&batch);
+        }
         let mut txn = self.store.begin();
         let outcomes = apply_batch(&mut txn, &batch, self.index).unwrap();
         let applied = AppliedState {

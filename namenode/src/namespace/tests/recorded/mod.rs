@@ -1,0 +1,150 @@
+//! Replays logs that released software recorded, and compares the state after every entry (I7 across releases).
+//!
+//! A failure here means that apply writes other bytes than a release did. Namenodes of the two versions would diverge,
+//! so the change needs a new feature level (ADR 11). A recording is never made again; a new level adds its own.
+
+mod mutate;
+pub(super) mod record;
+
+use std::collections::BTreeSet;
+use std::io::Read as _;
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::checksum::Crc32c;
+use cairn_protocol::messages::operation::Operation;
+use flate2::read::GzDecoder;
+use prost::Message;
+
+use super::world::World;
+use crate::namespace::apply_batch;
+use crate::namespace::command::{Batch, Command, CommandKind, Outcome};
+use crate::store::{AppliedState, KeyKind, StoreError};
+
+/// The contents of a file in `namenode/recordings`, which is compressed with gzip.
+#[derive(Clone, PartialEq, Message)]
+struct Recording {
+    #[prost(message, repeated, tag = "1")]
+    logs: Vec<Log>,
+}
+
+/// A Raft log from index 1, for an empty store.
+#[derive(Clone, PartialEq, Message)]
+struct Log {
+    /// The test that it came from.
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(message, repeated, tag = "2")]
+    entries: Vec<Entry>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Entry {
+    /// An encoded [`Batch`].
+    #[prost(bytes = "vec", tag = "1")]
+    batch: Vec<u8>,
+    /// The error code of each command, or 0.
+    #[prost(uint32, repeated, tag = "2")]
+    codes: Vec<u32>,
+    /// The [`digest`] of the state after the entry.
+    #[prost(fixed32, tag = "3")]
+    digest: u32,
+}
+
+impl Entry {
+    fn decoded(&self) -> Batch {
+        Batch::decode(self.batch.as_slice()).unwrap()
+    }
+}
+
+fn level_1() -> Recording {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/recordings/level-1.pb.gz");
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path).unwrap();
+    GzDecoder::new(file).read_to_end(&mut bytes).unwrap();
+    Recording::decode(bytes.as_slice()).unwrap()
+}
+
+/// Applies and commits the next entry.
+fn apply(world: &mut World, batch: &Batch) -> Result<Vec<Outcome>, StoreError> {
+    world.index += 1;
+    let mut txn = world.store.begin();
+    let outcomes = apply_batch(&mut txn, batch, world.index)?;
+    txn.commit(AppliedState {
+        index: world.index,
+        ..AppliedState::default()
+    })?;
+    Ok(outcomes)
+}
+
+/// The CRC32C of every key and value that apply wrote. These include the stored outcomes with their error texts.
+fn digest(world: &World) -> u32 {
+    let mut crc = Crc32c::new();
+    for (key, value) in world.dump() {
+        if key[0] != KeyKind::Format as u8 && key[0] != KeyKind::Applied as u8 {
+            for part in [key, value] {
+                crc.update(&(part.len() as u64).to_be_bytes());
+                crc.update(&part);
+            }
+        }
+    }
+    crc.value()
+}
+
+/// The field numbers that identify a command: its own, and that of its operation if a client sent it.
+fn kind(command: &Command) -> (u32, u32) {
+    let first_field =
+        |bytes: Vec<u8>| prost::encoding::decode_key(&mut bytes.as_slice()).map_or(0, |key| key.0);
+    let operation = match &command.kind {
+        Some(CommandKind::Client(client)) => &client.operation,
+        _ => &Operation::default(),
+    };
+    (
+        first_field(command.encode_to_vec()),
+        first_field(operation.encode_to_vec()),
+    )
+}
+
+#[test]
+fn the_logs_of_level_1_replay_to_the_recorded_states() {
+    for log in level_1().logs {
+        let mut world = World::unfounded();
+        for entry in &log.entries {
+            let batch = entry.decoded();
+            let outcomes = apply(&mut world, &batch).unwrap();
+            let codes: Vec<u32> = outcomes.iter().map(|outcome| outcome.code).collect();
+            assert!(
+                codes == entry.codes && digest(&world) == entry.digest,
+                "entry {} of `{}` was recorded with the codes {:?}, and differs from level 1:\n{batch:?}\n{outcomes:?}",
+                world.index,
+                log.name,
+                entry.codes
+            );
+        }
+    }
+}
+
+#[test]
+fn the_logs_of_level_1_cover_every_command_and_error_code() {
+    let (mut succeeded, mut codes) = (BTreeSet::new(), BTreeSet::new());
+    for entry in level_1().logs.iter().flat_map(|log| &log.entries) {
+        for (command, &code) in entry.decoded().commands.iter().zip(&entry.codes) {
+            if code == 0 {
+                succeeded.insert(kind(command));
+            }
+            codes.insert(code);
+        }
+    }
+    let commands = succeeded.iter().filter(|(_, operation)| *operation == 0);
+    assert_eq!(
+        (commands.clone().count(), succeeded.len() - commands.count()),
+        (24, 28),
+        "{succeeded:?}"
+    );
+    // Apply returns none of the others at level 1.
+    let expected = (1..=16).chain([21, 22, 25, 30, 31, 33, 36, 40, 41, 43, 44, 51]);
+    let missing: Vec<_> = expected
+        .filter(|code| !codes.contains(code))
+        .map(ErrorCode::from_number)
+        .collect();
+    assert_eq!(missing, []);
+}
