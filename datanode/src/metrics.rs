@@ -46,7 +46,7 @@ impl Metrics {
             full_windows: registry.counter(
                 "full_windows",
                 "",
-                "Packets that left too little of their stream's window for another of the same size",
+                "Packets after which the stream's window had no room for another of the same size",
             ),
             write_streams: registry.gauge("write_streams", "", "Open write streams"),
             stream_errors: registry.counters(

@@ -8,7 +8,7 @@ use clap::Args;
 use super::{expand, file_path};
 use crate::session::{Session, about_any};
 
-/// Append files, in order, to another file and remove them. No data is copied.
+/// Append the sources to the target file, in order, and then remove the sources. No data is copied.
 #[derive(Debug, Args)]
 pub(crate) struct Concat {
     /// File to append to.

@@ -28,9 +28,9 @@ use crate::walk::{Crew, Found, MANY, Step, Walk};
 /// for a small one. Changing either file does not affect the other. A copy appears under its name
 /// only when it is complete. Hard links are copied as separate files.
 ///
-/// A copy that replaces a file takes over that file's mode, owner, access control list and
-/// replication factor, unless the source's are preserved. If the target is a symbolic link, the
-/// file it points to is replaced.
+/// When a copy replaces a file, it keeps the replaced file's mode, owner, access control list and
+/// replication factor, unless you ask to preserve the source's attributes. If the target is a
+/// symbolic link, the file it points to is replaced.
 #[derive(Debug, Args)]
 #[command(override_usage = "dfs cp [OPTIONS] SOURCE... TARGET")]
 pub(crate) struct Cp {

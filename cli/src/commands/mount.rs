@@ -39,6 +39,7 @@ pub(crate) struct Mount {
     #[arg(short = 'f', long)]
     foreground: bool,
     /// Wait indefinitely while the cluster is unreachable, instead of failing after --timeout.
+    /// The mount command itself waits at most 120 seconds for a namenode.
     #[arg(long)]
     hard: bool,
     /// Append the errors of a background mount to this file instead of the system log.

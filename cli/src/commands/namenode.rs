@@ -46,8 +46,10 @@ enum NamenodeCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Create a new cluster from a running namenode that belongs to no cluster and the other
-    /// namenodes listed in its configuration.
+    /// Create a new cluster.
+    ///
+    /// Its members are the given namenode and the others listed in that namenode's configuration.
+    /// All of them must be running and belong to no cluster.
     Found {
         /// Address of the namenode: the first entry of `namenodes` in its configuration.
         /// [default: the first of --cluster]

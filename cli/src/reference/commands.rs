@@ -104,7 +104,11 @@ fn row(arg: &Arg) -> String {
                 None => format!(" `{}`", value.get_name()),
             };
         }
-        for default in arg.get_default_values() {
+        for default in arg
+            .get_default_values()
+            .iter()
+            .filter(|_| !arg.is_hide_default_value_set())
+        {
             meaning += &format!(" Default: `{}`.", default.display());
         }
     }

@@ -20,8 +20,9 @@ const GROUPS: [(&str, &str, &str); 5] = [
 
 const INTRODUCTION: &str = "\
 Namenodes and datanodes serve `/metrics` on their HTTP ports, in the OpenMetrics text format. `ROLE` stands for
-`namenode` or `datanode`, whichever process serves the metric. A metric that is counted \"by\" something has one
-label of that name, and appears with its first sample. The tracing metrics exist while tracing is on.
+`namenode` or `datanode`, whichever process serves the metric. Where a description says \"by method\" or similar,
+the metric has one label of that name, and appears only after its first sample. The tracing metrics exist while
+tracing is on.
 
 The cluster metrics are the figures of `dfs status`. While the cluster does not answer, most keep their last
 values. `deploy/prometheus` has alerting rules, and `deploy/grafana` has a dashboard.
