@@ -19,5 +19,8 @@ for settings in etc/cairn/*.toml; do
   [ -e "/$settings" ] || install -D -m 644 "$settings" "/$settings"
 done
 ./create-user
+for old in /etc/systemd/system/cairn-*.service; do
+  if [ -f "$old" ]; then echo "warning: $old takes precedence over the installed unit; remove it" >&2; fi
+done
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 echo "installed $(/usr/local/bin/dfs --version) in /usr/local"
