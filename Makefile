@@ -9,7 +9,7 @@ SEEDS ?= 60
 OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
-	lint unit doctests test-bench test-package sim mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers
+	lint unit quick-tests doctests test-bench test-package sim mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -34,8 +34,8 @@ demo: build ## Starts a cluster, stores a real tree, kills a leader and a datano
 demo-small: debug ## The demo with a generated tree and a debug build.
 	@$(ENV) DFS=$(DEBUG_DFS) scripts/demo-small
 
-check: fmt-check clippy lint debug ## Formatting, lints and the quick tests that need no root, browser or JVM.
-	@$(ENV) scripts/run-tests check
+check: ## Formatting, lints and the quick tests, which need no root, browser or JVM.
+	@scripts/with-skip-report $(MAKE) fmt-check clippy lint quick-tests
 
 test: ## Everything that guards the project; what CI runs.
 	@scripts/with-skip-report $(MAKE) fmt-check clippy lint test-bench unit doctests demo-small three-machines test-package sim doc
@@ -63,6 +63,9 @@ web-tools: ## Installs the browser and the tools that tests of the console run, 
 
 unit: debug http-clients web-tools
 	@$(ENV) scripts/test-tools && scripts/run-tests default
+
+quick-tests: debug
+	@scripts/run-tests check
 
 doctests: bootstrap
 	@$(ENV) cargo test --workspace --doc --quiet
@@ -95,7 +98,7 @@ bench: build ## Measures the client library; writes bench-results/core.json.
 	@$(ENV) scripts/bench && bench/report --stamp core
 
 bench-http: build ## Measures WebHDFS; writes bench-results/http.json.
-	@$(ENV) scripts/bench-http && bench/report --stamp http
+	@$(ENV) scripts/bench-http && { [ -n "$${OUT:-}" ] || bench/report --stamp http; }
 
 bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS and HDFS; needs root.
 	@$(ENV) DFS=$(RELEASE_DFS) bench/run

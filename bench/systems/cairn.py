@@ -1,4 +1,4 @@
-"""Cairn: three namenodes and three datanodes, each a process, with default settings."""
+"""Cairn: three namenodes and three datanodes, each a process, with the settings of `dfs up`."""
 
 from pathlib import Path
 

@@ -131,6 +131,7 @@ fn status_over_http_says_what_the_command_says() {
 #[test]
 fn no_answer_of_the_api_is_a_surprise() {
     let Some(program) = Tools::installed().path("schemathesis ") else {
+        eprintln!("not tested: schemathesis is missing");
         return;
     };
     let served = Served::up();
@@ -172,6 +173,7 @@ fn no_answer_of_the_api_is_a_surprise() {
 fn the_console_is_used_in_a_browser() {
     let tools = Tools::installed();
     let (Some(modules), Some(chromium)) = (tools.path("modules "), tools.path("chromium ")) else {
+        eprintln!("not tested: Chromium or Node.js is missing");
         return;
     };
     let served = Served::up();

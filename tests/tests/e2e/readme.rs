@@ -174,6 +174,10 @@ fn follow(recipes: Vec<(String, Vec<String>)>, cluster: &Cluster, work: &Path) {
 
 #[test]
 fn nothing_needs_to_be_configured() {
+    if Path::new("/etc/cairn/cluster.toml").exists() {
+        eprintln!("not tested: /etc/cairn/cluster.toml may name a real cluster");
+        return;
+    }
     let taken = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_err();
     if let Some(port) = DEFAULT_PORTS.iter().find(|port| taken(port)) {
         eprintln!("not tested: port {port} of a default `dfs up` is in use");
