@@ -36,7 +36,8 @@ pub(crate) struct Put {
     /// Replace existing files.
     #[arg(short = 'f', long)]
     force: bool,
-    /// Preserve mode, access control lists and timestamps; as root, also owner and group.
+    /// Preserve mode, timestamps, access control lists and extended attributes; as root, also owner
+    /// and group. What cannot be preserved is reported on standard error.
     #[arg(short = 'p', long)]
     preserve: bool,
     /// Copy symbolic links given on the command line as links, as cp -r does. Directories are

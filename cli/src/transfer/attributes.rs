@@ -1,6 +1,7 @@
 //! What copies keep of their sources besides the bytes: owner, mode, times, access control lists and extended attributes.
 
 use cairn_client::{AccessListKind, AccessLists, AttributeChange, FileSystem, Result};
+use cairn_daemon::acl::{List, Tag};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
@@ -63,6 +64,15 @@ pub(crate) async fn give(
         ..AttributeChange::default()
     };
     fs.set_attributes(inode, change).await.map(drop)
+}
+
+/// The mode for a copy that cannot have its source's ACL. With an ACL, the group bits are the mask
+/// of all named entries. Without it they would grant the owning group that much.
+pub(crate) fn mode_without_acl(mode: u32, acl: &[u8]) -> u32 {
+    let acl = List::decode(acl);
+    let group = acl.and_then(|acl| acl.entries().find(|(tag, _)| *tag == Tag::Group));
+    let permissions = group.map_or(0, |(_, permissions)| u32::from(permissions));
+    mode & (!0o070 | (permissions << 3))
 }
 
 fn is_denied(code: ErrorCode) -> bool {

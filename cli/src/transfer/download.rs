@@ -1,12 +1,13 @@
 //! Downloads: files of the cluster become local files, wholly or not at all. The client library verifies every byte.
 
+use std::cmp::Reverse;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_client::{AccessLists, FileSystem, ReadStream};
+use cairn_client::{FileSystem, ReadStream};
 use cairn_daemon::blocking;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
@@ -16,16 +17,17 @@ use tokio::task::JoinSet;
 
 use super::attributes::lists_of;
 use super::local_write::{
-    Target, Unnamed, make_directory, preserve_existing, preserve_link, take_back,
+    Preserved, Target, Unnamed, make_directory, preserve_existing, preserve_link, take_back,
 };
+use super::losses::{Loss, Losses};
 use super::{
     FILLING, LARGE_AT_ONCE, PIECES_BETWEEN, Piece, SMALL_BYTES, checksum_of, lent_mode,
-    mode_to_fill,
+    mode_to_fill, xattrs,
 };
 use crate::commands::stat_named;
 use crate::output::{escape, kind};
 use crate::progress::Progress;
-use crate::session::{Session, local_error, no_directory};
+use crate::session::{Session, about, local_error, no_directory};
 use crate::walk::{Crew, Found, MANY, Step, Walk};
 
 /// How to download.
@@ -33,7 +35,7 @@ use crate::walk::{Crew, Found, MANY, Step, Walk};
 pub(crate) struct DownloadOptions {
     /// Replace files that exist.
     pub(crate) overwrite: bool,
-    /// Keep mode, times and, for the superuser, owner.
+    /// Preserve mode, times, ACLs, extended attributes and, for the superuser, owner.
     pub(crate) preserve: bool,
     /// Symbolic links that are named become links.
     pub(crate) links: bool,
@@ -47,6 +49,7 @@ struct Download {
     options: DownloadOptions,
     large: Semaphore,
     progress: Progress,
+    losses: Losses,
 }
 
 /// Downloads all sources, each to the local target beside it. Failures are reported; the rest goes on.
@@ -55,9 +58,11 @@ pub(crate) async fn download(
     sources: Vec<(Vec<u8>, Target)>,
     options: DownloadOptions,
 ) {
+    let progress = Progress::new(options.quiet);
     let download = Arc::new(Download {
         fs: session.fs.clone(),
-        progress: Progress::new(options.quiet),
+        losses: Losses::new(progress.clone()),
+        progress,
         options,
         large: Semaphore::new(LARGE_AT_ONCE),
     });
@@ -74,42 +79,41 @@ pub(crate) async fn download(
             Err(error) => download.report(session, error),
         }
     }
-    while let Some(result) = crew.next().await {
-        download.note(session, result);
+    // One level at a time, the deepest first: a directory's mode may close the way to those below.
+    directories.sort_by_key(|directory| Reverse(directory.found.depth));
+    let mut depth = None;
+    for directory in directories {
+        if depth != Some(directory.found.depth) {
+            depth = Some(directory.found.depth);
+            download.drain(session, &mut crew).await;
+        }
+        if let Some(result) = crew.start(download.clone().finish(directory)).await {
+            download.note(session, result);
+        }
     }
-    // What is deepest first, so that nothing changes a directory any more.
-    for directory in directories.into_iter().rev() {
-        let local = directory.local.clone();
-        let like = match download.kept(directory.attributes.clone()).await {
-            Ok(like) => like,
-            Err(error) => {
-                session.report(error);
-                continue;
-            }
-        };
-        let finished = blocking(move || directory.finish(like.as_ref())).await;
-        session.check(finished.map_err(|error| local_error(&local, &error)));
-    }
+    download.drain(session, &mut crew).await;
+    download.losses.finish(session);
 }
 
 /// A directory that is being filled.
 struct Directory {
     local: PathBuf,
-    attributes: Attributes,
+    found: Found,
     /// It was not there before.
     is_new: bool,
 }
 
 impl Directory {
     /// When nothing in it changes any more. Blocks.
-    fn finish(&self, like: Option<&AccessLists>) -> io::Result<()> {
+    fn finish(&self, like: Option<&Preserved>) -> io::Result<Vec<Loss>> {
         if let Some(like) = like {
             return preserve_existing(&self.local, like);
         }
-        match lent_mode(self.attributes.mode) {
-            lent if lent != 0 && self.is_new => take_back(&self.local, lent),
-            _ => Ok(()),
+        let lent = lent_mode(self.found.attributes.mode);
+        if lent != 0 && self.is_new {
+            take_back(&self.local, lent)?;
         }
+        Ok(Vec::new())
     }
 }
 
@@ -131,22 +135,51 @@ impl Download {
         }
     }
 
-    /// What a copy is to have of its source, if anything.
-    async fn kept(&self, attributes: Attributes) -> cairn_client::Result<Option<AccessLists>> {
-        match self.options.preserve {
-            true => lists_of(&self.fs, attributes).await.map(Some),
-            false => Ok(None),
+    async fn drain(&self, session: &mut Session, crew: &mut Crew<Downloaded>) {
+        while let Some(result) = crew.next().await {
+            self.note(session, result);
         }
+    }
+
+    fn report_losses(&self, local: &Path, losses: Vec<Loss>) {
+        self.losses.report(local.as_os_str().as_bytes(), losses);
+    }
+
+    /// Gives a directory its attributes, once it is full.
+    async fn finish(self: Arc<Self>, directory: Directory) -> Downloaded {
+        let (local, found) = (directory.local.clone(), &directory.found);
+        let like = self.kept(&found.path, &found.attributes).await?;
+        let finished = blocking(move || directory.finish(like.as_ref())).await;
+        let losses = finished.map_err(|error| local_error(&local, &error))?;
+        self.report_losses(&local, losses);
+        Ok(())
+    }
+
+    /// What a copy is to have of its source, if anything.
+    async fn kept(
+        &self,
+        remote: &[u8],
+        attributes: &Attributes,
+    ) -> Result<Option<Preserved>, String> {
+        if !self.options.preserve {
+            return Ok(None);
+        }
+        let lists = lists_of(&self.fs, attributes.clone()).await;
+        let lists = lists.map_err(|error| about(remote, &error))?;
+        // `Attributes` has no flag for extended attributes, so every inode is asked for them.
+        let xattrs = xattrs::download(&self.fs, InodeId(attributes.inode)).await;
+        let xattrs = xattrs.map_err(|error| about(remote, &error))?;
+        Ok(Some(Preserved { lists, xattrs }))
     }
 
     /// In which mode a copy is made, and what it gets before it has its name.
     async fn made_like(
         &self,
-        attributes: Attributes,
-    ) -> Result<(u32, Option<AccessLists>), String> {
+        remote: &[u8],
+        attributes: &Attributes,
+    ) -> Result<(u32, Option<Preserved>), String> {
         let mode = attributes.mode;
-        let like = self.kept(attributes).await;
-        let like = like.map_err(|error| error.to_string())?;
+        let like = self.kept(remote, attributes).await?;
         // Until it has its owner and lists it is nobody else's.
         let mode = if like.is_some() { mode & 0o700 } else { mode };
         Ok((mode, like))
@@ -216,7 +249,7 @@ impl Download {
                 match made {
                     Ok(is_new) => directories.push(Directory {
                         local,
-                        attributes: found.attributes,
+                        found,
                         is_new,
                     }),
                     Err(error) => {
@@ -297,10 +330,16 @@ impl Download {
         if !wanted.is_ok_and(|wanted| wanted == content) {
             return false;
         }
-        let Ok(like) = self.kept(attributes).await else {
+        let like = match self.kept(&found.path, &attributes).await {
+            Ok(Some(like)) => like,
+            Ok(None) => return true,
+            Err(_) => return false,
+        };
+        let Ok(losses) = blocking(move || preserve_existing(&path, &like)).await else {
             return false;
         };
-        blocking(move || like.is_none_or(|like| preserve_existing(&path, &like).is_ok())).await
+        self.report_losses(local, losses);
+        true
     }
 
     async fn small(&self, found: &Found, local: Target) -> Downloaded {
@@ -314,21 +353,23 @@ impl Download {
             // It has grown since it was listed.
             return self.large(found, local).await;
         }
-        let content = reader
-            .read_at(0, attributes.size as usize)
-            .await
-            .map_err(|error| error.to_string())?;
+        let (content, made_like) = tokio::join!(
+            reader.read_at(0, attributes.size as usize),
+            self.made_like(&found.path, &attributes),
+        );
+        let content = content.map_err(|error| error.to_string())?;
         self.progress.advance(content.len() as u64);
-        let (mode, like) = self.made_like(attributes).await?;
+        let (mode, like) = made_like?;
         let (path, overwrite) = (local.clone(), self.options.overwrite);
         let written = blocking(move || {
             let mut file = Unnamed::create(&path, mode)?;
             file.write(&content)?;
             finish(file, like.as_ref(), overwrite)
         });
-        written
+        let losses = written
             .await
             .map_err(|error| not_written(local.path(), &error))?;
+        self.report_losses(local.path(), losses);
         self.progress.file_done();
         Ok(())
     }
@@ -348,7 +389,7 @@ impl Download {
         let attributes = reader.attributes();
         let (sender, pieces) = mpsc::channel(PIECES_BETWEEN);
         let mut thread = JoinSet::new();
-        let (mode, like) = self.made_like(attributes).await?;
+        let (mode, like) = self.made_like(&found.path, &attributes).await?;
         let (path, overwrite) = (local.clone(), self.options.overwrite);
         thread.spawn(blocking(move || {
             write_pieces(&path, pieces, mode, like.as_ref(), overwrite)
@@ -373,7 +414,8 @@ impl Download {
         let _ = sender.send(None).await;
         match thread.join_next().await {
             Some(Ok(written)) => {
-                written.map_err(|error| not_written(local.path(), &error))?;
+                let losses = written.map_err(|error| not_written(local.path(), &error))?;
+                self.report_losses(local.path(), losses);
             }
             _ => return Err(format!("{}: writing was cut off", local.path().display())),
         }
@@ -395,10 +437,12 @@ impl Download {
             }
             match options.preserve {
                 true => preserve_link(&path, &attributes),
-                false => Ok(()),
+                false => Ok(Vec::new()),
             }
         });
-        made.await.map_err(|error| local_error(&local, &error))
+        let losses = made.await.map_err(|error| local_error(&local, &error))?;
+        self.report_losses(&local, losses);
+        Ok(())
     }
 }
 
@@ -457,9 +501,9 @@ fn write_pieces(
     path: &Target,
     mut pieces: mpsc::Receiver<Option<Piece>>,
     mode: u32,
-    like: Option<&AccessLists>,
+    like: Option<&Preserved>,
     overwrite: bool,
-) -> io::Result<()> {
+) -> io::Result<Vec<Loss>> {
     let mut file = Unnamed::create(path, mode)?;
     while let Some(piece) = pieces.blocking_recv() {
         match piece {
@@ -469,14 +513,16 @@ fn write_pieces(
         }
     }
     // Whoever read has failed and says why.
-    Ok(())
+    Ok(Vec::new())
 }
 
-fn finish(file: Unnamed, like: Option<&AccessLists>, overwrite: bool) -> io::Result<()> {
-    if let Some(like) = like {
-        file.preserve(like)?;
-    }
-    file.name(overwrite)
+fn finish(file: Unnamed, like: Option<&Preserved>, overwrite: bool) -> io::Result<Vec<Loss>> {
+    let losses = match like {
+        Some(like) => file.preserve(like)?,
+        None => Vec::new(),
+    };
+    file.name(overwrite)?;
+    Ok(losses)
 }
 
 #[cfg(test)]

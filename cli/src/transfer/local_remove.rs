@@ -131,7 +131,7 @@ mod tests {
     fn stored(sources: &[PathBuf], links: Links) -> Vec<Stored> {
         let (sender, mut receiver) = queue();
         let sources = sources.iter().map(|path| (path.clone(), b"/x".to_vec()));
-        walk(sources.collect(), links, &sender);
+        walk(sources.collect(), links, false, &sender);
         drop(sender);
         let mut stored = Vec::new();
         while let Some(item) = receiver.blocking_recv() {

@@ -13,6 +13,7 @@ use rustix::fs::getxattr;
 use rustix::io::Errno;
 use tokio::sync::{SetOnce, mpsc};
 
+use super::xattrs::local_names;
 use crate::paths::join;
 use crate::session::local_error;
 
@@ -30,6 +31,8 @@ pub(crate) struct Item {
     pub(crate) metadata: Metadata,
     /// Its access control lists, which are rare.
     pub(crate) lists: Option<Box<Lists>>,
+    /// The names of its other extended attributes. Their values are read when they are copied.
+    pub(crate) xattr_names: Vec<Vec<u8>>,
     /// The directory that must exist first.
     pub(crate) above: Option<Gate>,
     pub(crate) what: What,
@@ -104,8 +107,13 @@ pub(crate) fn queue() -> (mpsc::Sender<Walked>, mpsc::Receiver<Walked>) {
     mpsc::channel(QUEUE)
 }
 
-/// Sends everything. Blocks.
-pub(crate) fn walk(sources: Vec<(PathBuf, Vec<u8>)>, links: Links, sender: &mpsc::Sender<Walked>) {
+/// Sends everything. Items have ACLs and extended attributes only `with_xattrs`. Blocks.
+pub(crate) fn walk(
+    sources: Vec<(PathBuf, Vec<u8>)>,
+    links: Links,
+    with_xattrs: bool,
+    sender: &mpsc::Sender<Walked>,
+) {
     for (local, remote) in sources {
         let own = fs::symlink_metadata(&local);
         let metadata = match fs::metadata(&local) {
@@ -114,7 +122,7 @@ pub(crate) fn walk(sources: Vec<(PathBuf, Vec<u8>)>, links: Links, sender: &mpsc
             _ if links == Links::Keep => own,
             followed => followed,
         };
-        if visit(local, remote, metadata, links, sender).is_none() {
+        if visit(local, remote, metadata, links, with_xattrs, sender).is_none() {
             return;
         }
     }
@@ -126,13 +134,14 @@ fn visit(
     remote: Vec<u8>,
     metadata: std::io::Result<Metadata>,
     links: Links,
+    with_xattrs: bool,
     sender: &mpsc::Sender<Walked>,
 ) -> Option<()> {
     let mut stack: Vec<(fs::ReadDir, Vec<u8>, Gate)> = Vec::new();
     // Which directories these are.
     let mut inside: Vec<(u64, u64)> = Vec::new();
     let identity = metadata.as_ref().map(identity).unwrap_or_default();
-    if let Some(opened) = hand_over(local, remote, metadata, None, sender)? {
+    if let Some(opened) = hand_over(local, remote, metadata, None, with_xattrs, sender)? {
         stack.push(opened);
         inside.push(identity);
     }
@@ -152,7 +161,7 @@ fn visit(
                     Links::Keep | Links::FollowNamed => entry.metadata(),
                 };
                 identity = metadata.as_ref().map(self::identity).unwrap_or_default();
-                hand_over(path, remote, metadata, Some(gate), sender)?
+                hand_over(path, remote, metadata, Some(gate), with_xattrs, sender)?
             }
             Err(error) => {
                 let text = format!("{}: {error}", crate::output::escape(remote));
@@ -188,21 +197,27 @@ fn hand_over(
     remote: Vec<u8>,
     metadata: std::io::Result<Metadata>,
     above: Option<Gate>,
+    with_xattrs: bool,
     sender: &mpsc::Sender<Walked>,
 ) -> Option<Option<(fs::ReadDir, Vec<u8>, Gate)>> {
     let mut opened = None;
     let named = above.is_none();
     let described = describe(&local, metadata, named);
     let described = described.and_then(|(metadata, what)| {
+        if !with_xattrs || !matches!(what, What::File | What::Directory(_)) {
+            return Ok((metadata, what, None, Vec::new()));
+        }
         let lists = lists_of(&local, &what)?;
-        Ok((metadata, what, lists))
+        let xattr_names = local_names(&local).map_err(|error| local_error(&local, &error))?;
+        Ok((metadata, what, lists, xattr_names))
     });
-    let walked = described.map(|(metadata, what, lists)| {
+    let walked = described.map(|(metadata, what, lists, xattr_names)| {
         if let (What::Directory(gate), Ok(entries)) = (&what, fs::read_dir(&local)) {
             opened = Some((entries, remote.clone(), gate.clone()));
         }
         Item {
             lists,
+            xattr_names,
             local: local.clone(),
             remote,
             metadata,
@@ -262,6 +277,7 @@ mod tests {
         walk(
             vec![(root, b"/r".to_vec()), (missing, b"/m".to_vec())],
             Links::FollowNamed,
+            false,
             &sender,
         );
         drop(sender);
@@ -301,7 +317,7 @@ mod tests {
         symlink("nowhere", place("root/dangling")).unwrap();
         let (sender, mut receiver) = queue();
         let sources = vec![(place("root"), b"/r".to_vec())];
-        walk(sources, Links::Follow, &sender);
+        walk(sources, Links::Follow, false, &sender);
         drop(sender);
         let (mut seen, mut errors) = (Vec::new(), Vec::new());
         while let Some(walked) = receiver.blocking_recv() {
@@ -333,7 +349,7 @@ mod tests {
             (null, Links::Keep, "Stream"),
         ] {
             let (sender, mut receiver) = queue();
-            walk(vec![(source, b"/x".to_vec())], links, &sender);
+            walk(vec![(source, b"/x".to_vec())], links, false, &sender);
             let item = receiver.blocking_recv().unwrap().unwrap();
             let what = format!("{:?}", item.what);
             assert!(what.starts_with(expected), "{what} is not {expected}");

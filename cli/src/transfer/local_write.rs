@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use cairn_client::AccessLists;
-use cairn_daemon::acl::{List, Tag};
 use cairn_protocol::messages::common::Attributes;
 use rustix::fs::{
     AtFlags, CWD, RenameFlags, Timespec, Timestamps, XattrFlags, fremovexattr, fsetxattr,
@@ -15,7 +14,17 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use super::attributes::mode_without_acl;
 use super::local_walk::{ACCESS_LIST, DEFAULT_LIST};
+use super::losses::{Attribute, Loss};
+use super::xattrs::{self, Xattr};
+
+/// The attributes that `get -p` gives a local copy.
+#[derive(Debug)]
+pub(crate) struct Preserved {
+    pub(crate) lists: AccessLists,
+    pub(crate) xattrs: Vec<Xattr>,
+}
 
 /// What a local path means to somebody who writes to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,11 +128,11 @@ impl Unnamed {
     }
 
     /// Gives it the attributes of `like`. Only the superuser can keep a foreign owner; for others it is theirs, and its set-id
-    /// bits go. Blocks.
-    pub(crate) fn preserve(&self, like: &AccessLists) -> io::Result<()> {
+    /// bits go. Returns the attributes that are lost. Blocks.
+    pub(crate) fn preserve(&self, like: &Preserved) -> io::Result<Vec<Loss>> {
         if self.temporary.is_none() {
             // A device keeps its own.
-            return Ok(());
+            return Ok(Vec::new());
         }
         preserve(&self.file, like)
     }
@@ -180,11 +189,8 @@ pub(crate) fn take_back(path: &Path, bits: u32) -> io::Result<()> {
 }
 
 /// Gives a symbolic link the times of `like`, and its owner if we may. Blocks.
-pub(crate) fn preserve_link(path: &Path, like: &Attributes) -> io::Result<()> {
-    match lchown(path, Some(like.uid), Some(like.gid)) {
-        Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
-        _ => {}
-    }
+pub(crate) fn preserve_link(path: &Path, like: &Attributes) -> io::Result<Vec<Loss>> {
+    let owner = lchown(path, Some(like.uid), Some(like.gid));
     let time = |ns: u64| Timespec {
         tv_sec: (ns / 1_000_000_000) as i64,
         tv_nsec: (ns % 1_000_000_000) as _,
@@ -193,49 +199,58 @@ pub(crate) fn preserve_link(path: &Path, like: &Attributes) -> io::Result<()> {
         last_access: time(like.atime_ns),
         last_modification: time(like.mtime_ns),
     };
-    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+    utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+    Ok(Vec::from_iter(owner_loss(owner, like)))
 }
 
 /// Gives a directory, or a file that was there, the attributes of `like`. Blocks.
-pub(crate) fn preserve_existing(path: &Path, like: &AccessLists) -> io::Result<()> {
+pub(crate) fn preserve_existing(path: &Path, like: &Preserved) -> io::Result<Vec<Loss>> {
     preserve(&File::open(path)?, like)
 }
 
-/// Owner first, because a change of owner takes set-id bits away.
-fn preserve(file: &File, lists: &AccessLists) -> io::Result<()> {
-    let like = &lists.attributes;
-    let owner = match fchown(file, Some(like.uid), Some(like.gid)) {
-        Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
-        kept => kept.is_ok(),
-    };
-    let mut mode = kept_mode(like.mode, owner);
-    if let Some(list) = &lists.access
-        && !set_list(file, ACCESS_LIST, list)?
-    {
-        // The group's bits say what anybody on the list may. Without the list they would be the group's own.
-        let group = List::decode(list).and_then(|list| list.limited(Tag::Group));
-        mode &= !0o070 | u32::from(group.unwrap_or(0)) << 3;
+/// Returns the attributes that are lost. The order matters:
+///
+/// 1. The owner, because a change of owner removes set-id bits and capabilities.
+/// 2. The ACLs, before other attributes use up the space that the file system has for both.
+/// 3. The extended attributes, while the file may still be made writable.
+/// 4. The mode and the times.
+fn preserve(file: &File, preserved: &Preserved) -> io::Result<Vec<Loss>> {
+    let (lists, like) = (&preserved.lists, &preserved.lists.attributes);
+    let owner = fchown(file, Some(like.uid), Some(like.gid));
+    let mut mode = kept_mode(like.mode, owner.is_ok());
+    let mut losses = Vec::from_iter(owner_loss(owner, like));
+    if let Some(error) = replace_acl(file, ACCESS_LIST, lists.access.as_deref())? {
+        mode = mode_without_acl(mode, lists.access.as_deref().unwrap_or_default());
+        losses.push(Loss::failure(Attribute::Acl, error));
     }
-    if let Some(list) = &lists.default {
-        set_list(file, DEFAULT_LIST, list)?;
+    if let Some(error) = replace_acl(file, DEFAULT_LIST, lists.default.as_deref())? {
+        losses.push(Loss::failure(Attribute::DefaultAcl, error));
     }
-    // Those that it has from its directory go.
-    let own = [(ACCESS_LIST, &lists.access), (DEFAULT_LIST, &lists.default)];
-    for (name, _) in own.into_iter().filter(|(_, list)| list.is_none()) {
-        match fremovexattr(file, name) {
-            Ok(()) | Err(Errno::NODATA | Errno::NOTSUP | Errno::PERM | Errno::INVAL) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
+    losses.extend(xattrs::set_local(file, &preserved.xattrs, like)?);
     file.set_permissions(Permissions::from_mode(mode))?;
-    file.set_times(times(like))
+    file.set_times(times(like))?;
+    Ok(losses)
 }
 
-/// Whether the file system can keep lists.
-fn set_list(file: &File, name: &str, list: &[u8]) -> io::Result<bool> {
-    match fsetxattr(file, name, list, XattrFlags::empty()) {
-        Ok(()) => Ok(true),
-        Err(Errno::NOTSUP | Errno::PERM | Errno::INVAL) => Ok(false),
+fn owner_loss(chown: io::Result<()>, like: &Attributes) -> Option<Loss> {
+    let error = chown.err()?;
+    let (uid, gid) = (like.uid, like.gid);
+    Some(match error.kind() {
+        io::ErrorKind::PermissionDenied => Loss::warning(Attribute::Owner { uid, gid }, error),
+        _ => Loss::failure(Attribute::Owner { uid, gid }, error),
+    })
+}
+
+/// Sets an ACL. If there is none or the file system refuses it, removes the one that the file may
+/// have inherited from its directory. Returns the refusal.
+fn replace_acl(file: &File, name: &str, acl: Option<&[u8]>) -> io::Result<Option<Errno>> {
+    let refusal = match acl.map(|acl| fsetxattr(file, name, acl, XattrFlags::empty())) {
+        Some(Ok(())) => return Ok(None),
+        Some(Err(error)) => Some(error),
+        None => None,
+    };
+    match fremovexattr(file, name) {
+        Ok(()) | Err(Errno::NODATA | Errno::NOTSUP | Errno::PERM | Errno::INVAL) => Ok(refusal),
         Err(error) => Err(error.into()),
     }
 }
@@ -260,13 +275,16 @@ mod tests {
     use cairn_client::AccessLists;
     use cairn_protocol::messages::common::Attributes;
 
-    use super::{Target, Unnamed};
+    use super::{Preserved, Target, Unnamed};
 
-    fn plain(attributes: Attributes) -> AccessLists {
-        AccessLists {
-            attributes,
-            access: None,
-            default: None,
+    fn plain(attributes: Attributes) -> Preserved {
+        Preserved {
+            lists: AccessLists {
+                attributes,
+                access: None,
+                default: None,
+            },
+            xattrs: Vec::new(),
         }
     }
 
@@ -352,7 +370,7 @@ mod tests {
             ..Attributes::default()
         };
         let file = Unnamed::create(&Target::find(&name), 0o600).unwrap();
-        file.preserve(&plain(like)).unwrap();
+        assert!(file.preserve(&plain(like)).unwrap().is_empty());
         file.name(false).unwrap();
         let found = std::fs::metadata(&name).unwrap();
         assert_eq!(found.permissions().mode() & 0o7777, 0o640);

@@ -5,8 +5,11 @@ pub(crate) mod download;
 pub(crate) mod local_remove;
 pub(crate) mod local_walk;
 pub(crate) mod local_write;
+pub(crate) mod losses;
 pub(crate) mod mounted;
 pub(crate) mod upload;
+mod upload_attributes;
+pub(crate) mod xattrs;
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -27,6 +27,9 @@ use tokio::task::JoinSet;
 use super::attributes::{Keeping, found, give, lists_of};
 use super::local_remove::Stored;
 use super::local_walk::{self, Item, Links, What};
+use super::losses::Losses;
+use super::upload_attributes::{as_here, has_same_owner, preserve, times, unavoidable_losses};
+use super::xattrs::is_portable;
 use super::{
     FILLING, LARGE_AT_ONCE, PIECES_BETWEEN, Piece, SMALL_BYTES, checksum_of, lent_mode,
     mode_to_fill,
@@ -49,7 +52,7 @@ const GIVING_MAX: usize = 4096;
 pub(crate) struct UploadOptions {
     /// Replace files that exist.
     pub(crate) overwrite: bool,
-    /// Keep mode, times and, for the superuser, owner.
+    /// Preserve mode, times, ACLs, extended attributes and, for the superuser, owner.
     pub(crate) preserve: bool,
     /// Replicas; 0 inherits.
     pub(crate) replication: u32,
@@ -72,6 +75,7 @@ struct Upload {
     gid: u32,
     large: Semaphore,
     progress: Progress,
+    losses: Losses,
     /// Directories that were asked about, and whether what is made there gets an access control list from them.
     giving: Mutex<BTreeMap<Vec<u8>, bool>>,
 }
@@ -89,11 +93,13 @@ struct Directory {
 }
 
 /// How a file is written.
-struct Place {
+struct Place<'a> {
     remote: Vec<u8>,
     options: WriteOptions,
     /// What it gets before it has its name, if it can be made without, and why.
     like: Option<(AccessLists, Keeping)>,
+    /// The local file whose attributes are preserved, if any.
+    original: Option<&'a Item>,
 }
 
 /// What a run has stored so far.
@@ -116,8 +122,10 @@ pub(crate) async fn upload(
     let upload = Arc::new(Upload::new(session, options, progress));
     let (sender, mut items) = local_walk::queue();
     let mut walker = JoinSet::new();
-    let links = upload.options.links;
-    walker.spawn(blocking(move || local_walk::walk(sources, links, &sender)));
+    let (links, with_xattrs) = (upload.options.links, upload.options.preserve);
+    walker.spawn(blocking(move || {
+        local_walk::walk(sources, links, with_xattrs, &sender)
+    }));
     let mut crew = Crew::new(MANY);
     let mut results = Results::default();
     while let Some(item) = items.recv().await {
@@ -137,6 +145,7 @@ pub(crate) async fn upload(
         upload.note(session, result, &mut results);
     }
     finish(session, &upload, results.unfinished).await;
+    upload.losses.finish(session);
     results.stored
 }
 
@@ -179,6 +188,7 @@ impl Upload {
     fn new(session: &Session, options: UploadOptions, progress: Progress) -> Self {
         Self {
             fs: session.fs.clone(),
+            losses: Losses::new(progress.clone()),
             progress,
             options,
             umask: session.umask,
@@ -295,7 +305,7 @@ impl Upload {
         let made = made.map_err(|error| error.to_string())?;
         if self.options.preserve {
             let (atime_ns, mtime_ns) = times(item);
-            let owner = self.changes_owner(item).then_some(&item.metadata);
+            let owner = (self.uid == 0).then_some(&item.metadata);
             let change = AttributeChange {
                 uid: owner.map(MetadataExt::uid),
                 gid: owner.map(MetadataExt::gid),
@@ -305,6 +315,8 @@ impl Upload {
             };
             let kept = self.fs.set_attributes(InodeId(made.inode), change).await;
             kept.map_err(|error| about(&item.remote, &error))?;
+            let losses = unavoidable_losses(self.uid, item, &made);
+            self.losses.report(&item.remote, losses);
         }
         Ok(())
     }
@@ -322,7 +334,7 @@ impl Upload {
 
     /// How a file is written that is to have this name. What takes the place of another file, or is to have more than it can be made with, is
     /// complete before anybody sees it.
-    async fn place(&self, remote: &[u8], item: Option<&Item>) -> Result<Place, String> {
+    async fn place<'a>(&self, remote: &[u8], item: Option<&'a Item>) -> Result<Place<'a>, String> {
         let item = item.filter(|item| is_file(item));
         let there = match self.options.overwrite {
             true => {
@@ -344,7 +356,9 @@ impl Upload {
         let mut like = None;
         if let Some(item) = copied {
             (options.atime_ns, options.mtime_ns) = times(item);
-            let more = item.metadata.mode() & 0o7000 != 0 || item.lists.is_some();
+            let more = item.metadata.mode() & 0o7000 != 0
+                || item.lists.is_some()
+                || item.xattr_names.iter().any(|name| is_portable(name));
             if more || self.changes_owner(item) || self.gives_lists(remote).await {
                 like = Some((as_here(item), Keeping::Copy));
             }
@@ -364,6 +378,7 @@ impl Upload {
             remote: remote.to_vec(),
             options,
             like,
+            original: copied,
         })
     }
 
@@ -395,19 +410,39 @@ impl Upload {
         &self,
         writer: Writer,
         expected: FileChecksum,
-        place: &Place,
+        place: &Place<'_>,
     ) -> cairn_client::Result<Attributes> {
-        let Some((like, keeping)) = &place.like else {
-            return writer.close_verified(expected).await;
-        };
         let about = |error| about_path(&place.remote, error);
+        let Some((like, keeping)) = &place.like else {
+            let made = writer.close_verified(expected).await?;
+            if let Some(item) = place.original {
+                // The directory may have got a default ACL since it was asked, or be set-group-id.
+                let has_inherited = made.has_acl || (self.uid == 0 && !has_same_owner(item, &made));
+                let losses = match has_inherited {
+                    true => preserve(&self.fs, self.uid, item, &made).await,
+                    false => Ok(unavoidable_losses(self.uid, item, &made)),
+                };
+                self.losses.report(&place.remote, losses.map_err(about)?);
+            }
+            return Ok(made);
+        };
         let made = writer.close_unnamed(expected).await?;
         let inode = InodeId(made.inode);
         let named = async {
-            let given = give(&self.fs, self.uid, like, &made, *keeping).await;
-            given.map_err(about)?;
+            let losses = match place.original {
+                Some(item) => preserve(&self.fs, self.uid, item, &made).await,
+                None => {
+                    let given = give(&self.fs, self.uid, like, &made, *keeping).await;
+                    given.map(|()| Vec::new())
+                }
+            };
+            let losses = losses.map_err(about)?;
             let (remote, if_exists) = (place.remote.as_slice(), place.options.if_exists);
-            self.fs.link_with(inode, remote, if_exists).await
+            let named = self.fs.link_with(inode, remote, if_exists).await;
+            if named.is_ok() {
+                self.losses.report(remote, losses);
+            }
+            named
         };
         let named = named.await;
         // With its name it is the session's no more.
@@ -434,7 +469,7 @@ impl Upload {
         }
     }
 
-    async fn small(&self, item: &Item, place: &Place) -> Result<(), String> {
+    async fn small(&self, item: &Item, place: &Place<'_>) -> Result<(), String> {
         let local = item.local.clone();
         let read = blocking(move || read_small(&local)).await;
         let (content, file) = read.map_err(|error| local_error(&item.local, &error))?;
@@ -462,16 +497,9 @@ impl Upload {
             Err(error) if error.code() == ErrorCode::AlreadyExists => None,
             written => written.map_err(|error| error.to_string())?,
         };
-        match made {
-            // Its directory may have got a list to give since it was asked.
-            Some(made) if made.has_acl && place.like.is_none() && self.options.preserve => {
-                self.preserve(&made, item).await?;
-            }
-            Some(_) => {}
-            None => {
-                let there = self.stored_before(item, FileChecksum { crc32c, length });
-                there.await.ok_or_else(|| exists(&item.remote))?;
-            }
+        if made.is_none() {
+            let there = self.stored_before(item, FileChecksum { crc32c, length });
+            there.await.ok_or_else(|| exists(&item.remote))?;
         }
         self.progress.advance(length);
         Ok(())
@@ -496,7 +524,7 @@ impl Upload {
     }
 
     /// What has no length of its own: read to its end, like standard input.
-    async fn pipe(&self, item: &Item, place: &Place) -> Result<(), String> {
+    async fn pipe(&self, item: &Item, place: &Place<'_>) -> Result<(), String> {
         let local = item.local.clone();
         let file = blocking(move || File::open(&local)).await;
         let file = file.map_err(|error| local_error(&item.local, &error))?;
@@ -504,7 +532,7 @@ impl Upload {
         self.stream(pipe, &item.local, place).await
     }
 
-    async fn large(&self, item: &Item, place: &Place) -> Result<(), String> {
+    async fn large(&self, item: &Item, place: &Place<'_>) -> Result<(), String> {
         let _turn = self.large.acquire().await;
         // Better known before than after many bytes.
         let there = match self.options.overwrite {
@@ -530,7 +558,7 @@ impl Upload {
     }
 
     /// Writes all that `source` gives. The name appears at the end.
-    async fn stream(&self, source: Source, name: &Path, place: &Place) -> Result<(), String> {
+    async fn stream(&self, source: Source, name: &Path, place: &Place<'_>) -> Result<(), String> {
         let writer = self.fs.create_writer(&place.remote, place.options.clone());
         let mut writer = writer.map_err(|error| error.to_string())?;
         let (sender, mut pieces) = mpsc::channel(PIECES_BETWEEN);
@@ -587,27 +615,10 @@ impl Upload {
     }
 
     async fn preserve(&self, made: &Attributes, item: &Item) -> Result<(), String> {
-        let given = give(&self.fs, self.uid, &as_here(item), made, Keeping::Copy).await;
-        given.map_err(|error| about(&item.remote, &error))
-    }
-}
-
-/// What a copy of something local is to have.
-fn as_here(item: &Item) -> AccessLists {
-    let (metadata, (atime_ns, mtime_ns)) = (&item.metadata, times(item));
-    let kept = |list: &Vec<u8>| (!list.is_empty()).then(|| list.clone());
-    AccessLists {
-        attributes: Attributes {
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-            mode: metadata.mode() & 0o7777,
-            has_acl: item.lists.is_some(),
-            atime_ns,
-            mtime_ns,
-            ..Attributes::default()
-        },
-        access: item.lists.as_ref().and_then(|lists| kept(&lists.access)),
-        default: item.lists.as_ref().and_then(|lists| kept(&lists.default)),
+        let losses = preserve(&self.fs, self.uid, item, made).await;
+        let losses = losses.map_err(|error| about(&item.remote, &error))?;
+        self.losses.report(&item.remote, losses);
+        Ok(())
     }
 }
 
@@ -618,17 +629,6 @@ fn is_file(item: &Item) -> bool {
 fn exists(remote: &[u8]) -> String {
     let text = ErrorCode::AlreadyExists.text();
     format!("{}: {text} (put -f replaces it)", escape(remote))
-}
-
-/// Times in the cluster begin in 1970, and 0 means now.
-fn times(item: &Item) -> (u64, u64) {
-    let nanoseconds = |seconds: i64, rest: i64| {
-        let total = i128::from(seconds) * 1_000_000_000 + i128::from(rest);
-        u64::try_from(total.max(1)).unwrap_or(u64::MAX)
-    };
-    let metadata = &item.metadata;
-    let atime = nanoseconds(metadata.atime(), metadata.atime_nsec());
-    (atime, nanoseconds(metadata.mtime(), metadata.mtime_nsec()))
 }
 
 /// The content of a small file; of one that is not small any more, its beginning and the rest to read.

@@ -197,7 +197,10 @@ fn who_may_read_a_file_may_read_its_copy_and_nobody_else() {
     assert_eq!(cluster.run(value).text(), "hi");
 
     let back = work.path().join("back");
-    cluster.run(["get", "-p", "/d/f", text(&back)]).ok();
+    let got = cluster.run(["get", "-p", "/d/f", text(&back)]);
+    if !got.err.contains("not preserved: Operation not supported") {
+        got.ok();
+    }
     cluster.run(["put", "-p", text(&back), "/again"]).ok();
     if list("/again") != kept {
         // The local disk keeps no lists: then the group has what is its own, which is nothing.

@@ -186,9 +186,9 @@ fn who_does_not_keep_the_owner_does_not_keep_what_acts_as_it() {
         .run(["--user", "0", "cp", "-p", "/open/kept", "/open/same"])
         .ok();
     assert_eq!(mode("/open/same"), "6755\n");
-    cluster
-        .run(["--user", "7", "put", "-p", program, "/open/put"])
-        .ok();
+    let put = cluster.run(["--user", "7", "put", "-p", program, "/open/put"]);
+    assert_eq!(put.status, Some(0), "{}", put.err);
+    assert!(put.err.contains("/open/put: ownership "), "{}", put.err);
     cluster
         .run(["--user", "7", "cp", "-p", "/open/kept", "/open/copied"])
         .ok();

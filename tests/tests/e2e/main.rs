@@ -33,6 +33,7 @@ mod mount_times;
 mod mount_work;
 mod mounted;
 mod patterns;
+mod preserve;
 mod program;
 mod readme;
 mod released_data;
