@@ -3,6 +3,10 @@
 //! Nagle's algorithm is off on every connection: frames that belong together are already gathered into one write.
 //! A [`Stream`] is such a connection in the clear or under TLS; [`Tls`] is what a process shows and whom it trusts.
 
+#[cfg(not(cairn_sim))]
+mod race;
+#[cfg(not(cairn_sim))]
+mod resolver;
 mod stream;
 mod tls;
 
@@ -20,12 +24,19 @@ pub use turmoil::net::{
     tcp::{OwnedReadHalf, OwnedWriteHalf},
 };
 
+#[cfg(not(cairn_sim))]
+pub use resolver::resolve;
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub(crate) use tls::refused_certificate;
 pub use tls::{Certificate, Proof, Role, Roles, Tls, TlsError};
 
-/// Connects to `host:port`. Waits as long as the kernel does: callers set a timeout.
+/// Connects to `host:port`. Waits as long as the resolver and the kernel do: callers set a timeout.
+///
+/// A name lookup outlives a caller that times out, so a later attempt finds its answer.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
+    #[cfg(not(cairn_sim))]
+    let stream = race::race(resolve(address).await?, TcpStream::connect).await?;
+    #[cfg(cairn_sim)]
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(stream)

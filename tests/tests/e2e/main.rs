@@ -32,6 +32,7 @@ mod mount_shared;
 mod mount_times;
 mod mount_work;
 mod mounted;
+mod name_servers;
 mod patterns;
 mod preserve;
 mod program;
