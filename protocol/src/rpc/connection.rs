@@ -22,6 +22,10 @@ use crate::{ErrorCode, Failure, trace};
 /// count, so that a stuck peer cannot fill our memory.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
+/// It takes at least this many dropped calls, one after the other, to close a silent connection.
+/// One long wait proves nothing: the other end holds some requests on purpose, such as lock waits.
+const DROPPED_CALLS_MIN: u32 = 5;
+
 /// Limits of a client connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
@@ -31,6 +35,9 @@ pub struct ConnectionOptions {
     pub in_flight_max: usize,
     /// A connection on which a call timed out and nothing at all was heard for this long is given up, so that the next call
     /// dials again instead of waiting for a host that has vanished.
+    ///
+    /// Calls that their callers drop have the same effect, once they have waited this long in total
+    /// and nothing was received in between.
     pub silence_max: Duration,
     /// Speak TLS; in the clear without.
     pub tls: Option<Tls>,
@@ -87,6 +94,10 @@ struct State {
     last_id: u64,
     /// Why the connection is over, once it is.
     closed: Option<RpcError>,
+    /// How long dropped calls have waited since something was last received.
+    unanswered: Duration,
+    /// When `unanswered` last grew. Calls that waited at the same time count once.
+    counted_until: Option<Instant>,
 }
 
 impl Connection {
@@ -146,7 +157,8 @@ impl Connection {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Reply, RpcError> {
-        let deadline = Instant::now() + timeout;
+        let started_at = Instant::now();
+        let deadline = started_at + timeout;
         let shared = &*self.inner.shared;
         let permit = match shared.in_flight.try_acquire() {
             Ok(permit) => Some(permit),
@@ -157,8 +169,9 @@ impl Connection {
         };
         let (id, reply) = shared.submit(method, header, payload)?;
         let mut pending = PendingCall {
-            shared,
+            connection: &self.inner,
             id,
+            started_at,
             answered: false,
         };
         let result = timeout_at(deadline, reply).await;
@@ -187,8 +200,7 @@ impl Connection {
         let shared = &self.inner.shared;
         let address = &self.inner.peer.address;
         if shared.silence() >= self.inner.silence_max {
-            let message = format!("{address} has been silent for {:?}", shared.silence());
-            shared.close(RpcError::new(ErrorCode::ConnectionLost, message));
+            self.inner.close_as_silent();
         }
         RpcError::new(
             ErrorCode::TimedOut,
@@ -197,18 +209,44 @@ impl Connection {
     }
 }
 
-/// Forgets a call whose future is dropped or that timed out.
+/// Forgets a call whose future is dropped or that timed out, and counts its wait as evidence that
+/// the connection is dead. A slow connection survives, because a late reply resets the count.
 struct PendingCall<'a> {
-    shared: &'a Shared,
+    connection: &'a Inner,
     id: u64,
+    started_at: Instant,
     answered: bool,
 }
 
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
-        if !self.answered {
-            self.shared.lock().pending.remove(&self.id);
+        if self.answered {
+            return;
         }
+        let (shared, silence_max) = (&self.connection.shared, self.connection.silence_max);
+        let mut state = shared.lock();
+        if state.pending.remove(&self.id).is_none() {
+            return;
+        }
+        let now = Instant::now();
+        let counted_until = state.counted_until.replace(now).unwrap_or(self.started_at);
+        let waited = now.duration_since(self.started_at.max(counted_until));
+        let silence = shared.silence();
+        state.unanswered += waited.min(silence).min(silence_max / DROPPED_CALLS_MIN);
+        let is_dead = state.unanswered >= silence_max;
+        drop(state);
+        if is_dead {
+            self.connection.close_as_silent();
+        }
+    }
+}
+
+impl Inner {
+    fn close_as_silent(&self) {
+        let (address, silence) = (&self.peer.address, self.shared.silence());
+        let message = format!("{address} has been silent for {silence:?}");
+        self.shared
+            .close(RpcError::new(ErrorCode::ConnectionLost, message));
     }
 }
 
@@ -329,6 +367,7 @@ async fn read_replies(shared: &Shared, mut receiver: FrameReceiver) -> String {
         let outcome = take_buffered(&mut receiver, &mut frames);
         {
             let mut state = shared.lock();
+            state.unanswered = Duration::ZERO;
             replies.extend(frames.drain(..).filter_map(|frame| {
                 // A call that timed out or was dropped is no longer there.
                 let call = state.pending.remove(&frame.request_id)?;

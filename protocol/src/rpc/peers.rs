@@ -1,11 +1,13 @@
 //! Connections to many processes, by address: dialled when first needed, dialled again when broken.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::{Connection, ConnectionOptions};
@@ -42,6 +44,51 @@ struct Slot {
     connection: Option<Connection>,
     /// Held while the address is dialled, so that all who want it share the attempt. Taken before `slots`.
     dialling: Arc<tokio::sync::Mutex<Option<Failed>>>,
+    /// Runs the latest [`Dial`]. Ends with the last `Peers`.
+    task: JoinSet<()>,
+}
+
+/// One attempt to connect. It outlives its caller: Raft drops a heartbeat sooner than a slow link
+/// completes a handshake, and would otherwise start again for ever.
+struct Dial {
+    address: String,
+    hello: Hello,
+    options: ConnectionOptions,
+    /// Weak, because the slots own the task.
+    peers: Weak<Inner>,
+    failed: OwnedMutexGuard<Option<Failed>>,
+    caller: oneshot::Sender<Result<Connection, Failure>>,
+}
+
+impl Dial {
+    async fn run(mut self) {
+        let result = Connection::connect(&self.address, self.hello, self.options).await;
+        match &result {
+            Ok(connection) => {
+                *self.failed = None;
+                if let Some(peers) = self.peers.upgrade() {
+                    let mut slots = lock(&peers.slots);
+                    slots.entry(self.address).or_default().connection = Some(connection.clone());
+                }
+            }
+            // Callers with short timeouts retry a timeout without a pause. They would spin if the
+            // backoff returned it at once, so they wait for the next attempt instead.
+            Err(failure) if failure.code == ErrorCode::TimedOut && self.caller.is_closed() => {}
+            Err(failure) => {
+                let backoff = match &*self.failed {
+                    Some(failed) => (failed.backoff * 2).min(BACKOFF_MAX),
+                    None => BACKOFF_MIN,
+                };
+                *self.failed = Some(Failed {
+                    failure: failure.clone(),
+                    backoff,
+                    retry_at: Instant::now() + backoff,
+                });
+            }
+        }
+        // The caller may have gone.
+        let _ = self.caller.send(result);
+    }
 }
 
 /// The last attempt, if it failed.
@@ -96,7 +143,7 @@ impl Peers {
             Ok(connection) => return Ok(connection),
             Err(dialling) => dialling,
         };
-        let mut failed = dialling.lock().await;
+        let failed = dialling.lock_owned().await;
         if let Ok(connection) = self.live_or_dialling(address) {
             return Ok(connection);
         }
@@ -106,27 +153,27 @@ impl Peers {
             return Err(failed.failure.clone());
         }
         let hello = lock(&self.inner.hello).clone();
-        match Connection::connect(address, hello, self.inner.options.clone()).await {
-            Ok(connection) => {
-                *failed = None;
-                let mut slots = lock(&self.inner.slots);
-                slots.entry(address.to_owned()).or_default().connection = Some(connection.clone());
-                Ok(connection)
-            }
-            Err(failure) => {
-                let backoff = match &*failed {
-                    Some(failed) => (failed.backoff * 2).min(BACKOFF_MAX),
-                    None => BACKOFF_MIN,
-                };
-                let retry_at = Instant::now() + backoff;
-                *failed = Some(Failed {
-                    failure: failure.clone(),
-                    backoff,
-                    retry_at,
-                });
-                Err(failure)
-            }
-        }
+        let (caller, result) = oneshot::channel();
+        self.start(Dial {
+            address: address.to_owned(),
+            hello,
+            options: self.inner.options.clone(),
+            peers: Arc::downgrade(&self.inner),
+            failed,
+            caller,
+        });
+        result.await.unwrap_or_else(|_| {
+            let message = format!("connect to {address}: cancelled");
+            Err(Failure::new(ErrorCode::Unavailable, message))
+        })
+    }
+
+    fn start(&self, dial: Dial) {
+        let mut slots = lock(&self.inner.slots);
+        let slot = slots.entry(dial.address.clone()).or_default();
+        // The previous attempt is over, because this one holds `dialling`.
+        slot.task = JoinSet::new();
+        slot.task.spawn(dial.run());
     }
 
     /// The number of the node that the connection to `address` leads to, whatever it calls itself; `None` if there is none.

@@ -1,6 +1,7 @@
 //! Both ends over real loopback sockets, and the ways in which an end can misbehave. Here: the service and the raw client that the tests share.
 
 mod calls;
+mod dropped_calls;
 mod misuse;
 mod peers;
 mod tls;
@@ -41,6 +42,8 @@ const BULK: u16 = 107;
 
 /// Shows that the caller may ask.
 const PROVE: u16 = 108;
+/// Replies after 300 ms.
+const SLOW: u16 = 109;
 
 const LONG: Duration = Duration::from_secs(60);
 const CLUSTER: [u8; 16] = [9; 16];
@@ -97,6 +100,10 @@ impl Service for Fixture {
             }
             FAIL => Err(RpcError::not_leader(Some("elsewhere:1".to_owned()))),
             NEVER => pending().await,
+            SLOW => {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                Ok(Reply::default())
+            }
             WAIT => {
                 self.waiting.notify_one();
                 self.permits.acquire().await.expect("never closed").forget();

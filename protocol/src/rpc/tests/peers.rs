@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use tokio::task::JoinSet;
+use futures::FutureExt;
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::timeout;
 
 use super::{CLUSTER, ECHO, LONG, client_hello, server, server_at};
 use crate::ErrorCode;
@@ -58,8 +60,23 @@ async fn peers_leave_an_unreachable_address_alone_for_a_moment() {
     let _again = server_at(&server.address, ServerOptions::default()).await;
     while let Err(failure) = peers.get(&server.address).await {
         assert_eq!(failure, first);
-        tokio::task::yield_now().await;
+        yield_now().await;
     }
+}
+
+#[tokio::test]
+async fn a_dial_outlives_the_caller_that_started_it() {
+    let server = server().await;
+    let peers = Peers::new(client_hello(), ConnectionOptions::default());
+    assert!(peers.get(&server.address).now_or_never().is_none());
+    let connected = async {
+        while peers.node_at(&server.address).is_none() {
+            yield_now().await;
+        }
+    };
+    timeout(LONG, connected).await.unwrap();
+    peers.get(&server.address).await.unwrap();
+    assert_eq!(server.service.connections.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
