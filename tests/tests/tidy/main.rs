@@ -1,6 +1,7 @@
 //! The arrows between crates, as `docs/design/architecture.md` draws them: they never point up or sideways.
 
 mod links;
+mod systemd;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
