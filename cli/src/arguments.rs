@@ -1,9 +1,12 @@
 //! Everything that can be typed. Help, completions and man pages come from here and from the files in `commands/`.
 
+use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cairn_daemon::config;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
 
@@ -179,7 +182,24 @@ pub(crate) enum Command {
 
 /// The whole grammar: -h is help for every command that has no other use for it.
 pub(crate) fn grammar() -> clap::Command {
-    with_short_help(Arguments::command(), true)
+    with_resolved_paths(with_short_help(Arguments::command(), true))
+}
+
+/// Makes every `PathBuf` argument follow the rules for paths in settings. Shells do not expand
+/// `--dir=~/x`, and systemd units expand even less.
+fn with_resolved_paths(command: clap::Command) -> clap::Command {
+    // Examining the mount point of a mount that hangs would block.
+    if command.get_name() == "umount" {
+        return command;
+    }
+    let command = command.mut_subcommands(with_resolved_paths);
+    command.mut_args(|argument| {
+        if argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+            argument.value_parser(PathBufValueParser::new().try_map(config::path::resolve))
+        } else {
+            argument
+        }
+    })
 }
 
 fn with_short_help(command: clap::Command, is_top: bool) -> clap::Command {
@@ -251,6 +271,20 @@ mod tests {
             (found.cluster, found.user.as_deref()),
             (vec!["c".to_owned()], Some("bob"))
         );
+    }
+
+    #[test]
+    fn local_paths_in_options_are_understood_or_refused() {
+        let found = global("dfs ls --ca=file:///nowhere/ca.pem", &[]).unwrap();
+        assert_eq!(found.ca.unwrap().to_str(), Some("/nowhere/ca.pem"));
+        for (line, cause) in [
+            ("dfs up --dir [DISK]/x", "storage type"),
+            ("dfs datanode --volume /nowhere/1,/nowhere/2", "list"),
+            ("dfs admin ca init --dir $DATA/ca", "variable"),
+        ] {
+            let error = parse(line).unwrap_err().to_string();
+            assert!(error.contains(cause), "{line}: {error}");
+        }
     }
 
     #[test]

@@ -3,14 +3,14 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use cairn_client::{ClusterConfig, Error, FileSystem, Timeouts, belong_to_no_cluster};
-use cairn_daemon::config::{Auth, SecuritySettings, TracingSettings};
+use cairn_daemon::config::address::{self, Purpose};
+use cairn_daemon::config::{self, Auth, SecuritySettings, TracingSettings};
 use cairn_daemon::users::Users;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Caller;
@@ -121,7 +121,11 @@ impl Cluster {
         match (variable, &self.token_file) {
             // What was said for this command comes before what holds for all.
             (_, Some(file)) if self.token_file_is_asked => token_in(file).map(Some),
-            (Some(text), _) => text.parse().map(Some).context("CAIRN_TOKEN"),
+            (Some(text), _) => {
+                // `$(cat FILE)` keeps a byte order mark.
+                let token = text.trim_start_matches('\u{feff}').parse::<UserToken>();
+                token.map(Some).context("CAIRN_TOKEN")
+            }
             (None, Some(file)) => token_in(file).map(Some),
             (None, None) => Ok(None),
         }
@@ -134,7 +138,7 @@ impl Cluster {
         }
         for file in files {
             if file.exists() {
-                let found: ClusterFile = cairn_daemon::config::load(file)?;
+                let found: ClusterFile = config::load(file)?;
                 let namenodes = addresses(&found.namenodes)
                     .with_context(|| format!("namenodes in {}", file.display()))?;
                 return Ok(Self {
@@ -259,26 +263,15 @@ pub(crate) fn addresses(texts: &[String]) -> anyhow::Result<Vec<String>> {
 fn address(text: &str) -> anyhow::Result<String> {
     // As /etc/fstab has it for NFS: the whole of it.
     let text = text.strip_suffix(":/").unwrap_or(text);
-    let bracketed = text.starts_with('[');
-    let (host, port) = match text.rsplit_once(':') {
-        Some((host, port)) if !bracketed || host.ends_with(']') => (host, Some(port)),
-        _ => (text, None),
-    };
-    let port = match port {
-        Some(port) => match port.parse::<u16>() {
-            Ok(port) if port > 0 => port,
-            _ if text.contains(":/") => bail!(
-                "`{text}` is not host:port. Only the whole cluster can be mounted, as `cairn:/`; `mount --bind` shows a part of it elsewhere"
-            ),
-            _ => bail!("`{text}` is not host:port"),
-        },
-        None => DEFAULT_PORT,
-    };
-    let bad_host = host.is_empty() || host.contains(['/', ' ', '@']);
-    if bad_host || (!bracketed && host.contains(':')) {
-        bail!("`{text}` is not host:port (an IPv6 address is written [::1]:{DEFAULT_PORT})");
+    if text.contains(":/") && !text.contains("://") {
+        bail!(
+            "`{text}` is not host:port. Only the whole cluster can be mounted, as `cairn:/`; `mount --bind` shows a part of it elsewhere"
+        );
     }
-    Ok(format!("{host}:{port}"))
+    let (host, port) = address::split(text)?;
+    let complete = format!("{host}:{}", port.unwrap_or(DEFAULT_PORT));
+    address::check(&complete, Purpose::Connect)?;
+    Ok(complete)
 }
 
 /// A variable that is set, and to something.
@@ -291,6 +284,8 @@ fn config_files() -> Vec<PathBuf> {
     let path = |name| variable(name).map(PathBuf::from);
     let user = path("XDG_CONFIG_HOME").or_else(|| path("HOME").map(|home| home.join(".config")));
     let user = user.map(|directory| directory.join("cairn/cluster.toml"));
+    // A path that is refused does not exist.
+    let user = user.and_then(|file| config::path::resolve(file).ok());
     user.into_iter()
         .chain([Path::new("/etc/cairn/cluster.toml").to_path_buf()])
         .collect()
@@ -467,8 +462,9 @@ pub(crate) fn client_config(
 
 /// The token in a file that nobody else can read.
 fn token_in(path: &Path) -> anyhow::Result<UserToken> {
+    let path = &config::path::resolve(path.to_path_buf()).context("token file")?;
     let reading = || format!("read the token in {}", path.display());
-    let mut file = File::open(path).with_context(reading)?;
+    let file = File::open(path).with_context(reading)?;
     let metadata = file.metadata().with_context(reading)?;
     // A pipe from a shell has modes that say nothing.
     if metadata.is_file() && metadata.permissions().mode() & 0o077 != 0 {
@@ -477,9 +473,8 @@ fn token_in(path: &Path) -> anyhow::Result<UserToken> {
             path.display()
         );
     }
-    let mut text = String::new();
-    file.read_to_string(&mut text).with_context(reading)?;
-    let token = text.parse();
+    let text = config::text::read_from(file).with_context(reading)?;
+    let token = String::from_utf8_lossy(&text).parse::<UserToken>();
     token.with_context(|| format!("token in {}", path.display()))
 }
 
@@ -504,6 +499,9 @@ mod tests {
             "::1",
             "hdfs://a:1",
             "a b:1",
+            "a,b",
+            "9000",
+            "a:1/",
         ] {
             assert!(address(bad).is_err(), "{bad}");
         }

@@ -1,6 +1,7 @@
 //! Permission bits as `chmod` takes them: octal, or clauses such as `u=rwX,go-w`.
 
 use anyhow::bail;
+use cairn_daemon::config;
 
 /// A change of permission bits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,16 +50,10 @@ const OTHER: u32 = 0o1007;
 impl ModeChange {
     /// Reads a change. Fails with a sentence that names what is wrong and shows what is right.
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
-        if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-            return match u32::from_str_radix(text, 8) {
-                Ok(mode) if mode <= 0o7777 => Ok(Self {
-                    steps: vec![Step::Absolute {
-                        mode,
-                        whole: text.len() > 4,
-                    }],
-                }),
-                _ => bail!("mode `{text}`: octal digits up to 7777, or clauses such as u=rwX,go-w"),
-            };
+        if let Some(mode) = config::mode::parse(text) {
+            let whole = text.trim_start_matches("0o").len() > 4;
+            let steps = vec![Step::Absolute { mode, whole }];
+            return Ok(Self { steps });
         }
         let mut steps = Vec::new();
         for clause in text.split(',') {
@@ -204,6 +199,7 @@ mod tests {
     fn modes_change_as_chmod_changes_them() {
         for (change, before, after) in [
             ("755", 0o644, 0o755),
+            ("0o755", 0o644, 0o755),
             ("0", 0o7777, 0),
             ("4755", 0o644, 0o4755),
             ("u+x", 0o644, 0o744),

@@ -2,25 +2,20 @@
 
 use std::time::Duration;
 
-use cairn_daemon::config::duration;
+use cairn_daemon::config::{ByteSize, duration};
 
-/// Letters that stand for powers of 1024, or, before a `B`, of 1000.
-const LETTERS: &str = "KMGTPE";
+/// The unit `b` of coreutils. In settings, `b` is a byte.
+const BLOCK_BYTES: u64 = 512;
 
-/// A number of bytes: `512`, `10K` and `10KiB` (1024), `10kB` (1000), `2b` (blocks of 512), up to `E`.
+/// A number of bytes: a size as in the settings, or `2b` for blocks of 512.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = taken_apart(text);
-    let bytes = || {
-        let factor = if unit.is_empty() {
-            1
-        } else {
-            unit_bytes(unit)?
-        };
-        number.parse::<u64>().ok()?.checked_mul(factor)
-    };
-    bytes().ok_or_else(|| {
-        format!("`{text}` is not a size such as 100, 10K or 10KiB (of 1024), 10kB (of 1000), 5M, 1G or 1T")
-    })
+    let size = text
+        .parse::<ByteSize>()
+        .map_err(|error| error.to_string())?;
+    let unit = text.trim_start_matches(|c: char| !c.is_alphabetic());
+    let factor = if unit.trim() == "b" { BLOCK_BYTES } else { 1 };
+    let bytes = size.bytes().checked_mul(factor);
+    bytes.ok_or_else(|| format!("`{text}` is not a size: it is too large"))
 }
 
 /// What a number is followed by: no letter means itself in every place.
@@ -34,16 +29,8 @@ pub(crate) fn taken_apart(text: &str) -> (&str, &str) {
 /// How many bytes one of a unit is.
 pub(crate) fn unit_bytes(unit: &str) -> Option<u64> {
     match unit {
-        "b" => return Some(512),
-        "B" => return Some(1),
-        _ => {}
-    }
-    let first = unit.chars().next()?.to_ascii_uppercase();
-    let power = u32::try_from(LETTERS.find(first)?).ok()? + 1;
-    match unit[1..].to_ascii_lowercase().as_str() {
-        "" | "ib" => 1024_u64.checked_pow(power),
-        "b" => 1000_u64.checked_pow(power),
-        _ => None,
+        "b" => Some(BLOCK_BYTES),
+        unit => ByteSize::of_unit(unit).map(ByteSize::bytes),
     }
 }
 
@@ -65,8 +52,9 @@ impl Amount {
     }
 }
 
-/// A duration with a unit, such as `500ms`, `5s` or `2m`; without one it is seconds, as for sleep(1).
+/// A duration with a unit, such as `500ms`, `5s` or `1m30s`; without one it is seconds, as for sleep(1).
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
     let seconds = text.strip_suffix('s').unwrap_or(text);
     let is_decimal = seconds.starts_with(|first: char| first.is_ascii_digit() || first == '.')
         && seconds
@@ -78,8 +66,7 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
     {
         return Ok(time);
     }
-    duration::parse(text)
-        .map_err(|_| format!("`{text}` is not a time such as 5, 0.5, 500ms, 10s, 2m or 1h"))
+    duration::parse(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -103,6 +90,8 @@ mod tests {
             ("4 KiB", 4 << 10),
             ("5M", 5 << 20),
             ("5MB", 5_000_000),
+            ("5mb", 5_000_000),
+            ("1.5K", 1536),
             ("3g", 3 << 30),
             ("10T", 10 << 40),
             ("2P", 2 << 50),
@@ -114,7 +103,7 @@ mod tests {
             "",
             "K",
             "-1",
-            "1.5K",
+            "1,5K",
             "1X",
             "1Kib2",
             "16E",
@@ -141,6 +130,7 @@ mod tests {
             ("1.5s", 1500),
             ("500ms", 500),
             ("2m", 120_000),
+            ("1m30s", 90_000),
             ("1h", 3_600_000),
         ] {
             assert_eq!(

@@ -3,10 +3,16 @@
 //!
 //! Checking what values mean is not done here: each daemon's config has its own `validate()`.
 
+pub mod address;
 pub mod duration;
 mod gateway;
+pub mod mode;
+mod number;
+pub mod path;
+pub mod preflight;
 mod security;
 mod size;
+pub mod text;
 mod tracing;
 
 use std::io;
@@ -15,12 +21,10 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 pub use gateway::{BadGatewaySetting, GatewayAuth, GatewayFollower, GatewaySettings};
+pub use number::BadQuantity;
 pub use security::{Auth, BadSecurity, SecurityFiles, SecuritySettings};
 pub use size::ByteSize;
 pub use tracing::{BadTracing, Collector, TracingSettings};
-
-/// Longer files are certainly not ours.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Why a config was refused.
 #[derive(Debug, thiserror::Error)]
@@ -43,58 +47,60 @@ pub enum ConfigError {
     },
 }
 
-/// A number with a unit that cannot be understood.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "`{text}` is not a {noun}: write a whole number and a unit ({units}), such as \"{example}\""
-)]
-pub struct BadQuantity {
-    text: String,
-    noun: &'static str,
-    units: &'static str,
-    example: &'static str,
-}
-
 /// Reads a config file. It does not go through the disk door: configs are read before anything is simulated.
 pub fn load<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
     let unreadable = |source| ConfigError::Unreadable {
         path: path.to_path_buf(),
         source,
     };
-    let len = std::fs::metadata(path).map_err(unreadable)?.len();
-    if len > FILE_BYTES_MAX {
-        let text = format!("{len} bytes, at most {FILE_BYTES_MAX} are allowed");
-        return Err(unreadable(io::Error::new(io::ErrorKind::InvalidData, text)));
-    }
-    let text = std::fs::read_to_string(path).map_err(unreadable)?;
+    let text = text::read_to_string(path).map_err(unreadable)?;
     parse(&text, path)
 }
 
 /// Reads a config from text; `path` is for messages.
 pub fn parse<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigError> {
-    toml::from_str(text).map_err(|error| ConfigError::Invalid {
-        path: path.to_path_buf(),
-        reason: error.to_string().trim_end().to_owned(),
+    toml::from_str(text).map_err(|error: toml::de::Error| {
+        let mut reason = error.to_string().trim_end().to_owned();
+        let start = error.span().map(|span| span.start);
+        if let Some(digits) = start.and_then(|start| after_leading_zero(text, start)) {
+            reason +=
+                &format!("\nwrite 0o{digits} for an octal number, {digits} for a decimal one");
+        }
+        let path = path.to_path_buf();
+        ConfigError::Invalid { path, reason }
     })
 }
 
-/// Splits `10 MiB` into 10 and `MiB`.
-fn number_and_unit(text: &str) -> Option<(u64, &str)> {
-    let text = text.trim();
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let number = text[..digits].parse().ok()?;
-    Some((number, text[digits..].trim_start()))
+/// `755` if the line around `offset` assigns `0755`, which TOML does not allow.
+fn after_leading_zero(text: &str, offset: usize) -> Option<&str> {
+    let line_start = text.get(..offset)?.rfind('\n').map_or(0, |end| end + 1);
+    let (_, value) = text[line_start..].lines().next()?.split_once('=')?;
+    let digits = value.split('#').next()?.trim().strip_prefix('0')?;
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then_some(digits)
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
     use serde::{Deserialize, Serialize};
 
     use super::*;
+
+    /// Short sequences of `parts`, the same in every run, for the property tests of the parsers.
+    pub(super) fn random_texts(parts: &[&str]) -> Vec<String> {
+        let mut rng = StdRng::seed_from_u64(31);
+        let mut texts = vec![String::new(); 5000];
+        for text in &mut texts {
+            for _ in 0..rng.random_range(0..8_u32) {
+                text.push_str(parts[rng.random_range(0..parts.len())]);
+            }
+        }
+        texts
+    }
 
     #[derive(Debug, Deserialize, Serialize, PartialEq)]
     #[serde(deny_unknown_fields, default)]
@@ -157,13 +163,13 @@ mod tests {
             "{text}"
         );
 
-        let text = refused("chunk_size = \"64 M\"");
+        let text = refused("chunk_size = \"64 X\"");
         assert!(
             text.contains("line 1") && text.contains("chunk_size"),
             "{text}"
         );
         assert!(
-            text.contains("`64 M` is not a size") && text.contains("MiB"),
+            text.contains("`64 X` is not a size") && text.contains("MiB"),
             "{text}"
         );
 
@@ -180,6 +186,15 @@ mod tests {
         let text = refused("chunk_size = -1");
         assert!(text.contains("line 1"), "{text}");
         assert!(refused("chunk_size").contains("line 1"));
+    }
+
+    #[test]
+    fn a_file_saved_on_windows_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x.toml");
+        std::fs::write(&path, "\u{feff}# Sizes\r\nchunk_size = \"64m\"\r\n").unwrap();
+        let config: Example = load(&path).unwrap();
+        assert_eq!(config.chunk_size, ByteSize::mib(64));
     }
 
     #[test]

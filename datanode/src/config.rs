@@ -1,13 +1,18 @@
 //! The datanode's configuration file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use cairn_daemon::config::address::{self, Purpose};
 use cairn_daemon::config::{
-    ByteSize, GatewaySettings, SecuritySettings, TracingSettings, duration,
+    ByteSize, GatewaySettings, SecuritySettings, TracingSettings, duration, preflight,
 };
+use cairn_daemon::disk::RealDisk;
+use cairn_daemon::durable::DurableError;
+use cairn_daemon::identity::{DataDirError, Identity};
+use cairn_protocol::net::Tls;
 
 use crate::error::DatanodeError;
 
@@ -26,6 +31,7 @@ pub struct DatanodeConfig {
     /// `host:port` under which HTTP clients reach this one; empty: the host of `advertise` with the port of `http`.
     pub http_advertise: String,
     /// Directories, one for each disk; made if absent. At least one.
+    #[serde(deserialize_with = "cairn_daemon::config::path::deserialize_list")]
     pub volumes: Vec<PathBuf>,
     /// Space to leave free on each volume, so that a full one can still seal and delete. At least 64 MiB, default 1 GiB.
     pub reserve: ByteSize,
@@ -99,28 +105,14 @@ impl DatanodeConfig {
                 "`namenodes` is empty: name at least one, such as [\"namenode1:9000\"]".to_owned(),
             );
         }
-        for (key, address) in self.addresses() {
-            let port = address
-                .rsplit_once(':')
-                .filter(|(host, _)| !host.is_empty());
-            if port
-                .and_then(|(_, port)| port.parse::<u16>().ok())
-                .is_none()
-            {
-                return bad(format!("`{key}`: `{address}` is not host:port"));
-            }
-        }
+        self.validate_addresses().map_err(DatanodeError::Config)?;
         if self.volumes.is_empty() {
             return bad(
                 "`volumes` is empty: name one directory for each disk, such as [\"/data/1\"]"
                     .to_owned(),
             );
         }
-        for (index, volume) in self.volumes.iter().enumerate() {
-            if self.volumes[..index].contains(volume) {
-                return bad(format!("`volumes` names {} twice", volume.display()));
-            }
-        }
+        self.validate_volumes().map_err(DatanodeError::Config)?;
         if self.reserve < RESERVE_MIN {
             return bad(format!(
                 "`reserve` is {}, at least {RESERVE_MIN} must stay free",
@@ -169,23 +161,122 @@ impl DatanodeConfig {
         }
     }
 
-    fn addresses(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let optional = [
-            ("advertise", self.advertise.as_str()),
-            ("http", self.http.as_str()),
-            ("http_advertise", self.http_advertise.as_str()),
-        ];
-        let namenodes = self
-            .namenodes
-            .iter()
-            .map(|address| ("namenodes", address.as_str()));
-        let ours = [("listen", self.listen.as_str())].into_iter();
-        namenodes.chain(ours).chain(
-            optional
-                .into_iter()
-                .filter(|(_, address)| !address.is_empty()),
-        )
+    fn validate_addresses(&self) -> Result<(), String> {
+        let check = |key: &str, text: &str, purpose: Purpose| {
+            address::check(text, purpose).map_err(|error| format!("`{key}`: {error}"))
+        };
+        for namenode in &self.namenodes {
+            check("namenodes", namenode, Purpose::Connect)?;
+        }
+        check("listen", &self.listen, Purpose::Listen)?;
+        for (key, text, purpose) in [
+            ("advertise", &self.advertise, Purpose::AdvertiseBoundPort),
+            ("http", &self.http, Purpose::Listen),
+            ("http_advertise", &self.http_advertise, Purpose::Advertise),
+        ] {
+            if !text.is_empty() {
+                check(key, text, purpose)?;
+            }
+        }
+        if address::collide(&self.listen, &self.http) {
+            return Err(format!("`http`: {} has the port of `listen`", self.http));
+        }
+        if self.advertise.is_empty()
+            && !self.host.is_empty()
+            && address::has_wildcard_host(&self.listen)
+        {
+            // Others connect to `host`. Which port it gets does not matter here.
+            let advertised = format!("{}:{}", self.host, u16::MAX);
+            if address::check(&advertised, Purpose::Advertise).is_err() {
+                return Err(format!(
+                    "`host`: `{}` is not a host name that others can connect to; change it, or set `advertise`",
+                    self.host
+                ));
+            }
+        }
+        Ok(())
     }
+
+    fn validate_volumes(&self) -> Result<(), String> {
+        for volume in &self.volumes {
+            if volume.as_os_str().is_empty() {
+                return Err("`volumes` has an empty path".to_owned());
+            }
+            let is_list = volume.is_relative() && volume.to_string_lossy().contains(',');
+            if is_list && !volume.exists() {
+                return Err(format!(
+                    "`volumes`: {} looks like a list: give each path separately",
+                    volume.display()
+                ));
+            }
+        }
+        // Links are not followed: a start must not wait here for a disk that hangs.
+        expect_disjoint(&self.volumes, |volume| std::path::absolute(volume).ok())
+    }
+
+    /// Finds what would keep valid settings from starting on this machine. Creates nothing. Blocks.
+    pub fn preflight(&self) -> Result<(), DatanodeError> {
+        self.preflight_volumes().map_err(DatanodeError::Volume)?;
+        for address in [&self.listen, &self.http] {
+            if !address.is_empty() {
+                preflight::listen(address).map_err(|source| DatanodeError::Listen {
+                    address: address.clone(),
+                    source,
+                })?;
+            }
+        }
+        let bad = |error: &dyn std::fmt::Display| DatanodeError::Config(error.to_string());
+        if let Some(files) = self.security.read_for_node().map_err(|error| bad(&error))? {
+            Tls::new(&files.ca, files.own()).map_err(|error| bad(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Like the start, this tolerates failed disks as long as one volume works.
+    fn preflight_volumes(&self) -> Result<(), String> {
+        expect_disjoint(&self.volumes, |volume| volume.canonicalize().ok())?;
+        let mut failures = Vec::new();
+        for volume in &self.volumes {
+            match preflight::directory(volume, "volume") {
+                Ok(()) => {}
+                Err(DataDirError::Io(error) | DataDirError::Durable(DurableError::Io(error))) => {
+                    failures.push(error.to_string());
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        if failures.len() == self.volumes.len() {
+            let causes = failures.join("; ");
+            return Err(format!("none of the volumes can be used: {causes}"));
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a volume that is listed twice, or a new one inside another. A nested volume that already
+/// holds data stays usable.
+fn expect_disjoint(
+    volumes: &[PathBuf],
+    normalize: impl Fn(&Path) -> Option<PathBuf>,
+) -> Result<(), String> {
+    let volumes = volumes.iter().filter_map(|it| normalize(it.as_path()));
+    let volumes: Vec<PathBuf> = volumes.collect();
+    for (index, inner) in volumes.iter().enumerate() {
+        if volumes[..index].contains(inner) {
+            return Err(format!("`volumes` names {} twice", inner.display()));
+        }
+        let contains_it = |outer: &&PathBuf| *outer != inner && inner.starts_with(outer);
+        if let Some(outer) = volumes.iter().find(contains_it)
+            && matches!(Identity::read(&RealDisk, inner), Ok(None))
+        {
+            return Err(format!(
+                "`volumes`: {} is inside {}: use separate directories, one on each disk",
+                inner.display(),
+                outer.display()
+            ));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -213,9 +304,37 @@ mod tests {
     }
 
     #[test]
+    fn preflight_needs_one_usable_volume_and_follows_links() {
+        let work = tempfile::tempdir().unwrap();
+        let preflight = |names: &[&str]| {
+            let config = DatanodeConfig {
+                listen: "127.0.0.1:0".to_owned(),
+                http: String::new(),
+                volumes: names.iter().map(|name| work.path().join(name)).collect(),
+                ..good()
+            };
+            config.preflight().map_err(|error| error.to_string())
+        };
+        std::fs::write(work.path().join("file"), "").unwrap();
+        std::fs::create_dir(work.path().join("disk")).unwrap();
+        std::os::unix::fs::symlink("disk", work.path().join("link")).unwrap();
+        preflight(&["file", "disk"]).unwrap();
+        assert!(preflight(&["file"]).unwrap_err().contains("none of"));
+        assert!(preflight(&["disk", "link"]).unwrap_err().contains("twice"));
+    }
+
+    #[test]
     fn what_makes_no_sense_is_named() {
         type Change = fn(&mut DatanodeConfig);
-        let cases: [(&str, Change); 11] = [
+        let cases: [(&str, Change); 19] = [
+            ("scheme", |c| c.namenodes = vec!["hdfs://a:1".into()]),
+            ("wildcard", |c| c.advertise = "0.0.0.0:1".into()),
+            ("port of `listen`", |c| c.http = "127.0.0.1:9866".into()),
+            ("`host`", |c| c.host = "a:1".into()),
+            ("empty path", |c| c.volumes.push("".into())),
+            ("like a list", |c| c.volumes.push("d1,d2".into())),
+            ("twice", |c| c.volumes.push("/data//1/.".into())),
+            ("is inside /data/1", |c| c.volumes.push("/data/1/2".into())),
             ("`namenodes` is empty", |c| c.namenodes.clear()),
             ("`namenodes`: `a` is not host:port", |c| {
                 c.namenodes = vec!["a".into()]

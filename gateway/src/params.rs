@@ -98,11 +98,9 @@ impl Params {
         let Some(text) = self.text(name) else {
             return Ok(None);
         };
-        match u32::from_str_radix(&text, 8) {
-            Ok(mode) if mode <= 0o7777 && text.bytes().all(|byte| byte.is_ascii_digit()) => {
-                Ok(Some(mode))
-            }
-            _ => Err(Refusal::parameter(
+        match cairn_daemon::config::mode::parse(&text) {
+            Some(mode) => Ok(Some(mode)),
+            None => Err(Refusal::parameter(
                 name,
                 format!("\"{text}\" is not an octal number from 0 to 7777"),
             )),

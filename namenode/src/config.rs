@@ -3,10 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context;
+use cairn_daemon::config::address::{self, Purpose};
 use cairn_daemon::config::{
-    ByteSize, GatewaySettings, SecuritySettings, TracingSettings, duration,
+    ByteSize, GatewaySettings, SecuritySettings, TracingSettings, duration, preflight,
 };
 use cairn_protocol::messages::common::ClusterSettings;
+use cairn_protocol::net::Tls;
 use serde::Deserialize;
 
 use crate::consensus::CLOCK_DRIFT_MAX;
@@ -39,6 +42,7 @@ fn bad(key: &'static str, rule: &'static str, found: impl ToString) -> BadSettin
 #[serde(deny_unknown_fields)]
 pub struct NamenodeConfig {
     /// Directory for log, state and identity; on a disk of its own if there is one. Required.
+    #[serde(deserialize_with = "cairn_daemon::config::path::deserialize")]
     pub directory: PathBuf,
     /// Address to listen on, `host:port`. Default `0.0.0.0:9000`.
     #[serde(default = "default_listen")]
@@ -71,6 +75,7 @@ pub struct NamenodeConfig {
     /// File for the audit log of changes: a line of JSON for each change that a client asks for, denied ones too, written by the namenode that
     /// leads. At 64 MiB it is renamed; four old ones are kept. Default: none.
     #[serde(default)]
+    #[serde(deserialize_with = "cairn_daemon::config::path::deserialize_string")]
     pub audit_log: String,
     /// Timing of the Raft group; the same on all namenodes.
     #[serde(default)]
@@ -130,6 +135,7 @@ pub struct FoundingSettings {
     #[serde(with = "cairn_daemon::config::duration")]
     pub datanode_sync_interval: Duration,
     /// Mode of the root directory. Default 0o755 (493), so that only the superuser makes top-level directories.
+    #[serde(deserialize_with = "cairn_daemon::config::mode::deserialize_directory")]
     pub root_mode: u32,
     /// Owner of the root directory. Default 0.
     pub root_uid: u32,
@@ -244,6 +250,10 @@ impl NamenodeConfig {
                 self.namenodes.join(", "),
             ));
         }
+        self.validate_addresses()?;
+        if self.directory.as_os_str().is_empty() {
+            return Err(bad("directory", "a path", "empty"));
+        }
         let cluster = &self.cluster;
         let seconds = |from, to| Duration::from_secs(from)..=Duration::from_secs(to);
         in_range(
@@ -337,6 +347,45 @@ impl NamenodeConfig {
             raft.read_lease <= raft.election_timeout_min / CLOCK_DRIFT_MAX,
             duration::display(raft.read_lease),
         )
+    }
+
+    fn validate_addresses(&self) -> Result<(), BadSetting> {
+        let check = |key: &'static str, text: &str, purpose: Purpose| {
+            address::check(text, purpose)
+                .map_err(|error| bad(key, "host:port", format!("`{text}`: {}", error.cause)))
+        };
+        check("listen", &self.listen, Purpose::Listen)?;
+        if !self.http.is_empty() {
+            check("http", &self.http, Purpose::Listen)?;
+        }
+        if address::collide(&self.listen, &self.http) {
+            return Err(bad("http", "another port than `listen`", &self.http));
+        }
+        for namenode in &self.namenodes {
+            check("namenodes", namenode, Purpose::Connect)?;
+        }
+        match &self.advertise {
+            Some(advertise) => check("advertise", advertise, Purpose::Advertise),
+            None if self.namenodes.len() > 1 && address::has_wildcard_host(&self.listen) => {
+                let rule = "required if one of several namenodes listens on all interfaces";
+                Err(bad("advertise", rule, "unset"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Finds what would keep valid settings from starting on this machine. Creates nothing. Blocks.
+    pub fn preflight(&self) -> anyhow::Result<()> {
+        preflight::directory(&self.directory, "namenode").context("directory")?;
+        for address in [&self.listen, &self.http] {
+            if !address.is_empty() {
+                preflight::listen(address).with_context(|| format!("listen on {address}"))?;
+            }
+        }
+        if let Some(files) = self.security.read_for_node()? {
+            Tls::new(&files.ca, files.own()).context("[security]")?;
+        }
+        Ok(())
     }
 
     pub(crate) fn group_options(&self) -> GroupOptions {

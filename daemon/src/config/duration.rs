@@ -1,4 +1,4 @@
-//! Durations, written with units: `"10s"`, `"500ms"`, `"2m"`. For fields of type [`Duration`]:
+//! Durations, written with units: `"10s"`, `"1.5h"`, `"1m30s"`. For fields of type [`Duration`]:
 //! `#[serde(with = "cairn_daemon::config::duration")]`; for clap: `value_parser = duration::parse`.
 //!
 //! Plain numbers are refused: nobody can tell whether they are seconds or milliseconds.
@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::de::{Error, Visitor};
 use serde::{Deserializer, Serializer};
 
-use super::{BadQuantity, number_and_unit};
+use super::number::{BadQuantity, TOO_LARGE, Term, UNKNOWN_UNIT};
 
 const UNITS: [(&str, u64); 7] = [
     ("d", 86_400_000_000_000),
@@ -21,22 +21,54 @@ const UNITS: [(&str, u64); 7] = [
     ("ns", 1),
 ];
 
-/// Reads a duration.
+const NO_UNIT: &str = "its unit is missing";
+
+/// Parses a duration: one or more numbers with units, from the largest unit to the smallest.
 pub fn parse(text: &str) -> Result<Duration, BadQuantity> {
-    let nanoseconds = || {
-        let (number, unit) = number_and_unit(text)?;
-        let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        number.checked_mul(*factor)
-    };
-    nanoseconds()
-        .map(Duration::from_nanos)
-        .ok_or_else(|| bad(text))
+    let duration = nanoseconds(text).map(Duration::from_nanos);
+    duration.map_err(|cause| bad(text, cause))
 }
 
-fn bad(text: &str) -> BadQuantity {
+fn nanoseconds(mut text: &str) -> Result<u64, &'static str> {
+    let (mut sum, mut previous_factor) = (0_u64, u64::MAX);
+    loop {
+        let (term, rest) = Term::parse(text)?;
+        let factor = unit_nanoseconds(term.unit)?;
+        if factor >= previous_factor {
+            return Err("its units must go from the largest to the smallest");
+        }
+        sum = sum.checked_add(term.times(factor)?).ok_or(TOO_LARGE)?;
+        if rest.is_empty() {
+            return Ok(sum);
+        }
+        (text, previous_factor) = (rest, factor);
+    }
+}
+
+fn unit_nanoseconds(unit: &str) -> Result<u64, &'static str> {
+    if unit == "M" {
+        return Err("`M` could mean minutes or months");
+    }
+    let unit = unit.to_ascii_lowercase();
+    let short = match unit.as_str() {
+        "" => return Err(NO_UNIT),
+        "day" | "days" => "d",
+        "hr" | "hrs" | "hour" | "hours" => "h",
+        "min" | "mins" | "minute" | "minutes" => "m",
+        "sec" | "secs" | "second" | "seconds" => "s",
+        "msec" | "millisecond" | "milliseconds" => "ms",
+        "\u{b5}s" | "\u{3bc}s" => "us",
+        other => other,
+    };
+    let found = UNITS.iter().find(|(name, _)| *name == short);
+    found.map(|(_, factor)| *factor).ok_or(UNKNOWN_UNIT)
+}
+
+fn bad(text: &str, cause: &'static str) -> BadQuantity {
     BadQuantity {
         text: text.to_owned(),
         noun: "duration",
+        cause,
         units: "ns, us, ms, s, m, h, d",
         example: "10s",
     }
@@ -80,7 +112,7 @@ impl Visitor<'_> for DurationVisitor {
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> Result<Duration, E> {
-        Err(E::custom(bad(&number.to_string())))
+        Err(E::custom(bad(&number.to_string(), NO_UNIT)))
     }
 }
 
@@ -92,6 +124,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duratio
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::tests::random_texts;
 
     #[test]
     fn units_are_understood() {
@@ -99,17 +132,43 @@ mod tests {
         assert_eq!(parse("500 ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(parse("0s"), Ok(Duration::ZERO));
-        for bad in [
-            "",
-            "10",
-            "s",
-            "-1s",
-            "1.5s",
-            "1h30m",
-            "10 S",
-            "99999999999d",
+        assert_eq!(parse("1.5s"), Ok(Duration::from_millis(1500)));
+        assert_eq!(parse("1m30s"), Ok(Duration::from_secs(90)));
+        assert_eq!(parse(" 1 Hour 30 min "), Ok(Duration::from_secs(5400)));
+        assert_eq!(parse("10 S"), Ok(Duration::from_secs(10)));
+    }
+
+    #[test]
+    fn other_durations_are_refused_with_the_cause() {
+        for (text, cause) in [
+            ("", "number is missing"),
+            ("s", "number is missing"),
+            ("10", "unit is missing"),
+            ("1m30", "unit is missing"),
+            ("1y", "unit is unknown"),
+            ("6M", "months"),
+            ("-1s", "negative"),
+            ("1m-1s", "negative"),
+            ("1,5s", "comma"),
+            ("30.000ms", "thousands separator"),
+            ("30s1m", "largest to the smallest"),
+            ("99999999999d", "too large"),
+            ("213503d24h", "too large"),
         ] {
-            assert!(parse(bad).is_err(), "{bad}");
+            let error = parse(text).unwrap_err();
+            assert!(error.cause.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_compound_duration_is_the_sum_of_its_parts() {
+        let parts = ["0", "1", "75", "9999999", ".", ",", " ", "-", "m", "s", "é"];
+        for text in random_texts(&parts) {
+            if let Ok(tail) = parse(&text)
+                && let Ok(whole) = parse(&format!("2h{text}"))
+            {
+                assert_eq!(whole, Duration::from_secs(7200) + tail, "{text}");
+            }
         }
     }
 

@@ -55,6 +55,7 @@ pub struct GatewaySettings {
     pub follower: GatewayFollower,
     /// File for the audit log, one line of JSON for each request that changes something. Empty: lines go to the daemon's log. At
     /// 64 MiB it is renamed to `….1`; four old ones are kept. Default empty.
+    #[serde(deserialize_with = "super::path::deserialize_string")]
     pub audit_log: String,
 }
 
@@ -93,7 +94,15 @@ impl GatewaySettings {
         let count = "1 to 100000";
         let allowed = 1..=100_000;
         let idle = Duration::from_secs(1)..=Duration::from_secs(3600);
+        let is_bad_host = |host: &&String| host.contains(['/', ',', ' ', '*']);
+        let bad_host = self.hosts.iter().find(is_bad_host);
         let cases = [
+            (
+                "gateway.hosts",
+                "one host name in each entry, without a scheme or a wildcard",
+                bad_host.is_none(),
+                bad_host.cloned().unwrap_or_default(),
+            ),
             (
                 "gateway.default_user",
                 "a name of 1 to 255 bytes",
@@ -172,6 +181,7 @@ mod tests {
                 .contains("`gateway.connections_max`: 1 to 100000, not 0")
         );
         assert!(bad(|all| all.idle_timeout = Duration::ZERO).contains("idle_timeout"));
+        assert!(bad(|all| all.hosts.push("http://a".to_owned())).contains("gateway.hosts"));
         assert!(bad(|all| all.default_user.clear()).contains("default_user"));
         assert!(bad(|all| all.requests_per_second_max = 0).contains("1 to 1000000"));
         let size = bad(|all| all.upload_size_max = ByteSize::kib(1));

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Longer files are certainly neither keys nor certificates.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+use super::path::{BadPath, resolve};
+use super::text;
 
 /// Who is believed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -61,6 +61,14 @@ pub enum BadSecurity {
         key: &'static str,
         /// What to do.
         way_out: &'static str,
+    },
+    /// A path cannot be understood.
+    #[error("security.{key}: {source}")]
+    Path {
+        /// The key in `[security]`.
+        key: &'static str,
+        /// Why.
+        source: BadPath,
     },
     /// A file cannot be read.
     #[error("security.{key}: {}: {source}; {way_out}", path.display())]
@@ -118,22 +126,23 @@ fn read(key: &'static str, path: &Path, way_out: &'static str) -> Result<Vec<u8>
     if path.as_os_str().is_empty() {
         return Err(BadSecurity::Missing { key, way_out });
     }
-    let unreadable = |source| BadSecurity::Unreadable {
+    let path = resolved(key, path)?;
+    text::read(&path).map_err(|source| BadSecurity::Unreadable {
         key,
-        path: path.to_path_buf(),
+        path,
         source,
         way_out,
-    };
-    let len = std::fs::metadata(path).map_err(unreadable)?.len();
-    if len > FILE_BYTES_MAX {
-        let text = format!("{len} bytes, at most {FILE_BYTES_MAX} are allowed");
-        return Err(unreadable(io::Error::new(io::ErrorKind::InvalidData, text)));
-    }
-    std::fs::read(path).map_err(unreadable)
+    })
+}
+
+/// Paths are resolved when they are used, because they come from files, options and variables.
+fn resolved(key: &'static str, path: &Path) -> Result<PathBuf, BadSecurity> {
+    resolve(path.to_path_buf()).map_err(|source| BadSecurity::Path { key, source })
 }
 
 fn read_key(path: &Path) -> Result<Vec<u8>, BadSecurity> {
     use std::os::unix::fs::PermissionsExt;
+    let path = &resolved("key", path)?;
     let key = read("key", path, FROM_ISSUE)?;
     let mode = std::fs::metadata(path).map_or(0, |metadata| metadata.permissions().mode());
     if mode & 0o077 != 0 {
@@ -165,6 +174,19 @@ mod tests {
         settings.ca = PathBuf::from("/nowhere/ca.pem");
         let text = settings.read_for_node().err().unwrap().to_string();
         assert!(text.contains("/nowhere/ca.pem: No such file"), "{text}");
+    }
+
+    #[test]
+    fn a_certificate_may_be_named_by_a_url_and_have_a_byte_order_mark() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("ca.pem");
+        std::fs::write(&file, "\u{feff}ca").unwrap();
+        let settings = SecuritySettings {
+            auth: Auth::Tokens,
+            ca: format!("file://{}", file.display()).into(),
+            ..SecuritySettings::default()
+        };
+        assert_eq!(settings.read_for_client().unwrap().unwrap().ca, b"ca");
     }
 
     #[test]

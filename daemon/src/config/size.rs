@@ -6,10 +6,10 @@ use std::str::FromStr;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{BadQuantity, number_and_unit};
+use super::number::{BadQuantity, Term, UNKNOWN_UNIT};
 
-/// A size in bytes: `"64 MiB"`, `"1GB"`, or a plain integer. `k`, `M` and `G` alone are refused, because people
-/// disagree on what they mean.
+/// A size in bytes: `"64 MiB"`, `"1.5GB"`, `"128m"`, or a plain integer. Case does not matter. A
+/// letter alone is a power of 1024, as in Hadoop and coreutils.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(u64);
 
@@ -28,7 +28,25 @@ const UNITS: [(&str, u64); 11] = [
     ("B", 1),
 ];
 
+/// The first letters of the units, by their power.
+const PREFIXES: &str = "kmgtpe";
+
 impl ByteSize {
+    /// The size of one unit, such as `B`, `k`, `KiB` or `kB`.
+    pub fn of_unit(unit: &str) -> Option<ByteSize> {
+        let unit = unit.to_ascii_lowercase();
+        if matches!(unit.as_str(), "" | "b" | "byte" | "bytes") {
+            return Some(ByteSize(1));
+        }
+        let (prefix, suffix) = unit.split_at_checked(1)?;
+        let power = u32::try_from(PREFIXES.find(prefix)?).ok()? + 1;
+        match suffix {
+            "" | "i" | "ib" => Some(ByteSize(1024_u64.pow(power))),
+            "b" => Some(ByteSize(1000_u64.pow(power))),
+            _ => None,
+        }
+    }
+
     /// So many bytes.
     pub const fn new(bytes: u64) -> ByteSize {
         ByteSize(bytes)
@@ -68,22 +86,23 @@ impl FromStr for ByteSize {
     type Err = BadQuantity;
 
     fn from_str(text: &str) -> Result<ByteSize, BadQuantity> {
-        let parse = || {
-            let (number, unit) = number_and_unit(text)?;
-            if unit.is_empty() {
-                return Some(number);
-            }
-            let (_, factor) = UNITS
-                .iter()
-                .find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
-            number.checked_mul(*factor)
-        };
-        parse().map(ByteSize).ok_or_else(|| BadQuantity {
-            text: text.to_owned(),
-            noun: "size",
-            units: "B, KiB, MiB, GiB, TiB, PiB, or KB, MB, GB, TB, PB for powers of 1000",
-            example: "64 MiB",
-        })
+        parse_bytes(text)
+            .map(ByteSize)
+            .map_err(|cause| BadQuantity {
+                text: text.to_owned(),
+                noun: "size",
+                cause,
+                units: "B, KiB, MiB, GiB, TiB, PiB, or KB, MB, GB, TB, PB for powers of 1000",
+                example: "64 MiB",
+            })
+    }
+}
+
+fn parse_bytes(text: &str) -> Result<u64, &'static str> {
+    let (term, rest) = Term::parse(text)?;
+    match ByteSize::of_unit(term.unit) {
+        Some(unit) if rest.is_empty() => term.times(unit.bytes()),
+        _ => Err(UNKNOWN_UNIT),
     }
 }
 
@@ -125,6 +144,7 @@ impl<'de> Deserialize<'de> for ByteSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::tests::random_texts;
 
     #[test]
     fn units_are_understood() {
@@ -134,17 +154,65 @@ mod tests {
         assert_eq!(bytes(" 1 gb "), Ok(1_000_000_000));
         assert_eq!(bytes("17"), Ok(17));
         assert_eq!(bytes("0 B"), Ok(0));
-        for bad in [
-            "",
-            "MiB",
-            "64 M",
-            "1.5 GiB",
-            "-1",
-            "64 MiB 3",
-            "999999999 PiB",
-            "१ B",
+        assert_eq!(bytes("128m"), Ok(128 << 20));
+        assert_eq!(bytes("2Gi"), Ok(2 << 30));
+        assert_eq!(bytes("1.5 GiB"), Ok(3 << 29));
+        assert_eq!(bytes("0.125k"), Ok(128));
+        assert_eq!(bytes(".1 KiB"), Ok(102));
+        assert_eq!(bytes("18446744073709551615"), Ok(u64::MAX));
+    }
+
+    #[test]
+    fn other_sizes_are_refused_with_the_cause() {
+        for (text, cause) in [
+            ("", "number is missing"),
+            ("MiB", "number is missing"),
+            ("१ B", "number is missing"),
+            ("-1", "negative"),
+            ("64 MiB 3", "unit is unknown"),
+            ("1e9", "unit is unknown"),
+            ("1 é", "unit is unknown"),
+            ("1,5 GiB", "comma"),
+            ("1,024 MiB", "comma"),
+            ("1.024 MiB", "thousands separator"),
+            ("1 024 MiB", "thousands separator"),
+            ("1_024", "thousands separator"),
+            ("1.000.000", "thousands separator"),
+            ("1.5", "fraction"),
+            ("999999999 PiB", "too large"),
+            ("18446744073709551616", "too large"),
         ] {
-            assert!(bytes(bad).is_err(), "{bad}");
+            let error = text.parse::<ByteSize>().unwrap_err();
+            assert!(error.cause.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_accepted_size_agrees_with_floating_point() {
+        let parts = [
+            "0",
+            "1",
+            "75",
+            "9999999999",
+            ".",
+            ",",
+            " ",
+            "-",
+            "k",
+            "E",
+            "iB",
+            "é",
+        ];
+        for text in random_texts(&parts) {
+            let Ok(size) = text.parse::<ByteSize>() else {
+                continue;
+            };
+            let (number, unit) =
+                text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+            let unit = ByteSize::of_unit(unit.trim()).unwrap().bytes() as f64;
+            let expected = number.trim().parse::<f64>().unwrap() * unit;
+            let error = (size.bytes() as f64 - expected).abs();
+            assert!(error <= 2.0 + expected * 1e-12, "{text}");
         }
     }
 

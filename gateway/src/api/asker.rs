@@ -9,6 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::{Bytes, BytesMut};
 use cairn_client::FileSystem;
+use cairn_daemon::config::text::strip_bom;
 use cairn_daemon::users::Users;
 use cairn_protocol::ErrorCode;
 use futures::StreamExt;
@@ -127,7 +128,9 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Told<T> {
             return Err(Problem::media_type());
         }
         let (bytes, _held) = whole_body(request.into_body(), JSON_BYTES_MAX, shared).await?;
-        let told = serde_json::from_slice(&bytes);
+        let json = strip_bom(&bytes);
+        let json = json.map_err(|error| Problem::invalid(format!("the body: {error}")))?;
+        let told = serde_json::from_slice(json);
         told.map(Self)
             .map_err(|error| Problem::invalid(format!("the body: {error}")))
     }

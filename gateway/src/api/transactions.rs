@@ -313,10 +313,9 @@ fn rename(source: &str, target: &str, overwrite: bool) -> Answer<OperationKind> 
 
 fn octal(text: Option<&str>) -> Answer<Option<u32>> {
     let Some(text) = text else { return Ok(None) };
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    match u32::from_str_radix(text, 8) {
-        Ok(mode) if digits && mode <= 0o7777 => Ok(Some(mode)),
-        _ => {
+    match cairn_daemon::config::mode::parse(text) {
+        Some(mode) => Ok(Some(mode)),
+        None => {
             let text = format!("mode: `{text}` is not an octal number from 0 to 7777");
             Err(Problem::invalid(text))
         }

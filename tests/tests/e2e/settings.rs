@@ -14,6 +14,7 @@ fn check(role: &str, settings: &str) -> Finished {
     fs::write(&file, settings).expect("write settings");
     finish(
         dfs(work.path())
+            .current_dir(work.path())
             .arg(role)
             .arg("--config")
             .arg(&file)
@@ -24,9 +25,9 @@ fn check(role: &str, settings: &str) -> Finished {
 
 #[test]
 fn settings_that_are_right_are_told_so() {
-    assert_eq!(check("namenode", "directory = \"/x\"").status, Some(0));
+    assert_eq!(check("namenode", "directory = \"x\"").status, Some(0));
     assert_eq!(
-        check("datanode", "namenodes = [\"a:1\"]\nvolumes = [\"/x\"]").status,
+        check("datanode", "namenodes = [\"a:1\"]\nvolumes = [\"x\"]").status,
         Some(0)
     );
 }
@@ -61,6 +62,59 @@ fn values_without_or_with_bad_units_are_refused() {
         "directory = \"/x\"\n[raft]\nread_lease = \"251ms\"",
     )
     .fails(1, "at most half of election_timeout_min");
+}
+
+#[test]
+fn settings_as_people_type_them_are_understood() {
+    let settings = "\u{feff}directory = '~/namenode'\r\ncache = '1.5 GiB'\r\n[cluster]\r\n\
+        chunk_size = '128m'\r\nsession_ttl = '1m30s'\r\nroot_mode = 755\r\n";
+    check("namenode", settings).ok();
+}
+
+#[test]
+fn unusable_addresses_and_paths_are_refused_with_the_cause() {
+    for (line, cause) in [
+        ("listen = '127.0.0.1'", "port is missing"),
+        ("listen = 'http://127.0.0.1:9000'", "scheme"),
+        ("http = ':9870'", "host is missing"),
+        ("http = '0.0.0.0:9000'", "another port than `listen`"),
+        ("advertise = '0.0.0.0:9000'", "wildcard"),
+        ("namenodes = ['a:1,b:1,c:1']", "list"),
+        ("namenodes = ['a:1', 'b:1', 'c:1']", "advertise: required"),
+        ("audit_log = '${LOGS}/audit'", "variable"),
+    ] {
+        check("namenode", &format!("directory = 'x'\n{line}")).fails(1, cause);
+    }
+    for (volumes, cause) in [
+        ("'~/1,~/2'", "list"),
+        ("'[DISK]/x'", "storage type"),
+        ("'~/x', '$HOME/x/'", "twice"),
+        ("'x', 'x/y'", "is inside"),
+    ] {
+        let settings = format!("namenodes = ['a:1']\nvolumes = [{volumes}]");
+        check("datanode", &settings).fails(1, cause);
+    }
+}
+
+#[test]
+fn check_finds_the_files_that_a_start_would_refuse() {
+    let without_ca = "[security]\nauth = 'tokens'\nca = '~/ca.pem'";
+    for (role, settings, cause) in [
+        ("namenode", "directory = 'x'", "ca.pem: No such file"),
+        (
+            "namenode",
+            "directory = 'settings.toml/x'",
+            "Not a directory",
+        ),
+        ("namenode", "directory = '.'", "no VERSION"),
+        (
+            "datanode",
+            "namenodes = ['a:1']\nvolumes = ['x']",
+            "ca.pem: No such file",
+        ),
+    ] {
+        check(role, &format!("{settings}\n{without_ca}")).fails(1, cause);
+    }
 }
 
 #[test]

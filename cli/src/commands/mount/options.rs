@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use cairn_daemon::config::duration;
+use cairn_daemon::config::{duration, path};
 use cairn_fuse_mount::AccessTimes;
 
 use crate::quantity;
@@ -60,7 +60,10 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 let timeout = timeout.with_context(|| format!("mount option `{word}`"))?;
                 options.timeout = Some(timeout);
             }
-            ("log", Some(value)) => options.log = Some(value.into()),
+            ("log", Some(value)) => {
+                let log = path::resolve(value.into());
+                options.log = Some(log.with_context(|| format!("mount option `{word}`"))?);
+            }
             ("token_file", Some(value)) => options.token_file = Some(value.into()),
             ("read_ahead_max", Some(value)) => {
                 let bytes = quantity::size(value).map_err(anyhow::Error::msg);
