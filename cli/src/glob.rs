@@ -4,6 +4,10 @@
 //! exists, in order of names. A name that exists as it was typed is never taken for a pattern, and neither is what cannot be
 //! one, such as `a[1`. What leads nowhere does not match, as in a shell, and a slash at the end asks for directories. What may not be looked
 //! into is told beside what matches: a job must not take a part of its input for all of it.
+//!
+//! Leading directories that exist as typed are literal too: `/a[1]/*` never reaches into `/a1`.
+
+mod destination;
 
 use anyhow::bail;
 use cairn_client::{Error, FileSystem};
@@ -16,6 +20,8 @@ use std::path::Path;
 use crate::output::{escape, is_directory};
 use crate::paths::join;
 
+pub(crate) use self::destination::target;
+
 /// Most alternatives of the braces in one argument.
 const ALTERNATIVES_MAX: usize = 10_000;
 
@@ -26,8 +32,8 @@ pub(crate) async fn expand(
     path: &[u8],
     hidden: &mut Vec<Error>,
 ) -> anyhow::Result<Vec<Vec<u8>>> {
-    if !has_pattern(path) {
-        return Ok(vec![unescape(path)]);
+    if is_plain(path) {
+        return Ok(vec![path.to_vec()]);
     }
     let literal = match fs.stat_link(path).await {
         Ok(_) => return Ok(vec![path.to_vec()]),
@@ -35,8 +41,53 @@ pub(crate) async fn expand(
         Err(error) if is_out_of_sight(error.code()) => error,
         Err(error) => return Err(error.into()),
     };
-    let (mut found, known) = (Vec::new(), hidden.len());
-    for alternative in braces(path)? {
+    let known = hidden.len();
+    let found = expand_pattern(fs, &escape_existing(fs, path).await?, hidden).await?;
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    if let Some(error) = hidden.drain(known..).next() {
+        return Err(error.into());
+    }
+    match literal.code() {
+        // What a shell's command is told, which then gets the pattern itself.
+        ErrorCode::PermissionDenied | ErrorCode::TooManyLinks => Err(literal.into()),
+        _ => bail!("{}: {}", escape(path), ErrorCode::NotFound.text()),
+    }
+}
+
+/// The one file that `path` names, without matching patterns. A backslash is an escape only in the
+/// part of the path that does not exist as typed.
+pub(crate) async fn existing_name(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>, Error> {
+    Ok(unescape(&escape_existing(fs, path).await?))
+}
+
+/// Escapes the leading components that exist as typed, so that they match only themselves.
+async fn escape_existing(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>, Error> {
+    let (mut literal_len, mut end) = (0, 0);
+    for component in path.split(|&byte| byte == b'/') {
+        end += component.len();
+        if !is_plain(component) {
+            if !exists(fs, &path[..end]).await? {
+                break;
+            }
+            literal_len = end;
+        }
+        end += 1;
+    }
+    let mut pattern = escaped(&path[..literal_len]);
+    pattern.extend_from_slice(&path[literal_len..]);
+    Ok(pattern)
+}
+
+/// What a pattern stands for, whether or not a file has the pattern itself as its name.
+async fn expand_pattern(
+    fs: &FileSystem,
+    pattern: &[u8],
+    hidden: &mut Vec<Error>,
+) -> anyhow::Result<Vec<Vec<u8>>> {
+    let mut found = Vec::new();
+    for alternative in braces(pattern)? {
         if has_pattern(&alternative) {
             if alternative
                 .split(|&byte| byte == b'/')
@@ -50,17 +101,20 @@ pub(crate) async fn expand(
             found.push(unescape(&alternative));
         }
     }
-    if !found.is_empty() {
-        return Ok(found);
+    Ok(found)
+}
+
+async fn exists(fs: &FileSystem, path: &[u8]) -> Result<bool, Error> {
+    match fs.stat_link(path).await {
+        Ok(_) => Ok(true),
+        Err(error) if is_out_of_sight(error.code()) => Ok(false),
+        Err(error) => Err(error),
     }
-    if let Some(error) = hidden.drain(known..).next() {
-        return Err(error.into());
-    }
-    match literal.code() {
-        // What a shell's command is told, which then gets the pattern itself.
-        ErrorCode::PermissionDenied | ErrorCode::TooManyLinks => Err(literal.into()),
-        _ => bail!("{}: {}", escape(path), ErrorCode::NotFound.text()),
-    }
+}
+
+/// Whether a path has neither patterns nor escapes.
+fn is_plain(path: &[u8]) -> bool {
+    !has_pattern(path) && unescape(path) == path
 }
 
 /// Whether a path that fails so is one that cannot be seen, as opposed to a cluster that does not answer.

@@ -6,6 +6,7 @@ use cairn_client::Place;
 use clap::Args;
 
 use super::{expand, file_path};
+use crate::glob;
 use crate::session::{Session, about_any};
 
 /// Append the sources to the target file, in order, and then remove the sources. No data is copied.
@@ -22,6 +23,7 @@ impl Concat {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         let target = file_path(session, &self.target).await;
         let target = target.map_err(anyhow::Error::msg)?;
+        let target = glob::existing_name(&session.fs, &target).await?;
         let sources = expand(session, &self.sources).await;
         // A source that is missing would leave the others joined in an order that nobody asked for.
         if session.ending() == crate::session::Ending::Done {

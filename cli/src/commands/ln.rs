@@ -10,6 +10,7 @@ use cairn_protocol::messages::operation::{IfExists, RenameMode};
 use clap::Args;
 
 use super::{about_new, file_path, is_tree};
+use crate::glob;
 use crate::output::{escape, is_directory};
 use crate::paths::{base_name, join, temporary_beside};
 use crate::session::{Session, about_any};
@@ -62,6 +63,7 @@ impl Ln {
         } else {
             let target = file_path(session, &self.target).await;
             let target = target.map_err(anyhow::Error::msg)?;
+            let target = glob::existing_name(&session.fs, &target).await?;
             let if_exists = if self.force {
                 IfExists::Replace
             } else {

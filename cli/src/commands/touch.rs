@@ -1,6 +1,7 @@
 //! `dfs touch`: times, and empty files.
 
 use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Context;
 use cairn_client::{AttributeChange, Error};
@@ -13,6 +14,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
 use super::{about_new, expand, no_slash};
+use crate::glob;
 use crate::output::{escape, kind};
 use crate::session::{Session, Usage};
 
@@ -47,6 +49,24 @@ pub(crate) struct Touch {
     paths: Vec<OsString>,
 }
 
+/// The paths of a command that creates missing files. An argument without a pattern is a
+/// destination, so a new name with a backslash does not reach an existing file.
+pub(super) async fn expand_or_name(session: &mut Session, typed: &[OsString]) -> Vec<Vec<u8>> {
+    let mut paths = Vec::new();
+    for typed in typed {
+        if glob::has_pattern(typed.as_bytes()) {
+            paths.extend(expand(session, std::slice::from_ref(typed)).await);
+            continue;
+        }
+        let path = session.path(typed);
+        if let Some(path) = session.check(path) {
+            let named = glob::target(&session.fs, &path).await;
+            paths.extend(session.check(named.map_err(|error| format!("{error:#}"))));
+        }
+    }
+    paths
+}
+
 impl Touch {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         let date = self.date.as_deref().map(parse_time);
@@ -64,7 +84,7 @@ impl Touch {
                 mtime_ns: found.mtime_ns,
             });
         }
-        for path in expand(session, &self.paths).await {
+        for path in expand_or_name(session, &self.paths).await {
             let mut possible = no_slash(session, &path).await;
             if self.as_hdfs
                 && possible.is_ok()

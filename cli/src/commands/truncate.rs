@@ -6,7 +6,8 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::IfExists;
 use clap::Args;
 
-use super::{expand, no_slash};
+use super::no_slash;
+use super::touch::expand_or_name;
 use crate::output::is_directory;
 use crate::quantity;
 use crate::session::Session;
@@ -71,7 +72,7 @@ impl Size {
 
 impl Truncate {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        for path in expand(session, &self.paths).await {
+        for path in expand_or_name(session, &self.paths).await {
             let possible = no_slash(session, &path).await;
             if session.check(possible).is_some() {
                 let truncated = self.truncate(session, &path).await;

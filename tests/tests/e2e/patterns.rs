@@ -110,3 +110,49 @@ fn a_pattern_may_lead_to_one_target_and_to_questions() {
     cluster.run(["test", "-d", "/g/*"]).fails(1, "");
     cluster.run(["test", "-e", "/g/x*"]).fails(1, "");
 }
+
+#[test]
+fn a_name_with_special_characters_never_reaches_its_neighbour() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    let put = |path: &str| {
+        let words = ["put", "-f", "-", path];
+        cluster.run_with(words, path.as_bytes()).ok();
+    };
+    let cat = |path: &str| cluster.run(["cat", path]).text();
+    for (odd, other) in [
+        (r"/a\,b", "/a,b"),
+        (r"/dom\\user", r"/dom\user"),
+        ("/r[1]", "/r1"),
+        ("/{x,y}", "/x"),
+    ] {
+        put(other);
+        put(odd);
+        assert_eq!(cat(odd), odd);
+        cluster.run(["mv", odd, "/moved"]).ok();
+        cluster.run(["mv", "/moved", odd]).ok();
+        cluster.run(["rm", odd]).ok();
+        assert_eq!(cat(other), other);
+    }
+    cluster.run(["truncate", "-s", "0", r"/a\,b"]).ok();
+    assert_eq!(cat("/a,b"), "/a,b");
+    // A source that does not exist as typed is unescaped.
+    assert_eq!(cat(r"/dom\\user"), r"/dom\user");
+}
+
+#[test]
+fn a_directory_that_exists_as_typed_is_not_a_pattern() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    for (odd, other) in [(r"/a\,b", "/a,b"), ("/r[1]", "/r1")] {
+        cluster.run(["mkdir", odd, other]).ok();
+        let (ours, theirs) = (format!("{odd}/f"), format!("{other}/f"));
+        cluster.run_with(["put", "-", &theirs], b"theirs").ok();
+        cluster.run(["rm", &ours]).fails(1, "No such file");
+        cluster.run_with(["put", "-f", "-", &ours], b"ours").ok();
+        let all = format!("{odd}/*");
+        assert_eq!(cluster.run(["cat", &all]).text(), "ours");
+        cluster.run(["rm", &all]).ok();
+        assert_eq!(cluster.run(["cat", &theirs]).text(), "theirs");
+    }
+}
