@@ -4,7 +4,7 @@
 //! | module | what |
 //! |---|---|
 //! | `file_system` | connects, owns what operations share |
-//! | `operations`, `queries`, `admin`, `sync` | one method per operation of the namenode |
+//! | `operations`, `queries`, `admin`, `maintenance`, `sync` | one method per operation of the namenode |
 //! | `read`, `write` | data |
 //! | `acl` | access control lists |
 //! | `locks` | advisory locks |
@@ -32,6 +32,7 @@ mod file_system;
 mod giving_up;
 mod handles;
 mod locks;
+mod maintenance;
 mod moment;
 mod namenode;
 mod open_file;

@@ -1,5 +1,7 @@
 //! Whether all data is safe, in one sentence: what `dfs status`, the console and scripts tell first, and the same.
 
+mod faults;
+
 use std::fmt::Display;
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
@@ -48,6 +50,21 @@ fn all_datanodes(status: &StatusReply) -> String {
 /// Judges what the leader told of the cluster, the most serious thing first.
 pub fn verdict(status: &StatusReply) -> Verdict {
     let mut verdict = of_data(status);
+    if let Some((safety, text)) = faults::overriding(status) {
+        verdict.safety = verdict.safety.max(safety);
+        verdict.text = match status.counts.chunks_unavailable {
+            _ if !has_quorum(status) => format!("{} {text}", verdict.text),
+            0 => text,
+            count => format!(
+                "{text} {count} of {} have no live replica.",
+                all_chunks(status)
+            ),
+        };
+    }
+    for (safety, text) in faults::additional(status) {
+        verdict.safety = verdict.safety.max(safety);
+        verdict.text = format!("{} {text}", verdict.text);
+    }
     if status.time_ahead_ms > 0 {
         verdict.safety = verdict.safety.max(Safety::Warned);
         verdict.text = format!("{} {}", verdict.text, time_is_ahead(status));
@@ -347,6 +364,9 @@ fn lost(status: &StatusReply) -> Option<String> {
             .iter()
             .filter(|one| !one.alive && one.replica_count > 0);
         let way_out = match dead.count() {
+            _ if faults::failed_volumes(status).is_some() => {
+                "; start the datanodes that are dead, restore the volumes that are out of service, and restart their datanodes".to_owned()
+            }
             0 => format!("; no datanode is dead that has any: {damaged}"),
             dead => format!(
                 "; start the {} replicas. What is unavailable then is damaged: {damaged}",
@@ -491,7 +511,7 @@ mod tests {
         assert!(
             verdict(&status)
                 .text
-                .ends_with("1 of 3 namenodes does not answer.")
+                .contains("1 of 3 namenodes does not answer.")
         );
         let mut dead = status.datanodes[0].clone();
         dead.alive = false;

@@ -4,6 +4,7 @@
 //! All calls block: run them through `daemon::blocking`.
 
 mod error;
+mod mounts;
 mod real;
 pub mod sim;
 pub mod watched;
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::{context, raw_os_error};
+pub use mounts::Mount;
 pub use real::RealDisk;
 
 /// Alignment of buffers, offsets and lengths that [`Caching::Direct`] asks for.
@@ -86,6 +88,10 @@ pub trait Disk: Send + Sync + 'static {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
     /// Space of the file system under `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
+    /// The mount that `path` is on, or would be on if it were created.
+    fn mount_of(&self, _path: &Path) -> Mount {
+        Mount::default()
+    }
 }
 
 /// An open file. Positional, shared by threads.

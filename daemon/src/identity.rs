@@ -51,13 +51,18 @@ pub struct Identity {
     pub layout: u32,
     /// Of this directory, chosen when it was created.
     pub uuid: Uuid,
-    /// The cluster that it belongs to; set once.
+    /// The cluster that it belongs to; only a recovery changes it.
     pub cluster: Option<Uuid>,
     /// The number that the cluster gave to the node; set once.
     pub node: Option<u64>,
 }
 
 impl Identity {
+    /// Whether the directory is known to have no identity, or not to exist. Blocks.
+    pub fn is_absent(disk: &dyn Disk, directory: &Path) -> bool {
+        matches!(disk.exists(&directory.join(VERSION_NAME)), Ok(false))
+    }
+
     /// Whose a directory is that another process may be using; `None` if it is absent or nobody's yet. Blocks.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<Self>, DataDirError> {
         let path = directory.join(VERSION_NAME);
@@ -188,6 +193,14 @@ impl DataDir {
         }
     }
 
+    /// Moves to a cluster that was recovered from the present one. Blocks.
+    pub fn change_cluster(&mut self, cluster: Uuid) -> Result<(), DataDirError> {
+        self.write(Identity {
+            cluster: Some(cluster),
+            ..self.identity.clone()
+        })
+    }
+
     /// Takes the node's number for good, or checks that it is the same. Blocks.
     pub fn join_node(&mut self, node: u64) -> Result<(), DataDirError> {
         match self.identity.node {
@@ -244,7 +257,7 @@ fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DiskLock>, DataDirError> 
     Ok(lock)
 }
 
-fn expect_empty(disk: &dyn Disk, path: &Path) -> Result<(), DataDirError> {
+pub(crate) fn expect_empty(disk: &dyn Disk, path: &Path) -> Result<(), DataDirError> {
     let mut names = disk.list(path)?.into_iter().map(|entry| entry.name);
     match names.find(|name| !IGNORED_NAMES.contains(&name.as_str())) {
         None => Ok(()),

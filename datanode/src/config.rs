@@ -65,11 +65,15 @@ pub struct DatanodeConfig {
     pub security: SecuritySettings,
     /// Where traces go.
     pub tracing: TracingSettings,
+    /// Lets the volumes move to a cluster that was recovered from theirs. Only the option `--adopt` sets it.
+    #[serde(skip)]
+    pub adopt: bool,
 }
 
 impl Default for DatanodeConfig {
     fn default() -> Self {
         Self {
+            adopt: false,
             namenodes: Vec::new(),
             listen: "0.0.0.0:9866".to_owned(),
             advertise: String::new(),

@@ -24,9 +24,13 @@ pub enum DatanodeError {
     /// The volumes belong to another cluster or datanode.
     #[error("{0}")]
     WrongCluster(String),
+    /// Another process is running with the identity on these volumes.
+    #[error("{0}")]
+    Duplicate(String),
     /// The cluster knows this datanode no longer.
     #[error(
-        "{refusal}: nothing in the cluster depends on {volumes} any more; empty the volumes, and it joins as a new datanode"
+        "{refusal}: nothing in the cluster depends on {volumes} any more; empty the volumes, and it joins as a new datanode. \
+         Keep them if the namenodes were restored from an older copy, and use `dfs namenode recover`"
     )]
     Forgotten {
         /// Its directories.
@@ -55,6 +59,7 @@ impl DatanodeError {
             Self::Volume(_) | Self::Io { .. } => ErrorCode::DiskFailed,
             Self::Listen { .. } => ErrorCode::Unavailable,
             Self::WrongCluster(_) | Self::Forgotten { .. } => ErrorCode::WrongCluster,
+            Self::Duplicate(_) => ErrorCode::AlreadyExists,
             Self::Store(error) => error.code(),
         }
     }

@@ -14,6 +14,7 @@ pub mod chunk_store;
 mod cluster;
 pub mod config;
 pub mod error;
+mod first_start;
 mod metrics;
 mod replicas;
 mod report;
@@ -26,4 +27,5 @@ mod volumes;
 
 pub use config::DatanodeConfig;
 pub use error::DatanodeError;
+pub use first_start::check_first_start;
 pub use server::Datanode;

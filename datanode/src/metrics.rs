@@ -6,6 +6,7 @@ use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
 use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
 
 use cairn_protocol::Failure;
+use cairn_protocol::messages::datanode::Traffic;
 
 type ByCode = Family<[(&'static str, String); 1], Counter>;
 
@@ -67,6 +68,15 @@ impl Metrics {
     /// All of them as text for Prometheus.
     pub(crate) fn render(&self) -> String {
         self.registry.render()
+    }
+
+    /// The totals that heartbeats carry.
+    pub(crate) fn traffic(&self) -> Traffic {
+        Traffic {
+            read_bytes: self.read.get(),
+            written_bytes: self.received.get(),
+            requests: self.reads.get() + self.appends.get(),
+        }
     }
 
     pub(crate) fn received(&self, bytes: usize) {

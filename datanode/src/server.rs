@@ -17,6 +17,7 @@ use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_daemon::{Tasks, blocking};
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::MetricsReply;
+use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::InstructRequest;
 use cairn_protocol::net::{self, Role, TcpListener, Tls};
 use cairn_protocol::rpc::{
@@ -51,6 +52,7 @@ pub struct Datanode {
     store: Arc<ChunkStore>,
     metrics: Arc<Metrics>,
     tls: Option<Tls>,
+    certificates: watch::Sender<Option<CertificateExpiry>>,
 }
 
 impl Datanode {
@@ -70,9 +72,9 @@ impl Datanode {
                 disk_timeout: config.disk_timeout,
                 ..VolumeOptions::default()
             };
-            let paths = config.volumes.clone();
+            let (paths, adopt) = (config.volumes.clone(), config.adopt);
             let opened = move || {
-                let volumes = Volumes::open(&disk, &paths, options, &mut rng);
+                let volumes = Volumes::open(&disk, &paths, options, adopt, &mut rng);
                 (volumes, rng)
             };
             let (volumes, rng) = blocking(opened).await;
@@ -85,8 +87,8 @@ impl Datanode {
                 address: config.listen.clone(),
                 source,
             })?;
-        let parts = Parts::new(&config, &volumes, tls.clone(), tasks);
-        let introduction = introduction(&config, bound, rng.clone());
+        let introduction = introduction(&config, bound.port(), rng.clone());
+        let parts = Parts::new(&config, &volumes, &introduction, tls.clone(), tasks);
         let datanode = Self {
             address: introduction.address.clone(),
             host: introduction.host.clone(),
@@ -95,6 +97,7 @@ impl Datanode {
             store: Arc::clone(&volumes.store),
             metrics: Arc::clone(&parts.transfer.metrics),
             tls: tls.clone(),
+            certificates: watch::Sender::new(None),
         };
         let reporter = Reporter {
             introduction,
@@ -107,6 +110,7 @@ impl Datanode {
             transfer: parts.transfer.clone(),
             known_failed: BTreeSet::new(),
             registered: Arc::clone(&datanode.registered),
+            certificates: datanode.certificates.subscribe(),
         };
         parts.run(&config, listener, reporter, rng, tasks);
         tracing::info!(address = datanode.address, %bound, volumes = config.volumes.len(), "datanode started");
@@ -144,6 +148,11 @@ impl Datanode {
         self.tls.as_ref()
     }
 
+    /// Where the owner of the certificate files reports when they expire.
+    pub fn certificates(&self) -> &watch::Sender<Option<CertificateExpiry>> {
+        &self.certificates
+    }
+
     /// Its replicas, for tests and tools in the same process. Blocks, as every call on it does.
     pub fn store(&self) -> &Arc<ChunkStore> {
         &self.store
@@ -168,12 +177,14 @@ impl Parts {
     fn new(
         config: &DatanodeConfig,
         volumes: &Arc<Volumes>,
+        introduction: &Introduction,
         tls: Option<Tls>,
         tasks: &Tasks,
     ) -> Self {
         let metrics = Arc::new(Metrics::new());
         let cluster = Arc::new(Cluster::default());
-        let hello = cluster.hello(volumes.cluster().map(|id| id.0));
+        // A recovered cluster has another id, and would refuse the connection.
+        let hello = cluster.hello(volumes.cluster().filter(|_| !config.adopt).map(|id| id.0));
         let options = ConnectionOptions {
             tls,
             ..ConnectionOptions::default()
@@ -203,7 +214,12 @@ impl Parts {
             downstream: transfer::downstream_options(options.tls.clone()),
             shutdown: tasks.shutdown_token(),
         };
-        let commands = Commands::new(transfer.clone(), copies, config.disk_timeout);
+        let commands = Commands::new(
+            transfer.clone(),
+            copies,
+            config.disk_timeout,
+            introduction.boot_nonce.clone(),
+        );
         Self {
             transfer,
             peers,
@@ -255,7 +271,7 @@ impl Parts {
 }
 
 /// What this datanode shows and whom it trusts, if its settings want TLS.
-fn tls(config: &DatanodeConfig) -> Result<Option<Tls>, DatanodeError> {
+pub(crate) fn tls(config: &DatanodeConfig) -> Result<Option<Tls>, DatanodeError> {
     let bad = |error: &dyn std::fmt::Display| DatanodeError::Config(error.to_string());
     let files = config.security.read_for_node();
     let Some(files) = files.map_err(|error| bad(&error))? else {
@@ -313,27 +329,21 @@ async fn sync_regularly(volume: &Arc<Volume>, cluster: &Cluster, stop: &Cancella
     }
 }
 
-fn introduction(config: &DatanodeConfig, bound: SocketAddr, mut rng: StdRng) -> Introduction {
-    let host = if config.host.is_empty() {
-        host_name()
-    } else {
-        config.host.clone()
-    };
+fn introduction(config: &DatanodeConfig, port: u16, mut rng: StdRng) -> Introduction {
     let mut boot_nonce = vec![0; 16];
     rng.fill_bytes(&mut boot_nonce);
-    let address = advertised(config, &host, bound);
+    let address = advertised(config, port);
     Introduction {
         http_address: advertised_http(config, &address),
         address,
-        host,
+        host: host(config),
         rack: config.rack.clone(),
         boot_nonce,
     }
 }
 
 /// Where others reach us: as configured, with the port that was really bound in place of port 0.
-fn advertised(config: &DatanodeConfig, host: &str, bound: SocketAddr) -> String {
-    let port = bound.port();
+pub(crate) fn advertised(config: &DatanodeConfig, port: u16) -> String {
     if let Some((name, configured)) = config.advertise.rsplit_once(':') {
         return if configured == "0" {
             format!("{name}:{port}")
@@ -343,7 +353,7 @@ fn advertised(config: &DatanodeConfig, host: &str, bound: SocketAddr) -> String 
     }
     let listening = config.listen.rsplit_once(':').map_or("", |(name, _)| name);
     match listening {
-        "" | "0.0.0.0" | "[::]" => format!("{host}:{port}"),
+        "" | "0.0.0.0" | "[::]" => format!("{}:{port}", host(config)),
         name => format!("{name}:{port}"),
     }
 }
@@ -361,8 +371,11 @@ fn advertised_http(config: &DatanodeConfig, address: &str) -> String {
     format!("{host}:{port}")
 }
 
-/// The machine's name, as the kernel has it.
-fn host_name() -> String {
+/// The machine's name: as configured, or else as the kernel has it.
+fn host(config: &DatanodeConfig) -> String {
+    if !config.host.is_empty() {
+        return config.host.clone();
+    }
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     match name.trim() {
         "" => "localhost".to_owned(),

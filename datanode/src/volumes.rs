@@ -4,6 +4,9 @@
 //! `DATANODE` on each volume is a durable file with the datanode's uuid (16 bytes). It is written before the volume is
 //! used, and is the same on all volumes: a new volume takes over the others' uuid.
 
+mod roster;
+
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +16,9 @@ use rand::RngCore;
 use cairn_daemon::disk::Disk;
 use cairn_daemon::durable::{self, DurableError, Magic};
 use cairn_daemon::identity::{DataDir, DataDirError, Uuid};
+use cairn_protocol::messages::datanode::VolumeReport;
 
+use self::roster::Roster;
 use crate::chunk_store::{ChunkStore, Volume, VolumeOptions};
 use crate::error::DatanodeError;
 
@@ -27,49 +32,69 @@ const UUID_VERSION: u32 = 1;
 pub(crate) struct Volumes {
     pub(crate) uuid: Uuid,
     pub(crate) store: Arc<ChunkStore>,
+    /// The configured volumes that could not be opened, as the leader is told of them.
+    pub(crate) left_out: Vec<VolumeReport>,
+    /// The volumes may move to a cluster that was recovered from theirs.
+    adopt: bool,
     /// Held while identities are read or written down.
     dirs: Mutex<Vec<DataDir>>,
 }
 
 impl Volumes {
-    /// Opens all volumes, and makes those that are empty directories. A disk that cannot be read is left out with an
-    /// error in the log, as long as another works; anything else that is wrong refuses the start. Blocks.
+    /// Opens all volumes, and makes those that are empty directories. A disk that is absent or cannot be used is left out and
+    /// reported, as long as another works; anything else that is wrong refuses the start. Blocks.
     pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         paths: &[PathBuf],
         options: VolumeOptions,
+        adopt: bool,
         rng: &mut dyn RngCore,
     ) -> Result<Self, DatanodeError> {
-        let mut dirs = Vec::new();
+        let roster = Roster::read(&**disk, paths);
+        let (mut dirs, mut left_out) = (Vec::new(), Vec::new());
         for path in paths {
+            if let Some(reason) = roster.absence(&**disk, path) {
+                left_out.push(leave_out(path, &reason));
+                continue;
+            }
             match DataDir::open(Arc::clone(disk), path, KIND, LAYOUT, rng) {
                 Ok(dir) => dirs.push(dir),
                 Err(DataDirError::Io(error) | DataDirError::Durable(DurableError::Io(error))) => {
-                    leave_out(path, &error);
+                    left_out.push(leave_out(path, &error));
                 }
                 Err(error) => return Err(DatanodeError::Volume(error.to_string())),
             }
         }
-        common(&dirs, "cluster", |dir| dir.identity().cluster)?;
+        if !adopt {
+            common(&dirs, "cluster", |dir| dir.identity().cluster).map_err(|error| {
+                DatanodeError::WrongCluster(format!(
+                    "{error}, unless the cluster was recovered: then start with --adopt"
+                ))
+            })?;
+        }
         common(&dirs, "datanode number", |dir| dir.identity().node)?;
-        let uuid = agree_on_uuid(&**disk, &mut dirs, rng)?;
+        let uuid = agree_on_uuid(&**disk, &mut dirs, &mut left_out, rng)?;
         let mut volumes = Vec::new();
         for dir in &dirs {
             match Volume::open(Arc::clone(disk), dir.path(), options) {
                 Ok(volume) => volumes.push(Arc::new(volume)),
-                Err(error) => {
-                    tracing::error!(volume = %dir.path().display(), %error, "volume left out");
-                }
+                Err(error) => left_out.push(leave_out(dir.path(), &error)),
             }
         }
         if volumes.is_empty() {
-            return Err(DatanodeError::Volume(
-                "none of the volumes can be used".to_owned(),
-            ));
+            let causes = left_out.iter();
+            let causes = Vec::from_iter(causes.map(|it| format!("{}: {}", it.path, it.reason)));
+            return Err(DatanodeError::Volume(format!(
+                "none of the volumes can be used: {}",
+                causes.join("; ")
+            )));
         }
+        roster.record(&**disk, &Vec::from_iter(volumes.iter().map(|it| it.path())));
         Ok(Self {
             uuid,
             store: Arc::new(ChunkStore::new(volumes)),
+            left_out,
+            adopt,
             dirs: Mutex::new(dirs),
         })
     }
@@ -91,6 +116,23 @@ impl Volumes {
     /// The cluster that they belong to; `None` before the first registration.
     pub(crate) fn cluster(&self) -> Option<Uuid> {
         self.dirs().iter().find_map(|dir| dir.identity().cluster)
+    }
+
+    /// With `--adopt`, every cluster that one of them belongs to. There are several after an interrupted adoption.
+    pub(crate) fn former_clusters(&self) -> BTreeSet<Vec<u8>> {
+        let dirs = self.dirs();
+        let clusters = dirs.iter().filter_map(|dir| dir.identity().cluster);
+        let clusters = clusters.filter(|_| self.adopt);
+        clusters.map(|id| id.0.to_vec()).collect()
+    }
+
+    /// Moves all volumes to a cluster that was recovered from theirs. Does nothing without `--adopt`. Blocks.
+    pub(crate) fn adopt(&self, cluster: Uuid) -> Result<(), DatanodeError> {
+        for dir in self.dirs().iter_mut().filter(|_| self.adopt) {
+            let changed = dir.change_cluster(cluster);
+            changed.map_err(|error| DatanodeError::Volume(error.to_string()))?;
+        }
+        Ok(())
     }
 
     /// The number that the cluster gave to this datanode; `None` before the first registration.
@@ -137,14 +179,21 @@ fn common<T: PartialEq + Copy + std::fmt::Display>(
     Ok(known.map(|(value, _)| value))
 }
 
-fn leave_out(volume: &Path, error: &dyn std::fmt::Display) {
+fn leave_out(volume: &Path, error: &dyn std::fmt::Display) -> VolumeReport {
     tracing::error!(volume = %volume.display(), %error, "volume left out");
+    VolumeReport {
+        path: volume.display().to_string(),
+        failed: true,
+        reason: error.to_string(),
+        ..VolumeReport::default()
+    }
 }
 
 /// The uuid of all; those of which it cannot be read are left out.
 fn agree_on_uuid(
     disk: &dyn Disk,
     dirs: &mut Vec<DataDir>,
+    left_out: &mut Vec<VolumeReport>,
     rng: &mut dyn RngCore,
 ) -> Result<Uuid, DatanodeError> {
     let mut uuids = Vec::new();
@@ -154,7 +203,7 @@ fn agree_on_uuid(
                 dirs.push(dir);
                 uuids.push(uuid);
             }
-            Err(error) => leave_out(dir.path(), &error),
+            Err(error) => left_out.push(leave_out(dir.path(), &error)),
         }
     }
     let found: Vec<(&DataDir, Option<Uuid>)> = dirs.iter().zip(uuids).collect();

@@ -255,44 +255,7 @@ impl NamenodeConfig {
             return Err(bad("directory", "a path", "empty"));
         }
         let cluster = &self.cluster;
-        let seconds = |from, to| Duration::from_secs(from)..=Duration::from_secs(to);
-        in_range(
-            "cluster.chunk_size",
-            "1 MiB to 128 MiB",
-            (1 << 20..=128 << 20).contains(&cluster.chunk_size.bytes()),
-            cluster.chunk_size,
-        )?;
-        in_range(
-            "cluster.replication",
-            "1 to 16",
-            (1..=16).contains(&cluster.replication),
-            cluster.replication,
-        )?;
-        in_range(
-            "cluster.session_ttl",
-            "1s to 1h",
-            seconds(1, 3600).contains(&cluster.session_ttl),
-            duration::display(cluster.session_ttl),
-        )?;
-        in_range(
-            "cluster.reclaim_grace",
-            "0s to 24h",
-            seconds(0, 86_400).contains(&cluster.reclaim_grace),
-            duration::display(cluster.reclaim_grace),
-        )?;
-        in_range(
-            "cluster.datanode_dead_after",
-            "1s to 24h",
-            seconds(1, 86_400).contains(&cluster.datanode_dead_after),
-            duration::display(cluster.datanode_dead_after),
-        )?;
-        let interval = cluster.datanode_sync_interval;
-        in_range(
-            "cluster.datanode_sync_interval",
-            "100ms to 1h",
-            interval >= Duration::from_millis(100) && interval <= Duration::from_secs(3600),
-            duration::display(interval),
-        )?;
+        check_cluster_settings(&cluster.to_cluster())?;
         in_range(
             "cluster.root_mode",
             "0 to 4095 (0o7777)",
@@ -406,6 +369,49 @@ impl NamenodeConfig {
             ..StoreOptions::default()
         }
     }
+}
+
+/// Checks the replicated settings, at the founding and when they change.
+pub(crate) fn check_cluster_settings(cluster: &ClusterSettings) -> Result<(), BadSetting> {
+    let seconds = |from, to| Duration::from_secs(from)..=Duration::from_secs(to);
+    in_range(
+        "cluster.chunk_size",
+        "1 MiB to 128 MiB",
+        (1 << 20..=128 << 20).contains(&cluster.chunk_size),
+        ByteSize::new(cluster.chunk_size),
+    )?;
+    in_range(
+        "cluster.replication",
+        "1 to 16",
+        (1..=16).contains(&cluster.replication),
+        cluster.replication,
+    )?;
+    in_range(
+        "cluster.session_ttl",
+        "1s to 1h",
+        seconds(1, 3600).contains(&Duration::from_millis(cluster.session_ttl_ms)),
+        duration::display(Duration::from_millis(cluster.session_ttl_ms)),
+    )?;
+    in_range(
+        "cluster.reclaim_grace",
+        "0s to 24h",
+        seconds(0, 86_400).contains(&Duration::from_millis(cluster.reclaim_grace_ms)),
+        duration::display(Duration::from_millis(cluster.reclaim_grace_ms)),
+    )?;
+    in_range(
+        "cluster.datanode_dead_after",
+        "1s to 24h",
+        seconds(1, 86_400).contains(&Duration::from_millis(cluster.datanode_dead_after_ms)),
+        duration::display(Duration::from_millis(cluster.datanode_dead_after_ms)),
+    )?;
+    let interval = Duration::from_millis(cluster.datanode_sync_interval_ms);
+    in_range(
+        "cluster.datanode_sync_interval",
+        "100ms to 1h",
+        interval >= Duration::from_millis(100) && interval <= Duration::from_secs(3600),
+        duration::display(interval),
+    )?;
+    Ok(())
 }
 
 fn in_range(

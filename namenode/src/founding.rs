@@ -13,7 +13,7 @@ use bytes::Bytes;
 use cairn_daemon::identity::{DataDir, Uuid};
 use cairn_protocol::messages::admin::{GreetReply, GreetRequest};
 use cairn_protocol::rpc::{Hello, Peers, RpcError};
-use cairn_protocol::{ErrorCode, Method};
+use cairn_protocol::{ErrorCode, Method, level};
 use rand::RngCore;
 use rand::rngs::StdRng;
 use tokio::sync::Mutex;
@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use crate::config::FoundingSettings;
 use crate::consensus::group::Group;
 use crate::consensus::types::Member;
-use crate::namespace::command::{CommandKind, FoundCluster};
+use crate::namespace::command::{CommandKind, FoundCluster, RaiseLevel};
 use crate::service::ClusterCell;
 use crate::store::Read;
 
@@ -180,6 +180,8 @@ async fn cluster_id(group: &Group) -> anyhow::Result<[u8; 16]> {
 /// Notes in the directory which cluster it belongs to, as soon as that is known; holds the directory's lock.
 pub(crate) struct Membership {
     pub settings: FoundingSettings,
+    /// The feature level of a new cluster.
+    pub level: u32,
     pub group: Group,
     pub peers: Peers,
     pub address: String,
@@ -237,6 +239,14 @@ impl Membership {
     /// Proposes the first command of the cluster's life; true if the cluster has an id then. Whoever leads next does it if this
     /// one cannot.
     async fn name_cluster(&mut self) -> bool {
+        let is_supported =
+            self.level > level::FIRST && self.group.members_below(self.level).await.is_empty();
+        // A ready leader has applied all earlier entries. The level of a cluster that exists is the operator's to raise.
+        let cluster = self.group.state().store().snapshot().cluster_record();
+        match cluster {
+            Ok(cluster) if cluster.cluster_id.is_empty() => {}
+            other => return other.is_ok(),
+        }
         let mut cluster_id = vec![0; 16];
         self.rng.fill_bytes(&mut cluster_id);
         let mut key_secret = vec![0; 32];
@@ -250,7 +260,13 @@ impl Membership {
             root_gid: settings.root_gid,
             root_mode: settings.root_mode,
         });
-        let proposed = self.group.propose(command).await;
+        let raise = async {
+            let command = CommandKind::RaiseLevel(RaiseLevel { level: self.level });
+            if is_supported && let Err(error) = self.group.propose(command).await {
+                warn!(%error, "the new cluster stays at feature level 1");
+            }
+        };
+        let (proposed, ()) = futures::future::join(self.group.propose(command), raise).await;
         if let Err(error) = &proposed {
             warn!(%error, "giving the cluster its id failed");
         }

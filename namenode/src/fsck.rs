@@ -1,6 +1,6 @@
 //! Consistency checks in pages: the invariants over the tables, and whether every committed byte has a live replica.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation, InodeId};
 use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
@@ -33,6 +33,8 @@ pub(crate) struct Evidence {
     pub alive: BTreeSet<DatanodeId>,
     /// Replicas that are known bad, short or gone.
     pub failed: BTreeSet<Incarnation>,
+    /// Of those, the ones that their datanodes do not have, each with whether it may be on a volume that is out of service.
+    pub missing: BTreeMap<Incarnation, bool>,
     /// Damaged chunks out of which what can be read is still being moved.
     pub rescued: BTreeSet<ChunkId>,
 }
@@ -232,8 +234,17 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
         .filter(|replica| !evidence.failed.contains(&Incarnation(replica.incarnation)))
         .count();
     let asked = record.replication as usize;
+    let missing = || {
+        let replicas = record.replicas.iter();
+        replicas.map(|replica| evidence.missing.get(&Incarnation(replica.incarnation)))
+    };
     let (kind, severe, what) = match live {
-        0 if record.replicas.is_empty() => ("lost", true, "no replica is left"),
+        0 if missing().any(|on_absent_volume| on_absent_volume == Some(&true)) => (
+            "unavailable",
+            true,
+            "a datanode that held it has a volume out of service (see `dfs status`): restore that disk and restart the datanode",
+        ),
+        0 if missing().all(|found| found.is_some()) => ("lost", true, "no replica is left"),
         0 if reachable > 0 && reachable < record.replicas.len() => (
             "unavailable",
             true,
@@ -299,6 +310,7 @@ mod tests {
             let evidence = Evidence {
                 alive: BTreeSet::from([DatanodeId(1)]),
                 failed: BTreeSet::from([Incarnation(10)]),
+                missing: Default::default(),
                 rescued,
             };
             replica_problem(ChunkId(7), &record, &evidence).unwrap()

@@ -8,11 +8,14 @@
 //! service/      what the process answers: authorise, stamp, translate, call
 //! founding.rs   how a namenode comes to belong to a cluster
 //! removal.rs    how it notices that it does not any more
+//! monitor.rs    the health of the other namenodes
+//! backup.rs     backups on a local disk;  recovery.rs: a new cluster from one, or from a survivor
 //! server.rs     builds and wires all of it
 //! ```
 
 #[cfg(test)]
 mod allocations;
+pub mod backup;
 pub mod config;
 pub mod consensus;
 pub mod controllers;
@@ -20,7 +23,9 @@ mod founding;
 mod fsck;
 mod keys;
 mod metrics;
+mod monitor;
 pub mod namespace;
+pub mod recovery;
 mod removal;
 pub mod server;
 mod service;

@@ -1,5 +1,7 @@
 //! Counters of the namenode's service, by method and outcome.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use cairn_daemon::telemetry::{Label, Metrics};
 use cairn_protocol::{ErrorCode, Method};
 use prometheus_client::metrics::counter::Counter;
@@ -9,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 pub(crate) struct ServiceMetrics {
     requests: Family<Label, Counter>,
     failures: Family<Label, Counter>,
+    client_requests: AtomicU64,
 }
 
 impl ServiceMetrics {
@@ -16,12 +19,22 @@ impl ServiceMetrics {
         Self {
             requests: metrics.counters("requests", "", "requests answered, by method"),
             failures: metrics.counters("failures", "", "requests that failed, by error"),
+            client_requests: AtomicU64::new(0),
         }
+    }
+
+    /// Queries and mutations since the start.
+    pub fn client_requests(&self) -> u64 {
+        self.client_requests.load(Ordering::Relaxed)
     }
 
     /// Counts one answer.
     pub fn answered(&self, method: u16, failure: Option<ErrorCode>) {
-        let name = Method::from_number(method).map_or("unknown", Method::name);
+        let method = Method::from_number(method);
+        if matches!(method, Some(Method::Query | Method::Mutate)) {
+            self.client_requests.fetch_add(1, Ordering::Relaxed);
+        }
+        let name = method.map_or("unknown", Method::name);
         self.requests
             .get_or_create(&[("method", name.to_owned())])
             .inc();

@@ -1,5 +1,6 @@
 //! Builds a namenode and wires its parts: the only place that knows all of them.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,10 +10,13 @@ use cairn_daemon::disk::{Disk, RealDisk};
 use cairn_daemon::identity::{DataDir, Uuid};
 use cairn_daemon::telemetry::Metrics;
 use cairn_daemon::{Clock, Tasks, blocking};
+use cairn_protocol::level;
+use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::net::{self, Role, TcpListener, Tls};
 use cairn_protocol::rpc::{self, ConnectionOptions, Hello, Peers, RpcError, ServerOptions};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
+use tokio::sync::watch;
 use tracing::info;
 
 use crate::config::NamenodeConfig;
@@ -22,11 +26,14 @@ use crate::consensus::room::RoomOptions;
 use crate::consensus::state::State;
 use crate::controllers::{ControllerOptions, Controllers};
 use crate::founding::{Founder, Membership};
+use crate::monitor::Monitor;
+use crate::recovery::UNFINISHED_NAME;
 use crate::removal::{Removal, Removed};
-use crate::service::{ClusterCell, NamenodeService, Parts};
+use crate::service::{ClusterCell, Exports, NamenodeService, Parts};
 
 /// Layout of a namenode's directory.
-const LAYOUT: u32 = 1;
+pub(crate) const LAYOUT: u32 = 1;
+pub(crate) const KIND: &str = "namenode";
 
 /// What a namenode takes from the world. The simulator gives other ones.
 pub struct Doors {
@@ -47,6 +54,8 @@ pub struct Doors {
     /// A socket that listens already, instead of binding `config.listen`: for tests that must know the ports of all members before any
     /// of them starts.
     pub listener: Option<TcpListener>,
+    /// The feature level of a cluster that this namenode founds.
+    pub founding_level: u32,
 }
 
 impl Doors {
@@ -67,6 +76,7 @@ impl Doors {
             log,
             controllers: ControllerOptions::default(),
             listener: None,
+            founding_level: level::SUPPORTED,
         }
     }
 }
@@ -80,6 +90,7 @@ pub struct Namenode {
     founder: Founder,
     metrics: Metrics,
     tls: Option<Tls>,
+    certificates: watch::Sender<Option<CertificateExpiry>>,
 }
 
 impl Namenode {
@@ -103,7 +114,9 @@ impl Namenode {
                 .await
                 .with_context(|| format!("listen on {}", config.listen))?,
         };
-        let address = advertised(&config, &listener)?;
+        let bound = listener.local_addr();
+        let bound = bound.context("address of the listening socket")?;
+        let address = advertised(&config, Some(bound))?;
         let cluster = ClusterCell::default();
         if let Some(Uuid(cluster_id)) = directory.identity().cluster {
             cluster.set(cluster_id);
@@ -156,13 +169,21 @@ impl Namenode {
             address.clone(),
         );
         let removed = Removed::default();
+        let (monitor, exports) = (Monitor::default(), Exports::default());
+        tasks.component("monitor", |stop| {
+            monitor.clone().run(group.clone(), address.clone(), stop)
+        });
+        tasks.component("backup-exports", |stop| exports.clone().expire(stop));
+        let certificates = watch::Sender::new(None);
         let service = NamenodeService::new(
             Parts {
                 group: group.clone(),
                 controllers,
                 clock: doors.clock.clone(),
-                peers: peers.clone(),
                 address: address.clone(),
+                monitor,
+                exports,
+                certificates: certificates.subscribe(),
                 founder: founder.clone(),
                 removed: removed.clone(),
                 metrics: metrics.clone(),
@@ -191,6 +212,7 @@ impl Namenode {
         tasks.component("removal", |stop| removal.run(stop));
         let membership = Membership {
             settings: config.cluster,
+            level: doors.founding_level,
             group: group.clone(),
             peers,
             address: address.clone(),
@@ -207,6 +229,7 @@ impl Namenode {
             founder,
             metrics,
             tls,
+            certificates,
         })
     }
 
@@ -236,6 +259,11 @@ impl Namenode {
         self.tls.as_ref()
     }
 
+    /// Where the owner of the certificate files reports when they expire.
+    pub fn certificates(&self) -> &watch::Sender<Option<CertificateExpiry>> {
+        &self.certificates
+    }
+
     /// Its counters.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
@@ -258,23 +286,36 @@ async fn open_directory(
     let (disk, path) = (doors.disk.clone(), config.directory.clone());
     let mut rng = StdRng::seed_from_u64(rng.next_u64());
     blocking(move || {
-        let mut directory = DataDir::open(disk, &path, "namenode", LAYOUT, &mut rng)?;
+        let mut directory = DataDir::open(disk, &path, KIND, LAYOUT, &mut rng)?;
+        if directory.disk().exists(&path.join(UNFINISHED_NAME))? {
+            bail!(
+                "`dfs namenode recover` did not finish here: empty the directory, and run it again"
+            );
+        }
         if directory.identity().node.is_none() {
-            // Random, so that a namenode whose directory was lost never votes under its old id. 53 bits survive JSON.
-            directory.join_node(rng.random_range(1..1 << 53))?;
+            directory.join_node(random_id(&mut rng))?;
         }
         Ok(directory)
     })
     .await
 }
 
-fn advertised(config: &NamenodeConfig, listener: &TcpListener) -> anyhow::Result<String> {
+/// Random, so that a namenode whose directory was lost never votes under its old id. 53 bits survive JSON.
+pub(crate) fn random_id(rng: &mut impl Rng) -> u64 {
+    rng.random_range(1..1 << 53)
+}
+
+/// Where others reach this namenode. `bound` is the address of its socket, if it listens already.
+pub(crate) fn advertised(
+    config: &NamenodeConfig,
+    bound: Option<SocketAddr>,
+) -> anyhow::Result<String> {
     if let Some(address) = &config.advertise {
         return Ok(address.clone());
     }
-    let bound = listener
-        .local_addr()
-        .context("address of the listening socket")?;
+    let Some(bound) = bound.or_else(|| config.listen.parse().ok()) else {
+        return Ok(config.listen.clone());
+    };
     if bound.ip().is_unspecified() && config.namenodes.len() > 1 {
         bail!(
             "advertise: needed when a namenode of several listens on {}",

@@ -6,6 +6,7 @@ pub mod error;
 pub mod frame;
 pub mod ids;
 pub mod inode_handle;
+pub mod level;
 pub mod limits;
 pub mod messages;
 pub mod method;

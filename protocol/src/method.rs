@@ -88,6 +88,10 @@ methods! {
     Metrics = 76;
     /// Founds a cluster with the namenode that is asked and those that its settings name.
     FoundCluster = 77;
+    /// Raises the cluster's feature level.
+    RaiseLevel = 78;
+    /// Changes some of the cluster's settings.
+    SetSettings = 79;
     /// A token for a user.
     IssueToken = 80;
     /// One page of tokens.
@@ -96,9 +100,19 @@ methods! {
     ChangeToken = 82;
     /// As whom the cluster sees the caller.
     WhoAmI = 83;
+    /// Pauses or resumes deletion, repair and balancing.
+    SetPaused = 84;
+    /// Makes a recovered cluster writable.
+    EndRecovery = 85;
+    /// Commits a backup hold and takes a checkpoint of the metadata.
+    BeginBackup = 86;
+    /// Reads a piece of that checkpoint.
+    ReadBackup = 87;
+    /// Completes a backup, or releases its hold.
+    EndBackup = 88;
 
     // Namenode to namenode.
-    /// Identity of a member before the group exists.
+    /// Identity and health of a namenode.
     Greet = 90;
     /// openraft append entries (postcard body).
     RaftAppend = 91;

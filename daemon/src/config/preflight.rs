@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 
 use crate::disk::RealDisk;
-use crate::identity::{DataDirError, Identity};
+use crate::identity::{DataDirError, Identity, expect_empty};
 
 /// The packages' data directory. systemd creates it when the service first starts.
 const STATE_DIRECTORY: &str = "/var/lib/cairn";
@@ -32,6 +32,7 @@ pub fn directory(path: &Path, kind: &'static str) -> Result<(), DataDirError> {
             found: identity.kind,
             expected: kind,
         }),
+        None if path.exists() => expect_empty(&RealDisk, path),
         _ => Ok(()),
     }
 }

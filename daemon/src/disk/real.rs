@@ -16,6 +16,7 @@ use std::sync::Arc;
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 
 use super::context;
+use super::mounts::{self, Mount};
 use super::{Caching, DIRECT_ALIGNMENT, Disk, DiskEntry, DiskFile, DiskLock, OpenMode, Space};
 
 /// The process's file system.
@@ -173,6 +174,10 @@ impl Disk for RealDisk {
             available_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
             filesystem: filesystem(path, stat.f_fsid),
         })
+    }
+
+    fn mount_of(&self, path: &Path) -> Mount {
+        mounts::mount_of(path)
     }
 }
 

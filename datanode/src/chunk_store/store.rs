@@ -10,7 +10,7 @@ use cairn_protocol::ids::{ChunkId, Epoch, Incarnation};
 use super::error::StoreError;
 use super::replica::Appender;
 use super::scrub::VerifyStep;
-use super::volume::{Volume, VolumeStatus};
+use super::volume::{Entry, Volume, VolumeStatus};
 use super::{BlockChecksum, ReadRange, ReplicaInfo, ReplicaState, SealOutcome};
 
 /// What an open replica is expected to grow by, when room for new ones is compared.
@@ -256,6 +256,17 @@ impl ChunkStore {
         let mut all: Vec<ReplicaInfo> = self.working().flat_map(|volume| volume.list()).collect();
         all.sort_unstable_by_key(|info| info.chunk);
         all
+    }
+
+    /// The highest chunk with a replica that is not damaged; 0 without one.
+    pub fn highest_chunk(&self) -> ChunkId {
+        let highest = self.working().filter_map(|volume| {
+            let table = volume.read_table();
+            let mut entries = table.iter().rev();
+            let found = entries.find(|(_, entry)| !matches!(entry, Entry::Damaged(_)));
+            found.map(|(chunk, _)| *chunk)
+        });
+        highest.max().unwrap_or_default()
     }
 
     /// The state of all volumes, as of the last look at their free space. Does not ask the disks.

@@ -45,16 +45,23 @@ pub(crate) struct Commands {
     copies: Copies,
     turns: Turns,
     disk_timeout: Duration,
+    boot_nonce: Vec<u8>,
 }
 
 impl Commands {
     /// No order waits for a disk for longer than `disk_timeout`.
-    pub(crate) fn new(transfer: Transfer, copies: Copies, disk_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        transfer: Transfer,
+        copies: Copies,
+        disk_timeout: Duration,
+        boot_nonce: Vec<u8>,
+    ) -> Self {
         Self {
             transfer,
             copies,
             turns: Turns::default(),
             disk_timeout,
+            boot_nonce,
         }
     }
 
@@ -76,7 +83,10 @@ impl Commands {
                 .collect()
                 .await;
         let results = results.into_iter().collect::<Result<_, _>>()?;
-        Ok(InstructReply { results })
+        Ok(InstructReply {
+            results,
+            boot_nonce: self.boot_nonce.clone(),
+        })
     }
 
     async fn one(&self, term: u64, instruction: Instruction) -> Result<InstructResult, Failure> {

@@ -16,13 +16,14 @@ use tokio_util::sync::CancellationToken;
 use cairn_daemon::blocking;
 use cairn_daemon::identity::Uuid;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
+use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{
     ClusterDirections, HeartbeatReply, HeartbeatRequest, RegisterDatanodeReply,
-    RegisterDatanodeRequest,
+    RegisterDatanodeRequest, VolumeReport,
 };
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
-use cairn_protocol::{ErrorCode, Failure, Method};
+use cairn_protocol::{ErrorCode, Failure, Method, level};
 
 use super::Leader;
 use super::replicas::report_replicas;
@@ -67,6 +68,7 @@ pub(crate) struct Reporter {
     pub(crate) known_failed: BTreeSet<PathBuf>,
     /// Tells who waits for it that this datanode is registered.
     pub(crate) registered: Arc<watch::Sender<Option<DatanodeId>>>,
+    pub(crate) certificates: watch::Receiver<Option<CertificateExpiry>>,
 }
 
 /// Why the heartbeat stops.
@@ -118,11 +120,9 @@ impl Reporter {
 
     /// One attempt. The outer error ends the daemon.
     async fn register(&mut self) -> Result<Result<Identity, Failure>, DatanodeError> {
-        let volumes = self
-            .transfer
-            .replicas
-            .volume_reports(self.known_failed.clone())
-            .await;
+        let volumes = self.volume_reports().await;
+        let store = Arc::clone(&self.volumes.store);
+        let highest_chunk = blocking(move || store.highest_chunk()).await;
         let Introduction {
             address,
             http_address,
@@ -146,6 +146,9 @@ impl Reporter {
             volumes,
             http_address,
             datanode: self.volumes.node().unwrap_or(0),
+            level: level::SUPPORTED,
+            highest_chunk: highest_chunk.0,
+            former_clusters: Vec::from_iter(self.volumes.former_clusters()),
         };
         let reply: Result<RegisterDatanodeReply, RpcError> =
             self.leader.call(Method::RegisterDatanode, &request).await;
@@ -162,6 +165,9 @@ impl Reporter {
                     refusal: error.failure.message,
                 });
             }
+            Err(error) if error.code() == ErrorCode::AlreadyExists => {
+                return Err(DatanodeError::Duplicate(error.failure.message));
+            }
             Err(error) => return Ok(Err(error.failure)),
         };
         let Ok(cluster) = <[u8; 16]>::try_from(reply.cluster_id.as_slice()) else {
@@ -174,7 +180,7 @@ impl Reporter {
             cluster,
             datanode: DatanodeId(reply.datanode),
         };
-        self.join(identity).await?;
+        self.join(identity, reply.adopted).await?;
         Ok(self
             .learn(identity, &reply.directions, false)
             .await
@@ -188,14 +194,28 @@ impl Reporter {
             .map_or_else(|| "no cluster".to_owned(), |id| format!("cluster {id}"));
         format!(
             "the volumes of this datanode belong to {ours}, the namenodes say: {theirs}; \
-             check `namenodes`, or give it empty volumes"
+             check `namenodes`, start it with --adopt if the cluster was recovered, or give it empty volumes"
         )
     }
 
     /// Writes down whose we are before anybody can give us data to keep.
-    async fn join(&mut self, identity: Identity) -> Result<(), DatanodeError> {
-        let volumes = Arc::clone(&self.volumes);
-        blocking(move || volumes.join(Uuid(identity.cluster), identity.datanode.0)).await
+    async fn join(&mut self, identity: Identity, adopted: bool) -> Result<(), DatanodeError> {
+        let (volumes, cluster) = (Arc::clone(&self.volumes), Uuid(identity.cluster));
+        blocking(move || {
+            if adopted {
+                volumes.adopt(cluster)?;
+                tracing::info!(%cluster, "the volumes now belong to the recovered cluster");
+            }
+            volumes.join(cluster, identity.datanode.0)
+        })
+        .await
+    }
+
+    async fn volume_reports(&self) -> Vec<VolumeReport> {
+        let replicas = &self.transfer.replicas;
+        let mut reports = replicas.volume_reports(self.known_failed.clone()).await;
+        reports.extend_from_slice(&self.volumes.left_out);
+        reports
     }
 
     /// Takes in what the leader says, and does what it asks. Reports all replicas if it asks for that, or if `report`.
@@ -264,7 +284,7 @@ impl Reporter {
 
     async fn heartbeat(&mut self, identity: Identity) -> Result<(), Failure> {
         let replicas = &self.transfer.replicas;
-        let volumes = replicas.volume_reports(self.known_failed.clone()).await;
+        let volumes = self.volume_reports().await;
         let taken = replicas.changes().take(CHANGED_MAX);
         let failed: BTreeSet<PathBuf> = volumes
             .iter()
@@ -283,6 +303,8 @@ impl Reporter {
             failed_sources: taken.sources.iter().map(failed_source).collect(),
             write_streams: self.transfer.budget.stream_count() as u32,
             reads: self.transfer.reads.count() as u32,
+            certificates: *self.certificates.borrow(),
+            traffic: Some(self.transfer.metrics.traffic()),
         };
         let reply: Result<HeartbeatReply, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;

@@ -80,6 +80,7 @@ impl Namenode {
             datanode,
             cluster_id,
             directions,
+            adopted: false,
         }))
     }
 

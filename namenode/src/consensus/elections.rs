@@ -7,6 +7,7 @@
 //! Safety does not depend on any of this, and no leader with a quorum is disturbed: a member first asks whether it would be elected (Ongaro,
 //! "Consensus: Bridging Theory and Practice", 2014, §9.6), which nobody grants who hears a leader or has more of the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::group::{GroupOptions, RaftHandle};
+use super::health::Health;
 use super::types::{NodeId, Term};
 
 /// When a member that has just started stands for election, each time a little later (below [`STAGGER`]): if all have started, none
@@ -34,6 +36,7 @@ pub(super) struct Elections {
     pub(super) options: GroupOptions,
     /// When a leader was heard last. Looked at, never waited for: it changes with every entry.
     pub(super) heard: watch::Receiver<Instant>,
+    pub(super) health: Arc<Health>,
 }
 
 impl Elections {
@@ -77,6 +80,9 @@ impl Elections {
     }
 
     async fn stand(&self) -> anyhow::Result<()> {
+        if !self.health.is_fit() {
+            return Ok(());
+        }
         let asked = self.raft.trigger().elect(true).await;
         asked.context("raft stopped")
     }

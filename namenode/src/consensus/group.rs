@@ -1,15 +1,19 @@
 //! The group of namenodes as the rest of this process sees it: propose, read, watch leadership, change members.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_daemon::Tasks;
 use cairn_daemon::clock::Clock;
-use cairn_protocol::messages::admin::{RaftAnswer, ReadIndexReply, ReadIndexRequest};
+use cairn_daemon::{Tasks, blocking};
+use cairn_protocol::messages::admin::{
+    GreetReply, GreetRequest, RaftAnswer, ReadIndexReply, ReadIndexRequest,
+};
 use cairn_protocol::rpc::{Peer, Peers, Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, Method};
+use cairn_protocol::{ErrorCode, Method, level};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use openraft::{Raft, SnapshotPolicy};
@@ -20,27 +24,33 @@ use tracing::info;
 
 use super::clock::ClusterClock;
 use super::elections::Elections;
-use super::flusher;
-use super::incoming;
+use super::health::Health;
 use super::lag::Lag;
 use super::lease::LeaseGuard;
 use super::log_store::LogStore;
-use super::network::{self, Ballot, Network};
+use super::network::{self, Addresses, Ballot, Network};
 use super::proposer::{Proposed, Proposer, ProposerHandle};
 use super::reader::{Reader, ReaderHandle};
 use super::room::{Room, RoomOptions};
-use super::snapshot::{Piece, Receiver};
+use super::snapshot::{self, Piece, Receiver};
 use super::state::State;
 use super::state_machine::StateMachine;
 use super::types::{Member, NodeId, TypeConfig, Vote};
-use crate::namespace::command::Command;
+use super::{flusher, incoming, scrubber};
+use crate::namespace::command::{Command, CommandKind};
+use crate::namespace::require_level;
+use crate::store::Read;
 
 mod members;
+mod transfer;
+mod watchdog;
 
 pub(super) type RaftHandle = Raft<TypeConfig, StateMachine>;
 
 /// A read waits this long for its quorum and for apply at most.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Includes connecting, over a slow link too.
+const GREET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How the group behaves. The defaults suit a data centre; all members use the same ones.
 #[derive(Clone, Debug)]
@@ -77,13 +87,19 @@ impl GroupOptions {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let config = openraft::Config {
             cluster_name: "cairn".to_owned(),
-            heartbeat_interval: millis(self.heartbeat_interval),
+            // The library drops the reply to a heartbeat after this time, so it gets the longest one that it accepts.
+            // `send_heartbeats` keeps the configured pace.
+            heartbeat_interval: millis(self.election_timeout_min).saturating_sub(1),
             election_timeout_min: millis(self.election_timeout_min),
             election_timeout_max: millis(self.election_timeout_max),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),
             max_in_snapshot_log_to_keep: self.entries_kept,
             install_snapshot_timeout: 60_000,
             enable_pre_vote: Some(true),
+            // A leader without a quorum falls silent for a while, so that the followers it still reaches may vote for another.
+            quorum_loss_probe_interval: Some(millis(self.election_timeout_max * 2)),
+            // A follower that was restored from an older copy gets the missing entries again, or a snapshot.
+            allow_log_reversion: Some(true),
             // A restarted leader that goes on in its old term has not applied what it had committed, has forgotten what it
             // ordered, and would take the old entries of that term for its own: it must be elected again, to a new term.
             enable_leader_restore: Some(false),
@@ -117,6 +133,8 @@ pub struct MemberStatus {
     pub matched_index: Option<u64>,
     /// Less than the reserve is free on its disk, as it said last; false on followers, but for themselves.
     pub disk_low: bool,
+    /// Its log lacks entries from before [`Group::lag_mark`]; false on followers.
+    pub lagging: bool,
 }
 
 /// This member's part in the group. Cheap to clone.
@@ -135,6 +153,12 @@ pub struct Group {
     /// When a leader was heard last, or this process began.
     heard: Arc<watch::Sender<Instant>>,
     lease: LeaseGuard,
+    health: Arc<Health>,
+    addresses: Addresses,
+    /// Set by the watchdog.
+    lag_mark: Arc<AtomicU64>,
+    /// Held from the check of a change of voters until it is committed.
+    changing: Arc<Mutex<()>>,
 }
 
 /// What a member is made of.
@@ -175,31 +199,45 @@ impl Group {
             heard: heard.subscribe(),
         };
         let lag = Lag::new(&options);
-        let network = Network::new(id, peers.clone(), room.clone(), lease.clone(), lag);
+        let (health, addresses) = (Arc::new(Health::default()), Addresses::default());
+        let network = Network {
+            own_id: id,
+            peers: peers.clone(),
+            addresses: addresses.clone(),
+            room: room.clone(),
+            health: health.clone(),
+            lease: lease.clone(),
+            lag,
+        };
+        let opened = state.clone();
+        blocking(move || snapshot::discard_stale(&opened)).await?;
         let machine = StateMachine::new(state.clone());
         let raft = Raft::new(id, config, network, log, machine).await?;
         let clock = ClusterClock::new(clock);
         let (proposer, handle) = Proposer::new(raft.clone(), clock.clone(), room.clone());
         let (reader, reader_handle) = Reader::new(raft.clone(), options.read_lease);
         tasks.component("state-flusher", |stop| flusher::run(state.clone(), stop));
+        tasks.component("state-scrubber", |stop| scrubber::run(state.clone(), stop));
         tasks.component("proposer", |stop| proposer.run(stop));
         tasks.component("reader", |stop| reader.run(stop));
         let (watched, members) = (room.clone(), raft.clone());
         tasks.component("room", |stop| {
             watched.watch(room_options, move || other_voters(id, &members), stop)
         });
+        let heartbeat_interval = options.heartbeat_interval;
         let elections = Elections {
             id,
             raft: raft.clone(),
             options,
             heard: heard.subscribe(),
+            health: health.clone(),
         };
         tasks.component("elections", |stop| elections.run(stop));
         let (sender, leadership) = watch::channel(Leadership::default());
         tasks.component("leadership", |stop| {
             watch_leadership(id, raft.clone(), sender, stop)
         });
-        Ok(Self {
+        let group = Self {
             id,
             raft,
             state,
@@ -212,7 +250,73 @@ impl Group {
             room,
             heard,
             lease,
-        })
+            health,
+            addresses,
+            lag_mark: Arc::default(),
+            changing: Arc::default(),
+        };
+        let watched = group.clone();
+        tasks.component("watchdog", |stop| async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => Ok(()),
+                never = watched.send_heartbeats(heartbeat_interval) => match never {},
+                never = watched.complete_changes() => match never {},
+                ended = watched.watch_health() => ended,
+            }
+        });
+        Ok(group)
+    }
+
+    /// Cancel-safe.
+    async fn send_heartbeats(&self, interval: Duration) -> Infallible {
+        loop {
+            tokio::time::sleep(interval).await;
+            let leads = self.leadership.borrow().leader == Some(self.id);
+            if leads {
+                // It fails only if the library has stopped, which `watch_leadership` reports.
+                let _ = self.raft.trigger().heartbeat().await;
+            }
+        }
+    }
+
+    /// What is wrong with this member.
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// The entry that this leader had applied several seconds ago. A member that has not reached it is lagging. 0 on followers.
+    pub fn lag_mark(&self) -> u64 {
+        self.lag_mark.load(Ordering::Relaxed)
+    }
+
+    /// Asks the namenode at `address` for its identity and health. `own_address` may be empty. Cancel-safe.
+    pub async fn greet(&self, address: &str, own_address: &str) -> Result<GreetReply, RpcError> {
+        let request = GreetRequest {
+            namenode: self.id,
+            address: own_address.to_owned(),
+        };
+        let method = Method::Greet.into();
+        let call = self
+            .peers
+            .call_typed(address, method, &request, Bytes::new(), GREET_TIMEOUT);
+        Ok(call.await?.0)
+    }
+
+    /// The members that do not confirm right now that they support the feature level, each with the reason.
+    pub async fn members_below(&self, needed: u32) -> Vec<String> {
+        let check = |member: MemberStatus| async move {
+            let reason = match self.greet(&member.address, "").await {
+                Ok(reply) if reply.namenode != member.id => "does not respond",
+                Ok(reply) if level::reported(reply.level) < needed => "runs older software",
+                Ok(_) => return None,
+                Err(_) => "does not respond",
+            };
+            Some(format!("namenode {} {reason}", member.address))
+        };
+        let others = self.members().into_iter().filter(|it| it.id != self.id);
+        let reasons = futures::future::join_all(others.map(check)).await;
+        reasons.into_iter().flatten().collect()
     }
 
     /// This member's id.
@@ -282,7 +386,15 @@ impl Group {
     /// Proposes a command; answers when it is applied here. Dropping the future does not take the command back.
     pub async fn propose(&self, command: impl Into<Command>) -> Result<Proposed, RpcError> {
         self.require_leader()?;
-        self.proposer.propose(command.into()).await
+        let command = command.into();
+        let needed = command.kind.as_ref().map_or(0, CommandKind::level);
+        if needed > level::FIRST {
+            let cluster = self.state.store().snapshot().cluster_record();
+            let cluster =
+                cluster.map_err(|error| RpcError::new(error.code(), error.to_string()))?;
+            require_level(&cluster, needed)?;
+        }
+        self.proposer.propose(command).await
     }
 
     /// Waits until this member has applied everything that was acknowledged before the call, anywhere. Cancel-safe.
@@ -381,6 +493,9 @@ impl Group {
             Method::RaftTransfer => {
                 let transfer: TransferLeaderRequest<TypeConfig> =
                     incoming::decode_message(from, &request.payload)?;
+                if *transfer.to_node_id() == self.id && !self.health.is_fit() {
+                    return Err(fatal(&"this namenode is unfit to lead"));
+                }
                 let reply = self.raft.handle_transfer_leader(transfer).await;
                 network::encode_body(&reply.map_err(|error| fatal(&error))?)?
             }

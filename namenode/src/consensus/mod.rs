@@ -3,6 +3,7 @@
 //! `log_store` keeps the log, `state` and `state_machine` the replicated state, `snapshot` carries it to members that lag,
 //! `network` carries everything else between members, and `incoming` checks it where it arrives;
 //! `elections` decides when this member stands, `lease` when it must not, `clock` what entries are stamped with.
+//! `scrubber` and `health` find out whether this member is sound, and `offline` rebuilds a group for recovery.
 //! [`group::Group`] is what the rest of the namenode sees: propose a command,
 //! wait for a linearizable read, watch leadership, change members.
 
@@ -11,14 +12,17 @@ mod elections;
 pub mod feed;
 mod flusher;
 pub mod group;
+pub mod health;
 mod incoming;
 mod lag;
 mod lease;
 pub mod log_store;
 mod network;
+pub(crate) mod offline;
 mod proposer;
 mod reader;
 pub mod room;
+mod scrubber;
 mod snapshot;
 pub mod state;
 pub(crate) mod state_machine;
@@ -26,3 +30,4 @@ pub mod types;
 
 pub(crate) use lease::CLOCK_DRIFT_MAX;
 pub(crate) use proposer::Proposed;
+pub(crate) use snapshot::{export, is_plain_name};

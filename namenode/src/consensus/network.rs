@@ -4,9 +4,10 @@
 //! frame's payload, because a batch of entries may be larger than a header. Every envelope names sender and receiver, so
 //! that a process that took over an address never answers for its predecessor.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize as SerializeDerive};
 
+use super::health::Health;
 use super::lag::Lag;
 use super::lease::LeaseGuard;
 use super::room::Room;
@@ -36,6 +38,10 @@ pub(super) const ENCODING: u32 = 1;
 /// Requests take at least this long to be given up: an idle machine may be slow to wake up, and a lost
 /// connection is noticed at once anyway.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// Entries also wait for the follower's disk.
+const ENTRIES_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Each byte of a request extends its timeout by this much, which suits links down to 4 Mbit/s.
+const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(2);
 
 /// A vote and its kind: both travel as `RaftVote`.
 #[derive(SerializeDerive, Deserialize)]
@@ -46,45 +52,47 @@ pub(super) struct Ballot {
     pub request: VoteRequest<TypeConfig>,
 }
 
+/// Where the members are. The library keeps its links when an address changes, so a link looks the address up for each request.
+#[derive(Clone, Default)]
+pub(super) struct Addresses(Arc<Mutex<BTreeMap<NodeId, Arc<str>>>>);
+
+impl Addresses {
+    pub(super) fn set(&self, member: NodeId, address: &str) {
+        let mut addresses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        addresses.insert(member, Arc::from(address));
+    }
+
+    fn of(&self, member: NodeId) -> Arc<str> {
+        let addresses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        addresses.get(&member).cloned().unwrap_or_default()
+    }
+}
+
 /// Makes the connections of one member to the others.
 #[derive(Clone)]
 pub struct Network {
-    own_id: NodeId,
-    peers: Peers,
-    room: Arc<Room>,
-    lease: LeaseGuard,
-    lag: Lag,
-}
-
-impl Network {
-    /// `peers` is shared with everything else that this namenode sends to other namenodes.
-    pub(super) fn new(
-        own_id: NodeId,
-        peers: Peers,
-        room: Arc<Room>,
-        lease: LeaseGuard,
-        lag: Lag,
-    ) -> Self {
-        Self {
-            own_id,
-            peers,
-            room,
-            lease,
-            lag,
-        }
-    }
+    pub(super) own_id: NodeId,
+    /// Shared with everything else that this namenode sends to other namenodes.
+    pub(super) peers: Peers,
+    pub(super) addresses: Addresses,
+    pub(super) room: Arc<Room>,
+    pub(super) health: Arc<Health>,
+    pub(super) lease: LeaseGuard,
+    pub(super) lag: Lag,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: NodeId, node: &Member) -> Link {
+        self.addresses.set(target, &node.address);
         Link {
             own_id: self.own_id,
             target,
-            address: Arc::from(node.address.as_str()),
+            addresses: self.addresses.clone(),
             peers: self.peers.clone(),
             room: self.room.clone(),
+            health: self.health.clone(),
             lease: self.lease.clone(),
             lag: self.lag.clone(),
         }
@@ -96,9 +104,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub struct Link {
     own_id: NodeId,
     target: NodeId,
-    address: Arc<str>,
+    addresses: Addresses,
     peers: Peers,
     room: Arc<Room>,
+    pub(super) health: Arc<Health>,
     lease: LeaseGuard,
     lag: Lag,
 }
@@ -123,12 +132,13 @@ impl Link {
     ) -> Result<Rep, RPCError<TypeConfig>> {
         let body = postcard::to_stdvec(request)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        let timeout = timeout.max(TIMEOUT_MIN);
+        let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
+        let timeout = timeout.max(TIMEOUT_MIN) + TIMEOUT_PER_BYTE * bytes;
         let envelope = self.envelope(Vec::new());
         let reply = self
             .peers
             .call(
-                &self.address,
+                &self.addresses.of(self.target),
                 method.into(),
                 &envelope,
                 Bytes::from(body),
@@ -160,7 +170,7 @@ impl Link {
         let reply = self
             .peers
             .call(
-                &self.address,
+                &self.addresses.of(self.target),
                 Method::RaftSnapshot.into(),
                 &envelope,
                 data,
@@ -194,7 +204,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let text = "the member does not catch up: the log is no longer kept for it";
             return Err(rpc_error(RpcError::new(ErrorCode::TimedOut, text)));
         }
-        self.call(Method::RaftAppend, &rpc, option.hard_ttl()).await
+        let mut timeout = option.hard_ttl();
+        if !rpc.entries.is_empty() {
+            timeout = timeout.max(ENTRIES_TIMEOUT_MIN);
+        }
+        self.call(Method::RaftAppend, &rpc, timeout).await
     }
 
     async fn vote(

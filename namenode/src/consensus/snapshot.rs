@@ -5,6 +5,7 @@
 //! ```text
 //! snapshots/<index>/            a finished checkpoint; built under snapshots/building first
 //! snapshots/incoming/           what arrives from a leader, piece by piece
+//! snapshots/export/             a checkpoint for a backup, until its files are open
 //! snapshots/retired/            an older checkpoint on its way out
 //! ```
 //!
@@ -17,6 +18,8 @@
 //! A crash in between leaves the old state, or the new one with an old log; start-up cuts the log and makes a checkpoint if there
 //! is none. So older ones go before the switch: one that is older than the log's beginning would help nobody, and would be sent.
 
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,6 +46,8 @@ use crate::store::Store;
 const PIECE_BYTES: usize = 1 << 20;
 /// One piece is written and synced by the receiver within this time, or the sender starts over.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The last piece also waits while the receiver verifies the snapshot, at this rate at least.
+const VERIFY_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Longest file name of a checkpoint.
 const NAME_BYTES_MAX: usize = 64;
 /// Builds in a row that give way to sends. Each lets the log grow by `snapshot_every_entries`: a member that is dead or
@@ -192,10 +197,35 @@ fn remove_older(disk: &dyn Disk, root: &Path, index: u64) -> io::Result<()> {
 pub(super) fn prepare(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let root = directory.join("snapshots");
     disk.create_dir_all(&root)?;
-    for unfinished in ["building", "incoming", "retired"] {
+    for unfinished in ["building", "export", "incoming", "retired"] {
         remove_if_there(&root.join(unfinished))?;
     }
     Ok(())
+}
+
+/// Removes the checkpoints that the state has reached, before the library starts. It may purge the log beyond them, and would then
+/// send a useless snapshot again and again. It builds a new one if it needs one. Blocks.
+pub(super) fn discard_stale(state: &State) -> io::Result<()> {
+    let _turn = state.snapshots_turn();
+    let next_index = state.applied_log_id().map_or(0, |it| it.index + 1);
+    let root = state.directory().join("snapshots");
+    remove_older(state.disk(), &root, next_index)
+}
+
+/// The files of a new checkpoint, by name. They are unlinked, so closing them frees their space. Blocks.
+pub fn export(state: &State) -> io::Result<BTreeMap<String, File>> {
+    let _turn = state.snapshots_turn();
+    let directory = state.directory().join("snapshots").join("export");
+    remove_if_there(&directory)?;
+    let store = state.store();
+    store.checkpoint(&directory).map_err(io::Error::other)?;
+    let mut files = BTreeMap::new();
+    for (name, _) in list_files(&directory)? {
+        let file = File::open(directory.join(&name))?;
+        files.insert(name, file);
+    }
+    remove_if_there(&directory)?;
+    Ok(files)
 }
 
 /// Streams a snapshot to a member. One piece is in flight at a time: a lagging member must not take the disk and network
@@ -206,6 +236,8 @@ pub(super) async fn send(
     snapshot: &Snapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
     let files = list_files(&snapshot.snapshot.directory).map_err(network::storage_error)?;
+    let total_bytes: u64 = files.iter().map(|(_, len)| len).sum();
+    let verification = Duration::from_secs(total_bytes / VERIFY_BYTES_PER_SECOND);
     let mut sequence = 0;
     let mut reply = Bytes::new();
     for (number, (name, len)) in files.iter().enumerate() {
@@ -224,10 +256,12 @@ pub(super) async fn send(
                 crc32c: crc32c(&data),
                 last: end >= *len && number + 1 == files.len(),
             };
-            reply = link
-                .send_piece(&piece, data, PIECE_TIMEOUT)
-                .await
-                .map_err(network::streaming_error)?;
+            let timeout = PIECE_TIMEOUT + verification * u32::from(piece.last);
+            let sent = link.send_piece(&piece, data, timeout).await;
+            if matches!(&sent, Err(error) if error.code() == ErrorCode::ChecksumMismatch) {
+                check_own(link, snapshot.snapshot.directory.clone()).await;
+            }
+            reply = sent.map_err(network::streaming_error)?;
             sequence += 1;
             offset = end;
             if offset >= *len {
@@ -236,6 +270,15 @@ pub(super) async fn send(
         }
     }
     incoming::decode_body(&reply).map_err(network::streaming_error)
+}
+
+/// The receiver has found damage, which may be on this namenode's disk.
+async fn check_own(link: &Link, directory: PathBuf) {
+    if let Err(error) = blocking(move || Store::verify_directory(&directory)).await
+        && error.is_damage()
+    {
+        link.health.note_damage(&error.to_string());
+    }
 }
 
 fn list_files(directory: &Path) -> io::Result<Vec<(String, u64)>> {
@@ -261,7 +304,7 @@ async fn read_piece(path: PathBuf, offset: u64, len: u64) -> io::Result<Bytes> {
             .unwrap_or(PIECE_BYTES)
             .min(PIECE_BYTES);
         let mut data = vec![0; size];
-        std::fs::File::open(&path)?.read_exact_at(&mut data, offset)?;
+        File::open(&path)?.read_exact_at(&mut data, offset)?;
         Ok(Bytes::from(data))
     })
     .await
@@ -312,7 +355,12 @@ impl Receiver {
         }
         self.expected = None;
         let (meta, received) = (piece.meta.clone(), incoming.clone());
-        blocking(move || expect_meta(&received, &meta))
+        let verify = move || {
+            expect_meta(&received, &meta)?;
+            // The checksums of the pieces prove only that the sender's bytes arrived.
+            Store::verify_directory(&received).map_err(io::Error::other)
+        };
+        blocking(verify)
             .await
             .map_err(|error| RpcError::new(ErrorCode::ChecksumMismatch, error.to_string()))?;
         Ok(Some(Snapshot {
@@ -325,16 +373,20 @@ impl Receiver {
     }
 }
 
-/// Nothing that arrives may reach outside the directory or be taken for other bytes.
-fn check(piece: &Piece, data: &Bytes) -> Result<(), RpcError> {
-    let name = &piece.file;
-    let plain = !name.is_empty()
+/// Whether a file of a checkpoint can have this name. Such a name cannot lead out of a directory.
+pub fn is_plain_name(name: &str) -> bool {
+    !name.is_empty()
         && name.len() <= NAME_BYTES_MAX
         && !name.starts_with('.')
         && name
             .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'));
-    if !plain {
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
+}
+
+/// Nothing that arrives may reach outside the directory or be taken for other bytes.
+fn check(piece: &Piece, data: &Bytes) -> Result<(), RpcError> {
+    let name = &piece.file;
+    if !is_plain_name(name) {
         return Err(Failure::new(ErrorCode::Malformed, "name of a snapshot file").into());
     }
     if data.len() > PIECE_BYTES {

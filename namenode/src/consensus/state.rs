@@ -2,10 +2,12 @@
 //!
 //! On disk: `state/<n>/` is a RocksDB directory, `state/CURRENT` names the one that counts. A snapshot from the leader arrives
 //! as `<n+1>`, complete and synced, before `CURRENT` names it; start-up removes what is not named.
+//! `state/DAMAGED` is an empty file, left by a process that found damage. The next start verifies the whole state before it serves.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cairn_daemon::disk::Disk;
@@ -21,6 +23,10 @@ use crate::store::{Store, StoreOptions};
 
 const CURRENT_MAGIC: durable::Magic = *b"CAIRNCUR";
 const CURRENT_VERSION: u32 = 1;
+const DAMAGED_NAME: &str = "DAMAGED";
+
+pub(super) const REPLACE_ADVICE: &str =
+    "start this namenode with an empty directory, and run `dfs namenode add ADDRESS --replace ID`";
 
 /// Chunks that apply touched since the controllers looked last. Empty unless this member leads.
 #[derive(Default)]
@@ -53,6 +59,8 @@ pub struct State {
     unlocked: Mutex<Unlocked>,
     unlocked_notify: Notify,
     feed: Feed,
+    /// Incremented before and after each write of apply.
+    write_edges: AtomicU64,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -67,6 +75,7 @@ impl State {
         snapshot::prepare(disk.as_ref(), directory)?;
         let number = read_current(disk.as_ref(), &root)?;
         remove_others(&root, number)?;
+        verify_if_marked(&root, number)?;
         let store =
             Store::open(&root.join(number.to_string()), options).map_err(io::Error::other)?;
         let (log_id, membership) =
@@ -84,6 +93,7 @@ impl State {
             unlocked: Mutex::default(),
             unlocked_notify: Notify::new(),
             feed: Feed::new(log_id.map_or(0, |log_id| log_id.index)),
+            write_edges: AtomicU64::new(0),
         };
         Ok(state)
     }
@@ -91,6 +101,26 @@ impl State {
     /// The store as of now. A reader takes one snapshot of it for all that must fit together.
     pub fn store(&self) -> Arc<Store> {
         lock(&self.store).1.clone()
+    }
+
+    /// Runs one write of apply, which the watchdog observes through [`Self::write_in_progress`].
+    pub(super) fn timed_write<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.write_edges.fetch_add(1, Ordering::Relaxed);
+        let written = write();
+        self.write_edges.fetch_add(1, Ordering::Relaxed);
+        written
+    }
+
+    /// A nonzero number that identifies the write that apply is in.
+    pub(super) fn write_in_progress(&self) -> Option<u64> {
+        Some(self.write_edges.load(Ordering::Relaxed)).filter(|edges| edges % 2 == 1)
+    }
+
+    /// Makes the next start verify the state first. Blocks.
+    pub(super) fn mark_damaged(&self) -> io::Result<()> {
+        let root = self.directory.join("state");
+        std::fs::write(root.join(DAMAGED_NAME), [])?;
+        self.disk.sync_dir(&root)
     }
 
     /// How far apply is; changes wake the receiver.
@@ -229,6 +259,23 @@ impl State {
         // Readers may still hold the old store open: unlinked files stay readable until they close them.
         std::fs::remove_dir_all(root.join(old_number.to_string()))
     }
+}
+
+fn verify_if_marked(root: &Path, number: u64) -> io::Result<()> {
+    let marker = root.join(DAMAGED_NAME);
+    if !marker.exists() {
+        return Ok(());
+    }
+    Store::verify_directory(&root.join(number.to_string()))
+        .map_err(|error| io::Error::other(format!("{error}: {REPLACE_ADVICE}")))?;
+    std::fs::remove_file(marker)
+}
+
+/// The RocksDB directory of the namenode in `directory`. Creates `state/CURRENT` if it is absent. Blocks.
+pub(crate) fn store_directory(disk: &dyn Disk, directory: &Path) -> io::Result<PathBuf> {
+    let root = directory.join("state");
+    disk.create_dir_all(&root)?;
+    Ok(root.join(read_current(disk, &root)?.to_string()))
 }
 
 fn read_current(disk: &dyn Disk, root: &Path) -> io::Result<u64> {

@@ -42,7 +42,11 @@ impl StateMachine {
 
     /// Applies a few entries in one write and answers those who wait. Runs inline: it writes to memory only (RocksDB without a
     /// log), and handing a few microseconds of work to another thread would cost more than it takes.
-    fn apply_group(&mut self, group: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+    fn apply_group(&self, group: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        self.state.timed_write(|| self.write_group(group))
+    }
+
+    fn write_group(&self, group: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let Some((last, _)) = group.last() else {
             return Ok(());
         };

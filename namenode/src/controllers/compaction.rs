@@ -154,7 +154,7 @@ pub(super) async fn run(
         let (mut walk, mut damaged) = (ChunkId(0), ChunkId(0));
         loop {
             tokio::time::sleep(controllers.options.compaction_interval).await;
-            let Some(term) = controllers.soft().map(|soft| soft.term) else {
+            let Some(term) = controllers.term_unless_halted()? else {
                 continue;
             };
             if let Some(plan) = find_damaged(&controllers, term, &mut damaged)? {

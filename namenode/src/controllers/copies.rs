@@ -138,8 +138,12 @@ pub(super) async fn run(
                 let term = soft.term;
                 let store = controllers.store();
                 let (snapshot, now) = (store.snapshot(), Instant::now());
-                let mut orders = soft.start_copies(&snapshot, now, &controllers.options)?;
-                orders.extend(soft.start_moves(&snapshot, now, &controllers.options)?);
+                soft.refresh_restraint(&snapshot)?;
+                let mut orders = Vec::new();
+                if !soft.is_halted() {
+                    orders = soft.start_copies(&snapshot, now, &controllers.options)?;
+                    orders.extend(soft.start_moves(&snapshot, now, &controllers.options)?);
+                }
                 drop(soft);
                 for order in orders {
                     running.push(Box::pin(copy(&controllers, term, order)));
@@ -387,7 +391,7 @@ impl Soft {
                 self.queue.remove(id);
                 continue;
             };
-            if !self.still_needs_copy(&record) || self.copies.contains_key(&id) {
+            if !self.still_needs_copy(id, &record) || self.copies.contains_key(&id) {
                 self.queue.remove(id);
                 continue;
             }
@@ -418,8 +422,11 @@ impl Soft {
         Ok(orders)
     }
 
-    fn still_needs_copy(&self, record: &ChunkRecord) -> bool {
-        let circumstances = Circumstances::default();
+    fn still_needs_copy(&self, id: ChunkId, record: &ChunkRecord) -> bool {
+        let circumstances = Circumstances {
+            held: self.is_held(id, record),
+            ..Circumstances::default()
+        };
         let decision = super::decide::decide(record, &self.views(record), circumstances);
         record.state() == ChunkState::Sealed
             && decision

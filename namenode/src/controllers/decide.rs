@@ -46,6 +46,8 @@ pub(super) struct Circumstances {
     pub no_target: bool,
     /// No copy could be made, because no replica has some of the bytes.
     pub copied_in_vain: bool,
+    /// No file uses it, but a backup does.
+    pub held: bool,
 }
 
 impl ReplicaView {
@@ -84,6 +86,10 @@ pub(super) enum Health {
     Open,
     /// Sealed without live bytes: waits for its grace to end.
     Dead,
+    /// Sealed without live bytes, and kept for a backup.
+    Held,
+    /// Kept for a backup, but without a live replica.
+    HeldUnavailable,
     /// Fewer live replicas than asked for, open or sealed.
     Under,
     /// No live replica.
@@ -134,6 +140,7 @@ pub(super) fn decide(
             decide_open(record, replicas, abandoned || circumstances.waited_too_long)
         }
         ChunkState::Idle => decide_open(record, replicas, circumstances.waited_too_long),
+        ChunkState::Sealed if circumstances.held => decide_held(record, replicas, circumstances),
         ChunkState::Sealed if record.live_bytes == 0 => Decision {
             health: Health::Dead,
             actions: Vec::new(),
@@ -167,6 +174,21 @@ fn decide_open(record: &ChunkRecord, replicas: &[ReplicaView], seal: bool) -> De
             Vec::new()
         },
     }
+}
+
+/// A held chunk is repaired like a live one. It cannot be rewritten, because the backup refers to it by its id.
+fn decide_held(
+    record: &ChunkRecord,
+    replicas: &[ReplicaView],
+    circumstances: Circumstances,
+) -> Decision {
+    let mut decision = decide_sealed(record, replicas, circumstances);
+    decision.actions.retain(|action| *action != Action::Rewrite);
+    decision.health = match decision.health {
+        Health::Unavailable => Health::HeldUnavailable,
+        _ => Health::Held,
+    };
+    decision
 }
 
 fn decide_sealed(

@@ -24,7 +24,7 @@ use super::registry::{Fault, Leaving, Standing};
 use super::soft::{Scan, Soft};
 use super::{Controllers, until_stopped};
 use crate::namespace::command::{
-    AddReplica, CommandKind, DeclareLost, RemoveReplica, SealOpenChunk,
+    AddReplica, AdoptReplica, CommandKind, DeclareLost, RemoveReplica, SealOpenChunk,
 };
 use crate::store::records::{ChunkRecord, ChunkState};
 use crate::store::{Read, StoreError, chunk, replica};
@@ -48,6 +48,8 @@ pub(super) enum Proposal {
     Readopt(AddReplica),
     /// What no replica holds is lost.
     DeclareLost(DeclareLost),
+    /// Make a restored record agree with a replica.
+    Adopt(AdoptReplica),
 }
 
 /// A replica leaves the set, if the set is still the one that this was decided on.
@@ -139,6 +141,7 @@ async fn carry_out(controllers: &Controllers, term: u64, proposal: Proposal) {
             }),
         ),
         Proposal::Readopt(add) => (ChunkId(add.chunk), CommandKind::AddReplica(add.clone())),
+        Proposal::Adopt(adopt) => (ChunkId(adopt.chunk), CommandKind::AdoptReplica(*adopt)),
         Proposal::DeclareLost(lost) => {
             tracing::error!(chunk = %ChunkId(lost.chunk), held_length = lost.held_length, "no replica holds the end of a chunk: it is lost");
             (ChunkId(lost.chunk), CommandKind::DeclareLost(lost.clone()))
@@ -157,7 +160,7 @@ async fn carry_out(controllers: &Controllers, term: u64, proposal: Proposal) {
                         .insert((removal.datanode, chunk, removal.incarnation));
                 }
                 Proposal::DeclareLost(lost) => soft.pardon(&lost),
-                Proposal::Seal(..) | Proposal::Readopt(_) => {}
+                Proposal::Seal(..) | Proposal::Readopt(_) | Proposal::Adopt(_) => {}
             }
             soft.work.touch(chunk);
         }
@@ -177,17 +180,24 @@ impl Soft {
         now: Instant,
         options: &ControllerOptions,
     ) -> Result<Vec<Proposal>, StoreError> {
+        self.refresh_restraint(reader)?;
+        let cluster = reader.cluster_record()?;
         let limit = options.examine_step;
         let mut chunks: BTreeSet<ChunkId> = self.work.take(now, limit).into_iter().collect();
         self.scan_step(reader, limit, &mut chunks)?;
         let mut proposals = Vec::new();
         for id in chunks {
             match chunk::get(reader, id)? {
-                Some(record) => self.examine(id, &record, now, options, &mut proposals),
+                Some(record) => match self.next_adoption(id, &record, &cluster) {
+                    Some(adopt) => proposals.push(Proposal::Adopt(adopt)),
+                    None => self.examine(id, &record, now, options, &mut proposals),
+                },
                 None => self.forget_chunk(id),
             }
         }
-        self.delete_step(reader, now, limit, &mut proposals)?;
+        if !self.is_halted() {
+            self.delete_step(reader, now, limit, &mut proposals)?;
+        }
         Ok(proposals)
     }
 
@@ -288,8 +298,15 @@ impl Soft {
             writer_spared: self.sessions.is_spared(SessionId(record.writer)),
             no_target: has_failed && !has_target,
             copied_in_vain: self.copied_in_vain.contains(&id),
+            held: self.is_held(id, record),
         };
-        let Decision { health, actions } = decide(record, &views, circumstances);
+        let Decision {
+            health,
+            mut actions,
+        } = decide(record, &views, circumstances);
+        if self.is_halted() {
+            actions.retain(|action| self.is_allowed_while_halted(id, *action));
+        }
         self.forget_proofs(&views);
         self.note_health(id, health);
         self.damaged_everywhere.remove(&id);
@@ -348,6 +365,20 @@ impl Soft {
         if is_begun_short && !can_grow {
             // It is looked at again when there are more datanodes.
             self.unplaceable.insert(id);
+        }
+    }
+
+    /// Sealing goes on during a pause, because writers depend on it. It truncates replicas, so it waits if the metadata may be
+    /// older than they are.
+    fn is_allowed_while_halted(&self, id: ChunkId, action: Action) -> bool {
+        let is_stale = self.datanodes.ahead().is_some();
+        match action {
+            Action::Seal => !is_stale,
+            Action::Confirm(datanode, _) => !is_stale && !self.would_truncate(id, datanode),
+            Action::Verify(..) => true,
+            Action::Remove(..) | Action::Copy(_) | Action::Rewrite | Action::DeclareLost(_) => {
+                false
+            }
         }
     }
 
@@ -548,7 +579,8 @@ impl Soft {
         } else {
             (1, good.count())
         };
-        if record.live_bytes == 0 || there >= needed {
+        let is_unused = record.live_bytes == 0 && !self.is_held(id, record);
+        if is_unused || there >= needed {
             return Verdict::Delete;
         }
         // It occupies a datanode where a copy may be wanted, and is as good as a copy.

@@ -91,6 +91,11 @@ impl Outbox {
         self.count < EVIDENCE_WAITING_MAX
     }
 
+    /// Whether no order is waiting or unanswered.
+    pub fn is_idle(&self) -> bool {
+        self.count == 0 && self.under_way.is_empty()
+    }
+
     /// Too many wait to look for more.
     pub fn is_full(&self) -> bool {
         self.count >= WAITING_MAX
@@ -400,6 +405,18 @@ impl Controllers {
         instructions: Vec<Instruction>,
         timeout: Duration,
     ) -> Result<Vec<InstructResult>, RpcError> {
+        let reply = self.send_instructions(term, datanode, instructions, timeout);
+        Ok(reply.await?.results)
+    }
+
+    /// Like [`Self::instruct`], with the whole reply.
+    pub(super) async fn send_instructions(
+        &self,
+        term: u64,
+        datanode: DatanodeId,
+        instructions: Vec<Instruction>,
+        timeout: Duration,
+    ) -> Result<InstructReply, RpcError> {
         let address = self
             .soft_of(term)
             .ok_or_else(|| RpcError::not_leader(None))?
@@ -438,7 +455,7 @@ impl Controllers {
             );
             return Err(RpcError::new(ErrorCode::Malformed, message));
         }
-        Ok(reply.results)
+        Ok(reply)
     }
 }
 

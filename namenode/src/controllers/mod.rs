@@ -6,7 +6,8 @@
 //! placement    where replicas go;         decide: what a chunk needs, from committed record and soft state (pure)
 //! examine      works through chunks that changed, and carries out what was decided: seals, removals
 //! copies       re-replication, fewest verified replicas first;   compaction: of chunks of which little is used
-//! balance      from full datanodes to empty ones
+//! balance      from full datanodes to empty ones;   restraint: holds, pause and recovery, which all of these obey
+//! admission    refuses cloned datanodes;  adoption: matches replicas to a restored state
 //! instruct     orders to datanodes and what they answer;   reconcile: what reports and answers mean (pure)
 //! lock_waits   who waits for a lock;      hosts: how many sessions a machine has
 //! sync         durable on every replica;  reclaim: sweeps, dropping dead chunks;  upkeep: token keys, decommissioning
@@ -16,6 +17,8 @@
 //! it. A new leader gives every session and datanode a full life, scans all chunks once, and learns from reports which replicas are
 //! verified.
 
+mod admission;
+mod adoption;
 mod balance;
 mod compaction;
 mod copies;
@@ -32,12 +35,13 @@ mod reclaim;
 mod reconcile;
 mod registry;
 mod requests;
+mod restraint;
 mod sessions;
 mod soft;
 mod sync;
 mod upkeep;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -50,6 +54,7 @@ use cairn_protocol::messages::datanode::{
     HeartbeatRequest, RegisterDatanodeRequest, ReplicaReportRequest, VolumeSpace,
 };
 use cairn_protocol::messages::lock::WaitLockReply;
+use cairn_protocol::messages::maintenance::RecoveryStatus;
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::{Peers, RpcError};
@@ -245,6 +250,21 @@ impl Controllers {
     /// Replicas that are known bad, short or gone; none if this member does not lead.
     pub fn failed_replicas(&self) -> BTreeSet<Incarnation> {
         reads::failed_replicas(self)
+    }
+
+    /// The failed replicas that their datanodes do not have, each with whether a volume of that datanode is out of service.
+    pub fn missing_replicas(&self) -> BTreeMap<Incarnation, bool> {
+        reads::missing_replicas(self)
+    }
+
+    /// The progress of the recovery; `None` if the cluster is not in recovery.
+    pub fn recovery_status(&self, cluster: &ClusterRecord) -> Option<RecoveryStatus> {
+        let recovery = cluster.recovery.as_ref().filter(|it| it.in_progress)?;
+        let progress = self.soft().map(|soft| soft.recovery_status());
+        Some(RecoveryStatus {
+            metadata_time_ms: recovery.metadata_time_ms,
+            ..progress.unwrap_or_default()
+        })
     }
 
     /// Damaged chunks out of which what can be read is still being moved; none if this member does not lead.

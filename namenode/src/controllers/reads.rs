@@ -1,7 +1,8 @@
 //! What the leader knows, for those who ask: order of replicas, status, counts, space.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation, InodeId, MapId};
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus};
 use cairn_protocol::messages::datanode::VolumeSpace;
@@ -81,6 +82,22 @@ pub(super) fn failed_replicas(controllers: &Controllers) -> BTreeSet<Incarnation
     failed.copied().collect()
 }
 
+pub(super) fn missing_replicas(controllers: &Controllers) -> BTreeMap<Incarnation, bool> {
+    let Some(soft) = controllers.soft() else {
+        return BTreeMap::new();
+    };
+    let mut missing = BTreeMap::new();
+    for (_, known) in soft.datanodes.iter() {
+        let lacks_volume = known.volumes().any(|(_, volume)| volume.failed);
+        for (incarnation, fault) in &known.failed {
+            if matches!(fault.code, ErrorCode::NoReplica | ErrorCode::DiskFailed) {
+                missing.insert(*incarnation, lacks_volume);
+            }
+        }
+    }
+    missing
+}
+
 pub(super) fn rescued_chunks(controllers: &Controllers) -> BTreeSet<ChunkId> {
     let Some(soft) = controllers.soft() else {
         return BTreeSet::new();
@@ -142,6 +159,10 @@ fn status(
         }),
         full: false,
         late: false,
+        level: process.map_or(0, |process| process.level),
+        certificates: process.and_then(|process| process.certificates),
+        traffic: process.and_then(|process| process.traffic),
+        is_ahead: process.is_some_and(|process| process.is_ahead),
     }
 }
 
@@ -178,7 +199,9 @@ pub(super) fn counts(controllers: &Controllers) -> ClusterCounts {
         if *health == Health::Under && soft.unplaceable.contains(id) {
             counts.chunks_unplaceable += 1;
         }
+        counts.chunks_held_unavailable += u64::from(*health == Health::HeldUnavailable);
         let count = match health {
+            Health::Held | Health::HeldUnavailable => &mut counts.chunks_held,
             Health::Open => &mut counts.chunks_open,
             Health::Dead => &mut counts.chunks_dead,
             Health::Under => &mut counts.chunks_under_replicated,

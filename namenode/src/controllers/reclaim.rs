@@ -54,7 +54,7 @@ pub(super) async fn run(
 
 /// One bounded step. True if there is more to do at once.
 async fn step(controllers: &Controllers, walks: &mut Walks) -> Result<bool, StoreError> {
-    let Some(term) = controllers.soft().map(|soft| soft.term) else {
+    let Some(term) = controllers.term_unless_halted()? else {
         return Ok(false);
     };
     let store = controllers.store();
@@ -175,7 +175,7 @@ fn needs_sweep(reader: &impl Read, now_ns: u64, walk: &mut InodeId) -> Result<bo
     Ok(found)
 }
 
-/// Dead chunks whose grace is over.
+/// Dead chunks whose grace is over, and that no backup holds.
 fn settled(
     reader: &impl Read,
     now_ns: u64,
@@ -183,6 +183,7 @@ fn settled(
     walk: &mut ChunkId,
 ) -> Result<Vec<(ChunkId, ChunkRecord)>, StoreError> {
     let grace_ns = settings(reader)?.reclaim_grace_ms.saturating_mul(NS_PER_MS);
+    let holds = reader.cluster_record()?.holds;
     let mut settled = Vec::new();
     let mut looks = 0;
     let mut next = ChunkId(0);
@@ -191,6 +192,7 @@ fn settled(
         next = ChunkId(id.0.saturating_add(1));
         if let Some(record) = chunk::get(reader, id)?
             && record.settled_ns.saturating_add(grace_ns) <= now_ns
+            && !record.is_held(id, &holds)
         {
             settled.push((id, record));
         }

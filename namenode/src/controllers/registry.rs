@@ -7,8 +7,8 @@ use std::time::Duration;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
 use cairn_protocol::messages::admin::DatanodeAdminState;
-use cairn_protocol::messages::common::DatanodeAddress;
-use cairn_protocol::messages::datanode::{VolumeReport, VolumeSpace};
+use cairn_protocol::messages::common::{CertificateExpiry, DatanodeAddress};
+use cairn_protocol::messages::datanode::{Traffic, VolumeReport, VolumeSpace};
 use tokio::time::Instant;
 
 use super::placement::{Candidate, GRANT_BYTES_MIN};
@@ -24,7 +24,7 @@ const LATE_MIN: Duration = Duration::from_secs(4);
 const SHORT_DIVISOR: u64 = 8;
 
 /// One process of a datanode that registered with this leader.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Process {
     pub boot_nonce: Vec<u8>,
     pub volumes: Vec<VolumeReport>,
@@ -35,6 +35,12 @@ pub(super) struct Process {
     pub report_asked: Option<Instant>,
     /// First chunk of the page that comes next, if none was lost.
     pub next_page: Option<u64>,
+    /// The highest feature level that it supports.
+    pub level: u32,
+    /// It holds a chunk that the metadata never allocated.
+    pub is_ahead: bool,
+    pub certificates: Option<CertificateExpiry>,
+    pub traffic: Option<Traffic>,
 }
 
 /// Why a replica cannot be what the committed state says.
@@ -282,13 +288,18 @@ impl Registry {
         known.process = Some(Process {
             boot_nonce,
             volumes,
-            write_streams: 0,
-            reported: false,
             // The answer to a registration asks for a report.
             report_asked: Some(now),
-            next_page: None,
+            ..Process::default()
         });
         true
+    }
+
+    /// A datanode whose chunks prove that the metadata was restored from an older copy.
+    pub fn ahead(&self) -> Option<DatanodeId> {
+        let is_ahead = |known: &Datanode| known.process.as_ref().is_some_and(|it| it.is_ahead);
+        let found = self.iter().find(|(_, known)| is_ahead(known));
+        found.map(|(id, _)| id)
     }
 
     /// Nobody can have been heard for a while, so nobody is to blame.

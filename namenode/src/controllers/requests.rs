@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch, Incarnation};
 use cairn_protocol::messages::datanode::{
     HeartbeatRequest, InstructionKind, RegisterDatanodeRequest, ReplicaReportRequest, ReplicaState,
@@ -12,6 +11,7 @@ use cairn_protocol::messages::datanode::{
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
+use cairn_protocol::{ErrorCode, level};
 use tokio::time::Instant;
 
 use super::Controllers;
@@ -47,10 +47,12 @@ pub(super) fn registered(
     request: &RegisterDatanodeRequest,
 ) {
     let store = controllers.store();
-    let record = match datanode::get(&store.snapshot(), id) {
-        Ok(Some(record)) => record,
+    let snapshot = store.snapshot();
+    let found = datanode::get(&snapshot, id);
+    let (record, cluster) = match found.and_then(|it| Ok((it, snapshot.cluster_record()?))) {
+        Ok((Some(record), cluster)) => (record, cluster),
         // Forgotten since: it will register again.
-        Ok(None) => return,
+        Ok((None, _)) => return,
         Err(error) => {
             tracing::error!(datanode = %id, %error, "cannot read a datanode's record");
             return;
@@ -67,8 +69,16 @@ pub(super) fn registered(
     // Whatever was on its way to it or expected of it is found again by the report.
     soft.outbox.drop_datanode(id);
     soft.forget_deletes(id);
+    let is_ahead = request.highest_chunk >= cluster.next_chunk;
+    if is_ahead {
+        tracing::error!(datanode = %id, chunk = request.highest_chunk, "datanode holds a chunk that is newer than the metadata");
+    }
     if let Some(known) = soft.datanodes.get_mut(id) {
         known.dead = false;
+        if let Some(process) = &mut known.process {
+            process.level = level::reported(request.level);
+            process.is_ahead = is_ahead;
+        }
     }
     soft.datanode_came(id);
     drop(soft);
@@ -210,6 +220,12 @@ pub(super) fn place(
     let excluded: BTreeSet<DatanodeId> = request.exclude.iter().map(|id| DatanodeId(*id)).collect();
     let mut soft = controllers.leading()?;
     let soft = &mut *soft;
+    if let Some(id) = soft.datanodes.ahead() {
+        let message = format!(
+            "the metadata is older than the chunks on datanode {id}, so new chunks would reuse their ids: see `dfs status`"
+        );
+        return Err(RpcError::new(ErrorCode::NotPermitted, message));
+    }
     let free_bytes = |known: &Datanode| free_for_writer(known, settings.chunk_size);
     let candidates = soft.datanodes.candidates(&excluded, free_bytes);
     let wish = Wish {
@@ -378,6 +394,8 @@ impl Soft {
         if let Some(process) = &mut known.process {
             process.volumes.clone_from(&request.volumes);
             process.write_streams = request.write_streams;
+            process.certificates = request.certificates;
+            process.traffic = request.traffic;
             if returned {
                 // Orders and changes may have been lost while it was away.
                 process.reported = false;
@@ -511,6 +529,9 @@ impl Soft {
         record: Option<&ChunkRecord>,
         cluster: &ClusterRecord,
     ) {
+        if cluster.is_recovering() && self.defer_for_adoption(id, state, record, cluster) {
+            return;
+        }
         let (chunk, incarnation) = (ChunkId(state.chunk), Incarnation(state.incarnation));
         match judge(state, id, record, cluster) {
             Meaning::Verified => {

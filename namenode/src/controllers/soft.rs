@@ -9,11 +9,14 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
+use super::admission::Refusals;
+use super::adoption::Adoption;
 use super::balance::Balance;
 use super::copies::{CopyJob, CopyQueue};
 use super::decide::Health;
 use super::instruct::Outbox;
 use super::registry::Registry;
+use super::restraint::Restraint;
 use super::sessions::Sessions;
 use crate::store::records::DatanodeRecord;
 use crate::store::{Read, StoreError, datanode};
@@ -64,6 +67,9 @@ pub(super) struct Soft {
     pub compacting: bool,
     /// Chunks whose compaction failed, and until when they are left alone.
     pub compaction_avoid: BTreeMap<ChunkId, Instant>,
+    pub restraint: Restraint,
+    pub adoption: Adoption,
+    pub refusals: Refusals,
 }
 
 impl Soft {
@@ -100,6 +106,9 @@ impl Soft {
             health: BTreeMap::new(),
             compacting: false,
             compaction_avoid: BTreeMap::new(),
+            restraint: Restraint::default(),
+            adoption: Adoption::default(),
+            refusals: Refusals::default(),
         }
     }
 
@@ -123,6 +132,7 @@ impl Soft {
         self.datanodes.refresh(datanode_records(reader)?, now);
         let ttl = Duration::from_millis(settings(reader)?.session_ttl_ms);
         self.sessions.find(reader, now + ttl)?;
+        self.refresh_restraint(reader)?;
         self.work.scan_chunks();
         // Last, so that a failure on the way is a failure to begin.
         self.term = term;

@@ -263,6 +263,11 @@ fn possible(
         view.is_live() || (patient && hangs())
     };
     let live = views.iter().filter(counts).count();
+    let asked = usize::try_from(record.replication).unwrap_or(usize::MAX);
+    if soft.is_halted() {
+        // No copy will be made, so none is waited for.
+        return Ok(asked.min(live));
+    }
     let taken = views.iter().map(|view| view.datanode).collect();
     let candidates = soft
         .datanodes
@@ -270,7 +275,6 @@ fn possible(
     let roomy = candidates
         .iter()
         .filter(|candidate| candidate.free_bytes >= record.held_length());
-    let asked = usize::try_from(record.replication).unwrap_or(usize::MAX);
     Ok(asked.min(live + roomy.count()))
 }
 

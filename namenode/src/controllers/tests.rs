@@ -96,7 +96,10 @@ impl Service for FakeDatanode {
             }
         });
         let results = results.collect();
-        Ok(Reply::new(&InstructReply { results }))
+        Ok(Reply::new(&InstructReply {
+            results,
+            boot_nonce: Vec::new(),
+        }))
     }
 
     async fn stream(&self, _peer: &Peer, _stream: FramedStream) {}
@@ -283,12 +286,14 @@ impl World {
         let peers = Peers::new(hello, ConnectionOptions::default());
         let (group, address) = (self.group.clone(), "namenode".to_owned());
         let parts = Parts {
-            founder: Founder::new(Vec::new(), group.clone(), peers.clone(), address.clone()),
+            founder: Founder::new(Vec::new(), group.clone(), peers, address.clone()),
             group,
             controllers: Arc::clone(&self.controllers),
             clock: self.clock.clone(),
-            peers,
             address,
+            monitor: Default::default(),
+            exports: Default::default(),
+            certificates: tokio::sync::watch::channel(None).1,
             removed: Removed::default(),
             metrics: Metrics::new("namenode"),
             audit_log: None,
@@ -511,6 +516,7 @@ impl World {
         let evidence = Evidence {
             alive,
             failed,
+            missing: self.controllers.missing_replicas(),
             rescued: self.controllers.rescued_chunks(),
         };
         let store = self.group.state().store();

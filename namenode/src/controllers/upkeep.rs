@@ -1,4 +1,4 @@
-//! Slow things: token keys change from time to time, a datanode whose last replica has left is decommissioned, and a clock that is
+//! Slow things: token keys change from time to time, backup holds expire, a datanode whose last replica has left is decommissioned, and a clock that is
 //! behind the cluster's time is told.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::soft::Soft;
 use super::{Controllers, until_stopped};
-use crate::namespace::command::{CommandKind, RotateKeys, SetDatanodeState};
+use crate::namespace::command::{CommandKind, EndBackup, RotateKeys, SetDatanodeState};
 use crate::store::{Read, StoreError};
 
 /// Looks of the other loops for one of this.
@@ -34,6 +34,7 @@ pub(super) async fn run(
             watch_time(&controllers, &mut told)?;
             decommission(&controllers).await;
             rotate_keys(&controllers).await?;
+            release_expired_holds(&controllers).await?;
         }
     })
     .await
@@ -53,6 +54,25 @@ fn watch_time(controllers: &Controllers, told: &mut bool) -> Result<(), StoreErr
         );
     }
     *told = is_ahead;
+    Ok(())
+}
+
+/// Holds do not expire while deletion is halted: the operator may be about to restore that backup.
+async fn release_expired_holds(controllers: &Controllers) -> Result<(), StoreError> {
+    if controllers.term_unless_halted()?.is_none() {
+        return Ok(());
+    }
+    let cluster = controllers.store().snapshot().cluster_record()?;
+    let now_ms = controllers.now_ms(&cluster);
+    for hold in cluster.holds.iter().filter(|it| it.expires_ms <= now_ms) {
+        let release = CommandKind::EndBackup(EndBackup {
+            backup: hold.backup,
+            hold_ms: None,
+        });
+        if controllers.group.propose(release).await.is_ok() {
+            tracing::info!(backup = hold.backup, "backup hold expired");
+        }
+    }
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 //! Clients' operations travel as they came (`protocol::messages::operation`); what only the leader may propose is
 //! defined here. The leader stamps time and nothing else; ids come from replicated counters inside apply.
 
+use cairn_protocol::level;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::operation::Operation;
 
@@ -26,7 +27,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -91,6 +92,39 @@ pub enum CommandKind {
     EndDelegations(EndDelegations),
     #[prost(message, tag = "25")]
     Recount(Recount),
+    #[prost(message, tag = "26")]
+    RaiseLevel(RaiseLevel),
+    #[prost(message, tag = "27")]
+    BeginBackup(BeginBackup),
+    #[prost(message, tag = "28")]
+    EndBackup(EndBackup),
+    #[prost(message, tag = "29")]
+    SetPaused(SetPaused),
+    #[prost(message, tag = "30")]
+    BeginRecovery(BeginRecovery),
+    #[prost(message, tag = "31")]
+    EndRecovery(EndRecovery),
+    #[prost(message, tag = "32")]
+    AdoptDatanode(RegisterDatanode),
+    #[prost(message, tag = "33")]
+    AdoptReplica(AdoptReplica),
+}
+
+impl CommandKind {
+    /// The feature level that the cluster needs for this command. Software of a lower level stops when it finds the command in
+    /// its log, so the leader must not propose it earlier. `RaiseLevel` is the exception: its proposer asks all members first.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::BeginBackup(_)
+            | Self::EndBackup(_)
+            | Self::SetPaused(_)
+            | Self::BeginRecovery(_)
+            | Self::EndRecovery(_)
+            | Self::AdoptDatanode(_)
+            | Self::AdoptReplica(_) => level::BACKUP,
+            _ => level::FIRST,
+        }
+    }
 }
 
 /// A client's mutation, exactly once under (session, sequence).
@@ -494,6 +528,89 @@ pub struct AllocateCompactionChunk {
     /// Where.
     #[prost(uint64, repeated, tag = "2")]
     pub datanodes: Vec<u64>,
+}
+
+/// Raises the feature level (ADR 11). It never decreases.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct RaiseLevel {
+    /// The new level.
+    #[prost(uint32, tag = "1")]
+    pub level: u32,
+}
+
+/// Holds every chunk that is in use now or later. The outcome's id identifies the backup.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct BeginBackup {
+    /// How long the hold lasts unless the backup is completed.
+    #[prost(uint64, tag = "1")]
+    pub hold_ms: u64,
+}
+
+/// Completes a backup, or releases its hold.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct EndBackup {
+    /// The id of the backup.
+    #[prost(uint64, tag = "1")]
+    pub backup: u64,
+    /// How long the complete backup holds its chunks. Absent: the hold is released.
+    #[prost(uint64, optional, tag = "2")]
+    pub hold_ms: Option<u64>,
+}
+
+/// Pauses or resumes deletion, repair and balancing.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct SetPaused {
+    /// False resumes.
+    #[prost(bool, tag = "1")]
+    pub paused: bool,
+}
+
+/// Turns a restored state into a new, read-only cluster. `dfs namenode recover` applies it offline.
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub struct BeginRecovery {
+    /// 32 random bytes: the new token key.
+    #[prost(bytes = "vec", tag = "1")]
+    pub key_secret: Vec<u8>,
+    /// The time of the last change in the restored state.
+    #[prost(uint64, tag = "2")]
+    pub metadata_time_ms: u64,
+    /// The machine's clock. The stamp of the entry would repeat if the restored state were ahead of it.
+    #[prost(uint64, tag = "3")]
+    pub now_us: u64,
+}
+
+impl std::fmt::Debug for BeginRecovery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BeginRecovery").finish_non_exhaustive()
+    }
+}
+
+/// Makes a recovered cluster writable.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct EndRecovery {}
+
+/// During recovery, makes a chunk's record agree with a replica that was copied or has grown since the restored state.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct AdoptReplica {
+    /// Chunk id.
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
+    /// The datanode that reported the replica.
+    #[prost(uint64, tag = "2")]
+    pub datanode: u64,
+    /// The replica's incarnation.
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+    /// The replica's epoch.
+    #[prost(uint64, tag = "4")]
+    pub epoch: u64,
+    /// The replica's length.
+    #[prost(uint64, tag = "5")]
+    pub length: u64,
+    /// Whether the replica is sealed.
+    #[prost(bool, tag = "6")]
+    pub sealed: bool,
 }
 
 /// What apply answers for one command, as it is remembered and sent back to the proposer.

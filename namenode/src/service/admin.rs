@@ -1,26 +1,22 @@
-//! What operators ask, and how namenodes introduce themselves to each other.
+//! Founding, membership, the states of datanodes, and fsck.
 
-use std::sync::PoisonError;
-
-use bytes::Bytes;
 use cairn_protocol::messages::admin::{
     AddNamenodeRequest, AdminReply, FoundClusterReply, FoundClusterRequest, FsckRequest,
-    GreetReply, GreetRequest, MetricsReply, NamenodeStatus, RemoveNamenodeRequest,
-    SetDatanodeStateRequest, SlowRequest, StatusReply, StatusRequest, TransferLeadershipRequest,
+    GreetReply, RemoveNamenodeRequest, SetDatanodeStateRequest, TransferLeadershipRequest,
 };
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, Method};
+use cairn_protocol::{ErrorCode, level};
 
 use super::principal::Principal;
-use super::{NamenodeService, PEER_TIMEOUT, grants, internal, outcome_failure};
+use super::{NamenodeService, internal};
 use crate::consensus::types::Member;
 use crate::fsck;
 use crate::namespace::command::{CommandKind, ForgetDatanode, SetDatanodeState};
 use crate::store::Read;
 
 impl NamenodeService {
-    async fn require_superuser(
+    pub(super) async fn require_superuser(
         &self,
         principal: &Principal,
         caller: Caller,
@@ -64,20 +60,8 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "add a namenode")
             .await?;
         self.group.require_leader()?;
-        let greeting = GreetRequest {
-            namenode: self.group.id(),
-            address: self.address.clone(),
-        };
-        let (them, _) = self
-            .peers
-            .call_typed::<GreetReply>(
-                &address,
-                Method::Greet.into(),
-                &greeting,
-                Bytes::new(),
-                PEER_TIMEOUT,
-            )
-            .await?;
+        let them = self.group.greet(&address, "").await?;
+        self.check_level_of(&them)?;
         let members = self.group.members();
         let ours = self.cluster.get().map(|id| id.to_vec()).unwrap_or_default();
         if !them.cluster_id.is_empty() && them.cluster_id != ours {
@@ -103,8 +87,8 @@ impl NamenodeService {
         }
         let votes = |id: u64| listed(id).is_some_and(|member| member.voter);
         let voters = members.iter().filter(|member| member.voter).count();
-        // When the leader itself is replaced, the new one votes beside it for a moment, and whoever leads then is asked again.
-        let in_between = voters.is_multiple_of(2);
+        // When the only namenode is replaced, the new one votes beside it for a moment, and is then asked again.
+        let in_between = voters == 2;
         if let Some(old) = Some(replaces).filter(|id| *id != 0)
             && old != them.namenode
             && votes(them.namenode)
@@ -130,7 +114,11 @@ impl NamenodeService {
             );
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
-        let replaced = Some(replaces).filter(|id| *id != 0);
+        if let Some(moved) = listed(them.namenode).filter(|it| it.address != them.address) {
+            self.move_namenode(&moved.address, &them).await?;
+        }
+        // A namenode that replaces itself has only moved.
+        let replaced = Some(replaces).filter(|id| *id != 0 && *id != them.namenode);
         let to_go = replaced.filter(|old| listed(*old).is_some());
         if listed(them.namenode).is_some_and(|member| member.voter) && to_go.is_none() {
             // Asked again because the answer was lost. A learner is one whose catching up took longer than that.
@@ -152,6 +140,38 @@ impl NamenodeService {
             .add_member(them.namenode, member, replaced)
             .await?;
         Ok(Reply::new(&AdminReply {}))
+    }
+
+    fn check_level_of(&self, them: &GreetReply) -> Result<(), RpcError> {
+        let cluster = self.group.state().store().snapshot().cluster_record();
+        let needed = cluster.map_err(internal)?.feature_level;
+        if level::reported(them.level) >= needed {
+            return Ok(());
+        }
+        let message = format!(
+            "the namenode at {} does not support the cluster's feature level {needed}: upgrade it first",
+            them.address
+        );
+        Err(RpcError::new(ErrorCode::NotSupported, message))
+    }
+
+    async fn move_namenode(&self, old_address: &str, them: &GreetReply) -> Result<(), RpcError> {
+        // The old address may still lead to the moved process, which then reports its new one.
+        if let Ok(old) = self.group.greet(old_address, "").await
+            && old.namenode == them.namenode
+            && old.address != them.address
+        {
+            let message = format!(
+                "namenode {} runs both at {old_address} and at {}: stop one of them",
+                them.namenode, them.address
+            );
+            return Err(RpcError::new(ErrorCode::AlreadyExists, message));
+        }
+        let member = Member {
+            address: them.address.clone(),
+            ..Member::default()
+        };
+        self.group.move_member(them.namenode, member).await
     }
 
     pub(super) async fn remove_namenode(
@@ -198,109 +218,11 @@ impl NamenodeService {
         } else {
             CommandKind::SetDatanodeState(SetDatanodeState { datanode, state })
         };
-        let proposed = self.group.propose(command).await?;
-        match outcome_failure(&proposed.outcome) {
-            Some(failure) => Err(failure.into()),
-            None => {
-                self.controllers
-                    .datanode_states_changed()
-                    .map_err(internal)?;
-                Ok(Reply::new(&AdminReply {}))
-            }
-        }
-    }
-
-    pub(crate) async fn status(
-        &self,
-        principal: &Principal,
-        request: Request,
-    ) -> Result<Reply, RpcError> {
-        let StatusRequest {
-            caller,
-            local,
-            slow,
-        } = request.decode()?;
-        if self.removed.get() {
-            // What it knows is of a time when it was one of them.
-            let message = format!(
-                "the namenode at {} was removed from its cluster or replaced: stop it and remove its directory",
-                self.address
-            );
-            return Err(RpcError::new(ErrorCode::Unavailable, message));
-        }
-        let (term, leader) = if local {
-            let leadership = self.group.leadership();
-            let now = leadership.borrow();
-            (now.term, now.leader.unwrap_or(0))
-        } else {
-            (self.group.require_leader()?, self.group.id())
-        };
-        let store = self.group.state().store();
-        let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        let datanodes = self.controllers.datanode_statuses().map_err(internal)?;
-        let mut counts = self.controllers.counts();
-        counts.files = cluster.file_count;
-        counts.directories = cluster.directory_count;
-        counts.inodes = cluster.inode_count;
-        counts.chunks = cluster.chunk_count;
-        counts.live_bytes = cluster.live_bytes;
-        counts.chunk_bytes = cluster.chunk_bytes;
-        let settings = cluster.settings.as_ref();
-        let replication = settings.map_or(0, |settings| settings.replication);
-        let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
-        let time_ahead = self.controllers.time_ahead(&cluster);
-        Ok(Reply::new(&StatusReply {
-            cluster_id: cluster.cluster_id,
-            term,
-            leader,
-            applied_index: self
-                .group
-                .state()
-                .applied_log_id()
-                .map_or(0, |log_id| log_id.index),
-            namenodes: self.namenode_statuses(leader),
-            datanodes,
-            counts,
-            time_ms,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            session_count: cluster.session_count,
-            local,
-            time_ahead_ms: time_ahead.as_millis() as u64,
-            replication,
-            slow: match principal.is_gateway(&caller) {
-                true => self.learn_slow(slow),
-                false => Vec::new(),
-            },
-        }))
-    }
-
-    /// What any gateway and this leader know of slow requests. A new leader learns it from their next questions.
-    pub(super) fn learn_slow(&self, told: Vec<SlowRequest>) -> Vec<SlowRequest> {
-        let mut known = self.slow.lock().unwrap_or_else(PoisonError::into_inner);
-        SlowRequest::merge(&mut known, told);
-        known.clone()
-    }
-
-    fn namenode_statuses(&self, leader: u64) -> Vec<NamenodeStatus> {
-        let own = self.group.id();
-        let reachable = self.group.reachable_members();
-        let role = |voter: bool, id| match (voter, id == leader) {
-            (_, true) => "leader",
-            (true, false) => "follower",
-            (false, false) => "learner",
-        };
-        self.group
-            .members()
-            .into_iter()
-            .map(|member| NamenodeStatus {
-                namenode: member.id,
-                role: role(member.voter, member.id).to_owned(),
-                matched_index: member.matched_index.unwrap_or(0),
-                reachable: member.id == own || reachable.contains(&member.id),
-                address: member.address,
-                disk_low: member.disk_low,
-            })
-            .collect()
+        self.commit(command).await?;
+        self.controllers
+            .datanode_states_changed()
+            .map_err(internal)?;
+        Ok(Reply::new(&AdminReply {}))
     }
 
     pub(super) async fn fsck(
@@ -322,6 +244,7 @@ impl NamenodeService {
         let evidence = fsck::Evidence {
             alive: self.controllers.alive_datanodes(),
             failed: self.controllers.failed_replicas(),
+            missing: self.controllers.missing_replicas(),
             rescued: self.controllers.rescued_chunks(),
         };
         let wish = fsck::Wish { limit, name_files };
@@ -329,22 +252,5 @@ impl NamenodeService {
             cairn_daemon::blocking(move || fsck::page(&store.snapshot(), &cursor, wish, &evidence))
                 .await?;
         Ok(Reply::new(&page))
-    }
-
-    pub(super) fn metrics(&self) -> Result<Reply, RpcError> {
-        Ok(Reply::new(&MetricsReply {
-            text: self.metrics.render(),
-        }))
-    }
-
-    pub(super) async fn greet(&self, request: Request) -> Result<Reply, RpcError> {
-        let _: GreetRequest = request.decode()?;
-        let in_group = self.group.is_initialized().await.map_err(internal)?;
-        Ok(Reply::new(&GreetReply {
-            namenode: self.group.id(),
-            address: self.address.clone(),
-            cluster_id: self.cluster.get().map(|id| id.to_vec()).unwrap_or_default(),
-            in_group,
-        }))
     }
 }

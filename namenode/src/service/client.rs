@@ -215,6 +215,7 @@ impl NamenodeService {
             let message = "an operation that this version does not know";
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         }
+        self.check_writable(&operation)?;
         let unproved = handles.unproved(&operation, &request.handles);
         let (mut checked_inode, mut checked_index, mut extents_max) = (0, 0, 0);
         let placement = match &operation.kind {

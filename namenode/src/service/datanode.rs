@@ -1,6 +1,5 @@
 //! Registration, heartbeats and reports of datanodes.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::datanode::{
     ClusterDirections, HeartbeatReply, HeartbeatRequest, RegisterDatanodeReply,
@@ -8,10 +7,13 @@ use cairn_protocol::messages::datanode::{
 };
 use cairn_protocol::net::{Certificate, Proof};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
+use cairn_protocol::{ErrorCode, level};
 
-use super::{NamenodeService, grants, internal, outcome_failure};
+use super::{NamenodeService, grants, internal};
 use crate::namespace::command::{CommandKind, RegisterDatanode};
+use crate::namespace::succeeds;
 use crate::store::Read;
+use crate::store::records::ClusterRecord;
 
 /// Longest host, rack, address or version string of a datanode.
 const TEXT_BYTES_MAX: usize = 255;
@@ -30,15 +32,15 @@ impl NamenodeService {
         let term = self.group.require_leader()?;
         check_registration(&request)?;
         check_certificate(peer, &request.address)?;
-        let cluster_id = self.founded_cluster_id()?;
-        if !request.cluster_id.is_empty() && request.cluster_id != cluster_id {
-            let message = format!(
-                "datanode {}: its volumes belong to another cluster",
-                request.address
-            );
-            return Err(RpcError::new(ErrorCode::WrongCluster, message));
-        }
-        let command = CommandKind::RegisterDatanode(RegisterDatanode {
+        let cluster = self.founded_cluster()?;
+        let admitted = self.admit_datanode(term, &cluster, &request).await;
+        let refusal = admitted
+            .as_ref()
+            .err()
+            .map(|it| it.failure.message.as_str());
+        self.controllers.note_refusal(&request.address, refusal);
+        let adopted = admitted?;
+        let register = RegisterDatanode {
             uuid: request.uuid.clone(),
             address: request.address.clone(),
             host: request.host.clone(),
@@ -47,19 +49,51 @@ impl NamenodeService {
             version: request.version.clone(),
             http_address: request.http_address.clone(),
             datanode: request.datanode,
-        });
-        let proposed = self.group.propose(command).await?;
-        if let Some(failure) = outcome_failure(&proposed.outcome) {
-            return Err(failure.into());
-        }
-        let datanode = DatanodeId(proposed.outcome.id);
+        };
+        let command = match adopted {
+            true => CommandKind::AdoptDatanode(register),
+            false => CommandKind::RegisterDatanode(register),
+        };
+        let datanode = DatanodeId(self.commit(command).await?.id);
         self.controllers.registered(datanode, &request);
         let directions = self.directions(term, true)?;
         Ok(Reply::new(&RegisterDatanodeReply {
             datanode: datanode.0,
-            cluster_id,
+            cluster_id: cluster.cluster_id,
             directions,
+            adopted,
         }))
+    }
+
+    /// Fails if the process may not register. True if its volumes are to be adopted from a predecessor of this cluster.
+    async fn admit_datanode(
+        &self,
+        term: u64,
+        cluster: &ClusterRecord,
+        request: &RegisterDatanodeRequest,
+    ) -> Result<bool, RpcError> {
+        let former = || request.former_clusters.iter();
+        let adopted = former().any(|id| *id != cluster.cluster_id);
+        let belongs = match adopted {
+            true => former().all(|id| succeeds(cluster, id)),
+            false => request.cluster_id.is_empty() || request.cluster_id == cluster.cluster_id,
+        };
+        if !belongs {
+            let message = format!(
+                "datanode {}: its volumes belong to another cluster",
+                request.address
+            );
+            return Err(RpcError::new(ErrorCode::WrongCluster, message));
+        }
+        if level::reported(request.level) < cluster.feature_level {
+            let message = format!(
+                "its software does not support the cluster's feature level {}: upgrade it",
+                cluster.feature_level
+            );
+            return Err(RpcError::new(ErrorCode::NotSupported, message));
+        }
+        self.controllers.check_identity(term, request).await?;
+        Ok(adopted)
     }
 
     pub(super) fn heartbeat(&self, request: Request) -> Result<Reply, RpcError> {
@@ -91,7 +125,7 @@ impl NamenodeService {
         Ok(Reply::new(&ReplicaReportReply {}))
     }
 
-    fn founded_cluster_id(&self) -> Result<Vec<u8>, RpcError> {
+    fn founded_cluster(&self) -> Result<ClusterRecord, RpcError> {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         if cluster.cluster_id.is_empty() {
@@ -100,7 +134,7 @@ impl NamenodeService {
                 "the cluster is not founded yet",
             ));
         }
-        Ok(cluster.cluster_id)
+        Ok(cluster)
     }
 
     fn directions(&self, term: u64, report_replicas: bool) -> Result<ClusterDirections, RpcError> {

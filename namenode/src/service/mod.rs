@@ -1,56 +1,58 @@
 //! What the namenode answers: authorise, stamp, translate, call. No logic of the namespace and none of the controllers.
 //!
-//! `client` answers clients, `feed` tells them what changes, `datanode` answers datanodes, `admin` operators and other namenodes, `audit` notes what clients change, `slow` which of that took long, `locks` who waits for one; `tokens` issues those of users, `principal` believes them;
+//! `client` answers clients, `feed` tells them what changes, `datanode` answers datanodes, `admin`, `maintenance`, `backup` and `status` operators, `audit` notes what clients change, `slow` which of that took long, `locks` who waits for one; `tokens` issues those of users, `principal` believes them;
 //! `grants` mints tokens and fills in
 //! what replicated state does not hold (addresses, tokens).
 
 mod admin;
 mod audit;
+mod backup;
 mod client;
 mod datanode;
 mod feed;
 mod grants;
 mod handles;
 mod locks;
+mod maintenance;
 pub(crate) mod principal;
 mod recall;
 mod slow;
+mod status;
 mod tokens;
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use cairn_daemon::Clock;
 use cairn_daemon::audit::AuditLog;
 use cairn_daemon::telemetry::Metrics;
 use cairn_protocol::messages::admin::SlowRequest;
-use cairn_protocol::messages::common::FailureInfo;
+use cairn_protocol::messages::common::{CertificateExpiry, FailureInfo};
 use cairn_protocol::net::Proof;
-use cairn_protocol::rpc::{FramedStream, Hello, Peer, Peers, Reply, Request, RpcError, Service};
+use cairn_protocol::rpc::{FramedStream, Hello, Peer, Reply, Request, RpcError, Service};
 use cairn_protocol::{ErrorCode, Failure, Method};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::consensus::group::Group;
 use crate::controllers::Controllers;
 use crate::founding::Founder;
 use crate::metrics::ServiceMetrics;
-use crate::namespace::command::Outcome;
+use crate::monitor::Monitor;
+use crate::namespace::command::{CommandKind, Outcome};
 use crate::removal::Removed;
 
+pub(crate) use backup::Exports;
 use principal::Principal;
-
-/// How long a namenode waits for another one or for a datanode.
-const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the service is made of.
 pub(crate) struct Parts {
     pub group: Group,
     pub controllers: Arc<Controllers>,
     pub clock: Clock,
-    /// Connections to other namenodes.
-    pub peers: Peers,
+    pub monitor: Monitor,
+    pub exports: Exports,
+    pub certificates: watch::Receiver<Option<CertificateExpiry>>,
     /// `host:port` of this member as others reach it.
     pub address: String,
     /// Founds a cluster when an operator says so.
@@ -84,7 +86,11 @@ pub(crate) struct NamenodeService {
     group: Group,
     controllers: Arc<Controllers>,
     clock: Clock,
-    peers: Peers,
+    monitor: Monitor,
+    exports: Exports,
+    certificates: watch::Receiver<Option<CertificateExpiry>>,
+    /// Held from reading the settings until their change is applied.
+    changing_settings: tokio::sync::Mutex<()>,
     address: String,
     founder: Founder,
     removed: Removed,
@@ -108,7 +114,10 @@ impl NamenodeService {
             group: parts.group,
             controllers: parts.controllers,
             clock: parts.clock,
-            peers: parts.peers,
+            monitor: parts.monitor,
+            exports: parts.exports,
+            certificates: parts.certificates,
+            changing_settings: tokio::sync::Mutex::default(),
             address: parts.address,
             founder: parts.founder,
             removed: parts.removed,
@@ -139,7 +148,27 @@ impl NamenodeService {
         peer.standing.prove();
         let result = self.answer(peer, &principal, method, request).await;
         self.audit(peer, Some(&principal), method, result.as_ref().err());
-        result
+        result.map_err(|error| self.redirect_if_damaged(error))
+    }
+
+    /// Makes a client ask another namenode for what this one cannot read.
+    fn redirect_if_damaged(&self, mut error: RpcError) -> RpcError {
+        if error.code() == ErrorCode::Internal
+            && self.group.state().store().damage().is_some()
+            && self.group.has_other_voters()
+        {
+            error.failure.code = ErrorCode::Unavailable;
+        }
+        error
+    }
+
+    /// Proposes a command of the leader. A refusal by apply is an error.
+    async fn commit(&self, command: CommandKind) -> Result<Outcome, RpcError> {
+        let outcome = self.group.propose(command).await?.outcome;
+        match outcome_failure(&outcome) {
+            Some(failure) => Err(failure.into()),
+            None => Ok(outcome),
+        }
     }
 
     async fn answer(
@@ -167,6 +196,13 @@ impl NamenodeService {
             Method::RemoveNamenode => self.remove_namenode(principal, request).await,
             Method::TransferLeadership => self.transfer_leadership(principal, request).await,
             Method::SetDatanodeState => self.set_datanode_state(principal, request).await,
+            Method::RaiseLevel => self.raise_level(principal, request).await,
+            Method::SetSettings => self.set_settings(principal, request).await,
+            Method::SetPaused => self.set_paused(principal, request).await,
+            Method::EndRecovery => self.end_recovery(principal, request).await,
+            Method::BeginBackup => self.begin_backup(principal, request).await,
+            Method::ReadBackup => self.read_backup(principal, request).await,
+            Method::EndBackup => self.end_backup(principal, request).await,
             Method::Status => self.status(principal, request).await,
             Method::Fsck => self.fsck(principal, request).await,
             Method::Metrics => self.metrics(),
@@ -218,6 +254,7 @@ impl Service for NamenodeService {
     fn is_heavy(&self, method: u16) -> bool {
         [
             Method::Fsck,
+            Method::ReadBackup,
             Method::Status,
             Method::RaftSnapshot,
             Method::ReplicaReport,

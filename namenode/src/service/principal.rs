@@ -276,6 +276,12 @@ impl NamenodeService {
                 | Method::TransferLeadership
                 | Method::SetDatanodeState
                 | Method::FoundCluster
+                | Method::RaiseLevel
+                | Method::SetSettings
+                | Method::SetPaused
+                | Method::EndRecovery
+                | Method::BeginBackup
+                | Method::EndBackup
                 | Method::IssueToken
                 | Method::ChangeToken
         );

@@ -2,13 +2,12 @@
 
 use std::path::Path;
 
+use cairn_protocol::level;
+
 use super::error::StoreError;
 use super::key::{self, Key, KeyKind};
 use super::read::Read;
 use super::records::ClusterRecord;
-
-/// The newest feature level that this version knows, and what a new cluster agrees on (ADR 11).
-pub const FEATURE_LEVEL: u32 = 1;
 
 /// `0x02`
 pub(super) fn encode() -> Vec<u8> {
@@ -24,12 +23,12 @@ pub(super) fn get(reader: &(impl Read + ?Sized)) -> Result<ClusterRecord, StoreE
 /// Fails if the cluster has agreed on what this version does not know: it would misread the state, or change it differently from the
 /// other members.
 pub(super) fn check_level(cluster: &ClusterRecord, dir: &Path) -> Result<(), StoreError> {
-    if cluster.feature_level <= FEATURE_LEVEL {
+    if cluster.feature_level <= level::SUPPORTED {
         return Ok(());
     }
     Err(StoreError::NewerLevel {
         path: dir.to_path_buf(),
         found: cluster.feature_level,
-        supported: FEATURE_LEVEL,
+        supported: level::SUPPORTED,
     })
 }

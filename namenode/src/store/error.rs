@@ -72,6 +72,16 @@ impl StoreError {
         }
     }
 
+    /// Whether stored bytes are wrong or unreadable, as opposed to a shortage such as too many open files.
+    pub fn is_damage(&self) -> bool {
+        let Self::Rocks { source, .. } = self else {
+            return false;
+        };
+        // RocksDB reports the errno only as text.
+        source.kind() == rocksdb::ErrorKind::Corruption
+            || source.as_ref().contains("Input/output error")
+    }
+
     /// Wraps a RocksDB error with what we were doing to what.
     pub(super) fn rocks(
         verb: &'static str,

@@ -12,6 +12,7 @@ mod open;
 mod peek;
 mod read;
 mod txn;
+mod verify;
 
 pub mod chunk;
 pub mod chunk_use;
@@ -43,7 +44,7 @@ pub mod user_token;
 pub mod xattr;
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use rocksdb::{DB, FlushOptions, ReadOptions, ReadTier, WriteOptions};
 
@@ -68,6 +69,8 @@ pub struct Store {
     /// The cluster record as of the last commit, because every transaction needs it. Held for moments only.
     cluster: Mutex<ClusterRecord>,
     directories: Directories,
+    /// The first damage that a read ran into.
+    damage: OnceLock<String>,
 }
 
 impl Store {
@@ -84,6 +87,7 @@ impl Store {
             write_options,
             cluster: Mutex::new(ClusterRecord::default()),
             directories: Directories::default(),
+            damage: OnceLock::new(),
         };
         let cluster = cluster::get(&store.snapshot())?;
         cluster::check_level(&cluster, dir)?;
@@ -93,7 +97,12 @@ impl Store {
 
     /// A consistent view of the last committed state.
     pub fn snapshot(&self) -> Snapshot<'_> {
-        Snapshot::new(&self.db, &self.directories)
+        Snapshot::new(self)
+    }
+
+    /// Whether the cluster is in recovery. Does not read the tables.
+    pub fn is_recovering(&self) -> bool {
+        self.lock_cluster().is_recovering()
     }
 
     /// Begins one apply batch. There is one at a time: it reads what is beneath it without a snapshot.

@@ -1,13 +1,13 @@
 //! Reading the state: what a snapshot and a transaction have in common.
 
 use cairn_protocol::ids::InodeId;
-use rocksdb::{DB, DBRawIterator, ReadOptions};
+use rocksdb::{DBRawIterator, ReadOptions};
 
-use super::cluster;
-use super::directories::{Directories, Directory, Found, Moment};
+use super::directories::{Directory, Found, Moment};
 use super::error::StoreError;
 use super::key::{Key, KeyKind};
 use super::records::ClusterRecord;
+use super::{Store, cluster};
 
 /// Is called with (key, value) in key order until it returns false.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> Result<bool, StoreError> + 'v;
@@ -58,18 +58,18 @@ pub trait Read {
 /// The state as it was when the snapshot was taken.
 pub struct Snapshot<'a> {
     tables: rocksdb::Snapshot<'a>,
-    directories: &'a Directories,
+    store: &'a Store,
     /// `None` if what is remembered does not fit to the tables.
     moment: Option<Moment>,
 }
 
 impl<'a> Snapshot<'a> {
-    pub(super) fn new(db: &'a DB, directories: &'a Directories) -> Self {
+    pub(super) fn new(store: &'a Store) -> Self {
         // First, so that the moment is never younger than the tables.
-        let moment = directories.moment();
+        let moment = store.directories.moment();
         Self {
-            tables: db.snapshot(),
-            directories,
+            tables: store.db.snapshot(),
+            store,
             moment,
         }
     }
@@ -80,6 +80,7 @@ impl Read for Snapshot<'_> {
         self.tables
             .get(key)
             .map_err(StoreError::rocks("read", || name(key)))
+            .inspect_err(|error| self.store.note_damage(error))
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
@@ -91,7 +92,7 @@ impl Read for Snapshot<'_> {
             }
             iterator.next();
         }
-        finished(&iterator, start)
+        finished(&iterator, start).inspect_err(|error| self.store.note_damage(error))
     }
 
     fn scan_back(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
@@ -103,26 +104,26 @@ impl Read for Snapshot<'_> {
             }
             iterator.prev();
         }
-        finished(&iterator, start)
+        finished(&iterator, start).inspect_err(|error| self.store.note_damage(error))
     }
 
     fn known_directory(&self, id: InodeId) -> Found {
         match self.moment {
-            Some(moment) => self.directories.directory(moment, id),
+            Some(moment) => self.store.directories.directory(moment, id),
             None => Found::Unknown,
         }
     }
 
     fn known_entry(&self, parent: InodeId, name: &[u8]) -> Found {
         match self.moment {
-            Some(moment) => self.directories.entry(moment, parent, name),
+            Some(moment) => self.store.directories.entry(moment, parent, name),
             None => Found::Unknown,
         }
     }
 
     fn remember(&self, name: Option<(InodeId, &[u8])>, id: InodeId, directory: Directory) {
         if let Some(moment) = self.moment {
-            self.directories.remember(moment, name, id, directory);
+            self.store.directories.remember(moment, name, id, directory);
         }
     }
 }

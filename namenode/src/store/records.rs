@@ -1,5 +1,7 @@
 //! The values of the tables (prost; field numbers are an on-disk format). Keys are in the file of each key kind.
 
+use cairn_protocol::ids::ChunkId;
+use cairn_protocol::messages::backup::BackupHold;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::lock::LockMode;
 
@@ -235,6 +237,18 @@ impl ChunkRecord {
     pub fn held_length(&self) -> u64 {
         self.length.saturating_sub(self.lost_bytes)
     }
+
+    /// Whether no file uses this chunk any more, but one of these backups may.
+    pub fn is_held(&self, id: ChunkId, holds: &[BackupHold]) -> bool {
+        let unused_since_ms = self.settled_ns / 1_000_000;
+        let covers = |hold: &BackupHold| {
+            unused_since_ms >= hold.begun_ms && hold.chunk_limit.is_none_or(|limit| id.0 < limit)
+        };
+        self.state() == ChunkState::Sealed
+            && self.live_bytes == 0
+            && self.length > 0
+            && holds.iter().any(covers)
+    }
 }
 
 /// A session.
@@ -426,6 +440,39 @@ pub struct ClusterRecord {
     /// Sessions whose delegations were ended because they were silent.
     #[prost(uint64, tag = "26")]
     pub silenced_count: u64,
+    /// The backups whose chunks are kept. Level 2.
+    #[prost(message, repeated, tag = "27")]
+    pub holds: Vec<BackupHold>,
+    /// When the last complete backup began; 0 if there was none. Level 2.
+    #[prost(uint64, tag = "28")]
+    pub last_backup_ms: u64,
+    /// An operator has paused deletion, repair and balancing. Level 2.
+    #[prost(bool, tag = "29")]
+    pub paused: bool,
+    /// The last recovery; absent if the cluster was never recovered. Level 2.
+    #[prost(message, optional, tag = "30")]
+    pub recovery: Option<RecoveryRecord>,
+}
+
+impl ClusterRecord {
+    /// Whether the cluster is read-only until an operator ends its recovery.
+    pub fn is_recovering(&self) -> bool {
+        self.recovery.as_ref().is_some_and(|it| it.in_progress)
+    }
+}
+
+/// Where a recovered cluster came from.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RecoveryRecord {
+    /// The id with which the cluster was founded, before any recovery.
+    #[prost(bytes = "vec", tag = "1")]
+    pub founding_id: Vec<u8>,
+    /// The time of the last change in the recovered metadata.
+    #[prost(uint64, tag = "2")]
+    pub metadata_time_ms: u64,
+    /// The operator has not ended the recovery yet.
+    #[prost(bool, tag = "3")]
+    pub in_progress: bool,
 }
 
 /// A token of a user. The token itself follows from its number and the cluster's secret.

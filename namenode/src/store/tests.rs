@@ -31,7 +31,7 @@ fn the_state_of_a_cluster_with_a_newer_feature_level_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut txn = store.begin();
-    txn.cluster_mut().feature_level = super::cluster::FEATURE_LEVEL + 1;
+    txn.cluster_mut().feature_level = cairn_protocol::level::SUPPORTED + 1;
     txn.commit(applied(1)).unwrap();
     store.flush().unwrap();
     drop(store);

@@ -1,7 +1,9 @@
 //! Operators and namenodes among themselves.
 
-use super::common::{Caller, DatanodeAddress};
-use super::datanode::VolumeReport;
+use super::backup::BackupHold;
+use super::common::{Caller, CertificateExpiry, ClusterSettings, DatanodeAddress};
+use super::datanode::{Traffic, VolumeReport};
+use super::maintenance::RecoveryStatus;
 
 /// Founds a cluster. The namenode that is asked answers, once the cluster has an id.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -169,6 +171,24 @@ pub struct NamenodeStatus {
     /// Less than the reserve is free on its disk. When the others are no majority, only what removes is accepted.
     #[prost(bool, tag = "6")]
     pub disk_low: bool,
+    /// The version of its software; empty if it is not known, or if the software is of level 1.
+    #[prost(string, tag = "7")]
+    pub version: String,
+    /// The highest feature level that it supports; 0 if it is not known.
+    #[prost(uint32, tag = "8")]
+    pub level: u32,
+    /// The fault that it last reported of itself; empty if none.
+    #[prost(string, tag = "9")]
+    pub fault: String,
+    /// It responds, but lacks log entries that were committed several seconds ago.
+    #[prost(bool, tag = "10")]
+    pub lagging: bool,
+    /// When its certificates expire; absent without TLS.
+    #[prost(message, optional, tag = "11")]
+    pub certificates: Option<CertificateExpiry>,
+    /// Queries and mutations that its process has received; absent if it is not known.
+    #[prost(uint64, optional, tag = "12")]
+    pub requests: Option<u64>,
 }
 
 /// One datanode as the leader sees it.
@@ -210,6 +230,29 @@ pub struct DatanodeStatus {
     /// It is alive as far as is known, and has been silent for longer than it should be.
     #[prost(bool, tag = "12")]
     pub late: bool,
+    /// The highest feature level that it supports; 0 if it is not known.
+    #[prost(uint32, tag = "13")]
+    pub level: u32,
+    /// When its certificates expire; absent without TLS.
+    #[prost(message, optional, tag = "14")]
+    pub certificates: Option<CertificateExpiry>,
+    /// Its counters as of its last heartbeat; absent if they are not known.
+    #[prost(message, optional, tag = "15")]
+    pub traffic: Option<Traffic>,
+    /// It holds chunks that the metadata never allocated, so the metadata was restored from an older copy.
+    #[prost(bool, tag = "16")]
+    pub is_ahead: bool,
+}
+
+/// A datanode process that the leader recently refused to register.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RefusedDatanode {
+    /// `host:port`, as it introduced itself.
+    #[prost(string, tag = "1")]
+    pub address: String,
+    /// Why it was refused.
+    #[prost(string, tag = "2")]
+    pub reason: String,
 }
 
 /// Answer to `Status`.
@@ -259,6 +302,27 @@ pub struct StatusReply {
     /// Replicas that files get where nothing else is asked for.
     #[prost(uint32, tag = "14")]
     pub replication: u32,
+    /// The cluster's feature level; see [`crate::level::reported`].
+    #[prost(uint32, tag = "15")]
+    pub level: u32,
+    /// The cluster's settings; absent from software of level 1.
+    #[prost(message, optional, tag = "16")]
+    pub settings: Option<ClusterSettings>,
+    /// An operator has paused deletion, repair and balancing.
+    #[prost(bool, tag = "17")]
+    pub paused: bool,
+    /// Present while the cluster is in recovery, and therefore read-only.
+    #[prost(message, optional, tag = "18")]
+    pub recovery: Option<RecoveryStatus>,
+    /// When the last complete backup began, in the cluster's time; 0 if there was none.
+    #[prost(uint64, tag = "19")]
+    pub last_backup_ms: u64,
+    /// The backups whose chunks are kept.
+    #[prost(message, repeated, tag = "20")]
+    pub holds: Vec<BackupHold>,
+    /// Datanode processes that were refused within the last minutes.
+    #[prost(message, repeated, tag = "21")]
+    pub refused: Vec<RefusedDatanode>,
 }
 
 /// What is stored, and what is at risk.
@@ -321,6 +385,12 @@ pub struct ClusterCounts {
     /// Of the under-replicated ones, those for which no datanode is left that has room and no replica of them.
     #[prost(uint64, tag = "19")]
     pub chunks_unplaceable: u64,
+    /// Unused, but kept for a backup.
+    #[prost(uint64, tag = "20")]
+    pub chunks_held: u64,
+    /// Of those, the ones without a live replica.
+    #[prost(uint64, tag = "21")]
+    pub chunks_held_unavailable: u64,
 }
 
 /// One page of checks. The leader answers from one snapshot per page.
@@ -389,7 +459,7 @@ pub struct MetricsReply {
     pub text: String,
 }
 
-/// Identity of a namenode, asked by its peers before the group exists.
+/// Asks a namenode for its identity and health.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GreetRequest {
     /// Namenode that asks.
@@ -415,6 +485,24 @@ pub struct GreetReply {
     /// It has voted or has a log: it belongs to a group, even while the cluster has no id yet.
     #[prost(bool, tag = "4")]
     pub in_group: bool,
+    /// The highest feature level that it supports; see [`crate::level::reported`].
+    #[prost(uint32, tag = "5")]
+    pub level: u32,
+    /// The version of its software.
+    #[prost(string, tag = "6")]
+    pub version: String,
+    /// What is wrong with it; empty if nothing is.
+    #[prost(string, tag = "7")]
+    pub fault: String,
+    /// When its certificates expire; absent without TLS.
+    #[prost(message, optional, tag = "8")]
+    pub certificates: Option<CertificateExpiry>,
+    /// Queries and mutations that its process has received.
+    #[prost(uint64, optional, tag = "9")]
+    pub requests: Option<u64>,
+    /// The last log entry that it has applied.
+    #[prost(uint64, optional, tag = "10")]
+    pub applied_index: Option<u64>,
 }
 
 /// openraft's own messages, encoded by the namenode's `consensus/network.rs`.

@@ -249,6 +249,27 @@ impl From<FailureInfo> for crate::Failure {
     }
 }
 
+/// When the certificates of a node expire, in milliseconds since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct CertificateExpiry {
+    /// The node's own certificate.
+    #[prost(uint64, tag = "1")]
+    pub node_ms: u64,
+    /// The certificate of the CA.
+    #[prost(uint64, tag = "2")]
+    pub authority_ms: u64,
+}
+
+impl CertificateExpiry {
+    /// Operators are warned this long before a certificate expires.
+    pub const WARNING_MS: u64 = 30 * 24 * 3600 * 1000;
+
+    /// When the node stops accepting connections.
+    pub fn earliest_ms(self) -> u64 {
+        self.node_ms.min(self.authority_ms)
+    }
+}
+
 /// Settings of the whole cluster, replicated; the founding namenode's configuration gives the first ones.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ClusterSettings {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::common::{ClusterSettings, FailureInfo, ReplicaTarget};
+use super::common::{CertificateExpiry, ClusterSettings, FailureInfo, ReplicaTarget};
 
 /// A volume of a datanode.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -115,6 +115,15 @@ pub struct RegisterDatanodeRequest {
     /// The id that its volumes carry; 0 before the first registration. `PreconditionFailed` if the cluster has forgotten it.
     #[prost(uint64, tag = "11")]
     pub datanode: u64,
+    /// The highest feature level that it supports; see [`crate::level::reported`].
+    #[prost(uint32, tag = "12")]
+    pub level: u32,
+    /// The highest id of a chunk that it holds.
+    #[prost(uint64, tag = "13")]
+    pub highest_chunk: u64,
+    /// With `--adopt`, every cluster id on its volumes. It asks to join a cluster that was recovered from those.
+    #[prost(bytes = "vec", repeated, tag = "14")]
+    pub former_clusters: Vec<Vec<u8>>,
 }
 
 /// Key for tokens.
@@ -163,6 +172,9 @@ pub struct RegisterDatanodeReply {
     /// What to know.
     #[prost(message, required, tag = "3")]
     pub directions: ClusterDirections,
+    /// The cluster succeeds all `former_clusters`, and the volumes must take its id.
+    #[prost(bool, tag = "4")]
+    pub adopted: bool,
 }
 
 /// What a datanode says of one replica.
@@ -194,6 +206,20 @@ pub struct ReplicaState {
     pub gone: bool,
 }
 
+/// What a datanode has transferred since its process started.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Traffic {
+    /// Bytes sent to readers, including other datanodes.
+    #[prost(uint64, tag = "1")]
+    pub read_bytes: u64,
+    /// Bytes received on write streams. Each replica counts.
+    #[prost(uint64, tag = "2")]
+    pub written_bytes: u64,
+    /// Reads served and batches appended.
+    #[prost(uint64, tag = "3")]
+    pub requests: u64,
+}
+
 /// Sign of life.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct HeartbeatRequest {
@@ -218,6 +244,12 @@ pub struct HeartbeatRequest {
     /// Replicas of other datanodes that failed as sources of copies since the last answered heartbeat; at most 100.
     #[prost(message, repeated, tag = "7")]
     pub failed_sources: Vec<super::session::FailedReplica>,
+    /// When its certificates expire; absent without TLS.
+    #[prost(message, optional, tag = "8")]
+    pub certificates: Option<CertificateExpiry>,
+    /// Its counters.
+    #[prost(message, optional, tag = "9")]
+    pub traffic: Option<Traffic>,
 }
 
 /// Heard.
@@ -383,6 +415,9 @@ pub struct InstructReply {
     /// In the order of the instructions.
     #[prost(message, repeated, tag = "1")]
     pub results: Vec<InstructResult>,
+    /// Identifies the responding process; empty from software of level 1.
+    #[prost(bytes = "vec", tag = "2")]
+    pub boot_nonce: Vec<u8>,
 }
 
 /// What came of one order.

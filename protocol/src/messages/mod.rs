@@ -2,10 +2,12 @@
 //! Times are nanoseconds since 1970 in UTC, lengths and offsets are bytes, names and paths are bytes without NUL.
 
 pub mod admin;
+pub mod backup;
 pub mod common;
 pub mod datanode;
 pub mod feed;
 pub mod lock;
+pub mod maintenance;
 pub mod operation;
 pub mod query;
 pub mod session;

@@ -437,6 +437,7 @@ impl NamenodeMachine {
             log,
             controllers: controllers(idle_chunk_max),
             listener: None,
+            founding_level: cairn_protocol::level::SUPPORTED,
         };
         let running = self.running.clone();
         let process = async move {

@@ -1,23 +1,29 @@
-//! Who belongs to the group: shown, added, replaced, removed, and handed leadership.
+//! Who belongs to the group: listed, added, moved, replaced and removed.
 //!
 //! Changes of membership are entries of the log like others. Followers refuse an entry with more members than
-//! [`incoming::MEMBERS_MAX`], so the leader never makes one.
+//! [`incoming::MEMBERS_MAX`], so the leader never makes one. It also refuses a change after which the sound voters would be no
+//! majority, and it completes a change that an earlier leader began.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::rpc::RpcError;
+use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, Instant as _, Precondition};
-use tracing::info;
+use tracing::{info, warn};
 
-use super::{Group, MemberStatus, READ_TIMEOUT};
+use super::{Group, MemberStatus};
 use crate::consensus::incoming::MEMBERS_MAX;
 use crate::consensus::types::{Member, NodeId, TypeConfig};
 
 /// A member counts as reachable if it answered a heartbeat within this time.
 const REACHABLE_WITHIN: Duration = Duration::from_secs(2);
+/// How often the leader checks for a change that was left half done.
+const COMPLETION_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Group {
     /// All members.
@@ -25,6 +31,8 @@ impl Group {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().collect();
+        let lag_mark = self.lag_mark.load(Ordering::Relaxed);
+        let matched_index = |id| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
         metrics
             .membership_config
             .membership()
@@ -38,13 +46,15 @@ impl Group {
                     self.room.is_low_at(*id)
                 },
                 voter: voters.contains(id),
-                matched_index: metrics
-                    .replication
-                    .as_ref()
-                    .and_then(|replication| replication.get(id))
-                    .and_then(|matched| matched.as_ref().map(|log_id| log_id.index)),
+                matched_index: matched_index(id),
+                lagging: metrics.replication.is_some() && matched_index(id).unwrap_or(0) < lag_mark,
             })
             .collect()
+    }
+
+    /// Whether a member other than this one votes.
+    pub fn has_other_voters(&self) -> bool {
+        !super::other_voters(self.id, &self.raft).is_empty()
     }
 
     /// Members that answered the leader's heartbeats lately; empty on followers.
@@ -71,6 +81,11 @@ impl Group {
         member: Member,
         replaces: Option<NodeId>,
     ) -> Result<(), RpcError> {
+        let replaces_leader = replaces == Some(self.id);
+        self.check_majority(Some(id), replaces).await?;
+        if replaces_leader && self.has_other_voters() {
+            return Err(self.step_aside().await);
+        }
         info!(
             member = id,
             address = member.address,
@@ -82,20 +97,78 @@ impl Group {
             .add_learner(id, member, true)
             .await
             .map_err(|error| membership_error(&error))?;
+        let leaving = replaces.filter(|_| !replaces_leader);
+        let _turn = self.changing.lock().await;
+        self.check_majority(Some(id), leaving).await?;
         let mut changes = vec![ChangeMembers::AddVoterIds(BTreeSet::from([id]))];
-        let is_leader = replaces == Some(self.id);
-        if let Some(old) = replaces.filter(|_| !is_leader) {
-            changes.push(ChangeMembers::RemoveVoters(BTreeSet::from([old])));
-        }
+        changes.extend(leaving.map(|old| ChangeMembers::RemoveVoters(BTreeSet::from([old]))));
         self.change(ChangeMembers::Batch(changes)).await?;
-        if is_leader {
-            return Err(self.step_aside().await?);
+        if replaces_leader {
+            // The only voter cannot hand over before its successor votes.
+            return Err(self.step_aside().await);
         }
         if let Some(old) = replaces {
             self.change(ChangeMembers::RemoveNodes(BTreeSet::from([old])))
                 .await?;
         }
         Ok(())
+    }
+
+    /// Changes the address of a member. The caller has checked that it no longer runs at the old one.
+    pub async fn move_member(&self, id: NodeId, member: Member) -> Result<(), RpcError> {
+        info!(member = id, address = member.address, "namenode has moved");
+        let _turn = self.changing.lock().await;
+        self.addresses.set(id, &member.address);
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, member)])))
+            .await
+    }
+
+    /// Fails unless the sound voters are a majority after the change. A joining namenode that is not listed yet counts as sound.
+    async fn check_majority(
+        &self,
+        joining: Option<NodeId>,
+        leaving: Option<NodeId>,
+    ) -> Result<(), RpcError> {
+        let mut voters = self.members();
+        voters.retain(|it| (it.voter || Some(it.id) == joining) && Some(it.id) != leaving);
+        let is_new = joining.is_some_and(|id| voters.iter().all(|it| it.id != id));
+        let count = voters.len() + usize::from(is_new);
+        for voter in voters.iter_mut().filter(|it| !it.voter) {
+            // It is promoted only once it has caught up.
+            voter.lagging = false;
+        }
+        let checks = join_all(voters.iter().map(|voter| self.check_sound(voter))).await;
+        let faults: Vec<String> = checks.into_iter().filter_map(Result::err).collect();
+        let sound = count - faults.len();
+        if sound * 2 > count {
+            return Ok(());
+        }
+        let message = format!(
+            "this would stop the cluster: only {sound} of {count} namenodes would be sound ({}); start, replace or remove those first",
+            faults.join("; ")
+        );
+        Err(RpcError::new(ErrorCode::PreconditionFailed, message))
+    }
+
+    /// A change of voters takes two log entries. Appends the second one if its proposer is gone. Cancel-safe.
+    pub(super) async fn complete_changes(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(COMPLETION_INTERVAL).await;
+            let _turn = self.changing.lock().await;
+            let listed = self
+                .raft
+                .metrics()
+                .borrow_watched()
+                .membership_config
+                .clone();
+            if listed.membership().get_joint_config().len() > 1 && self.require_leader().is_ok() {
+                let unchanged = ChangeMembers::AddVoterIds(BTreeSet::new());
+                match self.change(unchanged).await {
+                    Ok(()) => info!("completed a change of membership"),
+                    Err(error) => warn!(%error, "cannot complete a change of membership yet"),
+                }
+            }
+        }
     }
 
     /// Puts a learner on the list of members, if it is not there and there is room. What was looked at must still hold when the entry
@@ -127,6 +200,7 @@ impl Group {
 
     /// Removes a member.
     pub async fn remove_member(&self, id: NodeId) -> Result<(), RpcError> {
+        let _turn = self.changing.lock().await;
         let members = self.members();
         let Some(member) = members.iter().find(|member| member.id == id) else {
             return Err(RpcError::new(ErrorCode::NotFound, format!("namenode {id}")));
@@ -136,8 +210,11 @@ impl Group {
             let message = format!("namenode {id} is the only one left: add another first");
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
+        if member.voter {
+            self.check_majority(None, Some(id)).await?;
+        }
         if id == self.id {
-            return Err(self.step_aside().await?);
+            return Err(self.step_aside().await);
         }
         if member.voter {
             self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])))
@@ -151,13 +228,11 @@ impl Group {
     }
 
     /// A leader cannot see its own removal through: whoever leads next does it. The answer for the caller, who asks again.
-    async fn step_aside(&self) -> Result<RpcError, RpcError> {
-        self.transfer(None).await?;
-        let mut leadership = self.leadership();
-        let led_by_another = leadership.wait_for(|it| it.leader.is_some_and(|it| it != self.id));
-        // Whether or not it came about.
-        let _ = tokio::time::timeout(READ_TIMEOUT, led_by_another).await;
-        Ok(RpcError::not_leader(self.leader_hint()))
+    async fn step_aside(&self) -> RpcError {
+        match self.transfer(None).await {
+            Ok(_) => RpcError::not_leader(self.leader_hint()),
+            Err(error) => error,
+        }
     }
 
     async fn change(&self, change: ChangeMembers<NodeId, Member>) -> Result<(), RpcError> {
@@ -166,30 +241,6 @@ impl Group {
             .await
             .map(|_| ())
             .map_err(|error| membership_error(&error))
-    }
-
-    /// Hands leadership over; without a target, to the voter that is furthest.
-    pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, RpcError> {
-        let candidates = self
-            .members()
-            .into_iter()
-            .filter(|member| member.voter && member.id != self.id);
-        let target = match to {
-            Some(to) => candidates.into_iter().find(|member| member.id == to),
-            None => candidates.max_by_key(|member| member.matched_index),
-        };
-        let Some(target) = target else {
-            return Err(RpcError::new(
-                ErrorCode::NotFound,
-                "no such voting namenode besides the leader",
-            ));
-        };
-        self.raft
-            .trigger()
-            .transfer_leader(target.id)
-            .await
-            .map_err(|error| RpcError::new(ErrorCode::Unavailable, error.to_string()))?;
-        Ok(target.id)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::store::{self, Txn};
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Fails with `PreconditionFailed` if it is open, used, or died too recently.
+/// Fails with `PreconditionFailed` if it is open, used, held, or died too recently.
 pub(super) fn apply(txn: &mut Txn, cmd: &DropChunk, ctx: &Context) -> Result<Outcome, OpError> {
     let id = ChunkId(cmd.chunk);
     let chunk = chunks::load(txn, id)?;
@@ -29,6 +29,11 @@ pub(super) fn apply(txn: &mut Txn, cmd: &DropChunk, ctx: &Context) -> Result<Out
             "chunk {} has {} live bytes, or is not sealed, or its grace is not over",
             id, chunk.live_bytes
         );
+        return Err(OpError::new(ErrorCode::PreconditionFailed, message));
+    }
+    let cluster = txn.cluster();
+    if cluster.paused || cluster.is_recovering() || chunk.is_held(id, &cluster.holds) {
+        let message = format!("deletion is paused, or a backup holds chunk {id}");
         return Err(OpError::new(ErrorCode::PreconditionFailed, message));
     }
     for replica in &chunk.replicas {

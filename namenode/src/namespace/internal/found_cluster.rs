@@ -1,8 +1,8 @@
 //! The first command of a cluster's life: identity, settings, counters, the root directory.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
+use cairn_protocol::{ErrorCode, level};
 
 use super::{done, rotate_keys, set_settings};
 use crate::namespace::command::{FoundCluster, Outcome};
@@ -43,7 +43,8 @@ pub(super) fn apply(txn: &mut Txn, cmd: &FoundCluster, ctx: &Context) -> Result<
         last_stamp_ns: ctx.stamp.time_ns,
         directory_count: 1,
         inode_count: 1,
-        feature_level: store::cluster::FEATURE_LEVEL,
+        // Never the level of this software: every version must replay this command alike.
+        feature_level: level::FIRST,
         ..ClusterRecord::default()
     };
     let kind = InodeKind::Directory;

@@ -7,18 +7,25 @@ use super::error::OpError;
 use crate::store::Txn;
 
 mod add_replica;
+mod adopt_datanode;
+pub(super) mod adopt_replica;
 mod advance_synced;
 mod allocate_compaction_chunk;
+mod begin_backup;
 mod begin_copy;
+pub(super) mod begin_recovery;
 mod change_user_token;
 mod declare_lost;
 mod drop_chunk;
+mod end_backup;
 mod end_delegations;
+mod end_recovery;
 mod expire_session;
 mod forget_datanode;
 mod found_cluster;
 pub(super) mod issue_user_token;
 mod open_session;
+pub(super) mod raise_level;
 mod recall_delegation;
 pub(super) mod recount;
 mod register_datanode;
@@ -27,6 +34,7 @@ mod repoint;
 mod rotate_keys;
 mod seal_open_chunk;
 mod set_datanode_state;
+mod set_paused;
 mod set_settings;
 mod settle_replication;
 mod sweep;
@@ -42,6 +50,7 @@ pub(super) fn done(id: u64, more: bool) -> Outcome {
 
 /// Applies a command of the leader. A client's own goes through `retry` first and is no business of this.
 pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<Outcome, OpError> {
+    raise_level::require_level(txn.cluster(), kind.level())?;
     match kind {
         CommandKind::Client(_) => Err(cairn_protocol::ErrorCode::Malformed.into()),
         CommandKind::OpenSession(cmd) => open_session::apply(txn, cmd, ctx),
@@ -70,5 +79,13 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::EndDelegations(cmd) => end_delegations::apply(txn, *cmd, ctx),
         CommandKind::Recount(cmd) => recount::apply(txn, *cmd, ctx),
         CommandKind::SettleReplication(cmd) => settle_replication::apply(txn, *cmd),
+        CommandKind::RaiseLevel(cmd) => raise_level::apply(txn, *cmd),
+        CommandKind::BeginBackup(cmd) => begin_backup::apply(txn, *cmd, ctx),
+        CommandKind::EndBackup(cmd) => end_backup::apply(txn, *cmd, ctx),
+        CommandKind::SetPaused(cmd) => Ok(set_paused::apply(txn, *cmd)),
+        CommandKind::BeginRecovery(cmd) => begin_recovery::apply(txn, cmd, ctx),
+        CommandKind::EndRecovery(_) => Ok(end_recovery::apply(txn)),
+        CommandKind::AdoptDatanode(cmd) => adopt_datanode::apply(txn, cmd, ctx),
+        CommandKind::AdoptReplica(cmd) => adopt_replica::apply(txn, *cmd),
     }
 }

@@ -12,6 +12,7 @@ mod delegations;
 mod determinism;
 mod files;
 mod formats;
+mod level_2;
 mod locks;
 mod model;
 mod queries;

@@ -1,0 +1,88 @@
+//! Upgrades, settings, pauses, backups and recovery, for the superuser. All requests may be repeated.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_protocol::Method;
+use cairn_protocol::messages::admin::AdminReply;
+use cairn_protocol::messages::backup::{
+    BeginBackupReply, BeginBackupRequest, EndBackupRequest, ReadBackupReply, ReadBackupRequest,
+};
+use cairn_protocol::messages::common::ClusterSettings;
+use cairn_protocol::messages::maintenance::{
+    EndRecoveryRequest, RaiseLevelRequest, SetPausedRequest, SetSettingsRequest, SettingsChange,
+};
+use prost::Message;
+
+use crate::error::Result;
+use crate::file_system::FileSystem;
+
+impl FileSystem {
+    /// Raises the cluster's feature level. This cannot be undone.
+    ///
+    /// # Errors
+    /// `PreconditionFailed` unless every namenode and every live datanode supports the level.
+    pub async fn raise_level(&self, level: u32) -> Result<()> {
+        let caller = self.asker();
+        self.administer(Method::RaiseLevel, &RaiseLevelRequest { caller, level })
+            .await
+    }
+
+    /// Changes some of the cluster's settings, and returns all of them.
+    pub async fn set_settings(&self, change: SettingsChange) -> Result<ClusterSettings> {
+        let caller = self.asker();
+        self.ask(Method::SetSettings, &SetSettingsRequest { caller, change })
+            .await
+    }
+
+    /// Pauses or resumes deletion, repair and balancing.
+    pub async fn set_paused(&self, paused: bool) -> Result<()> {
+        let caller = self.asker();
+        self.administer(Method::SetPaused, &SetPausedRequest { caller, paused })
+            .await
+    }
+
+    /// Makes a recovered cluster writable, and lets it delete the chunks that no file uses.
+    ///
+    /// # Errors
+    /// `PreconditionFailed` without `force`, while datanodes or data are missing.
+    pub async fn end_recovery(&self, force: bool) -> Result<()> {
+        let caller = self.asker();
+        self.administer(Method::EndRecovery, &EndRecoveryRequest { caller, force })
+            .await
+    }
+
+    /// Holds all chunks, and has the leader take a checkpoint of the metadata. Read it with [`FileSystem::read_backup`], then call
+    /// [`FileSystem::end_backup`].
+    pub async fn begin_backup(&self) -> Result<BeginBackupReply> {
+        let caller = self.asker();
+        self.ask(Method::BeginBackup, &BeginBackupRequest { caller })
+            .await
+    }
+
+    /// Reads the piece of a checkpoint's file that begins at `offset`.
+    pub async fn read_backup(&self, backup: u64, file: &str, offset: u64) -> Result<Bytes> {
+        let request = ReadBackupRequest {
+            caller: self.asker(),
+            backup,
+            file: file.to_owned(),
+            offset,
+        };
+        let reply: ReadBackupReply = self.ask(Method::ReadBackup, &request).await?;
+        Ok(reply.bytes)
+    }
+
+    /// Records a backup as complete, and keeps its chunks for `hold`. `None` releases the hold of any backup.
+    pub async fn end_backup(&self, backup: u64, hold: Option<Duration>) -> Result<()> {
+        let request = EndBackupRequest {
+            caller: self.asker(),
+            backup,
+            hold_ms: hold.map(|hold| u64::try_from(hold.as_millis()).unwrap_or(u64::MAX)),
+        };
+        self.administer(Method::EndBackup, &request).await
+    }
+
+    async fn administer(&self, method: Method, request: &impl Message) -> Result<()> {
+        self.ask::<AdminReply>(method, request).await.map(drop)
+    }
+}

@@ -1,0 +1,113 @@
+//! Which mount a path is on, and whether `/etc/fstab` expects another one there.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+/// Where a path lies. Both fields are `None` if nothing is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mount {
+    /// The mount point that the path is on now.
+    pub current: Option<PathBuf>,
+    /// A mount point that `/etc/fstab` lists above the path, and that is not mounted.
+    pub awaited: Option<PathBuf>,
+}
+
+/// Looks at this machine. The path need not exist.
+pub(super) fn mount_of(path: &Path) -> Mount {
+    let Ok(mounted) = std::fs::read("/proc/self/mounts") else {
+        return Mount::default();
+    };
+    let fstab = std::fs::read("/etc/fstab").unwrap_or_default();
+    locate(&resolve(path), &mounted, &fstab)
+}
+
+/// Follows the symbolic links in the part of the path that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let resolved = path.ancestors().find_map(|ancestor| {
+        let rest = path.strip_prefix(ancestor).ok()?;
+        Some(ancestor.canonicalize().ok()?.join(rest))
+    });
+    resolved.unwrap_or(path)
+}
+
+fn locate(path: &Path, mounted: &[u8], fstab: &[u8]) -> Mount {
+    let deepest = |table: &[u8]| {
+        let above = mount_points(table).filter(|point| path.starts_with(point));
+        above.max_by_key(|point| point.components().count())
+    };
+    let current = deepest(mounted);
+    let awaited = deepest(fstab).filter(|point| {
+        let mut above = point.ancestors().skip(1);
+        above.any(|ancestor| Some(ancestor) == current.as_deref())
+    });
+    Mount { current, awaited }
+}
+
+/// The second field of each line of a table in the format of fstab(5).
+fn mount_points(table: &[u8]) -> impl Iterator<Item = PathBuf> {
+    table.split(|byte| *byte == b'\n').filter_map(|line| {
+        let fields = line.split(u8::is_ascii_whitespace);
+        let mut fields = fields.filter(|field| !field.is_empty());
+        fields.next().filter(|device| device[0] != b'#')?;
+        let point = fields.next().filter(|point| point[0] == b'/')?;
+        Some(PathBuf::from(OsString::from_vec(unescape(point))))
+    })
+}
+
+/// Replaces octal escapes such as `\040`.
+fn unescape(mut field: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while let Some((&first, rest)) = field.split_first() {
+        let digits = rest.get(..3).filter(|_| first == b'\\');
+        let escaped = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 8).ok());
+        bytes.push(escaped.unwrap_or(first));
+        field = &rest[if escaped.is_some() { 3 } else { 0 }..];
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Path, PathBuf};
+
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::{locate, mount_points};
+
+    const MOUNTED: &[u8] = b"/dev/a / ext4 rw 0 0\n/dev/b /data/1 xfs rw 0 0\n";
+    const FSTAB: &[u8] = b"# /dev/x /var xfs\n/dev/a / ext4\n/dev/s none swap\n\
+        UUID=b\t/data/1/ xfs nofail\n  UUID=c  /data/disk\\0402 xfs nofail\n";
+
+    #[test]
+    fn a_mount_point_of_fstab_is_awaited_until_it_is_mounted() {
+        let of = |path: &str| {
+            let mount = locate(Path::new(path), MOUNTED, FSTAB);
+            (mount.current.unwrap(), mount.awaited)
+        };
+        assert_eq!(of("/data/1/cairn"), ("/data/1".into(), None));
+        assert_eq!(of("/data/10"), ("/".into(), None));
+        assert_eq!(of("/var/lib"), ("/".into(), None));
+        let awaited = Some(PathBuf::from("/data/disk 2"));
+        assert_eq!(of("/data/disk 2/cairn"), ("/".into(), awaited));
+    }
+
+    #[test]
+    fn any_name_reads_back_from_its_escaped_form() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..1000 {
+            let name: String = (0..rng.random_range(1..12))
+                .map(|_| b"a07 \t\n\\#"[rng.random_range(0..8)] as char)
+                .collect();
+            let escape = |it: char| match it {
+                ' ' | '\t' | '\n' | '\\' => format!("\\{:03o}", it as u8),
+                plain => plain.to_string(),
+            };
+            let line = format!("dev /{} fs", String::from_iter(name.chars().map(escape)));
+            let found: Vec<_> = mount_points(line.as_bytes()).collect();
+            assert_eq!(found, [PathBuf::from(format!("/{name}"))]);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Matches the replicas that datanodes report to a restored state, while the cluster is in recovery.
+//!
+//! A replica may have been copied, extended or sealed since that state. Its report is kept here until the chunk's record agrees
+//! with it, or until recovery ends. Nothing here deletes or truncates a replica.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
+use cairn_protocol::messages::datanode::ReplicaState;
+use cairn_protocol::messages::maintenance::RecoveryStatus;
+
+use super::soft::Soft;
+use crate::namespace;
+use crate::namespace::command::AdoptReplica;
+use crate::store::records::{ChunkRecord, ClusterRecord};
+
+/// The reports that disagree with the restored state.
+#[derive(Debug, Default)]
+pub(super) struct Adoption {
+    /// Reports that have not been judged yet, because the record may have to change first.
+    deferred: BTreeMap<ChunkId, BTreeMap<DatanodeId, ReplicaState>>,
+    /// Unsealed replicas that a seal at the recorded length would truncate.
+    longer: BTreeSet<(ChunkId, DatanodeId)>,
+    /// The length of each chunk that the state does not know.
+    unknown: BTreeMap<ChunkId, u64>,
+}
+
+fn command(datanode: DatanodeId, state: &ReplicaState) -> AdoptReplica {
+    AdoptReplica {
+        chunk: state.chunk,
+        datanode: datanode.0,
+        incarnation: state.incarnation,
+        epoch: state.epoch,
+        length: state.length,
+        sealed: state.sealed,
+    }
+}
+
+impl Soft {
+    /// Keeps a report for [`Soft::next_adoption`] and returns true, if the chunk's record should change because of it.
+    pub(super) fn defer_for_adoption(
+        &mut self,
+        datanode: DatanodeId,
+        state: &ReplicaState,
+        record: Option<&ChunkRecord>,
+        cluster: &ClusterRecord,
+    ) -> bool {
+        let id = ChunkId(state.chunk);
+        if state.bad || state.gone || state.incarnation >= cluster.next_incarnation {
+            return false;
+        }
+        let Some(record) = record else {
+            let length = self.adoption.unknown.entry(id).or_default();
+            *length = state.length.max(*length);
+            return false;
+        };
+        if !state.sealed && state.length > record.held_length() {
+            self.adoption.longer.insert((id, datanode));
+        }
+        let is_needed = record.live_bytes > 0 || record.is_held(id, &cluster.holds);
+        if !is_needed || namespace::adopted(record, command(datanode, state)).is_none() {
+            return false;
+        }
+        let reports = self.adoption.deferred.entry(id).or_default();
+        reports.insert(datanode, state.clone());
+        self.work.touch(id);
+        true
+    }
+
+    /// Judges the deferred reports of a chunk that need no further change. Returns the command for one that does.
+    pub(super) fn next_adoption(
+        &mut self,
+        id: ChunkId,
+        record: &ChunkRecord,
+        cluster: &ClusterRecord,
+    ) -> Option<AdoptReplica> {
+        for (datanode, state) in self.adoption.deferred.remove(&id)? {
+            if self.datanodes.get(datanode).is_some() {
+                self.take_state(datanode, &state, Some(record), cluster);
+            }
+        }
+        let (datanode, state) = self.adoption.deferred.get(&id)?.first_key_value()?;
+        let next = command(*datanode, state);
+        let after = namespace::adopted(record, next)?;
+        if (after.epoch, after.length) != (record.epoch, record.length) {
+            // These confirmed the seal that is about to be replaced.
+            for replica in &record.replicas {
+                if let Some(known) = self.datanodes.get_mut(DatanodeId(replica.datanode)) {
+                    known.verified.remove(&Incarnation(replica.incarnation));
+                }
+            }
+        }
+        Some(next)
+    }
+
+    /// Whether sealing the replica has to wait for the end of recovery.
+    pub(super) fn would_truncate(&self, id: ChunkId, datanode: DatanodeId) -> bool {
+        self.adoption.longer.contains(&(id, datanode))
+    }
+
+    /// The progress of the recovery, without the time of the metadata.
+    pub(super) fn recovery_status(&self) -> RecoveryStatus {
+        let mut datanodes = self.datanodes.iter();
+        let awaits_report = datanodes.any(|(_, known)| known.is_alive() && !known.has_reported());
+        RecoveryStatus {
+            metadata_time_ms: 0,
+            unknown_chunks: self.adoption.unknown.len() as u64,
+            unknown_bytes: self.adoption.unknown.values().sum(),
+            is_matching: awaits_report
+                || !self.adoption.deferred.is_empty()
+                || self.work.is_waiting()
+                || !self.outbox.is_idle(),
+        }
+    }
+}

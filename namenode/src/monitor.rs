@@ -1,0 +1,76 @@
+//! Asks the other namenodes for their version and health every second, so that the status can name a fault even after its namenode
+//! has exited. Also stops this process if it is a clone of a running namenode.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::ensure;
+use cairn_protocol::messages::admin::GreetReply;
+use futures::future::join_all;
+use tokio_util::sync::CancellationToken;
+
+use crate::consensus::group::Group;
+use crate::consensus::types::NodeId;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The last reply of each member. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Monitor(Arc<Mutex<BTreeMap<NodeId, GreetReply>>>);
+
+impl Monitor {
+    /// What a member said last. Its counters are absent if it did not respond to the last request.
+    pub fn report(&self, member: NodeId) -> Option<GreetReply> {
+        self.lock().get(&member).cloned()
+    }
+
+    /// Runs until `stop`. `address` is where others reach this namenode.
+    pub async fn run(
+        self,
+        group: Group,
+        address: String,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        let rounds = async {
+            loop {
+                self.ask_members(&group, &address).await?;
+                tokio::time::sleep(INTERVAL).await;
+            }
+        };
+        stop.run_until_cancelled(rounds).await.unwrap_or(Ok(()))
+    }
+
+    async fn ask_members(&self, group: &Group, address: &str) -> anyhow::Result<()> {
+        let mut members = group.members();
+        // If the group lists this namenode at another address, it has either moved or been cloned.
+        members.retain(|member| member.id != group.id() || member.address != address);
+        let greetings = members.iter().map(|it| group.greet(&it.address, address));
+        let replies = join_all(greetings).await;
+        let mut reports = self.lock();
+        reports.retain(|id, _| members.iter().any(|member| member.id == *id));
+        for (member, reply) in members.iter().zip(replies) {
+            match reply {
+                Ok(reply) if reply.namenode == member.id => {
+                    ensure!(
+                        member.id != group.id() || reply.address == address,
+                        "namenode {} is already running at {}, and this directory is a copy of its directory: give this one an empty directory",
+                        member.id,
+                        member.address
+                    );
+                    reports.insert(member.id, reply);
+                }
+                _ => {
+                    if let Some(report) = reports.get_mut(&member.id) {
+                        (report.requests, report.applied_index) = (None, None);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, GreetReply>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

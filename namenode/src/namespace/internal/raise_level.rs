@@ -1,0 +1,40 @@
+//! Raises the cluster's feature level, and refuses commands of a higher one (ADR 11).
+
+use cairn_protocol::{ErrorCode, Failure, level};
+
+use super::done;
+use crate::namespace::command::{Outcome, RaiseLevel};
+use crate::namespace::error::OpError;
+use crate::store::records::ClusterRecord;
+use crate::store::{StoreError, Txn};
+
+pub(super) fn apply(txn: &mut Txn, cmd: RaiseLevel) -> Result<Outcome, OpError> {
+    if txn.cluster().cluster_id.is_empty() {
+        let message = "the cluster is not founded yet";
+        return Err(OpError::new(ErrorCode::Unavailable, message));
+    }
+    if cmd.level > level::SUPPORTED {
+        // Not an outcome: newer members accept the command, so this one must stop.
+        let (level, supported) = (cmd.level, level::SUPPORTED);
+        return Err(StoreError::Inconsistent(format!(
+            "the log raises the feature level to {level}, and this software supports {supported}: upgrade it"
+        ))
+        .into());
+    }
+    if cmd.level > txn.cluster().feature_level {
+        txn.cluster_mut().feature_level = cmd.level;
+    }
+    Ok(done(0, false))
+}
+
+/// Fails with `NotSupported` if the cluster is below the `needed` level.
+pub fn require_level(cluster: &ClusterRecord, needed: u32) -> Result<(), Failure> {
+    let current = level::reported(cluster.feature_level);
+    if needed <= current {
+        return Ok(());
+    }
+    let message = format!(
+        "this needs feature level {needed}, and the cluster is at level {current}: upgrade every node, then run `dfs admin upgrade`"
+    );
+    Err(Failure::new(ErrorCode::NotSupported, message))
+}

@@ -1,0 +1,166 @@
+//! The status of the cluster, and what this namenode reports of itself.
+
+use std::sync::PoisonError;
+
+use cairn_protocol::messages::admin::{
+    GreetReply, GreetRequest, MetricsReply, NamenodeStatus, SlowRequest, StatusReply, StatusRequest,
+};
+use cairn_protocol::rpc::{Reply, Request, RpcError};
+use cairn_protocol::{ErrorCode, level};
+
+use super::principal::Principal;
+use super::{NamenodeService, grants, internal};
+use crate::consensus::group::MemberStatus;
+use crate::store::Read;
+
+impl NamenodeService {
+    pub(crate) async fn status(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let StatusRequest {
+            caller,
+            local,
+            slow,
+        } = request.decode()?;
+        if self.removed.get() {
+            // What it knows is of a time when it was one of them.
+            let message = format!(
+                "the namenode at {} was removed from its cluster or replaced: stop it and remove its directory",
+                self.address
+            );
+            return Err(RpcError::new(ErrorCode::Unavailable, message));
+        }
+        let (term, leader) = if local {
+            let leadership = self.group.leadership();
+            let now = leadership.borrow();
+            (now.term, now.leader.unwrap_or(0))
+        } else {
+            (self.group.require_leader()?, self.group.id())
+        };
+        let store = self.group.state().store();
+        let cluster = store.snapshot().cluster_record().map_err(internal)?;
+        let datanodes = self.controllers.datanode_statuses().map_err(internal)?;
+        let mut counts = self.controllers.counts();
+        counts.files = cluster.file_count;
+        counts.directories = cluster.directory_count;
+        counts.inodes = cluster.inode_count;
+        counts.chunks = cluster.chunk_count;
+        counts.live_bytes = cluster.live_bytes;
+        counts.chunk_bytes = cluster.chunk_bytes;
+        let recovery = self.controllers.recovery_status(&cluster);
+        let settings = cluster.settings.as_ref();
+        let replication = settings.map_or(0, |settings| settings.replication);
+        let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
+        let time_ahead = self.controllers.time_ahead(&cluster);
+        Ok(Reply::new(&StatusReply {
+            cluster_id: cluster.cluster_id,
+            term,
+            leader,
+            applied_index: self
+                .group
+                .state()
+                .applied_log_id()
+                .map_or(0, |log_id| log_id.index),
+            namenodes: self.namenode_statuses(leader),
+            datanodes,
+            counts,
+            time_ms,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            session_count: cluster.session_count,
+            local,
+            time_ahead_ms: time_ahead.as_millis() as u64,
+            replication,
+            slow: match principal.is_gateway(&caller) {
+                true => self.learn_slow(slow),
+                false => Vec::new(),
+            },
+            level: cluster.feature_level,
+            settings: cluster.settings,
+            paused: cluster.paused,
+            recovery,
+            last_backup_ms: cluster.last_backup_ms,
+            holds: cluster.holds,
+            refused: self.controllers.refused_datanodes(),
+        }))
+    }
+
+    /// What any gateway and this leader know of slow requests. A new leader learns it from their next questions.
+    pub(super) fn learn_slow(&self, told: Vec<SlowRequest>) -> Vec<SlowRequest> {
+        let mut known = self.slow.lock().unwrap_or_else(PoisonError::into_inner);
+        SlowRequest::merge(&mut known, told);
+        known.clone()
+    }
+
+    fn namenode_statuses(&self, leader: u64) -> Vec<NamenodeStatus> {
+        let own = self.group.id();
+        let reachable = self.group.reachable_members();
+        let role = |voter: bool, id| match (voter, id == leader) {
+            (_, true) => "leader",
+            (true, false) => "follower",
+            (false, false) => "learner",
+        };
+        let lag_mark = self.group.lag_mark();
+        let status = |member: MemberStatus| {
+            let report = match member.id == own {
+                true => Some(self.own_report()),
+                false => self.monitor.report(member.id),
+            };
+            let level = report.as_ref().map_or(0, |it| level::reported(it.level));
+            let report = report.unwrap_or_default();
+            let reachable = member.id == own || reachable.contains(&member.id);
+            let applies_late = report.applied_index.is_some_and(|index| index < lag_mark);
+            NamenodeStatus {
+                namenode: member.id,
+                role: role(member.voter, member.id).to_owned(),
+                matched_index: member.matched_index.unwrap_or(0),
+                reachable,
+                address: member.address,
+                disk_low: member.disk_low,
+                version: report.version,
+                level,
+                fault: report.fault,
+                lagging: reachable && (member.lagging || applies_late),
+                certificates: report.certificates,
+                requests: report.requests,
+            }
+        };
+        self.group.members().into_iter().map(status).collect()
+    }
+
+    pub(super) fn metrics(&self) -> Result<Reply, RpcError> {
+        Ok(Reply::new(&MetricsReply {
+            text: self.metrics.render(),
+        }))
+    }
+
+    pub(super) async fn greet(&self, request: Request) -> Result<Reply, RpcError> {
+        let GreetRequest { namenode, address } = request.decode()?;
+        if namenode == self.group.id() && !address.is_empty() && address != self.address {
+            tracing::error!(address, "another process has the id of this namenode");
+            self.group.health().note_clone(address);
+        }
+        Ok(Reply::new(&GreetReply {
+            in_group: self.group.is_initialized().await.map_err(internal)?,
+            ..self.own_report()
+        }))
+    }
+
+    /// Everything but `in_group`, which only the Raft library knows.
+    fn own_report(&self) -> GreetReply {
+        let applied = self.group.state().applied_log_id();
+        GreetReply {
+            namenode: self.group.id(),
+            address: self.address.clone(),
+            cluster_id: self.cluster.get().map(|id| id.to_vec()).unwrap_or_default(),
+            in_group: false,
+            level: level::SUPPORTED,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            fault: self.group.health().fault().unwrap_or_default(),
+            certificates: *self.certificates.borrow(),
+            requests: Some(self.counters.client_requests()),
+            applied_index: Some(applied.map_or(0, |log_id| log_id.index)),
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Feature levels: the version of the rules and formats that all nodes of a cluster follow (ADR 11).
+
+/// The level at which every cluster is founded, and that of software which reports none.
+pub const FIRST: u32 = 1;
+
+/// Adds backup holds, recovery and pausing.
+pub const BACKUP: u32 = 2;
+
+/// The highest level that this software supports.
+pub const SUPPORTED: u32 = BACKUP;
+
+/// The level that a message field stands for. Software of level 1 does not send the field.
+pub fn reported(field: u32) -> u32 {
+    field.max(FIRST)
+}
