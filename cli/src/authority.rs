@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use cairn_daemon::Clock;
 use cairn_daemon::authority::{Authority, Issued};
+use cairn_daemon::config;
 use cairn_protocol::net::Role;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -76,7 +77,8 @@ pub(crate) fn issue(
 pub(crate) fn revoke(authority: &Path, certificates: &[PathBuf]) -> anyhow::Result<PathBuf> {
     let (loaded, mut text) = load(authority)?;
     for path in certificates {
-        let read = fs::read(path).with_context(|| format!("read {}", path.display()))?;
+        let read = config::text::read(path);
+        let read = read.with_context(|| format!("read {}", path.display()))?;
         let revoked = loaded.revoke(&text, &read, &Clock::system());
         text = revoked.with_context(|| format!("revoke {}", path.display()))?;
     }
@@ -89,7 +91,7 @@ pub(crate) fn revoke(authority: &Path, certificates: &[PathBuf]) -> anyhow::Resu
 fn load(directory: &Path) -> anyhow::Result<(Authority, String)> {
     let (certificate, key) = authority_files(directory);
     let read = |path: &Path| {
-        fs::read_to_string(path).with_context(|| {
+        config::text::read_to_string(path).with_context(|| {
             format!(
                 "read {}; `dfs admin ca init` makes it, and it is only where that was done",
                 path.display()

@@ -17,7 +17,7 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net::{self, Tls};
 use cairn_protocol::user_token::UserToken;
 use serde::Deserialize;
-use tokio::net::lookup_host;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::arguments::Global;
@@ -166,6 +166,19 @@ impl Cluster {
         }
     }
 
+    /// Looks up all namenodes at once, and waits until one resolves or all have failed. A dead name
+    /// server delays each lookup by 5 s, which would use up the time that `reach` has.
+    async fn resolve_any(&self, limit: Duration) {
+        let mut lookups = JoinSet::new();
+        for address in self.namenodes.clone() {
+            lookups.spawn(async move { net::resolve(&address).await.is_ok() });
+        }
+        let any = async { while let Some(Ok(false)) = lookups.join_next().await {} };
+        let text = format!("no answer yet from DNS for {}", self.namenodes.join(", "));
+        // `reach` reports what is still wrong afterwards.
+        let _ = waiting::told(text, timeout(limit, any)).await;
+    }
+
     /// Waits until a namenode accepts connections, and gives the addresses to use. Without it the client library would try
     /// for its whole patience.
     async fn reach(&self, patience: Duration) -> anyhow::Result<Vec<String>> {
@@ -183,7 +196,7 @@ impl Cluster {
                     Ok(Err(error)) => {
                         let text = without_number(&error.to_string());
                         reasons.push(format!("{address} ({text})"));
-                        match lookup_host(address).await {
+                        match net::resolve(address).await {
                             Ok(_) => is_known = true,
                             // Of the name servers, not of the name: while a machine starts there may be none yet.
                             Err(error) => is_final &= !error.to_string().contains("Temporary"),
@@ -310,6 +323,7 @@ async fn reached(global: &Global, purpose: &str) -> anyhow::Result<ClusterConfig
         Source::Asked | Source::File(_) if global.timeout == FOR_EVER => STARTING_HARD,
         Source::Asked | Source::File(_) => STARTING.min(global.timeout),
     };
+    cluster.resolve_any(global.timeout).await;
     let namenodes = cluster.reach(patience).await?;
     let config = client_config(namenodes, caller(global)?, purpose, global.timeout);
     cluster.secure(config)

@@ -35,7 +35,7 @@ const ADVICE: [(&str, &str); 17] = [
     ("stop", STOPPING),
     (
         "dfsadmin",
-        "`dfs status`, `dfs datanode` and `dfs namenode` are for that",
+        "`dfs status`, `dfs admin`, `dfs datanode` and `dfs namenode` are for that",
     ),
     (
         "haadmin",
@@ -47,7 +47,7 @@ const ADVICE: [(&str, &str); 17] = [
     ),
     (
         "safemode",
-        "there is no safe mode: what is there can be read as soon as a namenode leads",
+        "there is no safe mode: what is there can be read as soon as a namenode leads, and `dfs admin pause` stops deletion and repair",
     ),
     ("expunge", "there is no trash"),
     ("createSnapshot", NO_SNAPSHOTS),

@@ -1,21 +1,20 @@
-//! `dfs admin`: what operators do once. So far: the cluster's certificate authority.
+//! `dfs admin`: upgrades, settings, pauses, backup holds, the end of a recovery, and certificates.
 
-use std::io::{self, Write};
-use std::path::PathBuf;
+mod ca;
+mod holds;
+mod settings;
 
-use anyhow::{Context, bail};
-use cairn_daemon::Clock;
-use cairn_daemon::authority::describe;
-use cairn_protocol::net::Role;
+use std::io::Write;
+
+use anyhow::Context;
+use cairn_protocol::level;
 use clap::{Args, Subcommand};
 
-use crate::authority::{self, Request};
-use crate::session::Ending;
+use super::with_session;
+use crate::arguments::Global;
+use crate::session::{Ending, Session};
 
-/// Create and inspect the certificates that authenticate nodes and operators when the cluster runs
-/// with `auth = "tokens"`.
-///
-/// These commands work on local files and do not need a running cluster.
+/// Upgrade, configure, pause and recover the cluster, and manage its certificates.
 #[derive(Debug, Args)]
 pub(crate) struct Admin {
     #[command(subcommand)]
@@ -25,163 +24,82 @@ pub(crate) struct Admin {
 #[derive(Debug, Subcommand)]
 enum AdminCommand {
     /// Manage the cluster's certificate authority (CA).
+    ///
+    /// Its certificates authenticate nodes and operators when the cluster runs with
+    /// `auth = "tokens"`. These commands work on local files and do not need a running cluster.
     Ca {
         #[command(subcommand)]
-        command: CaCommand,
+        command: ca::CaCommand,
     },
+    #[command(flatten)]
+    Online(OnlineCommand),
 }
 
 #[derive(Debug, Subcommand)]
-enum CaCommand {
-    /// Create the cluster's CA. Copy `ca.pem` to every node and client; keep `ca.key` on this
-    /// machine.
-    Init {
-        /// Directory for the CA; created if it does not exist.
-        #[arg(long, value_name = "DIR", default_value = "/etc/cairn/ca")]
-        dir: PathBuf,
-        /// Name of the CA.
-        #[arg(long, default_value = "Cairn cluster CA")]
-        name: String,
-        /// Validity period in days.
-        #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
-        days: u32,
-    },
-    /// Issue a certificate for a node or an operator, as NAME.pem and NAME.key.
+enum OnlineCommand {
+    /// Raise the cluster's feature level to that of this program. This cannot be undone.
     ///
-    /// To renew a certificate, issue it again. Nodes reload changed files automatically.
-    Issue {
-        /// Name of the certificate's holder, such as a host name.
-        name: String,
-        /// Role that the holder may take; repeat for a machine with several roles. An operator acts
-        /// as the superuser.
-        #[arg(long = "role", value_name = "ROLE", required = true, value_parser = role)]
-        roles: Vec<Role>,
-        /// Host name or address at which the node is reached; may be repeated. Required for
-        /// namenodes and datanodes.
-        #[arg(long = "host", value_name = "HOST")]
-        hosts: Vec<String>,
-        /// CA directory created by `dfs admin ca init`.
-        #[arg(long, value_name = "DIR", default_value = "/etc/cairn/ca")]
-        dir: PathBuf,
-        /// Output directory; defaults to the CA directory.
-        #[arg(long, value_name = "DIR")]
-        out: Option<PathBuf>,
-        /// Validity period in days.
-        #[arg(long, value_name = "N", default_value_t = 397, value_parser = clap::value_parser!(u32).range(1..=36_500))]
-        days: u32,
-    },
-    /// Revoke certificates before they expire, for example those of a compromised machine.
+    /// Every namenode and every live datanode must already run the new software. Afterwards, older
+    /// namenodes and datanodes cannot join; older clients keep working.
+    Upgrade,
+    Settings(settings::Settings),
+    /// Stop deletion, repair, compaction and balancing. Reads and writes continue.
+    Pause,
+    /// Restart deletion, repair, compaction and balancing.
+    Resume,
+    Holds(holds::Holds),
+    /// Make a recovered cluster writable, and let it delete the data that no file uses.
     ///
-    /// Revoked certificates are listed in `ca.pem`, so copy that file to every node again. Revoke
-    /// the old certificate before you issue a new one with the same name.
-    Revoke {
-        /// Certificate files.
-        #[arg(required = true)]
-        files: Vec<PathBuf>,
-        /// CA directory created by `dfs admin ca init`.
-        #[arg(long, value_name = "DIR", default_value = "/etc/cairn/ca")]
-        dir: PathBuf,
+    /// First start every datanode with --adopt, and run `dfs fsck`.
+    EndRecovery {
+        /// End the recovery even though datanodes, volumes or data are missing.
+        #[arg(long)]
+        force: bool,
     },
-    /// Print the contents of certificates.
-    Show {
-        /// Certificate files.
-        #[arg(required = true)]
-        files: Vec<PathBuf>,
-    },
-}
-
-fn role(text: &str) -> Result<Role, String> {
-    Role::from_name(text).ok_or_else(|| "namenode, datanode or operator".to_owned())
 }
 
 impl Admin {
-    pub(crate) fn run(self) -> anyhow::Result<Ending> {
-        let AdminCommand::Ca { command } = self.command;
-        match command {
-            CaCommand::Init { dir, name, days } => {
-                let certificate = authority::init(&dir, &name, days)?;
-                writeln!(
-                    io::stdout(),
-                    "made {} and its key; copy {} to every node and client, and ca.key nowhere",
-                    certificate.display(),
-                    certificate.display()
-                )?;
-            }
-            CaCommand::Issue {
-                name,
-                roles,
-                hosts,
-                dir,
-                out,
-                days,
-            } => {
-                if hosts.is_empty() && roles.iter().any(|role| *role != Role::Operator) {
-                    bail!("{name}: --host says by which names or addresses others reach it");
-                }
-                let request = Request {
-                    name: &name,
-                    roles: &roles,
-                    hosts: &hosts,
-                    days,
-                };
-                let out = out.as_deref().unwrap_or(&dir);
-                let (certificate, key) = authority::issue(&dir, out, &request)?;
-                writeln!(
-                    io::stdout(),
-                    "made {} and {}",
-                    certificate.display(),
-                    key.display()
-                )?;
-            }
-            CaCommand::Revoke { files, dir } => {
-                let list = authority::revoke(&dir, &files)?.display().to_string();
-                writeln!(
-                    io::stdout(),
-                    "revoked in {list}; copy it over the one of every node: those that run refuse new connections within a minute"
-                )?;
-            }
-            CaCommand::Show { files } => {
-                for file in files {
-                    show(&file)?;
-                }
+    pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
+        match self.command {
+            AdminCommand::Ca { command } => command.run(),
+            AdminCommand::Online(command) => {
+                with_session(global, "dfs admin", async |session| {
+                    command.run(session).await?;
+                    Ok(session.ending())
+                })
+                .await
             }
         }
-        Ok(Ending::Done)
     }
 }
 
-fn show(file: &std::path::Path) -> anyhow::Result<()> {
-    let text = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
-    let said = describe(&text).with_context(|| file.display().to_string())?;
-    let is_role = |name: &String| Role::ALL.iter().any(|role| role.dns_name() == name);
-    let roles = Role::ALL
-        .into_iter()
-        .filter(|role| said.names.iter().any(|name| name == role.dns_name()));
-    let roles: Vec<_> = roles.map(Role::name).collect();
-    let hosts: Vec<_> = said.names.iter().filter(|name| !is_role(name)).collect();
-    let hosts: Vec<_> = hosts.into_iter().map(String::as_str).collect();
-    let date = |secs: i64| {
-        jiff::Timestamp::from_second(secs).map_or_else(|_| secs.to_string(), |at| at.to_string())
-    };
-    let now_secs = i64::try_from(Clock::system().now_ns() / 1_000_000_000).unwrap_or(i64::MAX);
-    let state = match said.good_until_secs - now_secs {
-        left if left <= 0 => "expired".to_owned(),
-        left => format!("{} days left", left / 86_400),
-    };
-    let mut out = io::stdout().lock();
-    writeln!(out, "{}", file.display())?;
-    writeln!(out, "  subject  {}", said.subject)?;
-    writeln!(out, "  issuer   {}", said.issuer)?;
-    if said.is_authority {
-        writeln!(out, "  kind     certificate authority")?;
+impl OnlineCommand {
+    async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        let fs = &session.fs;
+        let done = match self {
+            Self::Settings(settings) => return settings.run(session).await,
+            Self::Holds(holds) => return holds.run(session).await,
+            Self::Upgrade => {
+                let raised = fs.raise_level(level::SUPPORTED).await;
+                raised.context("the feature level stays as it is")?;
+                format!(
+                    "the cluster is at feature level {}",
+                    fs.status().await?.level
+                )
+            }
+            Self::Pause => {
+                fs.set_paused(true).await?;
+                "deletion, repair and balancing are paused".to_owned()
+            }
+            Self::Resume => {
+                fs.set_paused(false).await?;
+                "deletion, repair and balancing are not paused".to_owned()
+            }
+            Self::EndRecovery { force } => {
+                fs.end_recovery(force).await?;
+                "the cluster is not in recovery".to_owned()
+            }
+        };
+        Ok(writeln!(session.out, "{done}")?)
     }
-    writeln!(out, "  roles    {}", roles.join(", "))?;
-    writeln!(out, "  hosts    {}", hosts.join(", "))?;
-    writeln!(
-        out,
-        "  good     {} to {} ({state})",
-        date(said.good_from_secs),
-        date(said.good_until_secs)
-    )?;
-    Ok(())
 }

@@ -11,10 +11,11 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
+use super::status::losses;
 use super::without_links;
 use crate::output::{JsonArray, escape, is_directory, json_name, size_with_unit};
 use crate::paths::is_below;
-use crate::session::{Ending, Session};
+use crate::session::{Ending, Session, complain};
 use crate::walk::{Step, Walk};
 
 /// Check that all stored data is consistent and fully replicated.
@@ -65,6 +66,14 @@ struct Part {
 async fn wait_for_datanodes(fs: &FileSystem) -> Result<(), Error> {
     for _ in 0..LOOKS_MAX {
         if !fs.status().await?.datanodes.iter().any(is_awaited) {
+            break;
+        }
+        sleep(LOOK_AGAIN).await;
+    }
+    // Until then, a replica that has moved would be reported as lost.
+    while let Some(recovery) = fs.status().await?.recovery {
+        if !recovery.is_matching {
+            complain(losses(&recovery));
             break;
         }
         sleep(LOOK_AGAIN).await;

@@ -70,7 +70,6 @@ use crate::glob;
 use crate::output::{escape, is_directory, kind};
 use crate::paths::{ends_in_dots, is_below, join, parent};
 use crate::session::{self, Ending, Session, Usage};
-use crate::transfer::attributes::found;
 use crate::waiting;
 use crate::walk::{Crew, Found, MANY, Step, Walk};
 use traced::Traced;
@@ -85,7 +84,7 @@ pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<Ending> {
     } = arguments;
     let global = global.or_variables()?;
     match command {
-        Command::Admin(admin) => admin.run(),
+        Command::Admin(admin) => admin.run(&global).await,
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
         Command::Mount(mount) => mount.run(&global).await,
@@ -392,52 +391,7 @@ pub(crate) async fn target(session: &Session, typed: &OsStr) -> anyhow::Result<V
         // A directory and nothing else: where there is no home, `.` is not the name of a new file.
         path.push(b'/');
     }
-    if !glob::has_pattern(&path) {
-        return Ok(glob::unescape(&path));
-    }
-    let end = path.iter().rposition(|&byte| byte != b'/');
-    let (bare, slashes) = path.split_at(end.map_or(0, |end| end + 1));
-    let slash = bare.iter().rposition(|&byte| byte == b'/').unwrap_or(0);
-    let last = &bare[slash + 1..];
-    let parents = match &bare[..slash] {
-        b"" => vec![b"/".to_vec()],
-        above => glob::expand(&session.fs, above, &mut Vec::new()).await?,
-    };
-    let mut targets = Vec::new();
-    for parent in parents {
-        let is_there = async |path: &[u8]| {
-            let there = found(session.fs.stat(path).await)?;
-            Ok::<_, cairn_client::Error>(there.is_some_and(|there| is_directory(&there)))
-        };
-        if !is_there(&parent).await? {
-            continue;
-        }
-        // What exists as it was typed is never taken for a pattern, and what matches nothing is itself.
-        let literal = join(&parent, last);
-        let mut matched = Vec::new();
-        if session.fs.stat_link(&literal).await.is_err() {
-            let pattern = join(&glob::escaped(&parent), last);
-            let found = glob::expand(&session.fs, &pattern, &mut Vec::new()).await;
-            for found in found.unwrap_or_default() {
-                if is_there(&found).await? {
-                    matched.push(found);
-                }
-            }
-        }
-        if matched.is_empty() {
-            matched.push([&join(&parent, &glob::unescape(last)), slashes].concat());
-        }
-        targets.append(&mut matched);
-    }
-    match (targets.pop(), targets.len()) {
-        (Some(target), 0) => Ok(target),
-        (None, _) => anyhow::bail!("{}: {}", escape(&path), ErrorCode::NotFound.text()),
-        (Some(_), others) => anyhow::bail!(
-            "{}: stands for {} paths, and a target is one",
-            escape(&path),
-            others + 1
-        ),
-    }
+    glob::target(&session.fs, &path).await
 }
 
 /// Something that was named: a symbolic link itself, and with a slash or a dot behind it the directory that it leads to.

@@ -1,5 +1,8 @@
 //! `dfs namenode`: runs a namenode, or administers those of a cluster.
 
+mod backup;
+mod recover;
+
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ use crate::session::{Ending, Session, about_member, complain, without_number};
 /// For a look at the address of a new namenode.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// Run a namenode, or list, add, replace and remove the cluster's namenodes.
+/// Run a namenode, or list, add, replace, remove, back up and recover the cluster's namenodes.
 ///
 /// Without a subcommand, run a namenode in the foreground.
 #[derive(Debug, Args)]
@@ -57,6 +60,8 @@ enum NamenodeCommand {
         address: Option<String>,
     },
     /// Add a running namenode that belongs to no cluster yet. It catches up, then becomes a voter.
+    ///
+    /// If the namenode is a member that has moved to this address, the cluster records the new address.
     Add {
         /// Address of the new namenode.
         #[arg(value_name = "HOST:PORT")]
@@ -65,7 +70,7 @@ enum NamenodeCommand {
         #[arg(long, value_name = "ID", value_parser = namenode_number)]
         replace: Option<u64>,
     },
-    /// Remove a namenode.
+    /// Remove a namenode, unless the sound namenodes that remain would be no majority.
     Remove {
         /// Namenode ID, as shown by `dfs namenode list`.
         #[arg(value_parser = namenode_number)]
@@ -73,10 +78,12 @@ enum NamenodeCommand {
     },
     /// Transfer leadership to another namenode.
     Transfer {
-        /// ID of the new leader; defaults to the namenode whose log is most up to date.
+        /// ID of the new leader; defaults to the sound namenode whose log is most up to date.
         #[arg(value_parser = namenode_number)]
         id: Option<u64>,
     },
+    Backup(backup::Backup),
+    Recover(recover::Recover),
 }
 
 fn namenode_number(text: &str) -> Result<u64, String> {
@@ -90,6 +97,7 @@ impl Namenode {
             None => roles::namenode::run(self.role).await.map(|()| Ending::Done),
             // There is no cluster to connect to yet.
             Some(NamenodeCommand::Found { address }) => found(global, address).await,
+            Some(NamenodeCommand::Recover(recover)) => recover.run().await,
             Some(command) => {
                 with_session(global, "dfs namenode", async |session| {
                     command.run(session, global.timeout).await?;
@@ -147,7 +155,8 @@ async fn look_at(address: &str) -> Result<(), String> {
 impl NamenodeCommand {
     async fn run(self, session: &mut Session, patience: Duration) -> anyhow::Result<()> {
         match self {
-            Self::Found { .. } => bail!("founding needs no connected session"),
+            Self::Found { .. } | Self::Recover(_) => bail!("this needs no connected session"),
+            Self::Backup(backup) => backup.run(session).await?,
             Self::List { json } => {
                 let namenodes = session.fs.status().await?.namenodes;
                 if json {

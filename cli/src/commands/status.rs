@@ -1,19 +1,25 @@
 //! `dfs status`: the whole cluster at a glance.
 
+mod json;
+mod maintenance;
+
 use std::io::{self, Write};
 use std::time::Duration;
 
-use cairn_client::{Safety, counted, has_quorum, is_awaited, verdict};
+use cairn_client::{counted, has_quorum, is_awaited, verdict};
 use cairn_protocol::messages::admin::{
     ClusterCounts, DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
 };
 use cairn_protocol::messages::datanode::VolumeSpace;
 use clap::Args;
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::output::{Align, Table, duration_short, print_json, size_with_unit};
+use crate::output::{Align, Table, duration_short, escape, print_json, size_with_unit};
 use crate::session::Session;
+
+pub(crate) use json::{as_json, datanode_json, namenode_json};
+pub(crate) use maintenance::losses;
+use maintenance::software;
 
 /// An election takes a second or two.
 const LEADER_PATIENCE: Duration = Duration::from_secs(5);
@@ -75,6 +81,7 @@ fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()> {
         counted(status.session_count, "client", "clients")
     )?;
     print_counts(out, &status.counts)?;
+    maintenance::print(out, status)?;
     writeln!(out, "\nNamenodes")?;
     print_namenodes(out, &status.namenodes)?;
     if status.datanodes.is_empty() {
@@ -107,6 +114,11 @@ fn print_counts(out: &mut impl Write, counts: &ClusterCounts) -> io::Result<()> 
             "chunks to be deleted",
         ),
         (
+            counts.chunks_held,
+            "unused chunk kept for a backup (dfs admin holds)",
+            "unused chunks kept for backups (dfs admin holds)",
+        ),
+        (
             counts.sweeping,
             "removed tree or file to be swept",
             "removed trees and files to be swept",
@@ -133,8 +145,8 @@ pub(crate) fn print_namenodes(
     namenodes: &[NamenodeStatus],
 ) -> io::Result<()> {
     let (left, right) = (Align::Left, Align::Right);
-    let mut table = Table::new(&[left, right, left, left, right, left]);
-    table.row(["", "ID", "ADDRESS", "ROLE", "ENTRY", ""].map(str::to_owned));
+    let mut table = Table::new(&[left, right, left, left, right, left, left]);
+    table.row(["", "ID", "ADDRESS", "ROLE", "ENTRY", "SOFTWARE", ""].map(str::to_owned));
     for namenode in namenodes {
         table.row([
             String::new(),
@@ -148,8 +160,11 @@ pub(crate) fn print_namenodes(
                 true => namenode.matched_index.to_string(),
                 false => "-".to_owned(),
             },
+            software(&namenode.version, namenode.level),
             match (namenode.reachable, namenode.disk_low) {
                 (false, _) => "does not answer".to_owned(),
+                _ if !namenode.fault.is_empty() => escape(namenode.fault.as_bytes()),
+                _ if namenode.lagging => "lags behind".to_owned(),
                 (true, true) => "disk almost full".to_owned(),
                 (true, false) => String::new(),
             },
@@ -164,7 +179,9 @@ pub(crate) fn print_datanodes(
     datanodes: &[DatanodeStatus],
 ) -> io::Result<()> {
     let (left, right) = (Align::Left, Align::Right);
-    let mut table = Table::new(&[left, right, left, left, left, right, right, right, right]);
+    let mut table = Table::new(&[
+        left, right, left, left, left, right, right, right, right, left,
+    ]);
     let titles = [
         "",
         "ID",
@@ -175,6 +192,7 @@ pub(crate) fn print_datanodes(
         "REPLICAS",
         "USED",
         "AVAILABLE",
+        "SOFTWARE",
     ];
     table.row(titles.map(str::to_owned));
     for datanode in datanodes {
@@ -189,6 +207,7 @@ pub(crate) fn print_datanodes(
             datanode.replica_count.to_string(),
             space_or_unknown(datanode, space.used_bytes),
             space_or_unknown(datanode, space.available_bytes),
+            software(&datanode.version, datanode.level),
         ]);
     }
     table.print(out, "  ")?;
@@ -245,99 +264,6 @@ fn state(datanode: &DatanodeStatus) -> &'static str {
         (Ok(DatanodeAdminState::Maintenance), false) => "maintenance, away",
         (Err(_), _) => "unknown",
     }
-}
-
-/// Everything, for scripts.
-pub(crate) fn as_json(status: &StatusReply) -> Value {
-    let counts = &status.counts;
-    let verdict = verdict(status);
-    let cluster: String = status
-        .cluster_id
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    json!({
-        "verdict": verdict.text,
-        "safe": verdict.all_replicas && verdict.safety != Safety::Bad,
-        "cluster": cluster,
-        "version": status.version,
-        "term": status.term,
-        "leader": status.leader,
-        "applied_index": status.applied_index,
-        "time_ms": status.time_ms,
-        "sessions": status.session_count,
-        "counts": {
-            "files": counts.files,
-            "directories": counts.directories,
-            "inodes": counts.inodes,
-            "chunks": counts.chunks,
-            "chunks_open": counts.chunks_open,
-            "chunks_under_replicated": counts.chunks_under_replicated,
-            "chunks_unavailable": counts.chunks_unavailable,
-            "chunks_lossy": counts.chunks_lossy,
-            "chunks_over_replicated": counts.chunks_over_replicated,
-            "chunks_staying": counts.chunks_staying,
-            "chunks_unplaceable": counts.chunks_unplaceable,
-            "chunks_dead": counts.chunks_dead,
-            "live_bytes": counts.live_bytes,
-            "chunk_bytes": counts.chunk_bytes,
-            "copies_running": counts.copies_running,
-            "moves_running": counts.moves_running,
-            "fill_min_permille": counts.fill_min_permille,
-            "fill_max_permille": counts.fill_max_permille,
-            "sweeping": counts.sweeping,
-        },
-        "namenodes": status.namenodes.iter().map(namenode_json).collect::<Vec<_>>(),
-        "datanodes": status.datanodes.iter().map(datanode_json).collect::<Vec<_>>(),
-    })
-}
-
-/// One namenode, for scripts.
-pub(crate) fn namenode_json(namenode: &NamenodeStatus) -> Value {
-    json!({
-        "id": namenode.namenode,
-        "address": namenode.address,
-        "role": namenode.role,
-        "matched_index": namenode.matched_index,
-        "reachable": namenode.reachable,
-        "disk_low": namenode.disk_low,
-    })
-}
-
-/// One datanode, for scripts.
-pub(crate) fn datanode_json(datanode: &DatanodeStatus) -> Value {
-    let space = space(datanode);
-    let volumes = datanode.volumes.iter().map(|volume| {
-        json!({
-            "path": volume.path,
-            "capacity_bytes": volume.capacity_bytes,
-            "used_bytes": volume.used_bytes,
-            "available_bytes": volume.available_bytes,
-            "replicas": volume.replica_count,
-            "failed": volume.failed,
-            "reason": volume.reason,
-        })
-    });
-    let age = (datanode.heartbeat_age_ms != u64::MAX).then_some(datanode.heartbeat_age_ms);
-    json!({
-        "id": datanode.address.datanode,
-        "address": datanode.address.address,
-        "host": datanode.address.host,
-        "rack": datanode.address.rack,
-        "alive": datanode.alive,
-        "late": datanode.late,
-        "state": state(datanode),
-        "heartbeat_age_ms": age,
-        "silent_ms": datanode.silent_ms,
-        "replicas": datanode.replica_count,
-        "capacity_bytes": space.capacity_bytes,
-        "used_bytes": space.used_bytes,
-        "available_bytes": space.available_bytes,
-        "write_streams": datanode.write_streams,
-        "copies": datanode.copies,
-        "version": datanode.version,
-        "volumes": volumes.collect::<Vec<_>>(),
-    })
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use super::{markdown, read};
 
 /// Heading, name prefix and source file of each group of metrics.
-const GROUPS: [(&str, &str, &str); 5] = [
+const GROUPS: [(&str, &str, &str); 6] = [
     (
         "Cluster",
         "dfs_ROLE_cluster",
@@ -15,6 +15,7 @@ const GROUPS: [(&str, &str, &str); 5] = [
     ("Namenode", "dfs_namenode", "namenode/src/metrics.rs"),
     ("Datanode", "dfs_datanode", "datanode/src/metrics.rs"),
     ("HTTP", "dfs_ROLE", "gateway/src/metrics.rs"),
+    ("Certificates", "dfs_ROLE", "cli/src/roles/expiry.rs"),
     ("Tracing", "dfs_ROLE", "cli/src/roles/traces/mod.rs"),
 ];
 

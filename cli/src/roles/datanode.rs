@@ -7,13 +7,13 @@ use std::sync::Arc;
 use anyhow::Context;
 use cairn_daemon::disk::RealDisk;
 use cairn_daemon::{Tasks, config};
-use cairn_datanode::{Datanode, DatanodeConfig};
+use cairn_datanode::{Datanode, DatanodeConfig, check_first_start};
 use cairn_gateway::{Gateway, GatewayOptions};
 use clap::Args;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::{cluster_of_gateway, listen_for_http, security, serve, traces};
+use super::{cluster_of_gateway, expiry, listen_for_http, security, serve, traces};
 use crate::session::Usage;
 
 /// How to run a datanode.
@@ -40,6 +40,9 @@ pub(crate) struct DatanodeRole {
     /// Failure domain. Overrides `rack`.
     #[arg(long, value_name = "/RACK")]
     rack: Option<String>,
+    /// Move the volumes to a cluster that `dfs namenode recover` made from theirs. Needed once.
+    #[arg(long)]
+    adopt: bool,
     /// Check the settings and exit.
     #[arg(long)]
     check: bool,
@@ -76,6 +79,7 @@ impl DatanodeRole {
         if let Some(rack) = &self.rack {
             settings.rack.clone_from(rack);
         }
+        settings.adopt = self.adopt;
         settings.validate().context(match &self.config {
             Some(file) => format!("config file {}", file.display()),
             None => "settings of the datanode".to_owned(),
@@ -88,10 +92,15 @@ impl DatanodeRole {
 pub(crate) async fn run(role: DatanodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
+        settings.preflight()?;
         writeln!(std::io::stdout(), "the settings are right")?;
         return Ok(());
     }
     serve(role.follow_stdin, async |tasks| {
+        // `dfs up` manages the directories of its datanodes itself.
+        if !role.follow_stdin {
+            check_first_start(&settings).await?;
+        }
         start(settings, tasks).await.map(|_| ())
     })
     .await
@@ -122,7 +131,10 @@ pub(crate) async fn start(mut settings: DatanodeConfig, tasks: &Tasks) -> anyhow
     let rng = StdRng::seed_from_u64(rand::random());
     let datanode = Datanode::start(settings, Arc::new(RealDisk), tasks, rng).await?;
     traces::show_in(datanode.metrics());
-    security::keep_fresh(datanode.tls().cloned(), security, tasks);
+    if let Some(tls) = datanode.tls() {
+        let expiry = expiry::ExpiryReport::new(datanode.metrics(), datanode.certificates());
+        security::keep_fresh(tls.clone(), security, expiry, tasks);
+    }
     if let Some(listening) = listening {
         let mut cluster = cluster_of_gateway(namenodes, datanode.tls());
         if !datanode.host().is_empty() {

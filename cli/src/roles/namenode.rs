@@ -4,14 +4,14 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use cairn_daemon::{Tasks, config};
 use cairn_gateway::{Gateway, GatewayOptions};
 use cairn_namenode::config::NamenodeConfig;
 use cairn_namenode::{Doors, Namenode};
 use clap::Args;
 
-use super::{cluster_of_gateway, listen_for_http, security, serve, traces};
+use super::{cluster_of_gateway, expiry, listen_for_http, security, serve, traces};
 use crate::session::Usage;
 
 /// How to run a namenode.
@@ -66,6 +66,7 @@ impl NamenodeRole {
         if let Some(http) = &self.http {
             settings.http.clone_from(http);
         }
+        settings.advertise.take_if(|address| address.is_empty());
         settings.validate().context(match &self.config {
             Some(file) => format!("config file {}", file.display()),
             None => "settings of the namenode".to_owned(),
@@ -78,6 +79,7 @@ impl NamenodeRole {
 pub(crate) async fn run(role: NamenodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
+        settings.preflight()?;
         writeln!(std::io::stdout(), "the settings are right")?;
         return Ok(());
     }
@@ -98,15 +100,15 @@ pub(crate) async fn start(settings: NamenodeConfig, tasks: &Tasks) -> anyhow::Re
     traces::start(&settings.tracing, origin, tasks)?;
     let listening = listen_for_http(&settings.http).await?;
     let directory = settings.directory.clone();
-    if directory.as_os_str().is_empty() {
-        bail!("directory: a path, not nothing");
-    }
     let doors = Doors::real(&settings);
     let namenode = Namenode::start(settings, doors, tasks)
         .await
         .with_context(|| format!("namenode in {}", directory.display()))?;
     traces::show_in(namenode.metrics());
-    security::keep_fresh(namenode.tls().cloned(), security, tasks);
+    if let Some(tls) = namenode.tls() {
+        let expiry = expiry::ExpiryReport::new(namenode.metrics(), namenode.certificates());
+        security::keep_fresh(tls.clone(), security, expiry, tasks);
+    }
     if let Some(listening) = listening {
         let namenodes = vec![namenode.address().to_owned()];
         let leadership = namenode.group().leadership();

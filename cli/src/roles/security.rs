@@ -9,6 +9,7 @@ use cairn_daemon::{Tasks, blocking};
 use cairn_protocol::net::{Role, Tls};
 use tokio::time::sleep;
 
+use super::expiry::ExpiryReport;
 use crate::authority::{Request, authority_files, init, issue};
 
 /// How often certificates are looked at.
@@ -24,21 +25,29 @@ pub(super) const OPERATOR: &str = "operator";
 const DAYS: u32 = 3650;
 
 /// Uses certificates as they are renewed, as long as the process runs.
-pub(super) fn keep_fresh(tls: Option<Tls>, settings: SecuritySettings, tasks: &Tasks) {
-    let Some(tls) = tls else { return };
+pub(super) fn keep_fresh(
+    tls: Tls,
+    settings: SecuritySettings,
+    mut expiry: ExpiryReport,
+    tasks: &Tasks,
+) {
     tasks.component("certificates", |stop| async move {
         let mut used = None;
         loop {
             let settings = settings.clone();
             match blocking(move || settings.read_for_node()).await {
                 // The first look is at what the process started with.
-                Ok(files) if used.is_none() => used = Some(files),
+                Ok(files) if used.is_none() => {
+                    files.iter().for_each(|files| expiry.update(files));
+                    used = Some(files);
+                }
                 Ok(files) if used.as_ref() == Some(&files) => {}
                 Ok(files) => {
                     let read = files.as_ref().map(|files| Tls::new(&files.ca, files.own()));
                     match read {
                         Some(Ok(newer)) => {
                             tls.renew(&newer);
+                            files.iter().for_each(|files| expiry.update(files));
                             tracing::info!("new certificates are in use");
                         }
                         Some(Err(error)) => tracing::error!(%error, "new certificates do not work"),
@@ -48,6 +57,7 @@ pub(super) fn keep_fresh(tls: Option<Tls>, settings: SecuritySettings, tasks: &T
                 }
                 Err(error) => tracing::error!(%error, "certificates cannot be read"),
             }
+            expiry.warn_if_near();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return anyhow::Ok(()),

@@ -1,0 +1,151 @@
+//! `dfs admin settings`: shows and changes the replicated settings.
+
+use std::io::Write;
+use std::time::Duration;
+
+use cairn_daemon::config::{ByteSize, duration};
+use cairn_protocol::messages::common::ClusterSettings;
+use cairn_protocol::messages::maintenance::SettingsChange;
+use clap::Args;
+use serde_json::json;
+
+use crate::output::print_json;
+use crate::session::{Session, Usage};
+
+const KEYS: &str = "chunk_size, replication, sync_on_close, session_ttl, reclaim_grace, datanode_dead_after, datanode_sync_interval";
+
+/// Show or change the cluster's settings.
+///
+/// The keys and their limits are those of `[cluster]` in a namenode's configuration, without the
+/// `root_*` keys. Existing files keep their replication; `dfs setrep` changes it.
+#[derive(Debug, Args)]
+pub(super) struct Settings {
+    /// New values, such as `replication=2` or `reclaim_grace=1h`. All are applied, or none.
+    #[arg(value_name = "KEY=VALUE")]
+    changes: Vec<String>,
+    /// Print a JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Settings {
+    pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        let mut change = SettingsChange::default();
+        for assignment in &self.changes {
+            if let Err(cause) = assign(&mut change, assignment) {
+                return Usage::error(format!("{assignment}: {cause}"));
+            }
+        }
+        let settings = match self.changes.is_empty() {
+            true => session.fs.status().await?.settings,
+            false => Some(session.fs.set_settings(change).await?),
+        };
+        // A leader of level 1 does not put them into the status.
+        let settings = settings.unwrap_or_else(|| session.fs.settings());
+        if !self.json {
+            return Ok(write!(session.out, "{}", as_toml(&settings))?);
+        }
+        let object = json!({
+            "chunk_size": settings.chunk_size,
+            "replication": settings.replication,
+            "sync_on_close": settings.sync_on_close,
+            "session_ttl_ms": settings.session_ttl_ms,
+            "reclaim_grace_ms": settings.reclaim_grace_ms,
+            "datanode_dead_after_ms": settings.datanode_dead_after_ms,
+            "datanode_sync_interval_ms": settings.datanode_sync_interval_ms,
+        });
+        Ok(print_json(&mut session.out, &object)?)
+    }
+}
+
+/// Accepts `key=value`, and a line of [`as_toml`].
+fn assign(change: &mut SettingsChange, assignment: &str) -> Result<(), String> {
+    let (key, value) = assignment.split_once('=').ok_or("write KEY=VALUE")?;
+    let key = key.trim().replace('-', "_");
+    let value = value.trim().trim_matches('"');
+    let millis = || match duration::parse(value) {
+        Ok(time) => Ok(Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))),
+        Err(error) => Err(error.to_string()),
+    };
+    match key.strip_prefix("cluster.").unwrap_or(&key) {
+        "chunk_size" => {
+            let size = value
+                .parse::<ByteSize>()
+                .map_err(|error| error.to_string())?;
+            change.chunk_size = Some(size.bytes());
+        }
+        "replication" => {
+            change.replication = Some(value.parse().map_err(|_| "not a number from 1 to 16")?);
+        }
+        "sync_on_close" => {
+            let flag = value.to_lowercase().parse();
+            change.sync_on_close = Some(flag.map_err(|_| "neither true nor false")?);
+        }
+        "session_ttl" => change.session_ttl_ms = millis()?,
+        "reclaim_grace" => change.reclaim_grace_ms = millis()?,
+        "datanode_dead_after" => change.datanode_dead_after_ms = millis()?,
+        "datanode_sync_interval" => change.datanode_sync_interval_ms = millis()?,
+        _ => return Err(format!("no such setting; the settings are {KEYS}")),
+    }
+    Ok(())
+}
+
+fn as_toml(settings: &ClusterSettings) -> String {
+    let time = |ms| duration::display(Duration::from_millis(ms));
+    format!(
+        "chunk_size = \"{}\"\nreplication = {}\nsync_on_close = {}\nsession_ttl = \"{}\"\nreclaim_grace = \"{}\"\n\
+         datanode_dead_after = \"{}\"\ndatanode_sync_interval = \"{}\"\n",
+        ByteSize::new(settings.chunk_size),
+        settings.replication,
+        settings.sync_on_close,
+        time(settings.session_ttl_ms),
+        time(settings.reclaim_grace_ms),
+        time(settings.datanode_dead_after_ms),
+        time(settings.datanode_sync_interval_ms)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_protocol::messages::common::ClusterSettings;
+    use cairn_protocol::messages::maintenance::SettingsChange;
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::{as_toml, assign};
+
+    #[test]
+    fn printed_settings_read_back() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..200 {
+            let settings = ClusterSettings {
+                chunk_size: rng.random_range(1..=128 << 10) << rng.random_range(0..=10),
+                replication: rng.random_range(1..=16),
+                sync_on_close: rng.random(),
+                session_ttl_ms: rng.random_range(1..3600) * 1000,
+                reclaim_grace_ms: rng.random_range(0..86_400_000),
+                datanode_dead_after_ms: rng.random_range(1..1440) * 60_000,
+                datanode_sync_interval_ms: rng.random_range(100..10_000),
+            };
+            let mut change = SettingsChange::default();
+            for line in as_toml(&settings).lines() {
+                assign(&mut change, line).unwrap();
+            }
+            assert_eq!(change.applied_to(&ClusterSettings::default()), settings);
+        }
+    }
+
+    #[test]
+    fn a_bad_assignment_is_refused_with_its_cause() {
+        for (assignment, cause) in [
+            ("replication", "KEY=VALUE"),
+            ("dfs.replication=2", "the settings are chunk_size"),
+            ("replication=-1", "not a number"),
+            ("sync_on_close=maybe", "true nor false"),
+            ("session_ttl=30", "unit"),
+        ] {
+            let error = assign(&mut SettingsChange::default(), assignment).unwrap_err();
+            assert!(error.contains(cause), "{assignment}: {error}");
+        }
+    }
+}

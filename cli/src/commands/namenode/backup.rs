@@ -1,0 +1,97 @@
+//! `dfs namenode backup`: copies the metadata of a running cluster to a local directory.
+
+use std::io::Write;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use cairn_client::{FileSystem, counted};
+use cairn_daemon::config::duration;
+use cairn_namenode::backup::{self, BackupWriter};
+use cairn_protocol::messages::backup::{BeginBackupReply, PIECE_BYTES};
+use clap::Args;
+use futures::stream::{self, StreamExt};
+
+use crate::output::size_with_unit;
+use crate::session::Session;
+
+/// Pieces that are requested ahead of the one that is being written.
+const READ_AHEAD: usize = 8;
+
+/// Back up the metadata while the cluster is serving, and verify the backup.
+///
+/// The backup holds no file data. Instead, the cluster keeps the data that the backup refers to,
+/// even if the files are deleted. The backup contains the cluster's secrets.
+#[derive(Debug, Args)]
+pub(super) struct Backup {
+    /// Local directory, in which each backup gets a subdirectory. Created if it does not exist.
+    dir: PathBuf,
+    /// How long the cluster keeps the data that this backup refers to.
+    #[arg(long, value_name = "TIME", default_value = "2d", value_parser = duration::parse)]
+    hold: Duration,
+    /// Afterwards, delete all but the newest N backups of this cluster in DIR.
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
+}
+
+impl Backup {
+    pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        let writer = BackupWriter::create(&self.dir)?;
+        let checkpoint = session.fs.begin_backup().await?;
+        let id = checkpoint.backup;
+        let backup = match download(&session.fs, &checkpoint, writer).await {
+            Ok(backup) => backup,
+            Err(error) => {
+                // If this fails too, the hold expires by itself.
+                let _ = session.fs.end_backup(id, None).await;
+                return Err(error);
+            }
+        };
+        let ended = session.fs.end_backup(id, Some(self.hold)).await;
+        ended.with_context(|| {
+            let path = backup.path.display();
+            format!("{path} is written, but the cluster may not keep its data")
+        })?;
+        writeln!(
+            session.out,
+            "{}: {}, {}, verified; its data is held for {}",
+            backup.path.display(),
+            counted(backup.manifest.file_count, "file", "files"),
+            size_with_unit(backup.bytes()),
+            duration::display(self.hold)
+        )?;
+        if let Some(keep) = self.keep {
+            for path in backup.prune_older(keep.get())? {
+                writeln!(session.out, "removed {}", path.display())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn download(
+    fs: &FileSystem,
+    checkpoint: &BeginBackupReply,
+    mut writer: BackupWriter,
+) -> anyhow::Result<backup::Backup> {
+    for file in &checkpoint.files {
+        let mut local = writer.create_file(&file.name)?;
+        let mut pieces = stream::iter((0..file.length).step_by(PIECE_BYTES))
+            .map(|offset| fs.read_backup(checkpoint.backup, &file.name, offset))
+            .buffered(READ_AHEAD);
+        let mut length = 0;
+        while let Some(piece) = pieces.next().await.transpose()? {
+            local.append(&piece)?;
+            length += piece.len() as u64;
+        }
+        ensure!(
+            length == file.length,
+            "{}: received {length} of {} bytes",
+            file.name,
+            file.length
+        );
+        writer.add(local)?;
+    }
+    writer.finish(checkpoint.backup)
+}

@@ -1,0 +1,58 @@
+//! `dfs namenode recover`: builds a new cluster's first namenode, offline.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use cairn_client::counted;
+use cairn_daemon::config;
+use cairn_namenode::NamenodeConfig;
+use cairn_namenode::recovery::recover;
+use clap::Args;
+
+use crate::output::time_to_minute;
+use crate::session::Ending;
+
+/// Recover a cluster that has lost most or all of its namenodes.
+///
+/// Stop every remaining namenode first. The command fills the empty directory of one namenode,
+/// which then starts as a new, read-only cluster. Changes newer than SOURCE are lost. Run it as the
+/// user that runs the namenode.
+#[derive(Debug, Args)]
+pub(super) struct Recover {
+    /// A backup, a directory of backups (the newest is used), or the directory of the surviving
+    /// namenode with the highest log entry.
+    source: PathBuf,
+    /// Settings file of the namenode that will start.
+    #[arg(long, value_name = "FILE", required_unless_present = "dir")]
+    config: Option<PathBuf>,
+    /// Directory to fill. Overrides `directory`.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Address at which other processes will reach the namenode. Overrides `advertise`.
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "config")]
+    advertise: Option<String>,
+}
+
+impl Recover {
+    pub(super) async fn run(self) -> anyhow::Result<Ending> {
+        let mut settings = match &self.config {
+            Some(file) => config::load(file)?,
+            None => NamenodeConfig::new(PathBuf::new()),
+        };
+        settings.directory = self.dir.unwrap_or(settings.directory);
+        let advertise = self.advertise.or(settings.advertise);
+        settings.advertise = advertise.filter(|address| !address.is_empty());
+        settings.validate()?;
+        let recovered = recover(&self.source, &settings).await?;
+        writeln!(
+            io::stdout(),
+            "recovered {} as of {} from {}, as cluster {}\n\
+             Next: start this namenode, start every datanode with --adopt, run `dfs fsck`, and then `dfs admin end-recovery`.",
+            counted(recovered.file_count, "file", "files"),
+            time_to_minute(recovered.metadata_time_ms.saturating_mul(1_000_000)),
+            recovered.source.display(),
+            recovered.cluster
+        )?;
+        Ok(Ending::Done)
+    }
+}

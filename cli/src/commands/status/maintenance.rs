@@ -1,0 +1,61 @@
+//! The lines of `dfs status` about the feature level, backups and recovery.
+
+use std::io::{self, Write};
+
+use cairn_client::counted;
+use cairn_protocol::level;
+use cairn_protocol::messages::admin::StatusReply;
+use cairn_protocol::messages::maintenance::RecoveryStatus;
+
+use crate::output::{duration_short, size_with_unit, time_to_minute};
+
+pub(super) fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()> {
+    let current = level::reported(status.level);
+    let namenodes = status.namenodes.iter().map(|namenode| namenode.level);
+    let live = status.datanodes.iter().filter(|datanode| datanode.alive);
+    let supported = namenodes.chain(live.map(|datanode| datanode.level)).min();
+    write!(out, "Feature level {current}")?;
+    if let Some(supported) = supported.filter(|supported| *supported > current) {
+        write!(out, "; all nodes support {supported} (dfs admin upgrade)")?;
+    }
+    writeln!(out, "\n{}", backup(status))?;
+    match &status.recovery {
+        Some(recovery) => writeln!(out, "{}", losses(recovery)),
+        None => Ok(()),
+    }
+}
+
+fn backup(status: &StatusReply) -> String {
+    if status.last_backup_ms == 0 {
+        return "No backup has been taken (dfs namenode backup)".to_owned();
+    }
+    let age = duration_short(status.time_ms.saturating_sub(status.last_backup_ms) / 1000);
+    let mut holds = status.holds.iter();
+    match holds.find(|hold| hold.begun_ms == status.last_backup_ms) {
+        Some(hold) => format!(
+            "Last backup {age} ago, its data is held until {}",
+            time_to_minute(hold.expires_ms.saturating_mul(1_000_000))
+        ),
+        None => format!("Last backup {age} ago, its data is no longer held"),
+    }
+}
+
+/// What a recovery loses besides the files that `dfs fsck` names.
+pub(crate) fn losses(recovery: &RecoveryStatus) -> String {
+    format!(
+        "Changes after {} are lost; {} of newer data in {} will be deleted when recovery ends",
+        time_to_minute(recovery.metadata_time_ms.saturating_mul(1_000_000)),
+        size_with_unit(recovery.unknown_bytes),
+        counted(recovery.unknown_chunks, "chunk", "chunks")
+    )
+}
+
+/// A node's version and the highest level that it supports.
+pub(super) fn software(version: &str, level: u32) -> String {
+    match (version, level) {
+        ("", 0) => "-".to_owned(),
+        (version, 0) => version.to_owned(),
+        ("", level) => format!("level {level}"),
+        (version, level) => format!("{version}, level {level}"),
+    }
+}
