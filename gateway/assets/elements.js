@@ -63,6 +63,21 @@ export function time(ms) {
   return today ? date.toLocaleTimeString() : date.toLocaleString();
 }
 
+export function date(ms) {
+  return new Date(ms).toLocaleDateString();
+}
+
+// Named values in a row of cards.
+export function facts(list) {
+  const values = new Map();
+  const node = el("dl", { class: "facts" }, list.map((name) => {
+    const value = el("dd", {}, "–");
+    values.set(name, value);
+    return el("div", {}, el("dt", {}, name), value);
+  }));
+  return { node, set: (name, text) => setText(values.get(name), text) };
+}
+
 // A table whose rows stay where they are while their facts change: focus and scroll position survive.
 // A column has a title, `of(row)` (a string or a node) and perhaps a class.
 export function table(caption, columns, key) {

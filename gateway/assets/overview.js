@@ -1,6 +1,8 @@
-// The overview: nodes, space, work, slow requests, recent changes. In the order in which one asks at three in the morning.
+// The overview: nodes, traffic, space, work, maintenance, slow requests, recent changes. In the order in which one asks at three in the morning.
 
-import { ask, button, counted, duration, el, setText, size, svg, table, time } from "./elements.js";
+import { ask, button, counted, date, duration, el, facts, setText, size, svg, table, time } from "./elements.js";
+import { maintenanceSection } from "./maintenance.js";
+import { trafficSection } from "./traffic.js";
 
 const CHANGES_MAX = 40;
 const PATHS_MAX = 1000;
@@ -23,16 +25,6 @@ export function safetyLine(section, overview) {
   section.dataset.level = level;
   section.className = `safety ${level}`;
   section.replaceChildren(...lines);
-}
-
-function facts(list) {
-  const values = new Map();
-  const node = el("dl", { class: "facts" }, list.map((name) => {
-    const value = el("dd", {}, "–");
-    values.set(name, value);
-    return el("div", {}, el("dt", {}, name), value);
-  }));
-  return { node, set: (name, text) => setText(values.get(name), text) };
 }
 
 function heard(node) {
@@ -66,17 +58,19 @@ function showDisks(node) {
 
 function datanodeState(node) {
   if (!node.alive) return node.state === "not known" ? "warned" : "bad";
-  return node.state === "in service" && !troubled(node) ? "good" : "warned";
+  return node.state === "in service" && !troubled(node) && !node.ahead ? "good" : "warned";
 }
 
 function namenodeWord(node) {
   if (!node.reachable) return "does not answer";
+  if (node.fault) return "faulty";
+  if (node.lagging) return "lagging";
   return node.disk_low ? "disk almost full" : "answers";
 }
 
 function namenodeState(node) {
-  if (!node.reachable) return "bad";
-  return node.disk_low ? "warned" : "good";
+  if (!node.reachable || node.fault) return "bad";
+  return node.disk_low || node.lagging ? "warned" : "good";
 }
 
 function lag(node) {
@@ -84,18 +78,35 @@ function lag(node) {
   return node.lag === 0 ? "none" : counted(node.lag, "entry", "entries");
 }
 
+// A list of problems whose texts are too long for a table cell.
+function problemList() {
+  const node = el("ul", { class: "plain" });
+  function show(texts) {
+    // Replacing unchanged items would clear the user's selection.
+    if (node.textContent !== texts.join("")) node.replaceChildren(...texts.map((text) => el("li", { class: "state bad" }, text)));
+  }
+  return { node, show };
+}
+
+const SOFTWARE = [
+  { title: "Version", kind: "wide", of: (node) => node.version || "–" },
+  { title: "Level", kind: "number wide", of: (node) => String(node.level ?? "–") },
+  { title: "Certificate ends", kind: "wide", of: (node) => (node.certificates ? date(node.certificates.node_ms) : "–") },
+];
+
 const NAMENODES = [
   { title: "Address", kind: "name", of: (node) => node.address },
   { title: "Role", of: (node) => (node.reachable || node.role === "learner" ? node.role : "–") },
   { title: "State", of: namenodeWord, state: namenodeState },
   { title: "Lag", kind: "number", of: lag },
   { title: "Id", kind: "number wide", of: (node) => String(node.id) },
+  ...SOFTWARE,
 ];
 
 const DATANODES = [
   { title: "Id", kind: "number", of: (node) => String(node.id) },
   { title: "Address", kind: "name", of: (node) => node.address },
-  { title: "State", of: (node) => node.state, state: datanodeState },
+  { title: "State", of: (node) => (node.ahead ? `${node.state}, ahead of the metadata` : node.state), state: datanodeState },
   { title: "Heard", of: heard },
   { title: "Used", kind: "number", of: (node) => spaceOf(node, node.used_bytes) },
   { title: "Available", kind: "number wide", of: (node) => spaceOf(node, node.available_bytes) },
@@ -103,7 +114,7 @@ const DATANODES = [
   { title: "Writes", kind: "number wide", of: (node) => String(node.write_streams) },
   { title: "Copies", kind: "number wide", of: (node) => String(node.copies) },
   { title: "Rack", kind: "wide", of: (node) => node.rack },
-  { title: "Version", kind: "wide", of: (node) => node.version },
+  ...SOFTWARE,
   {
     title: "Disks",
     print: disks,
@@ -169,6 +180,10 @@ export function overviewPage(main) {
   const counts = facts(["Files", "Directories", "Data", "Chunks", "Clients", "Term"]);
   const namenodes = table("Namenodes", NAMENODES, (node) => node.id);
   const datanodes = table("Datanodes", DATANODES, (node) => node.id);
+  const faults = problemList();
+  const refused = problemList();
+  const traffic = trafficSection();
+  const maintenance = maintenanceSection();
   const slow = table("Slow requests", SLOW, (one) => `${one.time_ms} ${one.asked_through} ${one.operation} ${one.path}`);
   const space = facts(["Capacity", "Used", "Available", "Full in"]);
   const used = svg("rect", { x: 0, y: 0, height: 10, width: 0 });
@@ -201,8 +216,12 @@ export function overviewPage(main) {
       counts.set("Term", String(status.term));
       const head = Math.max(...status.namenodes.map((node) => node.matched_index), 0);
       namenodes.show(status.namenodes.map((node) => ({ ...node, lag: head - node.matched_index })));
+      faults.show(status.namenodes.filter((node) => node.fault).map((node) => `Namenode ${node.address}: ${node.fault}`));
       showDatanodes(status);
+      refused.show(status.refused.map((one) => `Datanode ${one.address} was refused: ${one.reason}`));
+      maintenance.show(status);
     }
+    traffic.show(overview.traffic, overview.time_ms);
     const { capacity_bytes, used_bytes, available_bytes, full_in_seconds, samples } = overview.space;
     const unknown = !status || status.datanodes.some((node) => node.state === "not known");
     setText(stale, unknown ? "These figures may be out of date: nothing is known of some datanodes just now." : "");
@@ -231,10 +250,12 @@ export function overviewPage(main) {
 
   main.replaceChildren(
     el("h1", {}, "Overview"),
-    el("h2", {}, "Namenodes"), namenodes.node,
-    el("h2", {}, "Datanodes"), datanodes.node, more,
+    el("h2", {}, "Namenodes"), namenodes.node, faults.node,
+    el("h2", {}, "Datanodes"), datanodes.node, refused.node, more,
+    el("h2", {}, "Traffic"), traffic.node,
     el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, counts.node,
     el("h2", {}, "Repairs and other work"), work,
+    el("h2", {}, "Backup and maintenance"), maintenance.node,
     el("h2", {}, "Slow requests"), slow.node, noSlow,
     el("h2", {}, "Recent changes"), changes,
   );

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 9] = [
+const ASSETS: [Asset; 11] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -49,6 +49,16 @@ const ASSETS: [Asset; 9] = [
         path: "/console/overview.js",
         kind: JAVASCRIPT,
         text: include_str!("../assets/overview.js"),
+    },
+    Asset {
+        path: "/console/traffic.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../assets/traffic.js"),
+    },
+    Asset {
+        path: "/console/maintenance.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../assets/maintenance.js"),
     },
     Asset {
         path: "/console/files.js",

@@ -16,7 +16,7 @@
 //! | `server` | builds and wires; routes |
 //! | `connections` | accepts connections, within limits |
 //! | `webhdfs`, `api` | operations |
-//! | `console` | the page; what it shows comes from `overview`, `lookout`, `slow`, `status` |
+//! | `console` | the page; what it shows comes from `overview`, `lookout`, `slow`, `status`, `traffic` |
 //! | `who`, `params`, `origin` | who asks, for what, and from which page |
 //! | `datanodes` | which datanode carries a transfer |
 //! | `rates` | how often each user may ask |
@@ -40,6 +40,7 @@ mod server;
 mod slow;
 mod status;
 mod traced;
+mod traffic;
 mod webhdfs;
 mod who;
 

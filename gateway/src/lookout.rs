@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{
-    Error, Safety, cannot_write, has_quorum, is_almost_full, is_awaited, note_answers, verdict,
+    Error, Safety, cannot_write, datanodes_in_service, has_quorum, is_almost_full, is_awaited,
+    note_answers, verdict,
 };
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::admin::{
@@ -15,16 +16,21 @@ use cairn_protocol::messages::admin::{
 use cairn_protocol::messages::datanode::VolumeSpace;
 use serde::Serialize;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use utoipa::ToSchema;
 
 use crate::api::Problem;
 use crate::error::GatewayError;
 use crate::server::{Shared, cluster_status};
+use crate::status::is_unsound;
+use crate::traffic::{TrafficHistory, TrafficSample};
 
 /// What was seen so lately is not asked for again.
 const FRESH: Duration = Duration::from_millis(900);
+
+/// The shortest time between two polls while answers are not reused: see [`Seen::poll_time`].
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Between looks while somebody watches, in a small cluster.
 const WATCHED: Duration = Duration::from_secs(2);
@@ -115,6 +121,8 @@ pub(crate) struct View {
     pub(crate) peaks: Peaks,
     /// In order of time.
     pub(crate) samples: Vec<SpaceSample>,
+    /// The last hour, oldest first.
+    pub(crate) traffic: Vec<TrafficSample>,
 }
 
 /// See the module.
@@ -129,6 +137,8 @@ pub(crate) struct Lookout {
 struct Seen {
     at: Option<Instant>,
     status: Option<Arc<StatusReply>>,
+    /// When the poll began that ended at `at`.
+    asked_at: Option<Instant>,
     failure: Option<String>,
     troubles: BTreeMap<Trouble, Since>,
     peaks: Peaks,
@@ -139,14 +149,21 @@ struct Seen {
     samples: VecDeque<SpaceSample>,
     /// How many chunks lacked replicas, and when.
     lacking: VecDeque<(Instant, u64)>,
+    traffic: TrafficHistory,
 }
 
 impl Lookout {
     /// How things are now.
     pub(crate) async fn look(&self, shared: &Shared) -> View {
+        let arrived = Instant::now();
         let mut seen = self.seen.lock().await;
-        if seen.at.is_none_or(|at| at.elapsed() >= FRESH) {
+        if let Some(poll_time) = seen.poll_time(arrived) {
+            if poll_time > arrived {
+                sleep_until(poll_time).await;
+            }
+            let asked_at = Instant::now();
             let status = cluster_status(shared).await;
+            seen.asked_at = Some(asked_at);
             seen.note(status, Instant::now(), shared.now_ms());
             match (&seen.failure, &seen.status) {
                 (None, Some(status)) => shared.cluster_metrics().seen(status, &seen.space),
@@ -208,12 +225,27 @@ pub(crate) async fn recent_status(shared: &Shared) -> Result<Arc<StatusReply>, P
 }
 
 impl Seen {
+    /// When to poll for a request that arrived at `arrived`; `None` if the last answer serves it.
+    ///
+    /// An answer that lacks datanodes serves only the requests that arrived before its poll began.
+    /// The datanodes may have registered since, and the caller may know that from `dfs up`.
+    fn poll_time(&self, arrived: Instant) -> Option<Instant> {
+        let Some(at) = self.at.filter(|at| arrived < *at + FRESH) else {
+            return Some(arrived);
+        };
+        let answer = self.status.as_deref().filter(|_| self.failure.is_none());
+        let is_older = self.asked_at.is_none_or(|asked_at| asked_at < arrived);
+        (is_older && answer.is_some_and(lacks_datanodes)).then_some(at + POLL_INTERVAL_MIN)
+    }
+
     fn note(&mut self, status: Result<StatusReply, Error>, now: Instant, now_ms: u64) {
         let since = Since {
             ms: now_ms,
             is_seen: self.at.is_some(),
         };
         self.at = Some(now);
+        let of_leader = status.as_ref().ok().filter(|status| !status.local);
+        self.traffic.record(of_leader, now_ms);
         let mut troubles = match status {
             Ok(status) => {
                 let troubles = troubles(&status);
@@ -341,8 +373,15 @@ impl Seen {
             mended_in: self.mended_in(),
             peaks: self.peaks.clone(),
             samples: self.samples.iter().copied().collect(),
+            traffic: self.traffic.samples(),
         }
     }
+}
+
+/// Whether the leader knows too few live datanodes, as it does while a cluster starts.
+fn lacks_datanodes(status: &StatusReply) -> bool {
+    let too_few = datanodes_in_service(status) < status.replication.max(1) as usize;
+    !status.local && (too_few || status.datanodes.iter().any(is_awaited))
 }
 
 fn troubles(status: &StatusReply) -> BTreeSet<Trouble> {
@@ -367,7 +406,7 @@ fn troubles(status: &StatusReply) -> BTreeSet<Trouble> {
             Trouble::DatanodeAway,
             datanode(|one| !one.alive || one.late),
         ),
-        (Trouble::NamenodeAway, namenode(|one| !one.reachable)),
+        (Trouble::NamenodeAway, namenode(is_unsound)),
         (Trouble::Disk, datanode(has_bad_disk)),
         (Trouble::Full, datanode(is_almost_full)),
     ];
@@ -389,7 +428,7 @@ mod tests {
     use cairn_protocol::{ErrorCode, Failure};
     use tokio::time::Instant;
 
-    use super::{SAMPLES_MAX, Seen};
+    use super::{FRESH, POLL_INTERVAL_MIN, SAMPLES_MAX, Seen};
 
     fn status(lacking: u64) -> StatusReply {
         let mut status = StatusReply::default();
@@ -423,6 +462,23 @@ mod tests {
         assert_eq!(seen.view().mended_in, None);
         assert_eq!(seen.view().since_ms, 31_000);
         assert_eq!(seen.view().peaks.lacking, 0);
+    }
+
+    #[test]
+    fn an_answer_from_before_the_datanodes_registered_is_not_reused() {
+        let start = Instant::now();
+        let later = start + Duration::from_millis(1);
+        let mut seen = Seen {
+            asked_at: Some(start),
+            ..Seen::default()
+        };
+        assert_eq!(seen.poll_time(start), Some(start));
+        seen.note(Ok(StatusReply::default()), start, 1_000);
+        assert_eq!(seen.poll_time(later), Some(start + POLL_INTERVAL_MIN));
+        assert_eq!(seen.poll_time(start), None, "waiting requests share a poll");
+        seen.note(Ok(status(0)), start, 1_000);
+        assert_eq!(seen.poll_time(later), None);
+        assert_eq!(seen.poll_time(start + FRESH), Some(start + FRESH));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::lookout::{Peaks, SpaceSample, View, spread_permille};
 use crate::server::Shared;
 use crate::slow::SlowRequest;
 use crate::status::Status;
+use crate::traffic::TrafficSample;
 use crate::who::Who;
 
 /// All that the console shows.
@@ -28,6 +29,8 @@ pub(crate) struct Overview {
     #[schema(required)]
     status: Option<Status>,
     space: Space,
+    /// Bytes and requests per second over the last hour, oldest first, at least 10 s apart.
+    traffic: Vec<TrafficSample>,
     /// What the cluster is about to do, or at.
     work: Vec<Work>,
     /// Requests to any gateway that took long, the last first: one's own, and for the superuser all.
@@ -124,6 +127,7 @@ pub(crate) async fn of(shared: &Shared, who: Option<&Who>) -> Overview {
         safety: safety(&view, wanted),
         status: view.status.as_deref().map(Status::from),
         space: space(&view.samples),
+        traffic: view.traffic.clone(),
         work: view
             .status
             .as_deref()
@@ -203,7 +207,10 @@ impl Repair {
 fn repair(status: &StatusReply, mended_in: Option<Duration>, wanted: u32) -> Repair {
     let tasks = tasks(status).join(" ");
     let of_data = match (status.local, tasks.as_str()) {
-        (false, _) => repair_of_data(status, mended_in, wanted),
+        (false, _) => match suspension(status) {
+            Some(text) => Repair::person(text),
+            None => repair_of_data(status, mended_in, wanted),
+        },
         // Who has no leader does not know which datanodes live.
         (true, "") => Repair::waiting("The namenodes are electing a leader."),
         (true, _) => Repair::waiting(""),
@@ -215,6 +222,22 @@ fn repair(status: &StatusReply, mended_in: Option<Duration>, wanted: u32) -> Rep
         state: RepairState::Person,
         text: format!("{tasks} {}", of_data.text).trim_end().to_owned(),
         ..of_data
+    }
+}
+
+/// What the operator has to do while recovery or a pause keeps the cluster from repairing itself.
+fn suspension(status: &StatusReply) -> Option<&'static str> {
+    let counts = &status.counts;
+    // Resuming does not bring back data, so the advice about that data comes first.
+    let is_readable = counts.chunks_unavailable == 0 && counts.chunks_lossy == 0;
+    if status.recovery.is_some() {
+        Some(
+            "Start all datanodes, check the files with dfs fsck, and then run dfs admin end-recovery.",
+        )
+    } else if status.paused && is_readable {
+        Some("Nothing is repaired until you run dfs admin resume.")
+    } else {
+        None
     }
 }
 
@@ -235,6 +258,11 @@ fn tasks(status: &StatusReply) -> Vec<String> {
     let all = [
         ("Start namenode", namenodes(|one| !one.reachable), ""),
         (
+            "Check the log, disk and network of namenode",
+            namenodes(|one| one.lagging || !one.fault.is_empty()),
+            "",
+        ),
+        (
             "Start datanode",
             some_of(gone.map(|one| one.address.address.clone())),
             ", or have the cluster forget it (dfs datanode forget): all that it had is elsewhere",
@@ -247,7 +275,7 @@ fn tasks(status: &StatusReply) -> Vec<String> {
         (
             "Replace the disk of",
             volumes(|one| one.failed),
-            ", or take it out of the datanode's settings, and restart the datanode",
+            ", mount it if it is missing, or take it out of the datanode's settings, and restart the datanode",
         ),
         (
             "Look at the disk of",
@@ -270,6 +298,11 @@ fn repair_of_data(status: &StatusReply, mended_in: Option<Duration>, wanted: u32
     let counts = &status.counts;
     let dead = addresses(status);
     if counts.chunks_unavailable > 0 {
+        let mut volumes = status.datanodes.iter().flat_map(|one| &one.volumes);
+        if dead.is_empty() && volumes.any(|volume| volume.failed) {
+            let text = "The unavailable data may be on a failed volume: try to bring that back first. dfs fsck names the files.";
+            return Repair::person(text);
+        }
         return Repair::person(match dead.as_str() {
             "" => "No datanode is dead that has them: they are damaged, or their datanodes are starting. Run dfs fsck: files that it still names when all datanodes run and nothing is being moved are lost; bring them back from elsewhere."
                 .to_owned(),
@@ -458,6 +491,7 @@ mod tests {
 
     use cairn_protocol::messages::admin::{DatanodeStatus, NamenodeStatus, StatusReply};
     use cairn_protocol::messages::datanode::VolumeReport;
+    use cairn_protocol::messages::maintenance::RecoveryStatus;
 
     use super::{Level, RepairState, full_in, repair, safety, work};
     use crate::lookout::{Peaks, SpaceSample, View};
@@ -557,6 +591,37 @@ mod tests {
             text.starts_with("Replace the disk of /data/2 of h0:1,"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn data_on_a_missing_volume_is_not_called_damaged() {
+        let mut status = status(1, 0);
+        status.counts.chunks_unavailable = 1;
+        status.datanodes[0].volumes.push(VolumeReport {
+            failed: true,
+            ..VolumeReport::default()
+        });
+        let text = repair(&status, None, 1).text;
+        assert!(
+            text.contains("mount it") && !text.contains("damaged"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn no_repair_is_promised_during_a_pause_or_a_recovery() {
+        let mut status = status(3, 0);
+        status.counts.chunks_under_replicated = 4;
+        status.paused = true;
+        let paused = repair(&status, Some(Duration::from_secs(90)), 3);
+        assert_eq!(
+            (paused.state, paused.seconds_left),
+            (RepairState::Person, None)
+        );
+        assert!(paused.text.contains("dfs admin resume"), "{}", paused.text);
+        status.recovery = Some(RecoveryStatus::default());
+        let text = repair(&status, None, 3).text;
+        assert!(text.contains("dfs admin end-recovery"), "{text}");
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! The cluster's status as a document: the same facts as `dfs status --json`, under the same names.
 
 use cairn_client::{Safety, is_awaited, verdict};
+use cairn_protocol::level;
 use cairn_protocol::messages::admin::{
-    ClusterCounts, DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
+    ClusterCounts, DatanodeAdminState, DatanodeStatus, NamenodeStatus, RefusedDatanode, StatusReply,
 };
+use cairn_protocol::messages::backup::BackupHold;
+use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::VolumeReport;
+use cairn_protocol::messages::maintenance::RecoveryStatus;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -32,6 +36,62 @@ pub(crate) struct Status {
     counts: Counts,
     namenodes: Vec<Namenode>,
     datanodes: Vec<Datanode>,
+    /// The cluster's feature level.
+    level: u32,
+    /// Whether an operator has paused deletion, repair and balancing.
+    paused: bool,
+    /// Null unless the cluster is in recovery, and therefore read-only.
+    #[schema(required)]
+    recovery: Option<Recovery>,
+    /// When the last complete backup began, in the cluster's time; null if there was none.
+    #[schema(required)]
+    last_backup_ms: Option<u64>,
+    /// The backups whose chunks are kept from deletion.
+    holds: Vec<Hold>,
+    /// Datanode processes that the leader refused to register in the last minutes.
+    refused: Vec<RefusedProcess>,
+}
+
+/// The progress of a recovery.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+pub(crate) struct Recovery {
+    /// The time of the last change in the recovered metadata. Later changes are lost.
+    metadata_time_ms: u64,
+    /// Chunks that the metadata does not know. They are deleted when recovery ends.
+    unknown_chunks: u64,
+    /// The size of those chunks, counting one replica each.
+    unknown_bytes: u64,
+    /// Whether the leader is still checking the replicas of the live datanodes.
+    matching: bool,
+}
+
+/// Keeps the cluster from deleting the chunks that a backup refers to.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+pub(crate) struct Hold {
+    /// The id of the backup.
+    backup: u64,
+    /// When the backup began.
+    begun_ms: u64,
+    /// When the hold is released.
+    expires_ms: u64,
+    /// Whether the backup was completed.
+    complete: bool,
+}
+
+/// A datanode process that the leader refused to register.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+pub(crate) struct RefusedProcess {
+    address: String,
+    reason: String,
+}
+
+/// When the certificates of a node expire, in milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+pub(crate) struct Certificates {
+    /// The node's own certificate.
+    node_ms: u64,
+    /// The certificate of the CA.
+    authority_ms: u64,
 }
 
 /// What is stored, and what is at risk.
@@ -68,6 +128,10 @@ pub(crate) struct Counts {
     fill_max_permille: u64,
     /// Removed files and trees still to be swept.
     sweeping: u64,
+    /// Unused, but kept for a backup.
+    chunks_held: u64,
+    /// Of the held ones, those with no live replica.
+    chunks_held_unavailable: u64,
 }
 
 /// One namenode, as the leader sees it.
@@ -83,6 +147,18 @@ pub(crate) struct Namenode {
     reachable: bool,
     /// Less than its `reserve` is free on its disk.
     disk_low: bool,
+    /// The version of its software; empty if it is not known.
+    version: String,
+    /// The highest feature level that it supports; null if it is not known.
+    #[schema(required)]
+    level: Option<u32>,
+    /// The fault that it last reported; empty if none.
+    fault: String,
+    /// It responds, but lacks log entries that were committed several seconds ago.
+    lagging: bool,
+    /// Null without TLS, or if they are not known.
+    #[schema(required)]
+    certificates: Option<Certificates>,
 }
 
 /// One datanode, as the leader sees it.
@@ -114,6 +190,14 @@ pub(crate) struct Datanode {
     copies: u32,
     version: String,
     volumes: Vec<Volume>,
+    /// The highest feature level that it supports; null if it is not known.
+    #[schema(required)]
+    level: Option<u32>,
+    /// Null without TLS, or if they are not known.
+    #[schema(required)]
+    certificates: Option<Certificates>,
+    /// It holds chunks that are newer than the metadata, which was restored from an older copy.
+    ahead: bool,
 }
 
 /// One directory, on one disk, of a datanode.
@@ -146,8 +230,59 @@ impl From<&StatusReply> for Status {
             counts: Counts::from(&status.counts),
             namenodes: namenodes(status),
             datanodes: datanodes(status),
+            level: level::reported(status.level),
+            paused: status.paused,
+            recovery: status.recovery.map(Recovery::from),
+            last_backup_ms: (status.last_backup_ms > 0).then_some(status.last_backup_ms),
+            holds: status.holds.iter().map(Hold::from).collect(),
+            refused: status.refused.iter().map(RefusedProcess::from).collect(),
         }
     }
+}
+
+impl From<RecoveryStatus> for Recovery {
+    fn from(recovery: RecoveryStatus) -> Self {
+        Self {
+            metadata_time_ms: recovery.metadata_time_ms,
+            unknown_chunks: recovery.unknown_chunks,
+            unknown_bytes: recovery.unknown_bytes,
+            matching: recovery.is_matching,
+        }
+    }
+}
+
+impl From<&BackupHold> for Hold {
+    fn from(hold: &BackupHold) -> Self {
+        Self {
+            backup: hold.backup,
+            begun_ms: hold.begun_ms,
+            expires_ms: hold.expires_ms,
+            complete: hold.chunk_limit.is_some(),
+        }
+    }
+}
+
+impl From<&RefusedDatanode> for RefusedProcess {
+    fn from(refused: &RefusedDatanode) -> Self {
+        Self {
+            address: refused.address.clone(),
+            reason: refused.reason.clone(),
+        }
+    }
+}
+
+impl From<CertificateExpiry> for Certificates {
+    fn from(expiry: CertificateExpiry) -> Self {
+        Self {
+            node_ms: expiry.node_ms,
+            authority_ms: expiry.authority_ms,
+        }
+    }
+}
+
+/// Whether a namenode reports a fault, lags or is unreachable.
+pub(crate) fn is_unsound(namenode: &NamenodeStatus) -> bool {
+    !namenode.fault.is_empty() || namenode.lagging || !namenode.reachable
 }
 
 /// All namenodes.
@@ -182,6 +317,8 @@ impl From<&ClusterCounts> for Counts {
             fill_min_permille: counts.fill_min_permille.into(),
             fill_max_permille: counts.fill_max_permille.into(),
             sweeping: counts.sweeping,
+            chunks_held: counts.chunks_held,
+            chunks_held_unavailable: counts.chunks_held_unavailable,
         }
     }
 }
@@ -195,6 +332,11 @@ impl From<&NamenodeStatus> for Namenode {
             matched_index: namenode.matched_index,
             reachable: namenode.reachable,
             disk_low: namenode.disk_low,
+            version: namenode.version.clone(),
+            level: (namenode.level > 0).then_some(namenode.level),
+            fault: namenode.fault.clone(),
+            lagging: namenode.lagging,
+            certificates: namenode.certificates.map(Certificates::from),
         }
     }
 }
@@ -221,6 +363,9 @@ impl From<&DatanodeStatus> for Datanode {
             copies: datanode.copies,
             version: datanode.version.clone(),
             volumes: datanode.volumes.iter().map(Volume::from).collect(),
+            level: (datanode.level > 0).then_some(datanode.level),
+            certificates: datanode.certificates.map(Certificates::from),
+            ahead: datanode.is_ahead,
         }
     }
 }
@@ -278,9 +423,48 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cairn_protocol::messages::admin::{DatanodeStatus, StatusReply};
+    use cairn_protocol::messages::admin::{DatanodeStatus, NamenodeStatus, StatusReply};
+    use cairn_protocol::messages::backup::BackupHold;
+    use serde_json::json;
 
     use super::Status;
+
+    #[test]
+    fn what_older_software_does_not_report_is_null() {
+        let status = StatusReply {
+            namenodes: vec![NamenodeStatus::default()],
+            ..StatusReply::default()
+        };
+        let document = serde_json::to_value(Status::from(&status)).unwrap();
+        assert_eq!(document["level"], 1);
+        for pointer in [
+            "/last_backup_ms",
+            "/recovery",
+            "/namenodes/0/level",
+            "/namenodes/0/certificates",
+        ] {
+            assert!(document.pointer(pointer).unwrap().is_null(), "{pointer}");
+        }
+    }
+
+    #[test]
+    fn a_completed_backup_has_a_time_and_a_complete_hold() {
+        let hold = BackupHold {
+            backup: 4,
+            begun_ms: 10,
+            expires_ms: 20,
+            chunk_limit: Some(7),
+        };
+        let status = StatusReply {
+            last_backup_ms: 10,
+            holds: vec![hold],
+            ..StatusReply::default()
+        };
+        let document = serde_json::to_value(Status::from(&status)).unwrap();
+        assert_eq!(document["last_backup_ms"], 10);
+        let hold = json!({"backup": 4, "begun_ms": 10, "expires_ms": 20, "complete": true});
+        assert_eq!(document["holds"][0], hold);
+    }
 
     #[test]
     fn a_datanode_that_was_never_heard_has_no_age() {

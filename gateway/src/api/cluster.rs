@@ -40,7 +40,7 @@ pub(super) async fn datanodes(onlooker: Onlooker) -> Answer<Response> {
     Ok(fresh(status::datanodes(&status)))
 }
 
-/// All that the console shows: status, what is at risk since when and until when, space and its trend, work, slow requests.
+/// All that the console shows: status, what is at risk since when and until when, traffic, space and its trend, work, slow requests.
 ///
 /// It is an answer, too, that the cluster does not answer: `safety` then says so, and `status` is what was known before.
 #[utoipa::path(get, path = "/overview", tag = "cluster",

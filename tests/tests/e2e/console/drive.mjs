@@ -114,9 +114,14 @@ async function overview(page, name) {
 
 async function facts(page) {
   const order = await page.locator("#safety, h2").evaluateAll((all) => all.map((one) => one.id || one.textContent).join(", "));
-  is(order, "safety, Namenodes, Datanodes, Space, Repairs and other work, Slow requests, Recent changes", "the order");
-  const { version, volumes } = (await realOverview()).status.datanodes[0];
-  await firstRow(page, "Namenodes", { Lag: "none" });
+  is(order, "safety, Namenodes, Datanodes, Traffic, Space, Repairs and other work, Backup and maintenance, Slow requests, Recent changes", "the order");
+  const { status } = await realOverview();
+  const { version, level, volumes } = status.datanodes[0];
+  await firstRow(page, "Namenodes", { Lag: "none", Version: version, Level: String(level) });
+  await firstRow(page, "Datanodes", { Level: String(level), "Certificate ends": "–" });
+  await reads(fact(page, "Feature level"), String(status.level));
+  await reads(fact(page, "Last backup"), "never");
+  await reads(fact(page, "Mode"), "normal");
   await firstRow(page, "Datanodes", { State: "in service", Heard: "now", Writes: "0", Copies: "0", Version: version, Disks: String(volumes.length) });
   await reads(fact(page, "Term"), /^[1-9]\d*$/);
   for (const name of ["Capacity", "Available"]) await reads(fact(page, name), /^[\d.]+ .iB$/);
@@ -158,6 +163,70 @@ async function troubles() {
   await page.clock.runFor(10000);
   is(asked.join(), "/api/v1/events", "requests for 200 datanodes");
   await page.context().close();
+}
+
+// Rates with a gap, and the facts of a cluster that is being recovered.
+async function maintenance() {
+  const { page, tell } = await staged("");
+  const told = await realOverview();
+  const { status, time_ms } = told;
+  const sample = (minutesAgo, rate) => ({
+    time_ms: time_ms - minutesAgo * 60000, uncounted_nodes: 1,
+    read_bytes: rate && rate * 1024, written_bytes: rate && rate * 512, metadata_requests: rate, data_requests: null,
+  });
+  told.traffic = [sample(90, 900), sample(60, 0), sample(45, 100), sample(30, null), sample(0, 50)];
+  const day = 86400000;
+  const certificates = { node_ms: status.time_ms + 10 * day, authority_ms: status.time_ms - day };
+  const markup = "<img src=x> is damaged";
+  Object.assign(status.namenodes[0], { reachable: true, fault: markup, version: "", level: null });
+  Object.assign(status.namenodes[1], { reachable: true, fault: "", lagging: true });
+  Object.assign(status.datanodes[2], { ahead: true, certificates });
+  Object.assign(status.counts, { chunks_held: 12, chunks_held_unavailable: 2 });
+  Object.assign(status, {
+    level: 2, paused: true, last_backup_ms: status.time_ms - 7200000,
+    recovery: { metadata_time_ms: time_ms, unknown_chunks: 3, unknown_bytes: 2048, matching: true },
+    holds: [{ backup: 77, begun_ms: time_ms, expires_ms: time_ms + day, complete: true }],
+    refused: [{ address: "twin:1", reason: markup }],
+  });
+  await tell(told);
+  const bytes = page.getByRole("img", { name: "Bytes per second over the last hour: peak 100.0 KiB/s" });
+  is(await bytes.locator("path.solid").getAttribute("d"), "M0.0,95.0h0L250.0,5.0M1000.0,50.0h0", "the line of bytes read");
+  const requestPlot = page.getByRole("img", { name: "Requests per second over the last hour: peak 100/s" });
+  is(await requestPlot.locator("path.dashed").getAttribute("d"), "", "the line of an unknown rate");
+  const [nodeEnd, authorityEnd] = await page.evaluate((ends) => ends.map((ms) => new Date(ms).toLocaleDateString()), Object.values(certificates));
+  const expected = {
+    Read: "50.0 KiB/s", Written: "25.0 KiB/s", "Metadata requests": "50/s", "Data requests": "–",
+    Mode: "in recovery, paused", "Feature level": "2", "Last backup": "2 h ago", "Held chunks": "12 (2 unavailable)",
+    "Node certificates end": nodeEnd, "CA certificate ends": `expired on ${authorityEnd}`,
+  };
+  for (const [name, text] of Object.entries(expected)) is(await fact(page, name).textContent(), text, name);
+  await firstRow(page, "Namenodes", { State: "faulty", Version: "–", Level: "–" });
+  await reads(rows(page, "Namenodes").nth(1), "lagging");
+  await firstRow(page, "Datanodes", { State: "in service, ahead of the metadata", "Certificate ends": nodeEnd });
+  await firstRow(page, "Backup holds", { Backup: "77", State: "complete" });
+  for (const text of [
+    `Namenode ${status.namenodes[0].address}: ${markup}`, `Datanode twin:1 was refused: ${markup}`,
+    "Ending recovery deletes 3 chunks (2.00 KiB)", "The current rates leave out 1 node.",
+  ]) await page.getByText(text).waitFor();
+  // axe-core needs timers.
+  await page.clock.resume();
+  await violations(page, "maintenance");
+  await page.context().close();
+}
+
+// The gateway measures real traffic, and a page that is opened later gets that history with its first overview.
+async function traffic(page) {
+  await go(page, "#/");
+  await reads(fact(page, "Written"), /B\/s$/);
+  await reads(fact(page, "Metadata requests"), /\d\/s$/);
+  const file = `${settings.base}/webhdfs/v1/traffic?user.name=root`;
+  await fetch(`${file}&op=CREATE&namenoderpcaddress=test`, { method: "PUT", body: "x".repeat(100000) });
+  await reads(fact(page, "Written"), /KiB\/s$/);
+  await fetch(`${file}&op=DELETE`, { method: "DELETE" });
+  const later = await staged("");
+  await later.tell(await realOverview());
+  for (const name of [/^Bytes per second .* peak [1-9]/, /^Requests per second .* peak (?!0\/s)/]) await later.page.getByRole("img", { name }).waitFor();
+  await later.page.context().close();
 }
 
 async function files(page) {
@@ -357,7 +426,7 @@ async function description(page) {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page, "console-overview");
-  for (const step of [facts, troubles, files, replacing, moves, tokens, directories, keyboard, description]) await step(page);
+  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, traffic, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);
