@@ -113,3 +113,79 @@ groups:
         annotations:
           summary: "The leader changed more than three times in an hour"
           description: "A namenode is overloaded, its disk is slow, or the network between them is bad; their logs say why they stood for election."
+      # A namenode that is cut off keeps exporting its last values. `and ...answers == 1` leaves those out.
+      - alert: CairnNamenodeUnsound
+        expr: max by (namenode) (dfs_namenode_cluster_namenode_unsound and ignoring (namenode) dfs_namenode_cluster_answers == 1) > 0
+        for: 2m
+        labels: {severity: warn}
+        annotations:
+          summary: "Namenode {{ $labels.namenode }} reports a fault, lags or is unreachable"
+          description: "dfs status shows the cause. Check its log, disk and network. If its state is damaged, see \"Replace a namenode\" in docs/guide/operations.md."
+      - alert: CairnDatanodeRefused
+        expr: max(dfs_namenode_cluster_datanodes_refused and dfs_namenode_cluster_answers == 1) > 0
+        for: 1m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} datanode processes were refused"
+          description: "dfs status gives each address and reason. If two processes share one identity, stop the copy."
+      - alert: CairnDatanodeAhead
+        expr: max(dfs_namenode_cluster_datanodes_ahead and dfs_namenode_cluster_answers == 1) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} datanodes hold chunks that are newer than the metadata"
+          description: "The namenodes were started from an older copy of their state. Stop them, and restore that copy with dfs namenode recover."
+      - alert: CairnBackupOld
+        expr: time() - max(dfs_namenode_cluster_last_backup_timestamp_seconds > 0) > 26 * 3600
+        labels: {severity: warn}
+        annotations:
+          summary: "The last backup of the metadata is {{ $value | humanizeDuration }} old"
+          description: "Check cairn-backup.timer and the journal of its service, or run dfs namenode backup DIR."
+      # A new cluster gets one day for the first run of the timer.
+      - alert: CairnBackupNeverTaken
+        expr: max(dfs_namenode_cluster_last_backup_timestamp_seconds) == 0
+        for: 26h
+        labels: {severity: warn}
+        annotations:
+          summary: "The metadata has never been backed up"
+          description: "Enable cairn-backup.timer, or run dfs namenode backup DIR. Backups need feature level 2 (dfs admin upgrade)."
+      - alert: CairnBackupDataUnavailable
+        expr: max(dfs_namenode_cluster_chunks_held_unavailable and dfs_namenode_cluster_answers == 1) > 0
+        for: 15m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} chunks that only a backup needs have no live replica"
+          description: "A recovery from that backup would lose files. Bring back the missing datanodes or volumes, or take a new backup. dfs admin holds lists the backups."
+      - alert: CairnCertificateExpiresSoon
+        expr: min(dfs_namenode_cluster_certificate_expiry_timestamp_seconds and dfs_namenode_cluster_answers == 1) - time() < 30 * 86400
+        labels: {severity: warn}
+        annotations:
+          summary: "A certificate expires within 30 days"
+          description: "dfs status names the node. Renew its certificate, or that of the CA: see docs/guide/security.md."
+      - alert: CairnCertificateExpiresNow
+        expr: min(dfs_namenode_cluster_certificate_expiry_timestamp_seconds and dfs_namenode_cluster_answers == 1) - time() < 2 * 86400
+        labels: {severity: page}
+        annotations:
+          summary: "A certificate expires within 2 days, or has expired"
+          description: "A node with an expired certificate cannot be reached. dfs status names the node. Renew its certificate, or that of the CA: see docs/guide/security.md."
+      - alert: CairnPaused
+        expr: max(dfs_namenode_cluster_paused and dfs_namenode_cluster_answers == 1) > 0
+        for: 4h
+        labels: {severity: warn}
+        annotations:
+          summary: "Deletion, repair and balancing have been paused for 4 hours"
+          description: "Lost replicas are not replaced, and no space is freed. Run dfs admin resume."
+      - alert: CairnRecovering
+        expr: max(dfs_namenode_cluster_recovering and dfs_namenode_cluster_answers == 1) > 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "The cluster has been in recovery, and read-only, for an hour"
+          description: "Start all datanodes, check the files with dfs fsck, and then run dfs admin end-recovery."
+      - alert: CairnUpgradeUnfinished
+        expr: max(dfs_namenode_cluster_level_supported and dfs_namenode_cluster_answers == 1) > max(dfs_namenode_cluster_level)
+        for: 7d
+        labels: {severity: warn}
+        annotations:
+          summary: "All nodes have supported feature level {{ $value }} for a week, but the cluster does not use it"
+          description: "Run dfs admin upgrade once you no longer need to go back to the previous release."

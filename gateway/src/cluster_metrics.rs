@@ -1,45 +1,75 @@
 //! What this gateway last saw of the cluster, as metrics: the numbers of `dfs status`, for alerts and dashboards.
 
+mod optional_gauge;
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
 use cairn_client::{Safety, has_quorum, is_almost_full, verdict};
-use cairn_daemon::telemetry::Metrics as Registry;
+use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
 use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
-use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
+use cairn_daemon::telemetry::{Label, Metrics as Registry};
+use cairn_protocol::level;
+use cairn_protocol::messages::admin::{
+    DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
+};
 use cairn_protocol::messages::datanode::VolumeReport;
 
+use self::optional_gauge::OptionalGauge;
 use crate::lookout::SpaceSample;
+use crate::status::is_unsound;
 
 /// Handles of the gauges. They keep what was seen last while the cluster does not answer; `answers` says whether it does.
+/// A gauge is exported only once its value is known.
 #[derive(Debug)]
 pub(crate) struct ClusterMetrics {
-    answers: Gauge,
-    safety: Gauge,
-    files: Gauge,
-    sessions: Gauge,
-    term: Gauge,
-    chunks: Gauge,
-    under_replicated: Gauge,
-    unavailable: Gauge,
-    lossy: Gauge,
-    copies_running: Gauge,
-    live_bytes: Gauge,
-    capacity_bytes: Gauge,
-    used_bytes: Gauge,
-    available_bytes: Gauge,
-    datanodes: Gauge,
-    datanodes_dead: Gauge,
-    datanodes_away: Gauge,
-    datanodes_full: Gauge,
-    volumes_failed: Gauge,
-    volumes_hanging: Gauge,
-    namenodes: Gauge,
-    namenodes_silent: Gauge,
-    namenodes_disk_low: Gauge,
+    answers: OptionalGauge,
+    safety: OptionalGauge,
+    files: OptionalGauge,
+    sessions: OptionalGauge,
+    term: OptionalGauge,
+    chunks: OptionalGauge,
+    under_replicated: OptionalGauge,
+    unavailable: OptionalGauge,
+    lossy: OptionalGauge,
+    copies_running: OptionalGauge,
+    live_bytes: OptionalGauge,
+    capacity_bytes: OptionalGauge,
+    used_bytes: OptionalGauge,
+    available_bytes: OptionalGauge,
+    datanodes: OptionalGauge,
+    datanodes_dead: OptionalGauge,
+    datanodes_away: OptionalGauge,
+    datanodes_full: OptionalGauge,
+    volumes_failed: OptionalGauge,
+    volumes_hanging: OptionalGauge,
+    namenodes: OptionalGauge,
+    namenodes_silent: OptionalGauge,
+    namenodes_disk_low: OptionalGauge,
+    namenode_unsound: Family<Label, Gauge>,
+    /// The addresses that `namenode_unsound` has a series for. Held while that family is updated.
+    namenode_addresses: Mutex<BTreeSet<String>>,
+    level: OptionalGauge,
+    level_supported: OptionalGauge,
+    last_backup: OptionalGauge,
+    holds: OptionalGauge,
+    held: OptionalGauge,
+    held_unavailable: OptionalGauge,
+    paused: OptionalGauge,
+    recovering: OptionalGauge,
+    datanodes_refused: OptionalGauge,
+    datanodes_ahead: OptionalGauge,
+    certificate_expiry: OptionalGauge,
 }
 
 impl ClusterMetrics {
     pub(crate) fn new(registry: &Registry) -> Self {
         let gauge = |noun: &str, unit: &str, help: &str| {
-            registry.gauge(&format!("cluster_{noun}"), unit, help)
+            let name = format!("cluster_{noun}");
+            registry.register(&name, unit, help, OptionalGauge::default())
+        };
+        let gauges = |noun: &str, unit: &str, help: &str| {
+            registry.gauges(&format!("cluster_{noun}"), unit, help)
         };
         Self {
             answers: gauge(
@@ -109,6 +139,59 @@ impl ClusterMetrics {
                 "",
                 "Namenodes whose free disk space is below their reserve",
             ),
+            namenode_unsound: gauges(
+                "namenode_unsound",
+                "",
+                "1 if a namenode reports a fault, lags or is unreachable, by namenode",
+            ),
+            namenode_addresses: Mutex::default(),
+            level: gauge("level", "", "Feature level of the cluster"),
+            level_supported: gauge(
+                "level_supported",
+                "",
+                "Highest feature level that all nodes are known to support",
+            ),
+            last_backup: gauge(
+                "last_backup_timestamp",
+                "seconds",
+                "When the last complete backup began, in Unix time; 0 if there was none",
+            ),
+            holds: gauge("holds", "", "Backups whose chunks are kept from deletion"),
+            held: gauge(
+                "chunks_held",
+                "",
+                "Unused chunks that are kept for a backup",
+            ),
+            held_unavailable: gauge(
+                "chunks_held_unavailable",
+                "",
+                "Chunks that are kept for a backup and have no live replica",
+            ),
+            paused: gauge(
+                "paused",
+                "",
+                "1 while deletion, repair and balancing are paused",
+            ),
+            recovering: gauge(
+                "recovering",
+                "",
+                "1 while the cluster is in recovery, and therefore read-only",
+            ),
+            datanodes_refused: gauge(
+                "datanodes_refused",
+                "",
+                "Datanode processes that the leader refused to register in the last minutes",
+            ),
+            datanodes_ahead: gauge(
+                "datanodes_ahead",
+                "",
+                "Datanodes with chunks that are newer than the metadata",
+            ),
+            certificate_expiry: gauge(
+                "certificate_expiry_timestamp",
+                "seconds",
+                "When the first certificate of any node or of the CA expires, in Unix time; only with TLS",
+            ),
         }
     }
 
@@ -120,8 +203,9 @@ impl ClusterMetrics {
 
     pub(crate) fn seen(&self, status: &StatusReply, space: &SpaceSample) {
         let silent = status.namenodes.iter().filter(|one| !one.reachable).count();
-        self.namenodes.set(status.namenodes.len() as i64);
-        self.namenodes_silent.set(silent as i64);
+        self.namenodes.set(status.namenodes.len() as u64);
+        self.namenodes_silent.set(silent as u64);
+        self.set_unsound(&status.namenodes);
         // What members know by themselves is no answer of the cluster: who lives, and what is at risk, stays as it was heard last.
         if status.local || !has_quorum(status) {
             return self.silent();
@@ -166,9 +250,68 @@ impl ClusterMetrics {
             (&self.volumes_hanging, volumes(|one| one.hanging)),
             (&self.namenodes_disk_low, low as u64),
         ] {
-            gauge.set(i64::try_from(number).unwrap_or(i64::MAX));
+            gauge.set(number);
         }
+        self.set_maintenance(status);
     }
+
+    fn set_maintenance(&self, status: &StatusReply) {
+        let ahead = status.datanodes.iter().filter(|one| one.is_ahead).count();
+        self.level.set(level::reported(status.level).into());
+        self.level_supported.set(supported_level(status).into());
+        self.last_backup.set(status.last_backup_ms / 1000);
+        self.holds.set(status.holds.len() as u64);
+        self.held.set(status.counts.chunks_held);
+        self.held_unavailable
+            .set(status.counts.chunks_held_unavailable);
+        self.paused.set(status.paused.into());
+        self.recovering.set(status.recovery.is_some().into());
+        self.datanodes_refused.set(status.refused.len() as u64);
+        self.datanodes_ahead.set(ahead as u64);
+        let expiry = earliest_expiry_ms(status).map(|ms| ms / 1000);
+        self.certificate_expiry.set_optional(expiry);
+    }
+
+    /// Keeps one series per member. Clearing the family instead could hide a series from a
+    /// concurrent scrape, which would reset its alert.
+    fn set_unsound(&self, namenodes: &[NamenodeStatus]) {
+        let label = |address: &str| [("namenode", address.to_owned())];
+        let members: BTreeSet<String> = namenodes.iter().map(|one| one.address.clone()).collect();
+        let mut exported = self
+            .namenode_addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        for address in exported.difference(&members) {
+            self.namenode_unsound.remove(&label(address));
+        }
+        for namenode in namenodes {
+            let series = label(&namenode.address);
+            let value = i64::from(is_unsound(namenode));
+            self.namenode_unsound.get_or_create(&series).set(value);
+        }
+        *exported = members;
+    }
+}
+
+/// The datanodes that are not decommissioned.
+fn needed_datanodes(status: &StatusReply) -> impl Iterator<Item = &DatanodeStatus> {
+    let datanodes = status.datanodes.iter();
+    datanodes.filter(|one| one.state() != DatanodeAdminState::Decommissioned)
+}
+
+/// A node whose level is not known is taken to support the cluster's level and no more.
+fn supported_level(status: &StatusReply) -> u32 {
+    let namenodes = status.namenodes.iter().map(|one| one.level);
+    let datanodes = needed_datanodes(status).map(|one| one.level);
+    let lowest = namenodes.chain(datanodes).min().unwrap_or(0);
+    lowest.max(level::reported(status.level))
+}
+
+fn earliest_expiry_ms(status: &StatusReply) -> Option<u64> {
+    let namenodes = status.namenodes.iter().filter_map(|one| one.certificates);
+    let datanodes = needed_datanodes(status).filter_map(|one| one.certificates);
+    let all = namenodes.chain(datanodes);
+    all.map(|expiry| expiry.earliest_ms()).min()
 }
 
 fn is_let_go(datanode: &DatanodeStatus) -> bool {
@@ -177,3 +320,6 @@ fn is_let_go(datanode: &DatanodeStatus) -> bool {
         DatanodeAdminState::Maintenance | DatanodeAdminState::Decommissioned
     )
 }
+
+#[cfg(test)]
+mod tests;

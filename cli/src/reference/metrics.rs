@@ -25,8 +25,9 @@ Namenodes and datanodes serve `/metrics` on their HTTP ports, in the OpenMetrics
 the metric has one label of that name, and appears only after its first sample. The tracing metrics exist while
 tracing is on.
 
-The cluster metrics are the figures of `dfs status`. While the cluster does not answer, most keep their last
-values. `deploy/prometheus` has alerting rules, and `deploy/grafana` has a dashboard.
+The cluster metrics are the figures of `dfs status`. A process exports them only once it knows their values. While
+the cluster does not answer, most keep their last values. `deploy/prometheus` has alerting rules, and
+`deploy/grafana` has a dashboard.
 ";
 
 pub(super) fn page() -> String {

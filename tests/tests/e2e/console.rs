@@ -120,7 +120,8 @@ fn status_over_http_says_what_the_command_says() {
             && told
                 .iter()
                 .all(|name| metric(name) == counts[*name].as_u64())
-            && metric("datanodes_dead") == Some(dead);
+            && metric("datanodes_dead") == Some(dead)
+            && metric("level") == here["level"].as_u64();
         (same, dead)
     };
     eventually("all is well for all three", || agree() == (true, 0));

@@ -1,0 +1,153 @@
+//! Tests of what a scrape shows of the cluster.
+
+use cairn_daemon::telemetry::Metrics as Registry;
+use cairn_protocol::messages::admin::{
+    DatanodeAdminState, DatanodeStatus, NamenodeStatus, RefusedDatanode, StatusReply,
+};
+use cairn_protocol::messages::backup::BackupHold;
+use cairn_protocol::messages::common::CertificateExpiry;
+use cairn_protocol::messages::maintenance::RecoveryStatus;
+
+use super::ClusterMetrics;
+use crate::lookout::SpaceSample;
+
+struct Exporter {
+    registry: Registry,
+    metrics: ClusterMetrics,
+}
+
+impl Exporter {
+    fn new() -> Self {
+        let registry = Registry::new("test");
+        let metrics = ClusterMetrics::new(&registry);
+        Self { registry, metrics }
+    }
+
+    fn update(&self, status: &StatusReply) {
+        self.metrics.seen(status, &SpaceSample::default());
+    }
+
+    fn value(&self, name: &str) -> Option<u64> {
+        let prefix = format!("dfs_test_cluster_{name} ");
+        let text = self.registry.render();
+        let value = text.lines().find_map(|line| line.strip_prefix(&prefix));
+        value.map(|value| value.parse().unwrap())
+    }
+}
+
+fn cluster() -> StatusReply {
+    let namenode = |id: u64| NamenodeStatus {
+        namenode: id,
+        address: format!("n{id}:1"),
+        reachable: true,
+        level: 2,
+        ..NamenodeStatus::default()
+    };
+    let datanode = DatanodeStatus {
+        alive: true,
+        level: 2,
+        ..DatanodeStatus::default()
+    };
+    StatusReply {
+        term: 7,
+        namenodes: (0..4).map(namenode).collect(),
+        datanodes: vec![datanode; 2],
+        ..StatusReply::default()
+    }
+}
+
+#[test]
+fn no_figure_is_exported_before_the_first_answer() {
+    let exporter = Exporter::new();
+    assert_eq!(exporter.registry.render(), "# EOF\n");
+    exporter.metrics.silent();
+    exporter.update(&StatusReply {
+        local: true,
+        ..cluster()
+    });
+    assert_eq!(exporter.value("answers"), Some(0));
+    assert_eq!(exporter.value("term"), None);
+    assert_eq!(exporter.value("last_backup_timestamp_seconds"), None);
+    exporter.update(&cluster());
+    assert_eq!(exporter.value("last_backup_timestamp_seconds"), Some(0));
+    exporter.metrics.silent();
+    assert_eq!(exporter.value("term"), Some(7));
+}
+
+#[test]
+fn backups_pause_recovery_and_refusals_are_exported() {
+    let mut status = StatusReply {
+        paused: true,
+        recovery: Some(RecoveryStatus::default()),
+        last_backup_ms: 5_000,
+        holds: vec![BackupHold::default(); 2],
+        refused: vec![RefusedDatanode::default(); 3],
+        ..cluster()
+    };
+    status.counts.chunks_held = 9;
+    status.counts.chunks_held_unavailable = 4;
+    status.datanodes[0].is_ahead = true;
+    let exporter = Exporter::new();
+    exporter.update(&status);
+    for (name, value) in [
+        ("paused", 1),
+        ("recovering", 1),
+        ("last_backup_timestamp_seconds", 5),
+        ("holds", 2),
+        ("chunks_held", 9),
+        ("chunks_held_unavailable", 4),
+        ("datanodes_refused", 3),
+        ("datanodes_ahead", 1),
+    ] {
+        assert_eq!(exporter.value(name), Some(value), "{name}");
+    }
+}
+
+#[test]
+fn the_supported_level_is_that_of_the_oldest_node() {
+    let (exporter, mut status) = (Exporter::new(), cluster());
+    let levels = |status: &StatusReply| {
+        exporter.update(status);
+        ["level", "level_supported"].map(|name| exporter.value(name).unwrap())
+    };
+    assert_eq!(levels(&status), [1, 2]);
+    status.datanodes[1].level = 0;
+    assert_eq!(levels(&status), [1, 1]);
+    status.level = 2;
+    assert_eq!(levels(&status), [2, 2]);
+}
+
+#[test]
+fn each_namenode_is_named_until_it_leaves_the_cluster() {
+    let (exporter, mut status) = (Exporter::new(), cluster());
+    let unsound = |id: u64| exporter.value(&format!("namenode_unsound{{namenode=\"n{id}:1\"}}"));
+    status.namenodes[1].fault = "a table file is damaged".to_owned();
+    status.namenodes[2].lagging = true;
+    status.namenodes[3].reachable = false;
+    exporter.update(&status);
+    assert_eq!([0, 1, 2, 3].map(unsound), [0, 1, 1, 1].map(Some));
+    status.namenodes[2].lagging = false;
+    status.namenodes.pop();
+    exporter.update(&status);
+    assert_eq!([0, 1, 2, 3].map(unsound), [Some(0), Some(1), Some(0), None]);
+}
+
+#[test]
+fn the_earliest_expiry_is_exported_only_with_tls() {
+    let (exporter, mut status) = (Exporter::new(), cluster());
+    let expiry = |status: &StatusReply| {
+        exporter.update(status);
+        exporter.value("certificate_expiry_timestamp_seconds")
+    };
+    let until = |node_ms: u64| CertificateExpiry {
+        node_ms,
+        authority_ms: 8_000,
+    };
+    status.namenodes[0].certificates = Some(until(9_000));
+    assert_eq!(expiry(&status), Some(8));
+    status.datanodes[0].certificates = Some(until(3_000));
+    assert_eq!(expiry(&status), Some(3));
+    status.datanodes[0].state = DatanodeAdminState::Decommissioned as i32;
+    assert_eq!(expiry(&status), Some(8));
+    assert_eq!(expiry(&cluster()), None);
+}
