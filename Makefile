@@ -9,7 +9,7 @@ SEEDS ?= 60
 OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
-	lint unit quick-tests doctests test-bench test-package sim mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers
+	lint unit quick-tests doctests test-bench test-package test-upgrade sim mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -42,7 +42,7 @@ test: ## Everything that guards the project; what CI runs.
 	@echo "all checks passed"
 
 test-long: ## The long variants, and the release packages and `cargo install`; needs root.
-	@scripts/with-skip-report $(MAKE) mount-proof sim SEEDS=300 package
+	@scripts/with-skip-report $(MAKE) test-upgrade mount-proof sim SEEDS=300 package
 	@scripts/test-install dist/*
 	@scripts/test-git-install
 
@@ -76,6 +76,9 @@ test-bench:
 test-package: debug ## Packs the debug build, then installs and uses the package and the tarball; needs root.
 	@$(ENV) out=$$CARGO_TARGET_DIR/debug/dist && rm -rf "$$out" && scripts/package $(DEBUG_DFS) "$$out" && scripts/test-install "$$out"/*
 
+test-upgrade: debug ## Upgrades and downgrades a cluster of the first release under load; needs root.
+	@scripts/test-upgrade
+
 sim: bootstrap ## Deterministic simulation: make sim SEEDS=200
 	@$(ENV) scripts/sim $(SEEDS)
 
@@ -99,6 +102,9 @@ bench: build ## Measures the client library; writes bench-results/core.json.
 
 bench-http: build ## Measures WebHDFS; writes bench-results/http.json.
 	@$(ENV) scripts/bench-http && { [ -n "$${OUT:-}" ] || bench/report --stamp http; }
+
+bench-recovery: build ## Measures backup, recovery and repair; prints a table.
+	@scripts/bench-recovery
 
 bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS and HDFS; needs root.
 	@$(ENV) DFS=$(RELEASE_DFS) bench/run

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The program under test: `target/<profile>/dfs`, where the tests are in `target/<profile>/deps`.
-fn binary() -> PathBuf {
+pub(crate) fn binary() -> PathBuf {
     let own = std::env::current_exe().expect("this test is a file");
     let profile = own.ancestors().nth(2).expect("tests are in <profile>/deps");
     let binary = profile.join("dfs");
@@ -77,7 +77,12 @@ fn is_of_a_wait(line: &str) -> bool {
 
 /// A command without any configuration of the machine or its user.
 pub(crate) fn dfs(home: &Path) -> Command {
-    let mut command = Command::new(binary());
+    dfs_at(&binary(), home)
+}
+
+/// The same for another build of the program.
+pub(crate) fn dfs_at(program: &Path, home: &Path) -> Command {
+    let mut command = Command::new(program);
     command
         .env("HOME", home)
         .env("XDG_CONFIG_HOME", home.join("none"))

@@ -1,0 +1,158 @@
+//! The rolling upgrade of docs/guide/upgrade.md, from the real program of level 1. `make test-upgrade` builds that and runs this.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
+
+use super::mounted::{Mounted, can_mount, tool};
+use super::nodes::Nodes;
+use super::program::{binary, content, eventually};
+
+/// Stores files through a mount and with `dfs put`, and keeps local copies. Any failed operation fails the test.
+struct Load {
+    stop: Arc<AtomicBool>,
+    rounds: Arc<AtomicU64>,
+    thread: JoinHandle<()>,
+}
+
+impl Load {
+    fn start(nodes: &Nodes, mount: &Mounted) -> Self {
+        let (stop, rounds) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+        let (stopped, counted) = (stop.clone(), rounds.clone());
+        let (local, remote) = (PathBuf::from(nodes.path("load")), mount.path().join("load"));
+        fs::create_dir(&local).expect("a local directory");
+        fs::create_dir(&remote).expect("a directory on the mount");
+        let mut put: Command = nodes.command(&["put", "-f"]);
+        put.arg(local.join("put")).arg("/load/put");
+        let thread = thread::spawn(move || {
+            while !stopped.load(Ordering::Relaxed) {
+                let round = counted.load(Ordering::Relaxed);
+                let (name, bytes) = (round.to_string(), content(round, 70_000));
+                fs::write(local.join(&name), &bytes).expect("a local file");
+                fs::write(remote.join("partial"), &bytes).expect("write on the mount");
+                let file = fs::File::open(remote.join("partial")).expect("open on the mount");
+                file.sync_all().expect("fsync on the mount");
+                fs::rename(remote.join("partial"), remote.join(&name)).expect("rename");
+                assert!(fs::read(remote.join(&name)).expect("read on the mount") == bytes);
+                fs::write(local.join("put"), bytes).expect("a local file");
+                super::program::finish(&mut put, b"").ok();
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        Self {
+            stop,
+            rounds,
+            thread,
+        }
+    }
+
+    fn wait_for_progress(&self) {
+        let target = self.rounds.load(Ordering::Relaxed) + 2;
+        eventually("the load makes progress", || {
+            assert!(!self.thread.is_finished(), "an operation failed");
+            self.rounds.load(Ordering::Relaxed) >= target
+        });
+    }
+
+    fn finish(self) {
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.join().expect("no operation failed");
+    }
+}
+
+/// Restarts one node at a time with `nodes.program`. Every second one crashes instead of stopping.
+fn roll(nodes: &mut Nodes, load: &Load, names: &[&str]) {
+    for (position, node) in names.iter().enumerate() {
+        if nodes.entry(node)["role"] == "leader" {
+            nodes.dfs(&["namenode", "transfer"]).ok();
+        }
+        match position % 2 {
+            0 => nodes.stop(node),
+            _ => nodes.kill(node),
+        }
+        load.wait_for_progress();
+        nodes.start(node);
+        nodes.wait_healthy();
+        load.wait_for_progress();
+    }
+}
+
+#[test]
+#[ignore = "needs the program of level 1: make test-upgrade"]
+fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
+    let old = PathBuf::from(std::env::var_os("CAIRN_LEVEL_1_DFS").expect("the old program"));
+    if !can_mount() {
+        return;
+    }
+    let all = ["d1", "d2", "d3", "n2", "n3", "n1"];
+    let mut nodes = Nodes::new(3);
+    nodes.program = old.clone();
+    nodes.found(3);
+    nodes.put_tree("before", 30);
+    let mount = Mounted::start(
+        nodes.command(&["mount", "-f"]),
+        nodes.path("mount").into(),
+        &[],
+    );
+    let load = Load::start(&nodes, &mount);
+
+    nodes.program = binary();
+    roll(&mut nodes, &load, &["d1", "d2", "n2"]);
+    nodes.make_leader("n2");
+    let refused = nodes.dfs(&["admin", "upgrade"]);
+    refused.fails(1, &format!("datanode {} runs older", nodes.address("d3")));
+    nodes.dfs(&["admin", "pause"]).fails(1, "feature level 2");
+    nodes.dfs(&["admin", "settings", "session_ttl=20s"]).ok();
+    roll(&mut nodes, &load, &["d3", "n3", "n1"]);
+    assert_eq!(nodes.status()["level"], 1);
+
+    nodes.program = old.clone();
+    roll(&mut nodes, &load, &all);
+    nodes.check_tree("before");
+
+    nodes.program = binary();
+    roll(&mut nodes, &load, &all);
+    assert!(
+        nodes
+            .dfs(&["status"])
+            .text()
+            .contains("all nodes support 2")
+    );
+    nodes.dfs(&["admin", "upgrade"]).ok();
+    nodes
+        .dfs(&["namenode", "backup", &nodes.path("backups")])
+        .ok();
+    // A new member replays the log from its first entry.
+    nodes.start("n4");
+    let add = ["namenode", "add", &nodes.address("n4")];
+    eventually("it is added", || nodes.dfs(&add).status == Some(0));
+    load.wait_for_progress();
+    load.finish();
+
+    // The old command and the old mount work at the new level, and old nodes cannot join.
+    nodes.program = old;
+    tool(
+        "diff",
+        &["-r", &nodes.path("load"), &nodes.path("mount/load")],
+    )
+    .ok();
+    mount.unmount();
+    nodes.check_tree("before");
+    nodes.check_tree("load");
+    assert!(nodes.dfs(&["fsck"]).out.ends_with(b"healthy\n"));
+    nodes.start("n5");
+    nodes.start("d4");
+    nodes.stop("n3");
+    nodes.start("n3");
+    nodes.wait_exit("n3");
+    nodes.program = binary();
+    nodes.wait_verdict(&format!("Datanode {} was refused", nodes.address("d4")));
+    let add = nodes.dfs(&["namenode", "add", &nodes.address("n5")]);
+    add.fails(1, "upgrade it first");
+    nodes.start("n3");
+    nodes.make_leader("n4");
+    nodes.check_tree("load");
+}
