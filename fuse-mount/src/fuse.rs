@@ -15,6 +15,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use cairn_client::{AttributeChange, until};
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
 use cairn_protocol::messages::query::ListingEntry;
 use fuser::{
@@ -22,13 +23,14 @@ use fuser::{
     Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner,
     PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek,
-    ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask,
-    TimeOrNow, WriteFlags,
+    ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId,
+    StatxMask, TimeOrNow, WriteFlags,
 };
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 mod convert;
+mod interrupts;
 mod listeners;
 mod replies;
 
@@ -36,6 +38,7 @@ use self::convert::{
     bypasses_cache, file_attr, file_type, is_writable, lock_mode, lock_type, nanoseconds,
     new_handle, open_flags, reply_xattr,
 };
+pub(crate) use self::interrupts::Interrupts;
 pub(crate) use self::listeners::{Listeners, THREADS};
 use self::replies::{add_entries, reply_created, reply_if_nothing, reply_lookup, with_attributes};
 use crate::fs::{LockCall, MountedFs, NewAttributes, Outcome, Requester};
@@ -60,6 +63,7 @@ pub(crate) struct Adapter {
     pub(crate) runtime: Handle,
     pub(crate) tasks: TaskTracker,
     pub(crate) listeners: Arc<Listeners>,
+    pub(crate) interrupts: Interrupts,
 }
 
 /// Replies that can say no.
@@ -129,6 +133,23 @@ impl Adapter {
             }
         };
         self.run(request, answered);
+    }
+
+    /// Locks or unlocks. With `waits`, a conflict blocks the caller until it gets the lock or a signal.
+    fn answer_lock(
+        &self,
+        request: &Request,
+        reply: ReplyEmpty,
+        call: Outcome<LockCall>,
+        waits: bool,
+    ) {
+        let (fs, thread) = (self.fs.clone(), Thread(request.pid()));
+        let registration = waits.then(|| self.interrupts.register(request.request_id()));
+        let work = async move {
+            let wait = registration.as_ref().map(|it| &it.interrupted);
+            fs.set_lock(call?, thread, wait).await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
     /// Answers with a new file, open with these flags of `open(2)`.
@@ -206,7 +227,7 @@ fn maker(request: &Request, umask: u32) -> Requester {
 
 fn lock_call(
     (inode, handle): (INodeNo, FileHandle),
-    owner: LockOwner,
+    (space, owner): (LockSpace, LockOwner),
     (start, end): (u64, u64),
     kind: i32,
     pid: u32,
@@ -215,6 +236,7 @@ fn lock_call(
         inode: inode.0,
         handle: handle.0,
         owner: owner.0,
+        space,
         mode: lock_mode(kind).ok_or(libc::EINVAL)?,
         start,
         end,
@@ -675,6 +697,7 @@ impl Filesystem for Adapter {
         reply: ReplyLock,
     ) {
         let pid = request.pid();
+        let owner = (LockSpace::Posix, owner);
         let call = lock_call((inode, handle), owner, (start, end), kind, pid);
         let fs = self.fs.clone();
         let work = async move { fs.get_lock(call?).await };
@@ -700,10 +723,30 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
+        let owner = (LockSpace::Posix, owner);
         let call = lock_call((inode, handle), owner, (start, end), kind, pid);
-        let (fs, thread) = (self.fs.clone(), Thread(request.pid()));
-        let work = async move { fs.set_lock(call?, thread, sleep).await };
-        self.answer(request, reply, work, |reply, ()| reply.ok());
+        self.answer_lock(request, reply, call, sleep);
+    }
+
+    fn flock(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        kind: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let owner = (LockSpace::Flock, owner);
+        let call = lock_call((inode, handle), owner, (0, u64::MAX), kind, pid);
+        self.answer_lock(request, reply, call, sleep);
+    }
+
+    fn interrupt(&self, _request: &Request, interrupted: RequestId) -> Result<(), Errno> {
+        self.interrupts.interrupt(interrupted);
+        Ok(())
     }
 
     fn fsync(

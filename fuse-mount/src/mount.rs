@@ -29,7 +29,7 @@ use crate::caches::{Forget, Forgets, Forgotten, KernelCaches};
 use crate::config::MountConfig;
 use crate::farewell::Farewell;
 use crate::fs::MountedFs;
-use crate::fuse::{Adapter, Listeners};
+use crate::fuse::{Adapter, Interrupts, Listeners};
 use crate::reads::AccessTimes;
 
 /// What the kernel reads ahead of a sequential reader.
@@ -83,6 +83,7 @@ impl Mount {
             runtime: runtime.clone(),
             tasks: tasks.clone(),
             listeners: listeners.clone(),
+            interrupts: Interrupts::default(),
         };
         let session = attach::mount(adapter, &config)?;
         let notifier = session.notifier();

@@ -1,5 +1,5 @@
-//! The thread behind a request, as `/proc` shows it. Three things cannot be had from the kernel's requests: whether a whole file is
-//! locked by `flock` or by `fcntl`, that somebody who waits has got a signal, and whether a file is mapped.
+//! The thread behind a request, as `/proc` shows it: whether it is being killed, and whether its process has mapped a file.
+//! The kernel's requests say neither. Where `/proc` does not show the thread, both answers are the safe ones.
 
 use std::fs::File;
 use std::future::pending;
@@ -10,15 +10,8 @@ use tokio::time::sleep;
 
 /// A request that takes longer than this may be one that somebody wants to end.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How often a waiting thread is looked at.
-const SIGNAL_LOOK: Duration = Duration::from_millis(50);
-/// The same of one that may be killed: it is to end soon, and there may be many.
+/// How often such a thread is checked for a fatal signal.
 const KILL_LOOK: Duration = Duration::from_millis(250);
-/// A thread that sends a request is not asleep yet for a moment.
-const ASLEEP_LOOKS: u32 = 50;
-const ASLEEP_LOOK: Duration = Duration::from_millis(1);
-/// `flock` of 32-bit programs on x86.
-const SYS_FLOCK_32: i64 = 143;
 /// So much is read of the list of a process's maps: some thousands of them, in as many microseconds.
 const MAPS_BYTES_MAX: usize = 512 << 10;
 
@@ -35,17 +28,6 @@ impl Thread {
         std::fs::read_to_string(format!("/proc/{}/{what}", self.0)).ok()
     }
 
-    /// Whether it waits in `flock(2)`; `None` if that cannot be seen.
-    pub(crate) async fn is_in_flock(self) -> Option<bool> {
-        for _ in 0..ASLEEP_LOOKS {
-            if let Some(number) = parse_syscall(&self.read("syscall")?) {
-                return Some(number == libc::SYS_flock || number == SYS_FLOCK_32);
-            }
-            sleep(ASLEEP_LOOK).await;
-        }
-        None
-    }
-
     /// False if its process is seen to have no shared map of an inode with this number. Blocks while the process changes its maps, for which
     /// it may wait for this mount.
     pub(crate) fn may_have_mapped(self, inode: u64) -> bool {
@@ -54,23 +36,6 @@ impl Thread {
             .and_then(|file| file.take(MAPS_BYTES_MAX as u64).read_to_end(&mut maps));
         // The list of a thread that has ended is empty, whatever the others do.
         !matches!(read, Ok(1..MAPS_BYTES_MAX)) || has_shared_map(&maps, inode)
-    }
-
-    /// Returns when a signal waits for it that it does not block. Never, if it cannot be seen. Cancel-safe.
-    pub(crate) async fn signalled(self) {
-        let mut before = Signals::default();
-        loop {
-            sleep(SIGNAL_LOOK).await;
-            let Some(status) = self.read("status") else {
-                continue;
-            };
-            let now = Signals::parse(&status);
-            // Another thread may take what is its process's, and does so at once.
-            if now.own != 0 || now.shared & before.shared != 0 {
-                return;
-            }
-            before = now;
-        }
     }
 
     /// Returns when its process is being ended, which the kernel does not do before the thread has its answer; not within the first second.
@@ -163,21 +128,9 @@ fn has_shared_map(maps: &[u8], inode: u64) -> bool {
     })
 }
 
-/// The number of the system call in which a thread sleeps.
-fn parse_syscall(line: &str) -> Option<i64> {
-    line.split_whitespace().next()?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Signals, Thread, has_shared_map, is_killed, parse_syscall};
-
-    #[test]
-    fn the_system_call_is_the_first_number() {
-        assert_eq!(parse_syscall("73 0x3 0x2 0x0 0x7ffe 0x7f00\n"), Some(73));
-        assert_eq!(parse_syscall("running\n"), None);
-        assert_eq!(parse_syscall(""), None);
-    }
+    use super::{Signals, Thread, has_shared_map, is_killed};
 
     #[test]
     fn a_signal_counts_unless_it_is_blocked() {

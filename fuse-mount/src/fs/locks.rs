@@ -70,6 +70,8 @@ pub struct LockCall {
     pub handle: u64,
     /// The kernel's owner.
     pub owner: u64,
+    /// Whether it is an `flock` or an `fcntl` lock.
+    pub space: LockSpace,
     /// What is wished for.
     pub mode: LockMode,
     /// First byte.
@@ -86,9 +88,9 @@ impl LockCall {
         self.end >= i64::MAX as u64
     }
 
-    fn request(&self, space: LockSpace) -> LockRequest {
+    fn request(&self) -> LockRequest {
         LockRequest {
-            space,
+            space: self.space,
             owner: self.owner,
             write: self.mode == LockMode::Write,
             start: self.start,
@@ -107,23 +109,10 @@ impl Locks {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An owner that locked this file in one way locks it so again.
-    fn known_space(&self, inode: u64, owner: u64) -> Option<LockSpace> {
-        let state = self.lock();
-        let owners = state.owners.get(&inode)?;
-        let posix = owners.contains_key(&(LockSpace::Posix, owner));
-        let flock = owners.contains_key(&(LockSpace::Flock, owner));
-        match (posix, flock) {
-            (true, false) => Some(LockSpace::Posix),
-            (false, true) => Some(LockSpace::Flock),
-            _ => None,
-        }
-    }
-
-    pub(super) fn note(&self, call: &LockCall, space: LockSpace) {
+    pub(super) fn note(&self, call: &LockCall) {
         let mut state = self.lock();
         let owners = state.owners.entry(call.inode).or_default();
-        owners.insert((space, call.owner), call.handle);
+        owners.insert((call.space, call.owner), call.handle);
     }
 
     /// Some owners of a file are gone: nothing of what they hold stays. Returns them.
@@ -235,31 +224,19 @@ impl Locks {
 }
 
 impl MountedFs {
-    /// Which kind of lock a program asks for. The requests are the same; what tells them apart is the range, and else the system
-    /// call that the program is in.
-    async fn lock_space(&self, call: &LockCall, thread: Thread) -> LockSpace {
-        if call.start > 0 || !call.reaches_to_the_end() {
-            return LockSpace::Posix;
-        }
-        if let Some(known) = self.locks.known_space(call.inode, call.owner) {
-            return known;
-        }
-        match thread.is_in_flock().await {
-            Some(true) => LockSpace::Flock,
-            Some(false) => LockSpace::Posix,
-            // Closing lets go of it in either case.
-            None => LockSpace::Posix,
-        }
-    }
-
-    /// Locks or unlocks; `waits` as long as it takes, until the thread gets a signal.
-    pub async fn set_lock(&self, call: LockCall, thread: Thread, waits: bool) -> Outcome<()> {
+    /// Locks or unlocks. With `wait`, a conflict blocks the call until the lock is granted or that token is cancelled.
+    pub async fn set_lock(
+        &self,
+        call: LockCall,
+        thread: Thread,
+        wait: Option<&CancellationToken>,
+    ) -> Outcome<()> {
         self.let_common(call.inode).await?;
-        let space = self.lock_space(&call, thread).await;
-        if space == LockSpace::Posix && self.set_slots(&call, thread, waits).await? {
+        let space = call.space;
+        if space == LockSpace::Posix && self.set_slots(&call, wait).await? {
             return Ok(());
         }
-        let request = call.request(space);
+        let request = call.request();
         let wrote = self.locks.is_writer(call.inode, &request);
         if call.mode == LockMode::Unlocked || (call.mode == LockMode::Read && wrote) {
             if wrote {
@@ -271,9 +248,9 @@ impl MountedFs {
         if call.mode == LockMode::Unlocked {
             return self.unlock(&call, request, wrote).await;
         }
-        if waits {
+        if let Some(interrupted) = wait {
             let granted = self.wait_for_grant(&call, request);
-            self.until_signalled(thread, granted).await??;
+            self.until_interrupted(interrupted, granted).await??;
         } else if !self.grant(&call, request).await? {
             return Err(libc::EAGAIN);
         }
@@ -288,17 +265,17 @@ impl MountedFs {
         Ok(())
     }
 
-    /// Waits for a lock, unless the thread gets a signal or the mount ends.
-    pub(super) async fn until_signalled<T>(
+    /// Waits for a lock, unless the kernel interrupts the request or the mount ends.
+    pub(super) async fn until_interrupted<T>(
         &self,
-        thread: Thread,
+        interrupted: &CancellationToken,
         wait: impl Future<Output = T>,
     ) -> Outcome<T> {
         tokio::select! {
             biased;
             () = self.locks.ended.cancelled() => Err(libc::EINTR),
             done = wait => Ok(done),
-            () = thread.signalled() => Err(libc::EINTR),
+            () = interrupted.cancelled() => Err(libc::EINTR),
         }
     }
 
@@ -335,7 +312,7 @@ impl MountedFs {
         // What it had before it closed the file goes first.
         self.release_in_turn(call.inode, owner).await?;
         // Before it is granted, so that whoever closes the file meanwhile lets go of it.
-        self.locks.note(call, request.space);
+        self.locks.note(call);
         let conflict = self.fs.try_lock(InodeId(call.inode), request).await;
         if conflict.map_err(number)?.is_some() {
             return Ok(false);
@@ -389,11 +366,11 @@ impl MountedFs {
         if let Some(found) = self.shared_memory.test(&call) {
             return Ok(found);
         }
-        let request = call.request(LockSpace::Posix);
+        let request = call.request();
         let found = self.fs.test_lock(InodeId(call.inode), request).await;
         let mut found = found.map_err(number)?;
         if let Some(holder) = &mut found {
-            if self.locks.known_space(call.inode, holder.owner).is_none() {
+            if !self.locks.may_hold(call.inode, holder.owner) {
                 holder.pid = 0;
             }
             holder.end = holder.end.min(i64::MAX as u64);

@@ -18,11 +18,11 @@ use cairn_client::LockRequest;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::{LockHolder, LockMode, LockSpace};
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use self::slots::{SLOTS, Slots, is_within};
 use super::locks::LockCall;
 use super::{MountedFs, Outcome, number};
-use crate::process::Thread;
 
 /// What SQLite locks.
 const SWITCH: u64 = 128;
@@ -139,8 +139,7 @@ impl MountedFs {
     pub(super) async fn set_slots(
         &self,
         call: &LockCall,
-        thread: Thread,
-        waits: bool,
+        wait: Option<&CancellationToken>,
     ) -> Outcome<bool> {
         let (inode, files) = (call.inode, &self.shared_memory);
         if call.mode == LockMode::Unlocked {
@@ -155,7 +154,7 @@ impl MountedFs {
             let set = files.lock().get_mut(&inode).and_then(|held| {
                 let slots = held.slots.as_mut()?;
                 // So that closing lets go of it, and the mount keeps the file until then.
-                self.locks.note(call, LockSpace::Posix);
+                self.locks.note(call);
                 held.users.insert(call.owner);
                 Some(slots.set(call))
             });
@@ -165,8 +164,10 @@ impl MountedFs {
                     files.freed.notify_waiters();
                     return Ok(true);
                 }
-                Some(false) if waits => self.until_signalled(thread, freed).await?,
-                Some(false) => return Err(libc::EAGAIN),
+                Some(false) => {
+                    let interrupted = wait.ok_or(libc::EAGAIN)?;
+                    self.until_interrupted(interrupted, freed).await?;
+                }
                 None => {}
             }
         }

@@ -1,25 +1,27 @@
 //! Locks of a mount, without a kernel: what its requests do to the locks of the cluster, and when they are lost.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use cairn_client::{ClusterConfig, FileSystem};
 use cairn_fuse_mount::{KernelCaches, LockCall, MountedFs, Requester, Thread};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::messages::lock::LockMode;
+use cairn_protocol::messages::lock::{LockMode, LockSpace};
 use cairn_protocol::messages::operation::IfExists;
 use cairn_tests::harness::{ClusterOptions, MiniCluster, Sleeper};
 use futures::poll;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 const ROOT: u64 = 1;
 const SESSION_TTL: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A thread that cannot be seen.
 const NOBODY: Thread = Thread(0);
+static UNINTERRUPTED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::new);
 
 /// A mount whose kernel forgets whatever it is told to.
 fn mount(fs: FileSystem, kernels: &mut JoinSet<()>) -> Arc<MountedFs> {
@@ -77,6 +79,7 @@ fn call(inode: u64, owner: u64, mode: LockMode, (start, end): (u64, u64)) -> Loc
         inode,
         handle: owner + 100,
         owner,
+        space: LockSpace::Posix,
         mode,
         start,
         end,
@@ -85,7 +88,7 @@ fn call(inode: u64, owner: u64, mode: LockMode, (start, end): (u64, u64)) -> Loc
 }
 
 async fn try_lock(mount: &MountedFs, call: LockCall) -> Result<(), i32> {
-    mount.set_lock(call, NOBODY, false).await
+    mount.set_lock(call, NOBODY, None).await
 }
 
 /// Something under way, for [`ended`].
@@ -101,7 +104,7 @@ async fn ended<T: 'static>(mut set: JoinSet<T>) -> T {
 
 fn wait(mount: &Arc<MountedFs>, call: LockCall) -> JoinSet<Result<(), i32>> {
     let mount = mount.clone();
-    start(async move { mount.set_lock(call, NOBODY, true).await })
+    start(async move { mount.set_lock(call, NOBODY, Some(&UNINTERRUPTED)).await })
 }
 
 /// Until the session is over by the client's own clock.
@@ -369,7 +372,7 @@ async fn a_lock_for_which_its_owner_waits_while_it_closes_the_file_goes_with_the
         let here = here.clone();
         async move {
             let call = range(1, LockMode::Write);
-            here.set_lock(call, NOBODY, true).await
+            here.set_lock(call, NOBODY, Some(&UNINTERRUPTED)).await
         }
     });
     // It is known that the owner may hold something.
@@ -397,7 +400,7 @@ async fn a_lock_that_is_granted_is_held_whatever_fails_after_it() {
     } = setting().await;
     let fs = cluster.client().await.unwrap();
     let locked = call(inode, 1, LockMode::Write, (0, 9));
-    let mut locking = Box::pin(here.set_lock(locked, NOBODY, false));
+    let mut locking = Box::pin(here.set_lock(locked, NOBODY, None));
     assert!(poll!(&mut locking).is_pending());
     let granted_and_gone = async {
         while fs.list_locks(InodeId(inode)).await.unwrap().is_empty() {}
@@ -440,11 +443,13 @@ async fn the_slots_of_shared_memory_are_granted_by_the_mount_that_has_it() {
     );
     assert_eq!(here.get_lock(slots(2, read, 124, 127)).await, Ok(None));
     // Whoever waits is let through by an unlock, a weaker lock, an unlock of everything, and a close.
-    let mut waiting = Box::pin(here.set_lock(slots(2, write, 120, 120), NOBODY, true));
+    let mut waiting =
+        Box::pin(here.set_lock(slots(2, write, 120, 120), NOBODY, Some(&UNINTERRUPTED)));
     assert!(poll!(&mut waiting).is_pending());
     try_lock(here, slots(1, unlocked, 120, 120)).await.unwrap();
     waiting.await.unwrap();
-    let mut waiting = Box::pin(here.set_lock(slots(2, read, 121, 121), NOBODY, true));
+    let mut waiting =
+        Box::pin(here.set_lock(slots(2, read, 121, 121), NOBODY, Some(&UNINTERRUPTED)));
     assert!(poll!(&mut waiting).is_pending());
     try_lock(here, slots(1, read, 121, 121)).await.unwrap();
     waiting.await.unwrap();
@@ -461,7 +466,8 @@ async fn the_slots_of_shared_memory_are_granted_by_the_mount_that_has_it() {
     // Elsewhere nobody gets one, held or not, until the last one here has closed the file.
     assert_eq!(try_lock(there, slots(3, read, 120, 120)).await, busy);
     // Whoever waits for more than slots is not one who keeps them.
-    let mut outsider = Box::pin(here.set_lock(slots(4, write, 0, 200), NOBODY, true));
+    let mut outsider =
+        Box::pin(here.set_lock(slots(4, write, 0, 200), NOBODY, Some(&UNINTERRUPTED)));
     assert!(poll!(&mut outsider).is_pending());
     let (locked, closed) = tokio::join!(outsider, here.flush_for(inode, 0, 2));
     locked.and(closed).unwrap();

@@ -187,6 +187,65 @@ fn setting() -> Option<Setting> {
 }
 
 #[test]
+fn a_mount_that_cannot_see_its_callers_tells_the_locks_apart_and_is_interrupted() {
+    let Some(setting) = setting() else {
+        return;
+    };
+    let contained = Mounted::in_container(&setting.cluster, setting._work.path().join("contained"));
+    let mut here = Locker::on(&setting.first.path().join("file"));
+    let mut there = Locker::on(&contained.path().join("file"));
+    here.does("flock w", "ok");
+    there.does("flock w", "EAGAIN");
+    there.does("lock w 0 0", "ok");
+    there.waits("flockwait w");
+    signal("USR1", there.process.id());
+    assert_eq!(there.said(), "interrupted");
+    here.does("flock u", "ok");
+    there.does("flock w", "ok");
+    here.does("flock r", "EAGAIN");
+}
+
+#[test]
+fn a_signal_for_one_thread_does_not_end_the_waits_of_others() {
+    const WAITERS: &str = "
+import fcntl, os, signal, sys, threading
+
+def wait():
+    fd = os.open(sys.argv[1], os.O_RDWR)
+    fcntl.flock(fd, fcntl.LOCK_EX)
+    granted.append(fd)
+    os.close(fd)
+
+def signalled(*_):
+    signals.append(1)
+    if len(signals) == 20:
+        print('signalled', flush=True)
+
+granted, signals = [], []
+threads = [threading.Thread(target=wait) for _ in range(8)]
+for thread in threads:
+    thread.start()
+print('ready', flush=True)
+signal.signal(signal.SIGALRM, signalled)
+signal.setitimer(signal.ITIMER_REAL, 0.07, 0.07)
+wait()
+for thread in threads:
+    thread.join()
+signal.setitimer(signal.ITIMER_REAL, 0)
+print(len(granted), flush=True)
+";
+    let Some(setting) = setting() else {
+        return;
+    };
+    let mut holder = Locker::on(&setting.first.path().join("file"));
+    holder.does("flock w", "ok");
+    let mut waiters = Locker::run(WAITERS, &setting.second.path().join("file"));
+    assert_eq!(waiters.said(), "signalled");
+    holder.does("flock u", "ok");
+    assert_eq!(waiters.said(), "9");
+}
+
+#[test]
 fn two_mounts_keep_each_other_out() {
     let Some(setting) = setting() else {
         return;

@@ -73,6 +73,21 @@ impl Mounted {
         Self::start(cluster.stranger(["mount", "-f"]), folder, options)
     }
 
+    /// The same in a PID namespace of its own, where `/proc` shows none of the callers.
+    pub(crate) fn in_container(cluster: &Cluster, folder: PathBuf) -> Self {
+        let dfs = cluster.command(["mount", "-f"]);
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--kill-child"]);
+        command.arg(dfs.get_program()).args(dfs.get_args());
+        for (name, value) in dfs.get_envs() {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        Self::start(command, folder, &[])
+    }
+
     /// The same by a command that ends in `mount -f`.
     pub(crate) fn start(mut command: Command, folder: PathBuf, options: &[&str]) -> Self {
         fs::create_dir_all(&folder).expect("make the mount point");
