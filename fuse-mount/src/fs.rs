@@ -6,6 +6,7 @@
 
 mod behind;
 mod data;
+mod free_space;
 mod keeper;
 mod locks;
 mod maps;
@@ -30,6 +31,7 @@ use cairn_protocol::messages::query::{FilesystemSpace, ListingEntry};
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::time::{Instant, timeout};
 
+use self::free_space::FreeSpace;
 pub use self::locks::LockCall;
 use self::locks::Locks;
 use self::maps::Openers;
@@ -89,6 +91,7 @@ pub struct MountedFs {
     pub(crate) told: Told,
     pub(crate) sizes: Sizes,
     pub(crate) behind: Arc<Behind>,
+    free_space: FreeSpace,
     recent: Recent,
     stat_ahead: StatAhead,
     /// Files without a name that the kernel was sent back from when it opened them. Held for a look-up.
@@ -159,6 +162,7 @@ impl MountedFs {
             told: Told::new(keep),
             sizes: Sizes::default(),
             behind: Arc::default(),
+            free_space: FreeSpace::default(),
             recent: Recent::default(),
             stat_ahead: StatAhead::default(),
             stale: Mutex::default(),

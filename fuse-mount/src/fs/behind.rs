@@ -636,7 +636,8 @@ impl MountedFs {
             ..new.clone()
         };
         loop {
-            if !self.can_change(new.parent).await? {
+            // In this order: a refresh may take long, and the delegation is checked after it.
+            if !self.expects_names_to_fit().await || !self.can_change(new.parent).await? {
                 self.tell_all().await?;
                 return Ok(None);
             }

@@ -294,6 +294,7 @@ impl MountedFs {
         }
         written.map_err(number)?;
         let end = offset.saturating_add(bytes.len() as u64);
+        self.free_space.count_written(bytes.len());
         self.sizes.written(inode, end);
         self.inodes.reaches(inode, end);
         self.inodes.changes(inode);

@@ -439,7 +439,7 @@ impl MountedFs {
     ///
     /// What was written to an own file is stored soon: until then nobody else can look for it.
     pub async fn flush_for(&self, inode: u64, handle: u64, owner: u64) -> Outcome<()> {
-        if self.store_soon(inode) {
+        if self.expects_data_to_fit(inode).await && self.store_soon(inode) {
             return Ok(());
         }
         let flushed = Box::pin(self.flush_as(inode, handle)).await;

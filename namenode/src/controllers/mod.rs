@@ -176,6 +176,11 @@ impl Controllers {
         requests::place(self, request)
     }
 
+    /// Bytes that [`Controllers::place`] can still place, at least, by replication from 1 up.
+    pub fn writable_bytes(&self) -> Result<Vec<u64>, RpcError> {
+        requests::writable_bytes(self)
+    }
+
     /// A writer gets no more of a chunk at once than his part of the room that its datanodes have left. That is soft: the chunk keeps its
     /// capacity, and the next writer goes on in it.
     pub fn limit_grant(&self, grant: &mut ChunkGrant) {

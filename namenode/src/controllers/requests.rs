@@ -261,6 +261,35 @@ pub(super) fn place(
     })
 }
 
+pub(super) fn writable_bytes(controllers: &Controllers) -> Result<Vec<u64>, RpcError> {
+    let store = controllers.store();
+    let chunk_size = super::soft::settings(&store.snapshot())
+        .map_err(internal)?
+        .chunk_size;
+    let soft = controllers.leading()?;
+    // Promises are left out: every writer holds one, and few use it up.
+    let free_bytes = |known: &Datanode| {
+        let space = known.space();
+        let reserve = reserve_bytes(space.capacity_bytes, chunk_size);
+        space.available_bytes.saturating_sub(reserve)
+    };
+    let candidates = soft.datanodes.candidates(&BTreeSet::new(), free_bytes);
+    let mut free: Vec<u64> = candidates.iter().map(|it| it.free_bytes).collect();
+    free.sort_unstable_by(|a, b| b.cmp(a));
+    if soft.datanodes.ahead().is_some() {
+        free.clear();
+    }
+    let writable = |replication: u32| {
+        let count = degraded_count(
+            replication as usize,
+            free.len(),
+            soft.datanodes.meant_count(),
+        );
+        free.get(count - 1).copied().unwrap_or(0)
+    };
+    Ok((1..=REPLICATION_MAX).map(writable).collect())
+}
+
 pub(super) fn limit_grant(controllers: &Controllers, grant: &mut ChunkGrant) {
     let Some(soft) = controllers.soft() else {
         return;

@@ -442,6 +442,8 @@ impl NamenodeService {
                 space.capacity_bytes = all.capacity_bytes;
                 space.used_bytes = all.used_bytes;
                 space.available_bytes = all.available_bytes;
+                space.writable_bytes = self.controllers.writable_bytes()?;
+                space.namenodes_full = self.group.is_short_of_room();
             }
             QueryResult::Attributes(_)
             | QueryResult::Listing(_)

@@ -314,4 +314,10 @@ pub struct FilesystemSpace {
     /// Chunks in use.
     #[prost(uint64, tag = "6")]
     pub chunk_count: u64,
+    /// Bytes that new files can still take, at least, by replication from 1 up. Empty if the namenode is too old to say.
+    #[prost(uint64, repeated, tag = "7")]
+    pub writable_bytes: Vec<u64>,
+    /// The namenodes' disks are so full that they refuse new names.
+    #[prost(bool, tag = "8")]
+    pub namenodes_full: bool,
 }

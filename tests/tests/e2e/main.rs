@@ -25,6 +25,7 @@ mod mount_failures;
 mod mount_files;
 mod mount_fio;
 mod mount_fstab;
+mod mount_full;
 mod mount_life;
 mod mount_locks;
 mod mount_memory;
