@@ -10,6 +10,7 @@ mod free_space;
 mod keeper;
 mod locks;
 mod maps;
+mod permissions;
 mod reads;
 mod shared_memory;
 mod stat_ahead;
@@ -25,7 +26,7 @@ use cairn_client::{AttributeChange, Error, FileSystem, Place, Subject, is_given_
 use cairn_daemon::Clock;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::NAME_BYTES_MAX;
-use cairn_protocol::messages::common::{Attributes, Caller, InodeKind, Location};
+use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{IfExists, RenameMode};
 use cairn_protocol::messages::query::{FilesystemSpace, ListingEntry};
 use cairn_protocol::{ErrorCode, Failure};
@@ -35,10 +36,11 @@ use self::free_space::FreeSpace;
 pub use self::locks::LockCall;
 use self::locks::Locks;
 use self::maps::Openers;
+use self::permissions::{SET_IDS, is_in_group, without_set_ids};
 use self::shared_memory::SharedMemory;
 use self::stat_ahead::StatAhead;
 use crate::behind::{Behind, Condition, Made, Moved, Named, New};
-use crate::caches::{Forgotten, KernelCaches};
+use crate::caches::KernelCaches;
 use crate::errno::errno;
 use crate::handles::{Directories, OpenDirectory};
 pub use crate::identity::Requester;
@@ -229,46 +231,6 @@ impl MountedFs {
         }
     }
 
-    /// In whose name a process makes things: in its own, or that of the mount if it may not speak for others. `groups`: with
-    /// the supplementary groups of the process.
-    pub(crate) fn maker(&self, who: Requester, groups: bool) -> Caller {
-        let mount = self.fs.asker();
-        if mount.uid != 0 && mount.token.is_empty() {
-            let umask = who.umask;
-            return Caller { umask, ..mount };
-        }
-        if groups {
-            who.caller_with_groups()
-        } else {
-            who.caller()
-        }
-    }
-
-    /// Makes an inode with this mode in the name of a process.
-    async fn on_behalf<T, F>(
-        &self,
-        who: Requester,
-        mode: u32,
-        make: impl Fn(FileSystem) -> F,
-    ) -> Outcome<T>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        // Whether a set-group-id program may be made depends on all groups.
-        let plain = mode & libc::S_ISGID == 0;
-        if plain {
-            let result = make(self.fs.with_caller(self.maker(who, false))).await;
-            match result {
-                // The kernel has allowed it already, perhaps through a group that it did not tell.
-                Err(error) if error.code() == ErrorCode::PermissionDenied => {}
-                result => return result.map_err(number),
-            }
-        }
-        make(self.fs.with_caller(self.maker(who, true)))
-            .await
-            .map_err(number)
-    }
-
     /// A name in a directory.
     pub async fn lookup(&self, parent: u64, name: &[u8]) -> Outcome<Attributes> {
         if self.is_ours(parent, false).await?
@@ -454,7 +416,7 @@ impl MountedFs {
             let cut = cut?;
             // As a write does.
             if who.uid != 0 && new.change.mode.is_none() {
-                new.change.mode = without_set_ids(cut.mode);
+                new.change.mode = without_set_ids(cut.mode, || is_in_group(who, cut.gid));
             }
             attributes = Some(cut);
         }
@@ -526,7 +488,7 @@ impl MountedFs {
         else {
             return Ok(None);
         };
-        if size < before.size || without_set_ids(before.mode).is_some() {
+        if size < before.size || before.mode & SET_IDS != 0 {
             return Ok(None);
         }
         if size == before.size {
@@ -549,36 +511,6 @@ impl MountedFs {
         if is_gone && self.is_stale(inode) {
             return Err(libc::ESTALE);
         }
-        Ok(())
-    }
-
-    /// Takes set-user-id and set-group-id away from a file that somebody changes who may not keep them.
-    async fn drop_set_ids(&self, inode: u64) -> Outcome<()> {
-        // The kernel does not ask for the mode before a write, and another mount may have set such a bit.
-        let mut mode = self.inodes.mode(inode);
-        if self.inodes.take_mode_doubt(inode) && self.behind.attributes(inode).is_none() {
-            let asked = self.ask(InodeId(inode).into()).await;
-            mode = Some(asked.inspect_err(|_| self.inodes.doubt_mode(inode))?.mode);
-        }
-        let Some(mode) = mode.and_then(without_set_ids) else {
-            return Ok(());
-        };
-        Box::pin(self.set_mode(inode, mode)).await
-    }
-
-    /// Without the kernel's knowing.
-    async fn set_mode(&self, inode: u64, mode: u32) -> Outcome<()> {
-        self.let_common(inode).await?;
-        let change = AttributeChange {
-            mode: Some(mode),
-            ..AttributeChange::default()
-        };
-        let change = async {
-            let changed = self.fs.set_attributes(InodeId(inode), change).await;
-            changed.map_err(number)
-        };
-        self.inodes.see(self.change_inode(inode, change).await?);
-        self.caches.forget_soon(Forgotten::Attributes { inode });
         Ok(())
     }
 
@@ -616,7 +548,11 @@ impl MountedFs {
             let place = entry(parent, name);
             fs.make_node(place, kind, mode, rdev.into()).await
         };
-        let made = self.change_name(parent, Effect::Made, self.on_behalf(who, mode, make));
+        let made = self.change_name(
+            parent,
+            Effect::Made,
+            self.on_behalf(who, parent, mode, make),
+        );
         let made = made.await?;
         self.note_made(parent, name, &made);
         Ok(made)
@@ -665,7 +601,7 @@ impl MountedFs {
                 return Ok(made);
             }
             let make = |fs: FileSystem| async move { fs.mkdir(entry(parent, name), mode).await };
-            self.on_behalf(who, mode, make).await
+            self.on_behalf(who, parent, mode, make).await
         };
         let made = self.change_name(parent, Effect::Made, made).await?;
         self.note_made(parent, name, &made);
@@ -692,7 +628,11 @@ impl MountedFs {
             return Ok(made);
         }
         let make = |fs: FileSystem| async move { fs.symlink(target, entry(parent, name)).await };
-        let made = self.change_name(parent, Effect::Made, self.on_behalf(who, 0o777, make));
+        let made = self.change_name(
+            parent,
+            Effect::Made,
+            self.on_behalf(who, parent, 0o777, make),
+        );
         let made = made.await?;
         self.note_made(parent, name, &made);
         Ok(made)
@@ -744,7 +684,7 @@ impl MountedFs {
             let made = fs.create(place, mode, IfExists::Fail).await;
             made.map(|(attributes, _)| attributes)
         };
-        let made = Box::pin(self.on_behalf(who, mode, make));
+        let made = Box::pin(self.on_behalf(who, parent, mode, make));
         let made = Box::pin(self.change_name(parent, Effect::Made, made)).await;
         let attributes = made.map_err(stale)?;
         self.note_made(parent, name, &attributes);
@@ -764,7 +704,7 @@ impl MountedFs {
         // The cluster may not know the directory yet.
         self.tell_all().await?;
         let make = |fs: FileSystem| async move { fs.create_unnamed(InodeId(parent), mode).await };
-        let made = self.on_behalf(who, mode, make).await?;
+        let made = self.on_behalf(who, parent, mode, make).await?;
         self.inodes.open(&self.fs, &made);
         self.inodes.claim(made.inode);
         Ok(made)
@@ -1087,27 +1027,4 @@ fn modified_now() -> AttributeChange {
 /// True if this says no more than a new size does by itself.
 fn is_only_modified(change: &AttributeChange) -> bool {
     *change == AttributeChange::default() || *change == modified_now()
-}
-
-/// The mode after a change of content by somebody who may not keep these bits; `None` if it has none. Set-group-id without
-/// group execution meant mandatory locking once and is left alone, as Linux does.
-fn without_set_ids(mode: u32) -> Option<u32> {
-    let mut without = mode & !libc::S_ISUID;
-    if mode & libc::S_IXGRP != 0 {
-        without &= !libc::S_ISGID;
-    }
-    (without != mode).then_some(without & 0o7777)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::without_set_ids;
-
-    #[test]
-    fn set_ids_go_but_not_the_mark_of_mandatory_locks() {
-        assert_eq!(without_set_ids(0o6755), Some(0o755));
-        assert_eq!(without_set_ids(0o4644), Some(0o644));
-        assert_eq!(without_set_ids(0o2644), None);
-        assert_eq!(without_set_ids(0o1777), None);
-    }
 }

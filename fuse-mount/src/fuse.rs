@@ -628,18 +628,20 @@ impl Filesystem for Adapter {
         let direct = bypasses_cache(handle);
         // After any other write the kernel sends an fsync.
         let sync = direct && flags.0 & libc::O_DSYNC != 0;
+        let who = requester(request);
         let work = async move {
+            if drop_set_ids {
+                fs.drop_set_ids(who, inode.0).await?;
+            }
             match (append, direct) {
                 (true, true) => {
-                    Box::pin(fs.append(inode.0, offset, bytes, drop_set_ids)).await?;
+                    Box::pin(fs.append(inode.0, offset, bytes)).await?;
                 }
-                (true, false) => {
-                    Box::pin(fs.append_cached(inode.0, offset, bytes, drop_set_ids)).await?
-                }
+                (true, false) => Box::pin(fs.append_cached(inode.0, offset, bytes)).await?,
                 (false, true) if !from_cache => {
-                    Box::pin(fs.write_uncached(inode.0, offset, bytes, drop_set_ids)).await?;
+                    Box::pin(fs.write_uncached(inode.0, offset, bytes)).await?;
                 }
-                (false, _) => fs.write(inode.0, offset, bytes, drop_set_ids).await?,
+                (false, _) => fs.write(inode.0, offset, bytes).await?,
             }
             if sync {
                 Box::pin(fs.sync_for(inode.0, handle.0)).await?;

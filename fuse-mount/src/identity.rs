@@ -1,5 +1,4 @@
-//! In whose name things are made. The kernel tells user and group of a request, and not the other groups: those are looked
-//! up only when they matter.
+//! The process behind a request. The kernel sends its user and group, but not its supplementary groups.
 
 use cairn_protocol::messages::common::Caller;
 
@@ -32,37 +31,39 @@ impl Requester {
         }
     }
 
-    /// With the supplementary groups that the process has now; none if it is gone.
-    pub(crate) fn caller_with_groups(self) -> Caller {
+    /// The supplementary groups that `/proc` shows; none for a process in another PID namespace. Use them only where too
+    /// few are safe: to decide who keeps a set-group-ID bit.
+    pub(crate) fn visible_groups(self) -> Vec<u32> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid));
-        let groups = parse_groups(&status.unwrap_or_default());
-        Caller {
-            groups,
-            ..self.caller()
+        let status = status.unwrap_or_default();
+        // A `/proc` of another namespace has another process under this number.
+        let file_system_uid = numbers(&status, "Uid:").nth(3);
+        match file_system_uid == Some(self.uid) {
+            true => numbers(&status, "Groups:").take(GROUPS_MAX).collect(),
+            false => Vec::new(),
         }
     }
 }
 
-fn parse_groups(status: &str) -> Vec<u32> {
-    let line = status.lines().find_map(|line| line.strip_prefix("Groups:"));
-    let groups = line.unwrap_or_default().split_whitespace();
-    groups
-        .filter_map(|group| group.parse().ok())
-        .take(GROUPS_MAX)
-        .collect()
+/// The numbers in one line of a process's status.
+fn numbers<'a>(status: &'a str, name: &str) -> impl Iterator<Item = u32> + use<'a> {
+    let line = status.lines().find_map(|line| line.strip_prefix(name));
+    let words = line.unwrap_or_default().split_whitespace();
+    words.filter_map(|word| word.parse().ok())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::parse_groups;
+    use super::numbers;
 
     #[test]
     fn groups_come_from_the_process_status() {
+        let groups = |status| numbers(status, "Groups:").collect::<Vec<_>>();
         assert_eq!(
-            parse_groups("Name:\tx\nGroups:\t4 24 1000 \nNStgid:\t1\n"),
+            groups("Name:\tx\nGroups:\t4 24 1000 \nNStgid:\t1\n"),
             [4, 24, 1000]
         );
-        assert!(parse_groups("Groups:\t\n").is_empty());
-        assert!(parse_groups("").is_empty());
+        assert!(groups("Groups:\t\n").is_empty());
+        assert!(groups("").is_empty());
     }
 }

@@ -630,7 +630,6 @@ impl MountedFs {
         who: Requester,
         new: &New<'_>,
     ) -> Outcome<Option<Attributes>> {
-        let caller = self.maker(who, who.uid != 0);
         let new = New {
             mode: new.mode & !who.umask,
             ..new.clone()
@@ -641,7 +640,10 @@ impl MountedFs {
                 self.tell_all().await?;
                 return Ok(None);
             }
-            self.attributes_here(new.parent).await?;
+            let directory = self.attributes_here(new.parent).await?;
+            // The kernel may have admitted the caller as a member of the directory's group.
+            let group = directory.filter(|it| who.uid != 0 && it.mode & 0o030 == 0o030);
+            let caller = self.maker(who, group.map(|it| it.gid).into_iter().collect());
             match self.behind.make(&caller, &new) {
                 Made::Here(attributes) => {
                     self.changed_here(new.parent, Some(attributes.inode));
@@ -736,7 +738,7 @@ impl MountedFs {
             fs.write_through(step).await
         };
         let before = self.fs.tenure();
-        let made = self.on_behalf(who, mode, make).await;
+        let made = self.on_behalf(who, parent, mode, make).await;
         if matches!(made, Err(libc::EIO)) {
             self.behind.stray(None);
         }

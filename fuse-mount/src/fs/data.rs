@@ -249,15 +249,9 @@ impl MountedFs {
         self.recent.read(inode, size, offset, length)
     }
 
-    /// Takes bytes over. `drop_set_ids`: the writer may not keep set-user-id and set-group-id.
-    pub async fn write(
-        &self,
-        inode: u64,
-        offset: u64,
-        bytes: Bytes,
-        drop_set_ids: bool,
-    ) -> Outcome<()> {
-        let taken = self.take_over(inode, offset, bytes, drop_set_ids).await;
+    /// Takes bytes over.
+    pub async fn write(&self, inode: u64, offset: u64, bytes: Bytes) -> Outcome<()> {
+        let taken = self.take_over(inode, offset, bytes).await;
         if taken.is_err() {
             self.inodes.note_refused(inode);
         }
@@ -270,24 +264,14 @@ impl MountedFs {
         inode: u64,
         offset: u64,
         bytes: Bytes,
-        drop_set_ids: bool,
     ) -> Outcome<()> {
-        self.write(inode, offset, bytes, drop_set_ids).await?;
+        self.write(inode, offset, bytes).await?;
         self.caches.forget_pages(inode, offset).await;
         Ok(())
     }
 
-    async fn take_over(
-        &self,
-        inode: u64,
-        offset: u64,
-        bytes: Bytes,
-        drop_set_ids: bool,
-    ) -> Outcome<()> {
+    async fn take_over(&self, inode: u64, offset: u64, bytes: Bytes) -> Outcome<()> {
         self.check_locks(inode).await?;
-        if drop_set_ids {
-            self.drop_set_ids(inode).await?;
-        }
         let written = self.file(inode)?.write(offset, bytes.clone()).await;
         if written.is_err() {
             self.recent.forget(inode);
@@ -305,15 +289,9 @@ impl MountedFs {
 
     /// Puts bytes at the end, wherever that is by now, in one piece. The kernel took them to be at `expected`, and forgets
     /// what other handles of the file have cached from there on. Returns where they are.
-    pub async fn append(
-        &self,
-        inode: u64,
-        expected: u64,
-        bytes: Bytes,
-        drop_set_ids: bool,
-    ) -> Outcome<u64> {
+    pub async fn append(&self, inode: u64, expected: u64, bytes: Bytes) -> Outcome<u64> {
         let end = expected.saturating_add(bytes.len() as u64);
-        let appended = self.put_at_end(inode, bytes, drop_set_ids).await?;
+        let appended = self.put_at_end(inode, bytes).await?;
         self.caches
             .forget_pages(inode, expected.min(appended))
             .await;
@@ -324,15 +302,9 @@ impl MountedFs {
 
     /// The same through a handle that the kernel caches: `O_APPEND` was set after it was opened. The kernel has put the bytes into its pages
     /// at `expected`, and holds these until this is answered: nobody here may wait until it has forgotten them.
-    pub async fn append_cached(
-        &self,
-        inode: u64,
-        expected: u64,
-        bytes: Bytes,
-        drop_set_ids: bool,
-    ) -> Outcome<()> {
+    pub async fn append_cached(&self, inode: u64, expected: u64, bytes: Bytes) -> Outcome<()> {
         let end = expected.saturating_add(bytes.len() as u64);
-        let appended = self.put_at_end(inode, bytes, drop_set_ids).await?;
+        let appended = self.put_at_end(inode, bytes).await?;
         if appended == expected {
             self.inodes.reaches(inode, end);
         } else {
@@ -342,11 +314,8 @@ impl MountedFs {
         Ok(())
     }
 
-    async fn put_at_end(&self, inode: u64, bytes: Bytes, drop_set_ids: bool) -> Outcome<u64> {
+    async fn put_at_end(&self, inode: u64, bytes: Bytes) -> Outcome<u64> {
         self.check_locks(inode).await?;
-        if drop_set_ids {
-            self.drop_set_ids(inode).await?;
-        }
         self.let_common(inode).await?;
         let appended = self.file(inode)?.append(bytes).await.map_err(number);
         self.doubt_if_unknown(&appended);
@@ -471,7 +440,7 @@ impl MountedFs {
         let keep_size = mode & libc::FALLOC_FL_KEEP_SIZE != 0;
         // First: whoever does this can be ended in the midst of it.
         if who.uid != 0 {
-            self.drop_set_ids(inode).await?;
+            self.drop_set_ids(who, inode).await?;
         }
         if mode == libc::FALLOC_FL_KEEP_SIZE {
             // Nothing changes, so an own file stays one.
@@ -559,7 +528,7 @@ impl MountedFs {
         let length = length.min(COPY_BYTES_MAX);
         // First: whoever does this can be ended in the midst of it.
         if who.uid != 0 {
-            self.drop_set_ids(target).await?;
+            self.drop_set_ids(who, target).await?;
         }
         self.note_read(source);
         let (from, to) = (InodeId(source), InodeId(target));

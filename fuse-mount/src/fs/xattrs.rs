@@ -20,7 +20,7 @@ fn is_acl(name: &[u8]) -> bool {
     name.starts_with(b"system.posix_acl_")
 }
 
-const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
+pub(super) const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
 
 /// The permissions that an access control list stands for, if it has entries for owner, group and others alone. As Linux keeps it
 /// (`linux/posix_acl_xattr.h`): version 2, then 8 bytes for each entry, all little-endian.
@@ -102,9 +102,9 @@ impl MountedFs {
             return self.change_inode(inode, set).await;
         }
         // Who is not in the file's group cannot keep set-group-id.
-        let set = self.on_behalf(who, libc::S_ISGID, |fs| async move {
-            fs.set_xattr(InodeId(inode), name, value, mode, false).await
-        });
+        let fs = self.fs.with_caller(self.maker(who, who.visible_groups()));
+        let set = fs.set_xattr(InodeId(inode), name, value, mode, false);
+        let set = async { set.await.map_err(number) };
         self.change_inode(inode, set).await?;
         // The mode has changed with it.
         self.ask(InodeId(inode).into()).await.map(drop)

@@ -62,7 +62,7 @@ async fn make(mount: &MountedFs, name: &str) -> u64 {
 
 async fn put(mount: &MountedFs, name: &str, bytes: impl Into<Bytes>) -> u64 {
     let inode = make(mount, name).await;
-    mount.write(inode, 0, bytes.into(), false).await.unwrap();
+    mount.write(inode, 0, bytes.into()).await.unwrap();
     mount.flush(inode).await.unwrap();
     inode
 }
@@ -96,7 +96,7 @@ async fn a_file_that_loses_its_name_here_stays_while_it_is_open() {
     mount.unlink(ROOT, b"file").await.unwrap();
     sweep(&fs, &mount).await;
     assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "abc");
-    mount.write(inode, 3, "def".into(), false).await.unwrap();
+    mount.write(inode, 3, "def".into()).await.unwrap();
     mount.sync(inode).await.unwrap();
     assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "abcdef");
     assert_eq!(mount.attributes(inode).await.unwrap().nlink, 0);
@@ -123,7 +123,7 @@ async fn every_open_file_is_told_once_that_bytes_are_lost() {
     fs.unlink("/file").await.unwrap();
     // Nobody looks after the file, so it goes.
     wait_gone(&fs, inode).await;
-    mount.write(inode, 3, "def".into(), false).await.unwrap();
+    mount.write(inode, 3, "def".into()).await.unwrap();
     for handle in [1, 2] {
         assert!(mount.sync_for(inode, handle).await.is_err(), "{handle}");
     }
@@ -148,7 +148,7 @@ async fn a_file_that_loses_its_name_elsewhere_stays_while_it_is_open() {
     let tree = mount.lookup(ROOT, b"tree").await.unwrap().inode;
     let below = mount.create(SUPERUSER, tree, b"below", 0o644, true).await;
     let below = below.unwrap().inode;
-    mount.write(below, 0, "3".into(), false).await.unwrap();
+    mount.write(below, 0, "3".into()).await.unwrap();
     mount.flush(below).await.unwrap();
     let other = put(&mount, "other", "4").await;
     fs.unlink("/unlinked").await.unwrap();
@@ -210,7 +210,7 @@ async fn an_append_makes_the_kernel_forget_from_where_it_expected_it() {
     let appending = {
         let mount = mount.clone();
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { mount.append(inode, 10, "here".into(), false).await });
+        tasks.spawn(async move { mount.append(inode, 10, "here".into()).await });
         tasks
     };
     let forget: Forget = forgets.next().await.unwrap();
@@ -253,7 +253,7 @@ async fn no_answer_is_older_than_what_this_mount_has_written() {
         });
     }
     for at in 0..300 {
-        mount.write(inode, at, "x".into(), false).await.unwrap();
+        mount.write(inode, at, "x".into()).await.unwrap();
         if at % 3 == 0 {
             mount.flush(inode).await.unwrap();
         }
@@ -273,14 +273,11 @@ async fn times_that_were_told_of_a_written_file_stay() {
     let (mount, _forgets) = mount(cluster.client().await.unwrap());
     let inode = make(&mount, "file").await;
     let empty = mount.attributes(inode).await.unwrap();
-    mount
-        .write(inode, 0, content(1, 5000), false)
-        .await
-        .unwrap();
+    mount.write(inode, 0, content(1, 5000)).await.unwrap();
     let told = mount.attributes(inode).await.unwrap();
     assert!(told.mtime_ns > empty.mtime_ns);
     assert_eq!((told.size, told.allocated), (5000, 5000));
-    mount.write(inode, 10, content(2, 10), false).await.unwrap();
+    mount.write(inode, 10, content(2, 10)).await.unwrap();
     let told = mount.lookup(ROOT, b"file").await.unwrap();
     mount.flush(inode).await.unwrap();
     mount.release(inode).await.unwrap();
@@ -323,20 +320,28 @@ async fn whoever_changes_a_file_and_may_not_keep_set_ids_loses_them() {
     };
     let mode = async || mount.attributes(inode).await.unwrap().mode;
     set(0o6755).await;
-    mount.write(inode, 0, "d".into(), false).await.unwrap();
+    mount.write(inode, 0, "d".into()).await.unwrap();
     assert_eq!(mode().await, 0o6755, "the superuser may");
-    mount.write(inode, 0, "d".into(), true).await.unwrap();
+    mount.drop_set_ids(SOMEBODY, inode).await.unwrap();
+    mount.write(inode, 0, "d".into()).await.unwrap();
     assert_eq!(mode().await, 0o755);
     set(0o6755).await;
-    mount.append(inode, 0, "d".into(), true).await.unwrap();
+    mount.drop_set_ids(SOMEBODY, inode).await.unwrap();
+    mount.append(inode, 0, "d".into()).await.unwrap();
     assert_eq!(mode().await, 0o755);
     set(0o6745).await;
     let cut = NewAttributes {
         size: Some(1),
         ..NewAttributes::default()
     };
+    let member = Requester { gid: 0, ..SOMEBODY };
+    let kept = mount
+        .set_attributes(member, inode, cut.clone())
+        .await
+        .unwrap();
+    assert_eq!((kept.size, kept.mode), (1, 0o2745), "no group execution");
     let cut = mount.set_attributes(SOMEBODY, inode, cut).await.unwrap();
-    assert_eq!((cut.size, cut.mode), (1, 0o2745), "no group execution");
+    assert_eq!(cut.mode, 0o745, "not a member of the group");
     set(0o6755).await;
     let grown = mount.allocate(SOMEBODY, inode, (0, 100), 0).await;
     grown.unwrap();
@@ -443,13 +448,10 @@ async fn bytes_that_close_could_not_commit_are_not_overtaken() {
     for datanode in 0..3 {
         cluster.kill_datanode(datanode).await;
     }
-    mount
-        .write(inode, 0, "older bytes".into(), false)
-        .await
-        .unwrap();
+    mount.write(inode, 0, "older bytes".into()).await.unwrap();
     assert!(mount.release(inode).await.is_err(), "nothing takes them");
     mount.open(inode).await.unwrap();
-    mount.write(inode, 0, "newer".into(), false).await.unwrap();
+    mount.write(inode, 0, "newer".into()).await.unwrap();
     assert_eq!(mount.read(inode, 0, 100).await.unwrap(), "newer bytes");
     for datanode in 0..3 {
         cluster.start_datanode(datanode).await.unwrap();
@@ -526,10 +528,7 @@ async fn what_is_made_in_the_mount_of_a_user_is_that_users() {
     let made = mount.create(process, home, b"file", 0o666, true);
     let file = made.await.unwrap();
     assert_eq!((file.uid, file.gid, file.mode), (1000, 100, 0o640));
-    mount
-        .write(file.inode, 0, "abc".into(), false)
-        .await
-        .unwrap();
+    mount.write(file.inode, 0, "abc".into()).await.unwrap();
     mount.flush(file.inode).await.unwrap();
     let made = mount.mkdir(process, home, b"sub", 0o777).await.unwrap();
     assert_eq!((made.uid, made.gid, made.mode), (1000, 100, 0o750));
@@ -580,7 +579,7 @@ async fn forgotten(forgets: &mut Forgets, inode: u64) {
 async fn hears_changes(mount: &MountedFs, inode: u64) {
     loop {
         // Its own changes are known, once it listens.
-        mount.write(inode, 0, "x".into(), false).await.unwrap();
+        mount.write(inode, 0, "x".into()).await.unwrap();
         mount.flush(inode).await.unwrap();
         if mount.open(inode).await.unwrap() {
             break;
@@ -654,11 +653,11 @@ async fn the_kernel_forgets_bytes_that_are_lost() {
     mount.opened_as(inode, 1);
     fs.unlink("/file").await.unwrap();
     wait_gone(&fs, inode).await;
-    mount.write(inode, 0, "def".into(), false).await.unwrap();
+    mount.write(inode, 0, "def".into()).await.unwrap();
     let (synced, ()) = tokio::join!(mount.sync_for(inode, 1), forgotten(&mut forgets, inode));
     assert!(synced.is_err());
     // Also when nobody asks what became of them.
-    mount.write(inode, 0, "ghi".into(), false).await.unwrap();
+    mount.write(inode, 0, "ghi".into()).await.unwrap();
     let keep = async {
         loop {
             mount.look_after_open_files().await;
@@ -680,7 +679,7 @@ async fn what_a_closed_file_could_not_commit_is_tried_until_it_is_stored() {
     for datanode in 0..3 {
         cluster.kill_datanode(datanode).await;
     }
-    mount.write(inode, 0, "other".into(), false).await.unwrap();
+    mount.write(inode, 0, "other".into()).await.unwrap();
     assert!(mount.release(inode).await.is_err(), "nothing takes them");
     for _ in 0..20 {
         mount.look_after_open_files().await;
@@ -747,7 +746,7 @@ async fn a_change_of_content_of_unknown_outcome_is_doubted() {
     };
     let outcomes = tokio::join!(
         cut.set_attributes(SUPERUSER, inode, new),
-        appended.append(inode, 3, "d".into(), false),
+        appended.append(inode, 3, "d".into()),
         grown.allocate(SUPERUSER, inode, (0, 9), 0),
         copied.copy_range(SUPERUSER, (inode, 0), (inode, 3), 3),
     );
@@ -811,7 +810,7 @@ async fn what_the_kernel_could_not_write_back_is_no_hole() {
         let kernel = async {
             let part = parts.recv().await.unwrap();
             let offset = if refused { u64::MAX - 1 } else { 4096 };
-            let written = mount.write(inode, offset, "mapped".into(), false).await;
+            let written = mount.write(inode, offset, "mapped".into()).await;
             assert_eq!(written.is_err(), refused);
             part.done();
         };
@@ -831,7 +830,7 @@ async fn who_asks_after_each_write_causes_few_commits_and_is_told_times_that_sta
         let bytes = content(1, 200 * piece);
         let (mut versions, mut mtime_ns) = (BTreeSet::new(), 0);
         for at in (0..bytes.len()).step_by(piece) {
-            let written = mount.write(inode, at as u64, bytes.slice(at..at + piece), false);
+            let written = mount.write(inode, at as u64, bytes.slice(at..at + piece));
             written.await.unwrap();
             let told = mount.attributes(inode).await.unwrap();
             assert_eq!(told.size, (at + piece) as u64);
@@ -857,7 +856,8 @@ async fn a_write_takes_away_set_ids_that_were_given_elsewhere_since_the_open() {
     let (program, other) = (make(&mount, "program").await, make(&mount, "other").await);
     hears_changes(&mount, other).await;
     // Whatever was in doubt since it began to listen is asked for by this.
-    mount.write(program, 0, "x".into(), true).await.unwrap();
+    mount.drop_set_ids(SOMEBODY, program).await.unwrap();
+    mount.write(program, 0, "x".into()).await.unwrap();
     mount.flush(program).await.unwrap();
     let change = cairn_client::AttributeChange {
         mode: Some(0o4777),
@@ -866,7 +866,8 @@ async fn a_write_takes_away_set_ids_that_were_given_elsewhere_since_the_open() {
     fs.set_attributes("/program", change).await.unwrap();
     // An open returns when all changes before it are heard.
     hears_changes(&mount, other).await;
-    mount.write(program, 0, "y".into(), true).await.unwrap();
+    mount.drop_set_ids(SOMEBODY, program).await.unwrap();
+    mount.write(program, 0, "y".into()).await.unwrap();
     assert_eq!(fs.stat("/program").await.unwrap().mode & 0o7777, 0o777);
 }
 

@@ -87,7 +87,7 @@ impl Delegate {
         let handle = self.mount.new_handle();
         self.mount.opened_as(inode, handle);
         let bytes = Bytes::copy_from_slice(bytes.as_bytes());
-        self.mount.write(inode, 0, bytes, false).await.unwrap();
+        self.mount.write(inode, 0, bytes).await.unwrap();
         self.mount.flush_for(inode, handle, 0).await.unwrap();
         self.mount.release_for(inode, handle).await.unwrap();
         inode
@@ -249,7 +249,7 @@ async fn things_that_are_not_done_here_are_done_after_what_was() {
     assert_eq!(cut.size, 2);
     mount.open(other).await.unwrap();
     assert_eq!(mount.read(other, 0, 10).await.unwrap(), "xy");
-    let appended = mount.append(other, 2, "!".into(), false).await.unwrap();
+    let appended = mount.append(other, 2, "!".into()).await.unwrap();
     assert_eq!(appended, 2);
     mount.release(other).await.unwrap();
     let both = ((top, &b"file"[..]), (top, &b"other"[..]));
@@ -287,22 +287,16 @@ async fn a_file_that_is_open_is_written_and_read_as_anywhere() {
     let top = a.directory("top").await;
     let made = mount.create(SUPERUSER, top, b"open", 0o644, true).await;
     let inode = made.unwrap().inode;
-    mount.write(inode, 0, "first".into(), false).await.unwrap();
+    mount.write(inode, 0, "first".into()).await.unwrap();
     assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "first");
     assert_eq!(mount.attributes(inode).await.unwrap().size, 5);
     mount.sync(inode).await.unwrap();
     assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "first");
-    mount
-        .write(inode, 5, " second".into(), false)
-        .await
-        .unwrap();
+    mount.write(inode, 5, " second".into()).await.unwrap();
     assert_eq!(mount.read(inode, 0, 20).await.unwrap(), "first second");
     // Its name goes while it is open.
     mount.unlink(top, b"open").await.unwrap();
-    mount
-        .write(inode, 12, " third".into(), false)
-        .await
-        .unwrap();
+    mount.write(inode, 12, " third".into()).await.unwrap();
     mount.sync(inode).await.unwrap();
     assert_eq!(
         mount.read(inode, 0, 20).await.unwrap(),
@@ -315,7 +309,7 @@ async fn a_file_that_is_open_is_written_and_read_as_anywhere() {
     let large = Bytes::from(vec![7; 6 << 20]);
     let handle = mount.new_handle();
     mount.opened_as(inode, handle);
-    mount.write(inode, 0, large.clone(), false).await.unwrap();
+    mount.write(inode, 0, large.clone()).await.unwrap();
     mount.flush_for(inode, handle, 0).await.unwrap();
     mount.release_for(inode, handle).await.unwrap();
     assert_eq!(fs.read_file("/top/large").await.unwrap(), large);
@@ -672,7 +666,7 @@ async fn times_that_were_set_stay_whatever_is_stored_later() {
         let handle = mount.new_handle();
         mount.opened_as(inode, handle);
         let bytes = Bytes::from(vec![7; length]);
-        mount.write(inode, 0, bytes, false).await.unwrap();
+        mount.write(inode, 0, bytes).await.unwrap();
         let times = NewAttributes {
             change: AttributeChange {
                 mtime_ns: Some(1_000_000_007),
@@ -716,7 +710,7 @@ async fn no_file_takes_the_place_of_another_without_its_bytes() {
     let closed = a.put(top, "closed", "new").await;
     let made = mount.create(SUPERUSER, top, b"open", 0o644, true).await;
     let open = made.unwrap().inode;
-    mount.write(open, 0, "newer".into(), false).await.unwrap();
+    mount.write(open, 0, "newer".into()).await.unwrap();
     let conf = (top, &b"conf"[..]);
     for name in [&b"closed"[..], b"open"] {
         mount
@@ -803,12 +797,12 @@ async fn nobody_waits_for_ever_for_a_cluster_that_is_away() {
     mount.opened_as(inode, handle);
     // Every stream of small writes has a chunk that is open.
     for _ in 0..10 {
-        mount.write(inode, 0, "abc".into(), false).await.unwrap();
+        mount.write(inode, 0, "abc".into()).await.unwrap();
         mount.sync_for(inode, handle).await.unwrap();
     }
     cluster.kill_namenode(0).await;
     // So bytes are stored; only that they are cannot be told.
-    mount.write(inode, 3, "def".into(), false).await.unwrap();
+    mount.write(inode, 3, "def".into()).await.unwrap();
     mount.sync_for(inode, handle).await.unwrap_err();
     mount.flush(inode).await.unwrap_err();
     mount.sync_names().await.unwrap_err();
@@ -821,7 +815,7 @@ async fn nobody_waits_for_ever_for_a_cluster_that_is_away() {
     let fs = cluster.client().await.unwrap();
     assert_eq!(fs.read_file("/top/open").await.unwrap(), "abcdef");
     cluster.kill_namenode(0).await;
-    mount.write(inode, 6, "ghi".into(), false).await.unwrap();
+    mount.write(inode, 6, "ghi".into()).await.unwrap();
     mount.shut_down().await.unwrap_err();
 }
 
@@ -837,12 +831,12 @@ async fn a_file_that_is_written_all_the_time_holds_up_nobody() {
     let inode = made.unwrap().inode;
     let handle = mount.new_handle();
     mount.opened_as(inode, handle);
-    mount.write(inode, 0, "first".into(), false).await.unwrap();
+    mount.write(inode, 0, "first".into()).await.unwrap();
     mount.flush_for(inode, handle, 0).await.unwrap();
     let writes = mount.clone();
     a.tasks.spawn(async move {
         for at in 5.. {
-            let written = writes.write(inode, at, "x".into(), false);
+            let written = writes.write(inode, at, "x".into());
             written.await.unwrap();
             tokio::task::yield_now().await;
         }
@@ -1074,10 +1068,10 @@ async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_witho
     for (name, size) in [("filled", 6), ("sparse", 9)] {
         let made = mount.create(SUPERUSER, top, name.as_bytes(), 0o644, true);
         let inode = made.await.unwrap().inode;
-        mount.write(inode, 0, "abc".into(), false).await.unwrap();
+        mount.write(inode, 0, "abc".into()).await.unwrap();
         mount.allocate(SUPERUSER, inode, (0, 5), 0).await.unwrap();
         assert_eq!(mount.read(inode, 0, 99).await.unwrap(), "abc\0\0");
-        mount.write(inode, 3, "def".into(), false).await.unwrap();
+        mount.write(inode, 3, "def".into()).await.unwrap();
         let grown = mount.set_attributes(SUPERUSER, inode, of_size(size)).await;
         assert_eq!(grown.unwrap().size, size);
         mount.flush_for(inode, 0, 0).await.unwrap();
@@ -1124,7 +1118,7 @@ async fn a_file_whose_size_is_told_gets_its_time_after_its_bytes() {
     mount.flush(inode).await.unwrap();
     assert_eq!(fs.stat(InodeId(inode)).await.unwrap().size, 3);
     kill_datanodes(&mut cluster).await;
-    mount.write(inode, 0, "abc".into(), false).await.unwrap();
+    mount.write(inode, 0, "abc".into()).await.unwrap();
     let set = mount.set_attributes(SUPERUSER, inode, modified_at(7)).await;
     set.unwrap_err();
     assert_ne!(fs.stat(InodeId(inode)).await.unwrap().mtime_ns, 7);
@@ -1140,7 +1134,7 @@ async fn a_file_that_was_written_may_be_from_the_first_second() {
     let top = a.directory("top").await;
     let made = mount.create(SUPERUSER, top, b"file", 0o644, true).await;
     let inode = made.unwrap().inode;
-    mount.write(inode, 0, "abc".into(), false).await.unwrap();
+    mount.write(inode, 0, "abc".into()).await.unwrap();
     let oldest = NewAttributes {
         change: AttributeChange {
             mtime_ns: Some(0),
@@ -1162,7 +1156,7 @@ async fn scatter(mount: &MountedFs, parent: u64, name: &[u8], extents: u64) -> u
     let inode = made.await.unwrap().inode;
     for index in 0..extents {
         let byte = Bytes::from_static(b"o");
-        mount.write(inode, 2 * index, byte, false).await.unwrap();
+        mount.write(inode, 2 * index, byte).await.unwrap();
         // Few at a time, so that the file stays the mount's own.
         if index % 1000 == 0 {
             mount.flush(inode).await.unwrap();
@@ -1195,7 +1189,7 @@ async fn writes_that_replace_too_many_extents_together_are_all_stored_in_parts()
     let new = Bytes::from(vec![b'n'; 2 * EXTENTS as usize]);
     let queue = Box::pin(async {
         for inode in files {
-            mount.write(inode, 0, new.clone(), false).await.unwrap();
+            mount.write(inode, 0, new.clone()).await.unwrap();
             // Old and new bytes both count as soon as the commit waits to be told.
             while mount.attributes(inode).await.unwrap().allocated < 3 * EXTENTS {
                 tokio::time::sleep(Duration::from_millis(20)).await;

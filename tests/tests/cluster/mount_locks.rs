@@ -142,7 +142,7 @@ async fn what_is_locked_here_is_locked_there_until_it_is_closed() {
     }
     // What was written under it is there when it is free, also in pages that were read before.
     assert_eq!(there.read(inode, 0, 9).await.unwrap(), "");
-    here.write(inode, 0, "abc".into(), false).await.unwrap();
+    here.write(inode, 0, "abc".into()).await.unwrap();
     let waiting = wait(&there, range(2, write, 5, end));
     try_lock(&here, range(1, unlocked, 5, 9)).await.unwrap();
     ended(waiting).await.unwrap();
@@ -187,16 +187,16 @@ async fn under_a_lost_lock_nothing_is_read_or_written_until_the_file_is_closed()
     };
     // Its session, too, begins where it can be stopped.
     sleeper.run(locked).await.unwrap().unwrap();
-    here.write(inode, 0, "before".into(), false).await.unwrap();
+    here.write(inode, 0, "before".into()).await.unwrap();
     here.sync(inode).await.unwrap();
     // For longer than its session lives nobody hears of it. The next one gets the lock, and keeps what it writes.
     let asleep = sleeper.sleep().await.unwrap();
     ended(wait(&there, all(2, LockMode::Write))).await.unwrap();
     drop(asleep);
-    let late = here.write(inode, 0, "late".into(), false).await;
+    let late = here.write(inode, 0, "late".into()).await;
     assert_eq!(late, Err(libc::EIO));
     assert_eq!(there.read(inode, 0, 6).await.unwrap(), "before");
-    there.write(inode, 0, "theirs".into(), false).await.unwrap();
+    there.write(inode, 0, "theirs".into()).await.unwrap();
     there.sync(inode).await.unwrap();
     // Who held it closes the file.
     assert_eq!(here.read(inode, 0, 6).await, Err(libc::EIO));
@@ -205,7 +205,7 @@ async fn under_a_lost_lock_nothing_is_read_or_written_until_the_file_is_closed()
     there.flush_for(inode, 0, 2).await.unwrap();
     // And may begin anew.
     try_lock(&here, all(1, LockMode::Write)).await.unwrap();
-    here.write(inode, 0, "ours..".into(), false).await.unwrap();
+    here.write(inode, 0, "ours..".into()).await.unwrap();
     here.flush_for(inode, 0, 1).await.unwrap();
     let fs = cluster.client().await.unwrap();
     assert_eq!(fs.read_file("/file").await.unwrap(), "ours..");
@@ -224,7 +224,7 @@ async fn who_holds_a_lock_while_the_cluster_is_away_waits_for_it_and_goes_on() {
     let session = at.fs.session();
     at.cluster.kill_namenode(0).await;
     wait_doubtful(&at.fs, at.inode).await;
-    let mut write = Box::pin(at.here.write(at.inode, 0, "meanwhile".into(), false));
+    let mut write = Box::pin(at.here.write(at.inode, 0, "meanwhile".into()));
     assert!(poll!(&mut write).is_pending());
     at.cluster.start_namenode(0).await.unwrap();
     write.await.unwrap();
@@ -247,10 +247,10 @@ async fn locks_that_cannot_be_released_at_once_are_released_later() {
     } = setting().await;
     let all = |owner, mode| call(inode, owner, mode, (0, i64::MAX as u64));
     try_lock(&here, all(1, LockMode::Write)).await.unwrap();
-    here.write(inode, 0, "before".into(), false).await.unwrap();
+    here.write(inode, 0, "before".into()).await.unwrap();
     here.sync(inode).await.unwrap();
     cluster.kill_namenode(0).await;
-    here.write(inode, 0, "later!".into(), false).await.unwrap();
+    here.write(inode, 0, "later!".into()).await.unwrap();
     let closing = {
         let here = here.clone();
         start(async move { here.flush_for(inode, 0, 1).await })
@@ -260,9 +260,9 @@ async fn locks_that_cannot_be_released_at_once_are_released_later() {
     ended(closing).await.unwrap();
     here.release_left_locks().await;
     ended(wait(&there, all(2, LockMode::Write))).await.unwrap();
-    there.write(inode, 0, "theirs".into(), false).await.unwrap();
+    there.write(inode, 0, "theirs".into()).await.unwrap();
     there.flush_for(inode, 0, 2).await.unwrap();
-    here.write(inode, 6, "!".into(), false).await.unwrap();
+    here.write(inode, 6, "!".into()).await.unwrap();
     here.flush(inode).await.unwrap();
     let fs = cluster.client().await.unwrap();
     assert_eq!(fs.read_file("/file").await.unwrap(), "theirs!");
@@ -292,7 +292,7 @@ async fn open_files_are_looked_after_while_locks_cannot_be_released() {
     for datanode in 0..3 {
         cluster.kill_datanode(datanode).await;
     }
-    here.write(locked, 0, "x".into(), false).await.unwrap();
+    here.write(locked, 0, "x".into()).await.unwrap();
     let mut closing = Box::pin(here.release_for(locked, lock.handle));
     assert!(poll!(&mut closing).is_pending());
     drop(closing);
@@ -337,7 +337,7 @@ async fn what_an_owner_left_is_not_released_when_it_has_locked_anew() {
     let [first, second] = inodes[..] else {
         panic!("there are two");
     };
-    here.write(first, 0, "x".into(), false).await.unwrap();
+    here.write(first, 0, "x".into()).await.unwrap();
     cluster.kill_namenode(0).await;
     here.flush_for(first, 0, 1).await.unwrap_err();
     // Nothing is to be flushed, and its locks are left all the same.
@@ -417,7 +417,7 @@ async fn a_lock_that_is_granted_is_held_whatever_fails_after_it() {
 /// As the first user of a database with a write-ahead log does with its shared memory.
 async fn open_as_sqlite(mount: &MountedFs, inode: u64, owner: u64) -> Result<(), i32> {
     try_lock(mount, call(inode, owner, LockMode::Write, (128, 128))).await?;
-    mount.write(inode, 0, "\0\0\0".into(), false).await?;
+    mount.write(inode, 0, "\0\0\0".into()).await?;
     try_lock(mount, call(inode, owner, LockMode::Read, (128, 128))).await
 }
 
@@ -524,11 +524,11 @@ async fn shared_memory_is_one_mounts_also_for_those_who_come_while_it_grows() {
     let (here, there, inode) = (&at.here, &at.there, at.inode);
     let switch = |owner| call(inode, owner, LockMode::Read, (128, 128));
     open_as_sqlite(here, inode, 1).await.unwrap();
-    here.write(inode, 12_287, "\0".into(), false).await.unwrap();
+    here.write(inode, 12_287, "\0".into()).await.unwrap();
     here.flush(inode).await.unwrap();
     assert_eq!(try_lock(there, switch(3)).await, Err(libc::EAGAIN));
     try_lock(here, switch(2)).await.unwrap();
-    here.write(inode, 32_767, "\0".into(), false).await.unwrap();
+    here.write(inode, 32_767, "\0".into()).await.unwrap();
     here.flush_for(inode, 0, 1).await.unwrap();
     assert_eq!(try_lock(there, switch(3)).await, Err(libc::EAGAIN));
     here.flush_for(inode, 0, 2).await.unwrap();

@@ -250,10 +250,7 @@ async fn a_cluster_can_have_every_close_sync() {
     assert_synced(&cluster, &fs, "/small").await;
     let mount = MountedFs::new(fs.clone(), KernelCaches::new().0, Duration::ZERO);
     mount.open(inode).await.unwrap();
-    mount
-        .write(inode, 0, "mounted".into(), false)
-        .await
-        .unwrap();
+    mount.write(inode, 0, "mounted".into()).await.unwrap();
     mount.sync_before_close(inode, 0).await.unwrap();
     mount.flush_for(inode, 0, 0).await.unwrap();
     assert_synced(&cluster, &fs, "/small").await;

@@ -30,6 +30,7 @@ mod mount_life;
 mod mount_locks;
 mod mount_memory;
 mod mount_model;
+mod mount_parity;
 mod mount_posix;
 mod mount_shared;
 mod mount_times;

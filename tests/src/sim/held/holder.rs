@@ -405,7 +405,7 @@ impl Holder {
                 content.append(&bytes, since);
                 offset
             };
-            let written = mount.write(inode, offset as u64, Bytes::from(bytes), false);
+            let written = mount.write(inode, offset as u64, Bytes::from(bytes));
             if let Err(errno) = written.await {
                 lossy = true;
                 self.judge(mounted, tree, "write", errno).await;

@@ -92,7 +92,7 @@ async fn write(mount: &MountedFs, directory: u64, name: &[u8]) -> io::Result<(u6
     let handle = mount.new_handle();
     mount.opened_as(inode, handle);
     let bytes = Bytes::from_static(CONTENT);
-    os(mount.write(inode, 0, bytes, false).await)?;
+    os(mount.write(inode, 0, bytes).await)?;
     Ok((inode, handle))
 }
 

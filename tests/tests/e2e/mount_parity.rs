@@ -1,0 +1,71 @@
+//! What a local file system does, and a mount must do as well.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
+use tempfile::{TempDir, tempdir};
+
+use crate::mounted::{Mounted, can_mount, has, shell};
+use crate::program::Cluster;
+
+/// A directory that other users can enter, with a cluster in it.
+fn cluster() -> Option<(Cluster, TempDir)> {
+    if !can_mount() || !has("python3") {
+        return None;
+    }
+    let work = tempdir().expect("a directory");
+    std::fs::set_permissions(work.path(), Permissions::from_mode(0o755)).expect("chmod");
+    Some((Cluster::up(&work, &[]), work))
+}
+
+#[test]
+fn supplementary_groups_count_on_a_mount_in_a_container() {
+    let Some((cluster, work)) = cluster() else {
+        return;
+    };
+    cluster.run(["mkdir", "/by-mode", "/by-acl"]).ok();
+    cluster
+        .run(["setfacl", "-m", "group:60000:rwx", "/by-acl"])
+        .ok();
+    let mount = Mounted::in_container(&cluster, work.path().join("mount"));
+    let script = r#"
+        mkdir delegated
+        chown 0:60000 by-mode delegated; chmod 2770 by-mode delegated
+        as() { setpriv --reuid 4001 --regid 4001 --groups "$@"; }
+        for d in by-mode by-acl delegated; do
+            as 60000 sh -ec "echo x >$d/file; mkdir $d/dir; ln -s file $d/link; mkfifo $d/fifo"
+            if as 60001 touch $d/denied 2>/dev/null; then echo "$d admits a stranger"; fi
+        done
+        sync ."#;
+    assert_eq!(shell(mount.path(), script), "");
+    for (path, owner) in [
+        ("/by-mode/file", "4001:60000\n"),
+        ("/by-acl/dir", "4001:4001\n"),
+        ("/delegated/fifo", "4001:60000\n"),
+    ] {
+        assert_eq!(cluster.run(["stat", "-c", "%u:%g", path]).text(), owner);
+    }
+    assert_eq!(mount.log(), "");
+}
+
+#[test]
+fn a_change_of_content_clears_set_group_id_unless_a_member_makes_it() {
+    let Some((cluster, work)) = cluster() else {
+        return;
+    };
+    let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
+    let script = r#"
+        seq 100 >source
+        for groups in 60001 60000; do
+            for change in 'fallocate -o 4096 -l 4096 f' 'fallocate -p -l 4 f' 'truncate -s 1 f' 'echo x >>f' \
+                'dd if=source of=f conv=notrunc status=none' 'cp source f'; do
+                rm -f f; seq 10 >f; chown 0:60000 f; chmod 6666 f
+                setpriv --reuid 4001 --regid 4001 --groups $groups sh -ec "$change"
+                stat --cached=never --printf '%a ' f
+            done
+        done"#;
+    assert_eq!(
+        shell(mount.path(), script),
+        "666 ".repeat(6) + &"2666 ".repeat(6)
+    );
+}
