@@ -916,6 +916,7 @@ impl MountedFs {
             });
             directory.begin(known).await;
         }
+        directory.seek(index).await;
         if !self.behind.is_delegated(inode) {
             directory.forget_known().await;
         }

@@ -4,7 +4,9 @@
 //! others do to the directory, and what comes next is asked for after the last of them. Attributes are told only if they were
 //! asked for in the same request: older ones would undo in the kernel what has happened since.
 
+use std::cmp::max_by_key;
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -25,7 +27,7 @@ pub(crate) struct OpenDirectory {
 }
 
 /// A name that the kernel has got. There may be millions, so it is no larger than it must be.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct ToldName {
     name: Box<[u8]>,
     inode: u64,
@@ -46,6 +48,8 @@ impl ToldName {
 #[derive(Debug, Default)]
 pub(crate) struct Listed {
     told: Vec<ToldName>,
+    /// The longest pass before a rewind. Its positions stay valid for `seekdir`.
+    earlier: Vec<ToldName>,
     /// What came after them when it was last asked; nothing of it has been told.
     next: Vec<ListingEntry>,
     /// There may be entries behind `next`.
@@ -56,11 +60,47 @@ pub(crate) struct Listed {
     known: bool,
 }
 
+impl Listed {
+    /// Lists the entries after the last one that has a position.
+    async fn fetch(
+        &mut self,
+        fs: &FileSystem,
+        directory: InodeId,
+        limit: usize,
+        attributes: bool,
+    ) -> Result<(), Error> {
+        let after = self.told.last().map(|told| told.name.to_vec());
+        let page = fs
+            .list_page(
+                directory,
+                after.unwrap_or_default(),
+                limit as u32,
+                attributes,
+            )
+            .await?;
+        self.more = page.more && !page.entries.is_empty();
+        self.next = page.entries;
+        Ok(())
+    }
+
+    /// Gives the next entries their positions.
+    fn advance(&mut self, count: usize) {
+        self.told
+            .extend(self.next.drain(..count).map(|entry| ToldName {
+                name: entry.name.into(),
+                inode: entry.inode,
+                kind: entry.kind,
+            }));
+    }
+}
+
 impl OpenDirectory {
     /// It is read from the beginning; these are all entries, if they are known.
     pub(crate) async fn begin(&self, known: Option<Vec<ListingEntry>>) {
         let mut listed = self.listed.lock().await;
+        let (told, earlier) = (take(&mut listed.told), take(&mut listed.earlier));
         *listed = Listed {
+            earlier: max_by_key(earlier, told, Vec::len),
             more: known.is_none(),
             fits: listed.fits.max(ENTRIES_FIRST),
             known: known.is_some(),
@@ -69,10 +109,25 @@ impl OpenDirectory {
         };
     }
 
+    /// Prepares a read at a position that this pass has not reached. The listing goes on after the name that had the position
+    /// before a rewind, and [`OpenDirectory::page`] counts entries from there.
+    pub(crate) async fn seek(&self, index: usize) {
+        let mut listed = self.listed.lock().await;
+        if index <= listed.told.len() {
+            return;
+        }
+        let reached = index.min(listed.earlier.len());
+        if reached > listed.told.len() {
+            listed.told = listed.earlier[..reached].to_vec();
+        }
+        listed.next.clear();
+        (listed.known, listed.more) = (false, true);
+    }
+
     /// Others may change the directory by now: what has not been told is asked for.
     pub(crate) async fn forget_known(&self) {
         let mut listed = self.listed.lock().await;
-        if std::mem::take(&mut listed.known) {
+        if take(&mut listed.known) {
             listed.next.clear();
             listed.more = true;
         }
@@ -96,21 +151,20 @@ impl OpenDirectory {
             let again = listed.told[index..].iter().take(NAMES_MAX);
             return Ok(again.map(ToldName::entry).collect());
         }
+        while index > listed.told.len() {
+            if !listed.more {
+                return Ok(Vec::new());
+            }
+            let limit = (index - listed.told.len()).min(NAMES_MAX);
+            listed.fetch(fs, self.inode, limit, false).await?;
+            let skipped = listed.next.len();
+            listed.advance(skipped);
+        }
         // What the kernel did not take then is asked for again, unless names are all it wants.
         let aged = attributes && !listed.next.is_empty() && !listed.known;
         if aged || (listed.next.is_empty() && listed.more) {
-            let after = listed.told.last().map(|told| told.name.to_vec());
             let limit = if attributes { listed.fits } else { NAMES_MAX };
-            let page = fs
-                .list_page(
-                    self.inode,
-                    after.unwrap_or_default(),
-                    limit as u32,
-                    attributes,
-                )
-                .await?;
-            listed.more = page.more && !page.entries.is_empty();
-            listed.next = page.entries;
+            listed.fetch(fs, self.inode, limit, attributes).await?;
         }
         let some = if listed.known {
             listed.fits.min(listed.next.len())
@@ -140,13 +194,7 @@ impl Telling<'_> {
         } else if count >= listed.fits {
             listed.fits = (count * 2).min(NAMES_MAX);
         }
-        let rest = listed.next.split_off(count);
-        let told = std::mem::replace(&mut listed.next, rest);
-        listed.told.extend(told.into_iter().map(|entry| ToldName {
-            name: entry.name.into(),
-            inode: entry.inode,
-            kind: entry.kind,
-        }));
+        listed.advance(count);
     }
 }
 

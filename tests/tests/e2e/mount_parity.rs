@@ -69,3 +69,41 @@ fn a_change_of_content_clears_set_group_id_unless_a_member_makes_it() {
         "666 ".repeat(6) + &"2666 ".repeat(6)
     );
 }
+
+#[test]
+fn a_position_in_a_directory_outlives_a_rewind() {
+    const SEEKER: &str = r#"
+import ctypes, os
+libc = ctypes.CDLL(None)
+libc.opendir.restype = libc.readdir.restype = ctypes.c_void_p
+libc.telldir.restype = ctypes.c_long
+
+def name_at(stream, position=None):
+    if position is not None:
+        libc.seekdir(stream, ctypes.c_long(position))
+    entry = libc.readdir(stream)
+    return entry and ctypes.string_at(entry + 19).decode()
+
+for number in range(3000):
+    open(f"n{number:04}", "w").close()
+first, second = (ctypes.c_void_p(libc.opendir(b".")) for _ in range(2))
+seen = [(libc.telldir(first), name_at(first)) for _ in range(3002)]
+for stream in first, second:
+    for index in 0, 2900, 5, 0, 1500, 3001, 2, 2000:
+        assert name_at(stream, seen[index][0]) == seen[index][1], index
+assert name_at(second, 100000) is None
+os.unlink("n0100")
+name_at(first, 0)
+assert name_at(first, seen[2800][0]) == seen[2800][1]
+"#;
+    let Some((cluster, work)) = cluster() else {
+        return;
+    };
+    for (name, options) in [("delegated", &[][..]), ("plain", &["-o", "wsync"])] {
+        let mount = Mounted::on(&cluster, work.path().join(name), options);
+        shell(
+            mount.path(),
+            &format!("mkdir {name}; cd {name}; python3 -c '{SEEKER}'"),
+        );
+    }
+}
