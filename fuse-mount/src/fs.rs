@@ -27,7 +27,9 @@ use cairn_daemon::Clock;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::NAME_BYTES_MAX;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
-use cairn_protocol::messages::operation::{IfExists, RenameMode};
+use cairn_protocol::messages::operation::{
+    Create, IfExists, OperationKind, OutcomeKind, Rename, RenameMode,
+};
 use cairn_protocol::messages::query::{FilesystemSpace, ListingEntry};
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::time::{Instant, timeout};
@@ -651,6 +653,7 @@ impl MountedFs {
             linked.map_err(number)
         };
         let linked = self.change_name(parent, Effect::Made, link).await?;
+        self.inodes.set_temporary(inode, false);
         self.note_made(parent, name, &linked);
         self.seen(linked).await
     }
@@ -707,6 +710,7 @@ impl MountedFs {
         let made = self.on_behalf(who, parent, mode, make).await?;
         self.inodes.open(&self.fs, &made);
         self.inodes.claim(made.inode);
+        self.inodes.set_temporary(made.inode, true);
         Ok(made)
     }
 
@@ -800,6 +804,68 @@ impl MountedFs {
                 Moved::Elsewhere => break,
             }
         }
+        let (from, to) = ((parent, name), (new_parent, new_name));
+        let rename = self
+            .fs
+            .rename(entry(parent, name), entry(new_parent, new_name), mode);
+        Box::pin(self.rename_in_cluster(from, to, mode, rename)).await
+    }
+
+    /// Moves a name and leaves a whiteout under the old one, atomically. overlayfs requires this of its upper layer.
+    pub async fn rename_with_whiteout(
+        &self,
+        from: (u64, &[u8]),
+        to: (u64, &[u8]),
+        mode: RenameMode,
+    ) -> Outcome<()> {
+        let location = |(inode, name): (u64, &[u8])| Location {
+            inode,
+            path: name.to_vec(),
+        };
+        let rename = OperationKind::Rename(Rename {
+            source: location(from),
+            target: location(to),
+            mode: mode as i32,
+        });
+        // A character device with the number 0.
+        let whiteout = OperationKind::Create(Create {
+            location: location(from),
+            kind: InodeKind::CharDevice as i32,
+            ..Create::default()
+        });
+        let mut made = None;
+        let both = async {
+            let outcomes = self
+                .fs
+                .transaction(Vec::new(), vec![rename, whiteout])
+                .await?;
+            let Ok([OutcomeKind::Inode(moved), OutcomeKind::Inode(whiteout)]) =
+                <[_; 2]>::try_from(outcomes)
+            else {
+                let failure =
+                    Failure::new(ErrorCode::OutcomeUnknown, "unexpected reply to a rename");
+                let subject = Subject::Cluster;
+                return Err(Error::Refused { subject, failure });
+            };
+            made = Some(whiteout.attributes);
+            Ok(moved.attributes)
+        };
+        self.store_linked().await?;
+        self.rename_in_cluster(from, to, mode, both).await?;
+        if let Some(whiteout) = made {
+            self.note_made(from.0, from.1, &whiteout);
+        }
+        Ok(())
+    }
+
+    /// Runs `rename`, which asks the cluster, after everything that must be committed before it.
+    async fn rename_in_cluster(
+        &self,
+        (parent, name): (u64, &[u8]),
+        (new_parent, new_name): (u64, &[u8]),
+        mode: RenameMode,
+        rename: impl Future<Output = Result<Attributes, Error>>,
+    ) -> Outcome<()> {
         self.tell_all().await?;
         if let Some(Some(source)) = self.behind.find(parent, name) {
             self.let_common_wholly(source.inode).await?;
@@ -819,11 +885,7 @@ impl MountedFs {
         let moved = self.behind.find(parent, name).flatten();
         let replaced = self.behind.find(new_parent, new_name).flatten();
         // What it replaces may be open here: the keeper finds that, well before the cluster lets it go.
-        let target = entry(new_parent, new_name);
-        let rename = async {
-            let renamed = self.fs.rename(entry(parent, name), target, mode).await;
-            renamed.map_err(number)
-        };
+        let rename = async { rename.await.map_err(number) };
         let rename = self.change_inode(new_parent, rename);
         let renamed = self.change_inode(parent, rename).await?;
         let moved = moved.unwrap_or(Named {

@@ -478,11 +478,13 @@ impl Filesystem for Adapter {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
+        let whiteout = flags.contains(RenameFlags::RENAME_WHITEOUT);
+        let flags = flags - RenameFlags::RENAME_WHITEOUT;
         let mode = if flags.is_empty() {
             RenameMode::Replace
         } else if flags == RenameFlags::RENAME_NOREPLACE {
             RenameMode::NoReplace
-        } else if flags == RenameFlags::RENAME_EXCHANGE {
+        } else if flags == RenameFlags::RENAME_EXCHANGE && !whiteout {
             RenameMode::Exchange
         } else {
             return reply.error(Errno::EINVAL);
@@ -490,8 +492,11 @@ impl Filesystem for Adapter {
         let fs = self.fs.clone();
         let (name, new_name) = (name.as_bytes().to_vec(), new_name.as_bytes().to_vec());
         let work = async move {
-            fs.rename((parent.0, &name), (new_parent.0, &new_name), mode)
-                .await
+            let (from, to) = ((parent.0, &name[..]), (new_parent.0, &new_name[..]));
+            match whiteout {
+                true => Box::pin(fs.rename_with_whiteout(from, to, mode)).await,
+                false => fs.rename(from, to, mode).await,
+            }
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }

@@ -66,6 +66,8 @@ struct Open {
     handles: u32,
     since: Instant,
     claimed: bool,
+    /// It was created with `O_TMPFILE` and has never had a name.
+    is_temporary: bool,
     mode: u32,
     /// Others may have changed the mode since.
     mode_doubted: bool,
@@ -178,6 +180,7 @@ impl Inodes {
                 handles: 0,
                 since: Instant::now(),
                 claimed: false,
+                is_temporary: false,
                 mode: attributes.mode,
                 mode_doubted: false,
                 times,
@@ -479,6 +482,19 @@ impl Inodes {
         if let Some(open) = self.lock().open.get_mut(&inode) {
             open.claimed = false;
         }
+    }
+
+    pub(crate) fn set_temporary(&self, inode: u64, is_temporary: bool) {
+        if let Some(open) = self.lock().open.get_mut(&inode) {
+            open.is_temporary = is_temporary;
+        }
+    }
+
+    pub(crate) fn is_temporary(&self, inode: u64) -> bool {
+        self.lock()
+            .open
+            .get(&inode)
+            .is_some_and(|open| open.is_temporary)
     }
 
     /// Marks an open inode as claimed; false if it is not open.

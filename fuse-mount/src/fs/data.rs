@@ -69,6 +69,10 @@ impl MountedFs {
     /// Whether the kernel is to look again for the name by which it opens a file that has none any more: another file may have taken its
     /// place a moment ago. If it comes back with the same one it needs no name, as with `/proc/self/fd`.
     pub(super) fn is_stale(&self, inode: u64) -> bool {
+        // No name can have led to it, and overlayfs does not retry.
+        if self.inodes.is_temporary(inode) {
+            return false;
+        }
         let mut told = self.stale.lock().unwrap_or_else(PoisonError::into_inner);
         told.retain(|_, at| at.elapsed() < STALE_FOR);
         if told.len() >= STALE_MAX {

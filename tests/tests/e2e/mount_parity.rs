@@ -107,3 +107,26 @@ assert name_at(first, seen[2800][0]) == seen[2800][1]
         );
     }
 }
+
+#[test]
+fn a_mount_is_the_upper_layer_of_an_overlay() {
+    let Some((cluster, work)) = cluster() else {
+        return;
+    };
+    let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
+    let script = r#"
+        mkdir -p merged lower/{kept,emptied} mount/{upper,work}
+        for name in changed moved removed kept/a emptied/b; do echo $name >lower/$name; done
+        overlay() {
+            unshare -m sh -ec "mount -t overlay none -o lowerdir=lower,upperdir=mount/upper,workdir=mount/work merged
+                cd merged; $1"
+        }
+        overlay 'echo more >>changed; mv moved kept/new; rm -r removed emptied; mkdir emptied'
+        overlay 'find . -mindepth 1 | sort; cat changed kept/new'
+        stat -c '%F %t:%T' mount/upper/moved"#;
+    assert_eq!(
+        shell(work.path(), script),
+        "./changed\n./emptied\n./kept\n./kept/a\n./kept/new\nchanged\nmore\nmoved\ncharacter special file 0:0\n"
+    );
+    assert_eq!(mount.log(), "");
+}
