@@ -64,6 +64,8 @@ pub(crate) struct Adapter {
     pub(crate) tasks: TaskTracker,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) interrupts: Interrupts,
+    /// The kernel can map a file that bypasses its cache. Known from `init` on.
+    pub(crate) maps_direct: bool,
 }
 
 /// Replies that can say no.
@@ -161,7 +163,7 @@ impl Adapter {
         make: impl Future<Output = Outcome<Made>> + Send + 'static,
     ) {
         let fs = self.fs.clone();
-        let (asked, handle) = (fs.told.asked(), new_handle(&fs, flags));
+        let (asked, handle) = (fs.told.asked(), new_handle(&fs, flags, self.maps_direct));
         let thread = Thread(request.pid());
         self.answer(request, reply, make, move |reply, (attributes, name)| {
             if is_writable(handle) {
@@ -169,7 +171,7 @@ impl Adapter {
             }
             let answer = fs.told.answer_change(asked);
             let name = name.as_ref().map(|(parent, name)| (*parent, &name[..]));
-            reply_created(reply, &fs, &answer, (handle, flags), &attributes, name);
+            reply_created(reply, &fs, &answer, handle, &attributes, name);
         });
     }
 }
@@ -263,12 +265,14 @@ impl Filesystem for Adapter {
             InitFlags::FUSE_CACHE_SYMLINKS,
             // Else it asks for security.capability before each write. `fs` takes the bits away.
             InitFlags::FUSE_HANDLE_KILLPRIV_V2,
-            // For handles that append; it then also keeps their pages in step with other handles'.
-            InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP,
         ];
         for flag in wanted {
             let _ = config.add_capabilities(flag);
         }
+        // For handles that append; it then also keeps their pages in step with other handles'.
+        self.maps_direct = config
+            .add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP)
+            .is_ok();
         let _ = config.set_max_write(REQUEST_BYTES_MAX);
         let _ = config.set_max_background(BACKGROUND_MAX);
         Ok(())
@@ -566,7 +570,10 @@ impl Filesystem for Adapter {
         _kill_suid_gid: bool,
         reply: ReplyOpen,
     ) {
-        let (fs, handle) = (self.fs.clone(), new_handle(&self.fs, flags.0));
+        let (fs, handle) = (
+            self.fs.clone(),
+            new_handle(&self.fs, flags.0, self.maps_direct),
+        );
         let thread = Thread(request.pid());
         let work = async move {
             let unchanged = fs.open(inode.0).await?;
@@ -580,7 +587,7 @@ impl Filesystem for Adapter {
             Ok(unchanged)
         };
         self.answer(request, reply, work, move |reply, unchanged| {
-            reply.opened(handle, open_flags(flags.0, unchanged));
+            reply.opened(handle, open_flags(handle, unchanged));
         });
     }
 

@@ -84,6 +84,7 @@ impl Mount {
             tasks: tasks.clone(),
             listeners: listeners.clone(),
             interrupts: Interrupts::default(),
+            maps_direct: false,
         };
         let session = attach::mount(adapter, &config)?;
         let notifier = session.notifier();

@@ -77,17 +77,21 @@ pub(super) fn lock_type(mode: LockMode) -> i32 {
     }
 }
 
-/// A file that is opened with these flags bypasses the kernel's cache.
-fn is_direct(flags: i32) -> bool {
-    // The kernel's own idea of the end may be behind: bytes go where the cluster says.
-    flags & libc::O_APPEND != 0
+/// Whether a file that is opened with these flags bypasses the kernel's cache. Appends do, because the kernel may have an old size.
+/// A kernel before Linux 6.6 cannot map such a file (`maps_direct`), so there a readable one keeps the cache.
+fn is_direct(flags: i32, maps_direct: bool) -> bool {
+    flags & libc::O_APPEND != 0 && (maps_direct || flags & libc::O_ACCMODE == libc::O_WRONLY)
 }
 
 /// A number for a file that is opened with these flags. Its last bit says whether it bypasses the kernel's cache: that stays as it is, while
 /// programs set and clear `O_APPEND` as they like. The bit before says whether it is open for writing.
-pub(super) fn new_handle(fs: &MountedFs, flags: i32) -> FileHandle {
+pub(super) fn new_handle(fs: &MountedFs, flags: i32, maps_direct: bool) -> FileHandle {
     let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
-    FileHandle((fs.new_handle() << 2) | (u64::from(writes) << 1) | u64::from(is_direct(flags)))
+    FileHandle(
+        (fs.new_handle() << 2)
+            | (u64::from(writes) << 1)
+            | u64::from(is_direct(flags, maps_direct)),
+    )
 }
 
 /// See [`new_handle`].
@@ -100,9 +104,9 @@ pub(super) fn bypasses_cache(handle: FileHandle) -> bool {
     handle.0 & 1 != 0
 }
 
-pub(super) fn open_flags(flags: i32, unchanged: bool) -> FopenFlags {
+pub(super) fn open_flags(handle: FileHandle, unchanged: bool) -> FopenFlags {
     let mut open = FopenFlags::empty();
-    if is_direct(flags) {
+    if bypasses_cache(handle) {
         open |= FopenFlags::FOPEN_DIRECT_IO;
     } else if unchanged {
         open |= FopenFlags::FOPEN_KEEP_CACHE;
@@ -116,5 +120,18 @@ pub(super) fn reply_xattr(reply: ReplyXattr, value: &[u8], room: u32) {
         Ok(length) if room == 0 => reply.size(length),
         Ok(length) if length <= room => reply.data(value),
         Ok(_) | Err(_) => reply.error(Errno::ERANGE),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use libc::{O_APPEND, O_RDWR, O_WRONLY};
+
+    use super::is_direct;
+
+    #[test]
+    fn an_append_bypasses_the_cache_unless_that_would_prevent_a_map() {
+        assert!(is_direct(O_APPEND | O_RDWR, true) && is_direct(O_APPEND | O_WRONLY, false));
+        assert!(!is_direct(O_APPEND | O_RDWR, false) && !is_direct(O_RDWR, true));
     }
 }

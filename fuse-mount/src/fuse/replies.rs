@@ -80,7 +80,7 @@ pub(super) fn reply_created(
     reply: ReplyCreate,
     fs: &MountedFs,
     answer: &Answer<'_>,
-    (handle, flags): (FileHandle, i32),
+    handle: FileHandle,
     attributes: &Attributes,
     name: Option<(u64, &[u8])>,
 ) {
@@ -91,7 +91,7 @@ pub(super) fn reply_created(
     if let Some((parent, name)) = name {
         keep = keep.min(answer.name(parent, name));
     }
-    let (attr, open) = (file_attr(attributes), open_flags(flags, false));
+    let (attr, open) = (file_attr(attributes), open_flags(handle, false));
     fs.known.note_named(attributes);
     reply.created(&keep, &attr, GENERATION, handle, open);
 }
