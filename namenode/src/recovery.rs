@@ -40,6 +40,9 @@ pub struct Recovered {
     pub cluster: Uuid,
     /// The time of the last change in the metadata, in milliseconds since 1970.
     pub metadata_time_ms: u64,
+    /// The term and index of the source's last log entry. Of several survivors, the one with the highest pair has every
+    /// change that any of them knows to be committed.
+    pub last_entry: (u64, u64),
     /// The number of regular files.
     pub file_count: u64,
 }
@@ -53,6 +56,16 @@ enum Source {
 impl Source {
     fn open(path: &Path) -> anyhow::Result<Self> {
         if Identity::read(&RealDisk, path)?.is_some() {
+            // `mv namenode survivor` does this if an earlier recovery left `survivor` behind.
+            for entry in RealDisk.list(path)?.iter().filter(|entry| entry.is_dir) {
+                let inner = path.join(&entry.name);
+                ensure!(
+                    !matches!(Identity::read(&RealDisk, &inner), Ok(Some(_))),
+                    "{} contains another namenode's directory, {}, which may be newer: move it out, and name the one that you mean",
+                    path.display(),
+                    inner.display()
+                );
+            }
             let opened = DataDir::open(Arc::new(RealDisk), path, KIND, LAYOUT, &mut rand::rng());
             return Ok(Self::Survivor(opened?));
         }
@@ -111,6 +124,9 @@ async fn fill(
         "{} never belonged to a cluster",
         source.path().display()
     );
+    let last_entry = state
+        .applied_log_id()
+        .map_or((0, 0), |it| (it.leader_id.term, it.index));
     let mut key_secret = vec![0; 32];
     OsRng.try_fill_bytes(&mut key_secret)?;
     let now_ns = doors.clock.now_ns();
@@ -132,6 +148,7 @@ async fn fill(
         source: source.path().to_owned(),
         cluster,
         metadata_time_ms,
+        last_entry,
         file_count: before.file_count,
     })
 }
@@ -152,11 +169,7 @@ async fn restore_state(
         }
         Source::Survivor(survivor) => survivor.path(),
     };
-    let tables = store_directory(&**disk, survivor)?;
-    for entry in disk.list(&tables)?.iter().filter(|entry| !entry.is_dir) {
-        copy_file(&tables, &target, &entry.name)?;
-    }
-    disk.sync_dir(&target)?;
+    copy_files(&**disk, &store_directory(&**disk, survivor)?, &target)?;
     Store::verify_directory(&target).context("the surviving namenode is damaged")?;
     let state = Arc::new(open()?);
     let options = LogOptions {
@@ -164,9 +177,22 @@ async fn restore_state(
         salt: rand::rng().random(),
         ..doors.log.clone()
     };
-    let mut log = LogStore::open(disk.clone(), &survivor.join("log"), options)?;
+    // Opening a log repairs its tail and prepares segments, so this works on a copy.
+    let scratch = config.directory.join("survivor-log");
+    fs::create_dir(&scratch)?;
+    copy_files(&**disk, &survivor.join("log"), &scratch)?;
+    let mut log = LogStore::open(disk.clone(), &scratch, options)?;
     offline::replay(&mut log, &state).await?;
+    drop(log);
+    fs::remove_dir_all(&scratch)?;
     Ok(state)
+}
+
+fn copy_files(disk: &dyn Disk, source: &Path, target: &Path) -> anyhow::Result<()> {
+    for entry in disk.list(source)?.iter().filter(|entry| !entry.is_dir) {
+        copy_file(source, target, &entry.name)?;
+    }
+    Ok(disk.sync_dir(target)?)
 }
 
 /// Ends everything that the old cluster had in progress, and gives the state its new identity.

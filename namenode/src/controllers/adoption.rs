@@ -21,7 +21,7 @@ pub(super) struct Adoption {
     deferred: BTreeMap<ChunkId, BTreeMap<DatanodeId, ReplicaState>>,
     /// Unsealed replicas that a seal at the recorded length would truncate.
     longer: BTreeSet<(ChunkId, DatanodeId)>,
-    /// The length of each chunk that the state does not know.
+    /// For each chunk, the bytes that the state does not know: all of a newer chunk, or those appended to an older one.
     unknown: BTreeMap<ChunkId, u64>,
 }
 
@@ -49,9 +49,14 @@ impl Soft {
         if state.bad || state.gone || state.incarnation >= cluster.next_incarnation {
             return false;
         }
+        let newer = state
+            .length
+            .saturating_sub(record.map_or(0, |it| it.held_length()));
+        if newer > 0 || record.is_none() {
+            let unknown = self.adoption.unknown.entry(id).or_default();
+            *unknown = newer.max(*unknown);
+        }
         let Some(record) = record else {
-            let length = self.adoption.unknown.entry(id).or_default();
-            *length = state.length.max(*length);
             return false;
         };
         if !state.sealed && state.length > record.held_length() {

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::mounted::tool;
+use super::mounted::{shell, tool};
 use super::nodes::{Nodes, files_below};
 use super::program::eventually;
 
@@ -52,7 +52,20 @@ fn two_of_three_namenodes_are_lost() {
         .fails(1, "already belongs to a namenode");
     move_aside(&nodes, "n1", "survivor");
     datanodes.iter().for_each(|datanode| nodes.kill(datanode));
+    move_aside(&nodes, "n2", "survivor/n2");
+    let (survivor, settings) = (nodes.path("survivor"), nodes.configure("n1"));
+    let nested = nodes.dfs(&["namenode", "recover", &survivor, "--config", &settings]);
+    nested.fails(1, "contains another namenode's directory");
+    move_aside(&nodes, "survivor/n2", "n2");
+    let sums = || {
+        shell(
+            Path::new(&survivor),
+            "find . -type f ! -name LOCK -exec cksum {} + | sort",
+        )
+    };
+    let before = sums();
     recover(&mut nodes, "survivor", &datanodes);
+    assert_eq!(sums(), before);
     assert_ne!(nodes.status()["cluster"], old_cluster);
     nodes.check_tree("before");
     nodes.dfs(&["rm", "-r", "/before"]).fails(1, "read-only");

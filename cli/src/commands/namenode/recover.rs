@@ -44,9 +44,10 @@ impl Recover {
         settings.advertise = advertise.filter(|address| !address.is_empty());
         settings.validate()?;
         let recovered = recover(&self.source, &settings).await?;
+        let (term, index) = recovered.last_entry;
         writeln!(
             io::stdout(),
-            "recovered {} as of {} from {}, as cluster {}\n\
+            "recovered {} as of {} (term {term}, entry {index}) from {}, as cluster {}\n\
              Next: start this namenode, start every datanode with --adopt, run `dfs fsck`, and then `dfs admin end-recovery`.",
             counted(recovered.file_count, "file", "files"),
             time_to_minute(recovered.metadata_time_ms.saturating_mul(1_000_000)),

@@ -43,7 +43,7 @@ fn backup(status: &StatusReply) -> String {
 /// What a recovery loses besides the files that `dfs fsck` names.
 pub(crate) fn losses(recovery: &RecoveryStatus) -> String {
     format!(
-        "Changes after {} are lost; {} of newer data in {} will be deleted when recovery ends",
+        "Changes after {} are lost; at least {} of newer data in {} will be deleted when recovery ends",
         time_to_minute(recovery.metadata_time_ms.saturating_mul(1_000_000)),
         size_with_unit(recovery.unknown_bytes),
         counted(recovery.unknown_chunks, "chunk", "chunks")

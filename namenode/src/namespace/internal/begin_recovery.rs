@@ -14,6 +14,8 @@ use crate::store::Txn;
 use crate::store::records::{ClusterRecord, RecoveryRecord, TokenKeyRecord};
 
 const FAMILY_BYTES: usize = 8;
+/// Two days, as `dfs namenode backup` holds by default.
+const RESTORED_HOLD_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 
 pub(super) fn apply(txn: &mut Txn, cmd: &BeginRecovery, ctx: &Context) -> Result<Outcome, OpError> {
     rotate_keys::check_secret(&cmd.key_secret)?;
@@ -36,6 +38,15 @@ pub(super) fn apply(txn: &mut Txn, cmd: &BeginRecovery, ctx: &Context) -> Result
         made_ns: ctx.stamp.time_ns,
     }];
     cluster.user_token_secret.clear();
+    // A backup's checkpoint precedes its completion, so the restored state has that backup's hold as unfinished.
+    let unfinished = cluster
+        .holds
+        .iter_mut()
+        .filter(|hold| hold.chunk_limit.is_none());
+    for hold in unfinished {
+        hold.chunk_limit = Some(cluster.next_chunk);
+        hold.expires_ms = ctx.stamp.time_ms().saturating_add(RESTORED_HOLD_MS);
+    }
     // No cluster allocates more than one id per microsecond.
     for counter in [
         &mut cluster.next_chunk,
