@@ -15,7 +15,7 @@ pub struct Mount {
 
 /// Looks at this machine. The path need not exist.
 pub(super) fn mount_of(path: &Path) -> Mount {
-    let Ok(mounted) = std::fs::read("/proc/self/mounts") else {
+    let Ok(mounted) = std::fs::read("/proc/self/mountinfo") else {
         return Mount::default();
     };
     let fstab = std::fs::read("/etc/fstab").unwrap_or_default();
@@ -33,16 +33,49 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 fn locate(path: &Path, mounted: &[u8], fstab: &[u8]) -> Mount {
-    let deepest = |table: &[u8]| {
-        let above = mount_points(table).filter(|point| path.starts_with(point));
+    let deepest = |points: Vec<PathBuf>| {
+        let above = points.into_iter().filter(|point| path.starts_with(point));
         above.max_by_key(|point| point.components().count())
     };
-    let current = deepest(mounted);
-    let awaited = deepest(fstab).filter(|point| {
+    let current = deepest(mounted_points(mounted));
+    let awaited = deepest(mount_points(fstab).collect()).filter(|point| {
         let mut above = point.ancestors().skip(1);
         above.any(|ancestor| Some(ancestor) == current.as_deref())
     });
     Mount { current, awaited }
+}
+
+/// A line of proc_pid_mountinfo(5).
+struct Entry<'a> {
+    device: &'a [u8],
+    /// The directory of the file system that is mounted.
+    root: PathBuf,
+    point: PathBuf,
+}
+
+/// The mount points in a mountinfo table. It leaves out a directory that is bound onto itself, as systemd does with
+/// `ReadWritePaths=` whether or not a disk is mounted there.
+fn mounted_points(table: &[u8]) -> Vec<PathBuf> {
+    let path = |field| PathBuf::from(OsString::from_vec(unescape(field)));
+    let entries = table.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ').skip(2);
+        Some(Entry {
+            device: fields.next()?,
+            root: path(fields.next()?),
+            point: path(fields.next()?),
+        })
+    });
+    let entries: Vec<Entry> = entries.collect();
+    let is_shown_by = |entry: &Entry, outer: &Entry| {
+        let below = entry.point.strip_prefix(&outer.point);
+        outer.device == entry.device
+            && outer.point != entry.point
+            && below.is_ok_and(|below| outer.root.join(below) == entry.root)
+    };
+    let real = entries
+        .iter()
+        .filter(|entry| !entries.iter().any(|outer| is_shown_by(entry, outer)));
+    real.map(|entry| entry.point.clone()).collect()
 }
 
 /// The second field of each line of a table in the format of fstab(5).
@@ -77,7 +110,11 @@ mod tests {
 
     use super::{locate, mount_points};
 
-    const MOUNTED: &[u8] = b"/dev/a / ext4 rw 0 0\n/dev/b /data/1 xfs rw 0 0\n";
+    const MOUNTED: &[u8] =
+        b"1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 8:2 / /data/1 rw - xfs /dev/b rw\n\
+        3 2 8:2 /cairn /data/1/cairn rw - xfs /dev/b rw\n\
+        4 1 8:1 /data/disk\\0402/cairn /data/disk\\0402/cairn rw - ext4 /dev/a rw\n\
+        5 1 8:1 /srv/spare /data/3 rw - ext4 /dev/a rw\n";
     const FSTAB: &[u8] = b"# /dev/x /var xfs\n/dev/a / ext4\n/dev/s none swap\n\
         UUID=b\t/data/1/ xfs nofail\n  UUID=c  /data/disk\\0402 xfs nofail\n";
 
@@ -88,6 +125,7 @@ mod tests {
             (mount.current.unwrap(), mount.awaited)
         };
         assert_eq!(of("/data/1/cairn"), ("/data/1".into(), None));
+        assert_eq!(of("/data/3/cairn"), ("/data/3".into(), None));
         assert_eq!(of("/data/10"), ("/".into(), None));
         assert_eq!(of("/var/lib"), ("/".into(), None));
         let awaited = Some(PathBuf::from("/data/disk 2"));
