@@ -83,6 +83,13 @@ fn ending(result: anyhow::Result<Ending>) -> Ending {
     session::complain(session::told(&error));
     if error.is::<session::Usage>() {
         Ending::Usage
+    } else if error.chain().any(|cause| {
+        matches!(
+            cause.downcast_ref(),
+            Some(cairn_datanode::DatanodeError::Duplicate(_))
+        )
+    }) {
+        Ending::Cloned
     } else {
         Ending::Failed
     }

@@ -26,6 +26,8 @@ pub(crate) enum Ending {
     Failed,
     /// The command line makes no sense.
     Usage,
+    /// Another datanode has this one's identity. A supervisor must not restart it, or a stale copy would take over.
+    Cloned,
     /// Ctrl-C.
     Interrupted,
     /// SIGTERM.
@@ -43,6 +45,7 @@ impl Ending {
             Self::Done => 0,
             Self::Failed => 1,
             Self::Usage => 2,
+            Self::Cloned => 78,
             Self::Interrupted => 130,
             Self::Terminated => 143,
             Self::HungUp => 129,

@@ -81,7 +81,14 @@ impl OnlineCommand {
             Self::Holds(holds) => return holds.run(session).await,
             Self::Upgrade => {
                 let raised = fs.raise_level(level::SUPPORTED).await;
-                raised.context("the feature level stays as it is")?;
+                let is_refusal = |error: &cairn_client::Error| {
+                    error.code() == cairn_protocol::ErrorCode::PreconditionFailed
+                };
+                let consequence = match raised.as_ref().is_err_and(is_refusal) {
+                    true => "the feature level stays as it is",
+                    false => "the upgrade was not confirmed (`dfs status` shows the feature level)",
+                };
+                raised.context(consequence)?;
                 format!(
                     "the cluster is at feature level {}",
                     fs.status().await?.level

@@ -41,7 +41,7 @@ impl Health {
     }
 
     /// Whether this namenode may lead.
-    pub(super) fn is_fit(&self) -> bool {
+    pub fn is_fit(&self) -> bool {
         let faults = self.lock();
         faults.damage.is_none() && !faults.is_stalled
     }

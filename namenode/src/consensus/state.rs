@@ -25,8 +25,7 @@ const CURRENT_MAGIC: durable::Magic = *b"CAIRNCUR";
 const CURRENT_VERSION: u32 = 1;
 const DAMAGED_NAME: &str = "DAMAGED";
 
-pub(super) const REPLACE_ADVICE: &str =
-    "start this namenode with an empty directory, and run `dfs namenode add ADDRESS --replace ID`";
+pub(super) const REPLACE_ADVICE: &str = "while the other namenodes have a leader, start this namenode with an empty directory, and run `dfs namenode add ADDRESS --replace ID`";
 
 /// Chunks that apply touched since the controllers looked last. Empty unless this member leads.
 #[derive(Default)]

@@ -44,7 +44,8 @@ impl Controllers {
             return Ok(());
         }
         let message = format!(
-            "datanode {id} is already running at {address}, and these volumes are a copy of its volumes: give the copy empty volumes"
+            "datanode {id} is already running at {address}, so one of the two has copied volumes: find out which, stop it, \
+             and empty its volumes once `dfs fsck` passes with the other"
         );
         Err(RpcError::new(ErrorCode::AlreadyExists, message))
     }

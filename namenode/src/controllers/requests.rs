@@ -92,8 +92,17 @@ pub(super) fn heartbeat(
 ) -> Result<bool, RpcError> {
     let id = DatanodeId(request.datanode);
     let now = Instant::now();
+    let store = controllers.store();
+    let snapshot = store.snapshot();
+    let level = snapshot.cluster_record().map_err(internal)?.feature_level;
     let (term, report_now) = {
         let mut soft = controllers.leading()?;
+        // It was unreachable when the level was raised. Registering tells it why it is refused.
+        let process = soft.datanodes.get(id).and_then(|it| it.process.as_ref());
+        if process.is_some_and(|process| process.level < level) {
+            let message = format!("datanode {id}: register first");
+            return Err(RpcError::new(ErrorCode::NotFound, message));
+        }
         let returned = soft.heard(id, request, now)?;
         if returned {
             tracing::info!(datanode = %id, "datanode is back");
@@ -103,8 +112,6 @@ pub(super) fn heartbeat(
         }
         (soft.term, soft.wants_report(id, now))
     };
-    let store = controllers.store();
-    let snapshot = store.snapshot();
     controllers
         .take_states(&snapshot, term, id, &request.changed)
         .map_err(internal)?;

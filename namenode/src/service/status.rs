@@ -158,6 +158,7 @@ impl NamenodeService {
             level: level::SUPPORTED,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             fault: self.group.health().fault().unwrap_or_default(),
+            is_unfit: !self.group.health().is_fit(),
             certificates: *self.certificates.borrow(),
             requests: Some(self.counters.client_requests()),
             applied_index: Some(applied.map_or(0, |log_id| log_id.index)),

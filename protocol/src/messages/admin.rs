@@ -503,6 +503,9 @@ pub struct GreetReply {
     /// The last log entry that it has applied.
     #[prost(uint64, optional, tag = "10")]
     pub applied_index: Option<u64>,
+    /// The fault keeps it from leading.
+    #[prost(bool, tag = "11")]
+    pub is_unfit: bool,
 }
 
 /// openraft's own messages, encoded by the namenode's `consensus/network.rs`.

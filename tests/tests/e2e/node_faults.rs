@@ -171,8 +171,10 @@ fn a_cloned_datanode_is_refused_and_a_moved_one_is_not() {
     nodes.put_tree("tree", 10);
     let id = nodes.id("d1");
     copy(&nodes, "d1", "d4");
-    nodes.start("d4");
-    assert!(nodes.wait_exit("d4").contains("is already running"));
+    let settings = nodes.configure("d4");
+    nodes
+        .dfs(&["datanode", "--config", &settings])
+        .fails(78, "is already running");
     nodes.wait_verdict(&format!("Datanode {} was refused", nodes.address("d4")));
     assert_eq!(nodes.id("d1"), id);
 

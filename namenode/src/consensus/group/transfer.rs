@@ -50,12 +50,10 @@ impl Group {
     /// Asks a member now. The error says why the group cannot rely on it.
     pub(super) async fn check_sound(&self, member: &MemberStatus) -> Result<(), String> {
         let fault = if member.id == self.id {
-            self.health.fault()
+            self.health.fault().filter(|_| !self.health.is_fit())
         } else {
             match self.greet(&member.address, "").await {
-                Ok(reply) if reply.namenode == member.id => {
-                    Some(reply.fault).filter(|fault| !fault.is_empty())
-                }
+                Ok(reply) if reply.namenode == member.id => reply.is_unfit.then_some(reply.fault),
                 _ => Some("it does not respond".to_owned()),
             }
         };

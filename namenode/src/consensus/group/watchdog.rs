@@ -1,7 +1,7 @@
 //! Keeps an unsound namenode from leading.
 //!
 //! While its disk hangs, a namenode hands leadership over and stays out of elections. A damaged one does the same and then exits,
-//! unless it is the only voter: the operator can still copy the intact files out of that one.
+//! unless the quorum needs its vote: the cluster then still serves what can be read.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -65,13 +65,26 @@ impl Group {
             {
                 warn!(%error, "this namenode is unfit to lead, and cannot hand over");
             }
-            if yields && let Some(damage) = self.health.damage() {
+            if let Some(damage) = self.health.damage()
+                && self.others_are_a_quorum().await
+            {
                 let state = self.state.clone();
                 blocking(move || state.mark_damaged()).await?;
                 sleep(EXIT_DELAY).await;
                 bail!("{damage}: {}", crate::consensus::state::REPLACE_ADVICE);
             }
         }
+    }
+
+    /// Whether a majority of the voters is sound without this namenode.
+    async fn others_are_a_quorum(&self) -> bool {
+        let mut voters = self.members();
+        voters.retain(|member| member.voter);
+        let mut sound = 0;
+        for other in voters.iter().filter(|member| member.id != self.id) {
+            sound += usize::from(self.check_sound(other).await.is_ok());
+        }
+        sound > voters.len() / 2
     }
 }
 
