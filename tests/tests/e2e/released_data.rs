@@ -1,24 +1,64 @@
 //! What a release stored opens, whole, in this version. `scripts/record-data-directory` made the recordings.
 
-use std::path::Path;
-
-use tempfile::tempdir;
+use tempfile::{TempDir, tempdir};
 
 use super::mounted::tool;
+use super::nodes::Nodes;
 use super::program::{Cluster, eventually};
 
+fn unpack(level: u32) -> TempDir {
+    let work = tempdir().expect("a directory");
+    let recording = format!(
+        "{}/recordings/level-{level}.tar.gz",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    tool(
+        "tar",
+        &[
+            "-xf",
+            &recording,
+            "-C",
+            work.path().to_str().expect("UTF-8"),
+        ],
+    )
+    .ok();
+    work
+}
+
+/// One after the other, because the recorded clusters use the same ports.
 #[test]
-fn a_cluster_that_crashed_at_level_1_opens_whole_and_accepts_changes() {
-    let work = tempdir().unwrap();
+fn a_cluster_that_crashed_at_any_level_opens_whole_and_accepts_changes() {
+    for level in 1..=cairn_protocol::level::SUPPORTED {
+        open_and_change(level);
+    }
+}
+
+#[test]
+fn a_backup_of_level_2_is_recovered() {
+    let backups = unpack(2);
+    let source = backups.path().join("backups");
+    let nodes = Nodes::new(1);
+    let settings = nodes.configure("n1");
+    let recover = [
+        "namenode",
+        "recover",
+        source.to_str().unwrap(),
+        "--config",
+        &settings,
+    ];
+    let said = nodes.dfs(&recover).text();
+    assert!(said.starts_with("recovered 54 files"), "{said}");
+}
+
+fn open_and_change(level: u32) {
+    let work = unpack(level);
     let at = |name: &str| {
         work.path()
             .join(name)
             .into_os_string()
             .into_string()
-            .unwrap()
+            .expect("UTF-8")
     };
-    let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("recordings/level-1.tar.gz");
-    tool("tar", &["-xf", recording.to_str().unwrap(), "-C", &at("")]).ok();
     let cluster = Cluster::up(&work, &["--processes"]);
     let dfs = |arguments: &[&str]| cluster.run([&["--user", "0"], arguments].concat());
 

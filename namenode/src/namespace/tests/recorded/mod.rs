@@ -56,8 +56,11 @@ impl Entry {
     }
 }
 
-fn level_1() -> Recording {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/recordings/level-1.pb.gz");
+fn recording(level: u32) -> Recording {
+    let path = format!(
+        "{}/recordings/level-{level}.pb.gz",
+        env!("CARGO_MANIFEST_DIR")
+    );
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).unwrap();
     GzDecoder::new(file).read_to_end(&mut bytes).unwrap();
@@ -106,7 +109,16 @@ fn kind(command: &Command) -> (u32, u32) {
 
 #[test]
 fn the_logs_of_level_1_replay_to_the_recorded_states() {
-    for log in level_1().logs {
+    replay(1);
+}
+
+#[test]
+fn the_logs_of_level_2_replay_to_the_recorded_states() {
+    replay(2);
+}
+
+fn replay(level: u32) {
+    for log in recording(level).logs {
         let mut world = World::unfounded();
         for entry in &log.entries {
             let batch = entry.decoded();
@@ -114,7 +126,7 @@ fn the_logs_of_level_1_replay_to_the_recorded_states() {
             let codes: Vec<u32> = outcomes.iter().map(|outcome| outcome.code).collect();
             assert!(
                 codes == entry.codes && digest(&world) == entry.digest,
-                "entry {} of `{}` was recorded with the codes {:?}, and differs from level 1:\n{batch:?}\n{outcomes:?}",
+                "entry {} of `{}` was recorded with the codes {:?}, and differs from level {level}:\n{batch:?}\n{outcomes:?}",
                 world.index,
                 log.name,
                 entry.codes
@@ -126,7 +138,7 @@ fn the_logs_of_level_1_replay_to_the_recorded_states() {
 #[test]
 fn the_logs_of_level_1_cover_every_command_and_error_code() {
     let (mut succeeded, mut codes) = (BTreeSet::new(), BTreeSet::new());
-    for entry in level_1().logs.iter().flat_map(|log| &log.entries) {
+    for entry in recording(1).logs.iter().flat_map(|log| &log.entries) {
         for (command, &code) in entry.decoded().commands.iter().zip(&entry.codes) {
             if code == 0 {
                 succeeded.insert(kind(command));
@@ -147,4 +159,17 @@ fn the_logs_of_level_1_cover_every_command_and_error_code() {
         .map(ErrorCode::from_number)
         .collect();
     assert_eq!(missing, []);
+}
+
+#[test]
+fn the_logs_of_level_2_cover_its_new_commands() {
+    let mut missing = BTreeSet::from_iter(26..=33);
+    for entry in recording(2).logs.iter().flat_map(|log| &log.entries) {
+        for (command, &code) in entry.decoded().commands.iter().zip(&entry.codes) {
+            if code == 0 {
+                missing.remove(&kind(command).0);
+            }
+        }
+    }
+    assert_eq!(missing, BTreeSet::new());
 }
