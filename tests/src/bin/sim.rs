@@ -70,8 +70,14 @@ fn show(what: &str, report: &cairn_tests::sim::Report) -> ExitCode {
     match &report.failure {
         None => {
             let (recycled, full) = (report.recycled, report.full_windows);
+            let cairn_tests::sim::Coverage {
+                rolled_back,
+                damaged,
+                held,
+            } = report.drills;
             println!(
-                "{what}: passed, {events} events in {time:?}, {recycled} segments recycled, {full} windows full, trace {hash:016x}"
+                "{what}: passed, {events} events in {time:?}, {recycled} segments recycled, {full} windows full, \
+                 {rolled_back} namenodes rolled back, {damaged} namenodes damaged, {held} chunks held, trace {hash:016x}"
             );
             ExitCode::SUCCESS
         }

@@ -21,7 +21,7 @@ pub(crate) struct Checks {
 impl Checks {
     /// Checks every namenode that runs and has applied something since the last call.
     pub(crate) fn check(&mut self, cluster: &Cluster) {
-        for machine in &cluster.namenodes {
+        for machine in cluster.namenodes.iter().filter(|it| !it.is_damaged.get()) {
             let running = machine.running.borrow();
             let Some(running) = running.as_ref() else {
                 continue;

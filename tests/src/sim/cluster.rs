@@ -19,7 +19,9 @@ use cairn_datanode::{Datanode, DatanodeConfig};
 use cairn_namenode::consensus::log_store::LogOptions;
 use cairn_namenode::consensus::types::Runtime;
 use cairn_namenode::controllers::ControllerOptions;
+use cairn_namenode::store::Store;
 use cairn_namenode::{Doors, Namenode, NamenodeConfig};
+use cairn_protocol::ids::NamenodeId;
 use cairn_protocol::messages::common::Caller;
 use futures::FutureExt;
 use rand::rngs::StdRng;
@@ -49,10 +51,16 @@ type Slot<T> = Rc<RefCell<Option<T>>>;
 #[derive(Clone)]
 pub(crate) struct NamenodeMachine {
     pub(crate) name: String,
-    pub(crate) disk: SimDisk,
+    /// An operator may swap it while the machine is off.
+    pub(crate) disk: Rc<RefCell<SimDisk>>,
     pub(crate) running: Slot<RunningNamenode>,
-    config: NamenodeConfig,
-    state_directory: PathBuf,
+    pub(crate) config: NamenodeConfig,
+    pub(crate) state_directory: PathBuf,
+    /// A table file is damaged, so the process may exit with an error that says so.
+    pub(crate) is_damaged: Rc<Cell<bool>>,
+    /// The process has exited for that reason, and the driver has yet to stop the machine.
+    pub(crate) has_exited: Rc<Cell<bool>>,
+    founding_level: u32,
     segment_bytes: u64,
     recycled: Arc<AtomicU64>,
     seeds: Seeds,
@@ -113,6 +121,8 @@ pub(crate) struct Cluster {
     pub(crate) replaced: Rc<Cell<Option<usize>>>,
     /// Segments of the namenodes' logs that lived again.
     pub(crate) recycled: Arc<AtomicU64>,
+    /// The machines of all clients so far.
+    pub(crate) clients: Vec<String>,
     _state: TempDir,
 }
 
@@ -126,7 +136,7 @@ impl Cluster {
             .enable_random_order()
             .tick_duration(TICK)
             .simulation_duration(Duration::from_secs(3600))
-            .min_message_latency(Duration::from_millis(1))
+            .min_message_latency(options.latency_min)
             .max_message_latency(options.latency_max)
             .tcp_capacity(1 << 16);
         let state = state_directory()?;
@@ -142,6 +152,7 @@ impl Cluster {
             failed_disks: BTreeSet::new(),
             replaced: Rc::default(),
             recycled: Arc::default(),
+            clients: Vec::new(),
             _state: state,
         };
         let spare = usize::from(cluster.options.spare);
@@ -177,19 +188,27 @@ impl Cluster {
         config.balance_threshold = self.options.balance_threshold;
         config.raft = self.options.raft.clone();
         let machine = NamenodeMachine {
-            disk: SimDisk::new(),
+            disk: Rc::default(),
             running: Slot::default(),
             config,
             state_directory: self._state.path().join(&name),
+            is_damaged: Rc::default(),
+            has_exited: Rc::default(),
+            founding_level: self.options.founding_level,
             segment_bytes: self.options.segment_bytes,
             recycled: self.recycled.clone(),
             seeds: Seeds::new(&mut self.rng),
             to_found: (index == 0).then(Arc::default),
             name: name.clone(),
         };
-        let idle = self.options.idle_chunk_max;
+        let controllers = if self.options.hasty_controllers {
+            controllers(self.options.idle_chunk_max)
+        } else {
+            ControllerOptions::default()
+        };
         self.namenodes.push(machine.clone());
-        self.sim.host(name, move || machine.clone().run(idle));
+        self.sim
+            .host(name, move || machine.clone().run(controllers.clone()));
     }
 
     fn add_datanode(&mut self, index: usize) {
@@ -223,6 +242,7 @@ impl Cluster {
         F: Future<Output = anyhow::Result<()>> + 'static,
     {
         let (trace, name) = (self.trace.clone(), name.to_owned());
+        self.clients.push(name.clone());
         self.sim.client(name.clone(), async move {
             if let Err(error) = program.await {
                 trace.violation(format!("{name}: {error:#}"));
@@ -320,11 +340,30 @@ impl Cluster {
             .is_some_and(|running| running.node.group().leadership().borrow().ready)
     }
 
+    /// The id of a namenode that runs.
+    pub(crate) fn id(&self, namenode: usize) -> Option<NamenodeId> {
+        let running = self.namenodes[namenode].running.borrow();
+        Some(NamenodeId(running.as_ref()?.node.group().id()))
+    }
+
+    /// The store of a namenode that runs. The namenode cannot start again while the caller keeps it.
+    pub(crate) fn store(&self, namenode: usize) -> Option<Arc<Store>> {
+        let running = self.namenodes[namenode].running.borrow();
+        Some(running.as_ref()?.node.group().state().store())
+    }
+
+    /// The last index that a running namenode has applied.
+    pub(crate) fn applied(&self, namenode: usize) -> Option<u64> {
+        let running = self.namenodes[namenode].running.borrow();
+        let state = running.as_ref()?.node.group().state();
+        Some(state.applied_log_id()?.index)
+    }
+
     pub(crate) fn stop_namenode(&mut self, index: usize, stop: Stop) {
         let machine = self.namenodes[index].clone();
         self.trace.event(format!("{stop:?} {}", machine.name));
         // The disk first: what the dying process still does must not reach it.
-        self.stop_disk(&machine.disk, stop);
+        self.stop_disk(&machine.disk.borrow(), stop);
         machine.running.borrow_mut().take();
         self.sim.crash(machine.name);
     }
@@ -421,7 +460,7 @@ fn state_directory() -> anyhow::Result<TempDir> {
 }
 
 impl NamenodeMachine {
-    async fn run(self, idle_chunk_max: Duration) -> turmoil::Result {
+    async fn run(self, controllers: ControllerOptions) -> turmoil::Result {
         let mut rng = self.seeds.next();
         let elapsed = turmoil::sim_elapsed().unwrap_or_default().as_nanos();
         let clock = Clock::manual(SIMULATED_START_NS + u64::try_from(elapsed)?);
@@ -429,15 +468,18 @@ impl NamenodeMachine {
         log.segment_bytes = self.segment_bytes;
         log.spare_segments_max = 1;
         let doors = Doors {
-            disk: Arc::new(Recycling::watched(self.disk.mount(), self.recycled.clone())),
+            disk: Arc::new(Recycling::watched(
+                self.disk.borrow().mount(),
+                self.recycled.clone(),
+            )),
             state_directory: self.state_directory.clone(),
             state_disk: Arc::new(RealDisk),
             clock: clock.clone(),
             seed: rng.next_u64(),
             log,
-            controllers: controllers(idle_chunk_max),
+            controllers,
             listener: None,
-            founding_level: cairn_protocol::level::SUPPORTED,
+            founding_level: self.founding_level,
         };
         let running = self.running.clone();
         let process = async move {
@@ -450,7 +492,13 @@ impl NamenodeMachine {
             tasks.run_until_shutdown(Duration::from_secs(1)).await
         };
         let ended = Runtime::scope(rng.next_u64(), process).await;
-        Err(ended_early(&self.name, ended))?
+        let error = ended_early(&self.name, ended);
+        // Only the text of RocksDB's error passes through the Raft library.
+        if self.is_damaged.get() && error.to_string().contains("Corruption") {
+            self.has_exited.set(true);
+            return std::future::pending().await;
+        }
+        Err(error)?
     }
 }
 

@@ -20,8 +20,17 @@ const VOLUMES: usize = 2;
 const TOKEN_LIFE_S: i64 = 15 * 60;
 /// The part of the seeds in which dates jump that far.
 const FAR_JUMPS_IN: f64 = 0.3;
+/// The part of the seeds that have slow links.
+const SLOW_LINKS_IN: f64 = 0.3;
 /// Before an operator asks again.
 const OPERATOR_PAUSE: Duration = Duration::from_millis(300);
+
+/// A set of links.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Links {
+    BetweenNamenodes,
+    All,
+}
 
 /// Something that goes wrong, or right again.
 #[derive(Clone, Debug)]
@@ -34,6 +43,8 @@ pub(crate) enum Fault {
     Hold(String, String),
     /// A machine hears and reaches nobody.
     Isolate(String),
+    /// Links have this round trip from now on, or their usual one again.
+    RoundTrip(Links, Option<Duration>),
     Repair(String, String),
     RepairOneway(String, String),
     Release(String, String),
@@ -193,6 +204,25 @@ pub(crate) fn draw_far_jumps(
     (0..3).map(one).collect()
 }
 
+/// Draws a period with round trips of 100 to 300 ms, in some seeds. Times count from the start of the faults.
+pub(crate) fn draw_slow_links(rng: &mut StdRng, window: Duration) -> Vec<(Duration, Fault)> {
+    if !rng.random_bool(SLOW_LINKS_IN) {
+        return Vec::new();
+    }
+    let links = if rng.random_bool(0.5) {
+        Links::BetweenNamenodes
+    } else {
+        Links::All
+    };
+    let round_trip = Duration::from_millis(2 * rng.random_range(50..=150));
+    let at = window.mul_f64(rng.random_range(0.0..0.6));
+    let until = (at + window.mul_f64(rng.random_range(0.2..0.7))).min(window);
+    vec![
+        (at, Fault::RoundTrip(links, Some(round_trip))),
+        (until, Fault::RoundTrip(links, None)),
+    ]
+}
+
 /// Draws what goes wrong with holders of delegated directories and those who visit them, by when after the begin: they are cut off
 /// for longer or less long than sessions live, and what they and the namenodes say to each other comes late or not at all.
 pub(crate) fn draw_for_holders(
@@ -243,6 +273,7 @@ impl Cluster {
             Fault::Partition(a, b) => self.sim.partition(a, b),
             Fault::PartitionOneway(a, b) => self.sim.partition_oneway(a, b),
             Fault::Hold(a, b) => self.sim.hold(a, b),
+            Fault::RoundTrip(links, time) => self.set_round_trip(links, time),
             Fault::Repair(a, b) => self.sim.repair(a, b),
             Fault::RepairOneway(a, b) => self.sim.repair_oneway(a, b),
             Fault::Release(a, b) => self.sim.release(a, b),
@@ -276,6 +307,21 @@ impl Cluster {
                 writes,
             } => self.fail_disk(datanode, volume, (reads, writes)),
             Fault::SyncFails(datanode, volume) => self.fail_sync(datanode, volume),
+        }
+    }
+
+    fn set_round_trip(&self, links: Links, round_trip: Option<Duration>) {
+        let names: Vec<String> = match links {
+            Links::BetweenNamenodes => self.namenodes.iter().map(|it| it.name.clone()).collect(),
+            Links::All => [self.machine_names(), self.clients.clone()].concat(),
+        };
+        let usual = (self.options.latency_min, self.options.latency_max);
+        let (min, max) = round_trip.map_or(usual, |time| (time / 2, time / 2));
+        for (index, a) in names.iter().enumerate() {
+            for b in &names[index + 1..] {
+                self.sim.set_link_latency(&**a, &**b, min);
+                self.sim.set_link_max_message_latency(&**a, &**b, max);
+            }
         }
     }
 

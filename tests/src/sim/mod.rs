@@ -8,6 +8,8 @@
 //! options    how large and how fast a cluster is, from the seed
 //! cluster    hosts, disks, and what can be done to them
 //! faults     what goes wrong when, from the seed
+//! drills     faults of several steps: a rollback, a damaged table, an upgrade
+//! image      copies of a namenode's directories
 //! workload   what clients do; model: what they may rely on
 //! held       holders of delegated directories and those who visit them
 //! history    names that all clients change: a linearizable history
@@ -21,9 +23,11 @@
 
 mod checks;
 mod cluster;
+mod drills;
 mod faults;
 mod held;
 mod history;
+mod image;
 mod model;
 mod options;
 mod recycling;
@@ -33,5 +37,6 @@ mod trace;
 mod verify;
 mod workload;
 
+pub use drills::Coverage;
 pub use run::{Report, run_seed};
 pub use scenarios::{SCENARIO_SEED, run_scenario, scenario_names};

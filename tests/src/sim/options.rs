@@ -14,6 +14,7 @@ pub(crate) struct Options {
     pub(crate) namenodes: usize,
     pub(crate) datanodes: usize,
     pub(crate) chunk_size: u64,
+    pub(crate) latency_min: Duration,
     pub(crate) latency_max: Duration,
     pub(crate) sync_interval: Duration,
     pub(crate) session_ttl: Duration,
@@ -39,6 +40,10 @@ pub(crate) struct Options {
     pub(crate) timeouts: Timeouts,
     /// Of datanodes.
     pub(crate) heartbeat_interval: Duration,
+    /// The controllers use much shorter intervals and timeouts than the product's.
+    pub(crate) hasty_controllers: bool,
+    /// The feature level at which the cluster starts.
+    pub(crate) founding_level: u32,
 }
 
 impl Options {
@@ -48,6 +53,7 @@ impl Options {
             namenodes: 3,
             datanodes: 4,
             chunk_size: 1 << 20,
+            latency_min: Duration::from_millis(1),
             latency_max: Duration::from_millis(3),
             sync_interval: Duration::from_secs(60),
             session_ttl: Duration::from_secs(3),
@@ -74,6 +80,8 @@ impl Options {
                 hedge: Duration::from_millis(30),
             },
             heartbeat_interval: Duration::from_millis(200),
+            hasty_controllers: true,
+            founding_level: cairn_protocol::level::SUPPORTED,
         }
     }
 

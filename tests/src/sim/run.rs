@@ -10,6 +10,7 @@ use rand::{Rng, RngCore, SeedableRng};
 
 use super::checks::Checks;
 use super::cluster::{Cluster, connect};
+use super::drills::{Coverage, Drills};
 use super::faults::{self, Fault};
 use super::held::{self, Held, Holder, Visitor};
 use super::model::{ClientModel, Models};
@@ -40,6 +41,8 @@ pub struct Report {
     pub recycled: u64,
     /// Packets that filled the window of their stream, at datanodes since their last start.
     pub full_windows: u64,
+    /// What its drills achieved.
+    pub drills: Coverage,
     /// The invariant that does not hold, and what happened before.
     pub failure: Option<(String, Vec<String>)>,
 }
@@ -57,6 +60,7 @@ impl Report {
             time,
             recycled: 0,
             full_windows: 0,
+            drills: Coverage::default(),
             failure: failure.map(|failure| (failure, trace.kept())),
         }
     }
@@ -71,16 +75,20 @@ pub fn run_seed(seed: u64, held: bool) -> Report {
     let mut apart = StdRng::seed_from_u64(seed ^ 0x5E6_3E27);
     options.draw_more(&mut apart);
     options.draw_hardships(&mut StdRng::seed_from_u64(seed ^ 0x11A2));
+    let mut operations = StdRng::seed_from_u64(seed ^ 0xD211_1500);
+    let mut more_faults = faults::draw_slow_links(&mut operations, FAULTS_FOR);
+    let mut drills = Drills::draw(&mut operations, &mut options, FAULTS_FOR);
     trace.event(format!("seed {seed}: {options:?}"));
     match Cluster::new(seed, options, trace.clone()) {
         Ok(mut cluster) => {
             let held = (held || seed.is_multiple_of(SEEDS_PER_HELD))
                 .then(|| StdRng::seed_from_u64(seed ^ 0x401D_E125));
-            let far_jumps = faults::draw_far_jumps(&mut apart, &cluster, FAULTS_FOR);
-            let result = run(&mut cluster, &mut rng, held, far_jumps);
+            more_faults.extend(faults::draw_far_jumps(&mut apart, &cluster, FAULTS_FOR));
+            let result = run(&mut cluster, &mut rng, held, more_faults, &mut drills);
             Report {
                 recycled: cluster.recycled.load(Ordering::Relaxed),
                 full_windows: cluster.counted("dfs_datanode_full_windows_total"),
+                drills: drills.coverage(),
                 ..Report::new(&trace, cluster.now(), result)
             }
         }
@@ -93,6 +101,7 @@ fn run(
     rng: &mut StdRng,
     mut held_rng: Option<StdRng>,
     mut more_faults: Vec<(Duration, Fault)>,
+    drills: &mut Drills,
 ) -> anyhow::Result<()> {
     cluster.found()?;
     cluster.trace.event("founded");
@@ -132,9 +141,10 @@ fn run(
         names.extend(guests);
     }
     let mut checks = Checks::default();
-    suffer(cluster, rng, (clients, more_faults), &mut checks)?;
+    suffer(cluster, rng, (clients, more_faults), drills, &mut checks)?;
     stop.set(true);
     cluster.heal(&names);
+    drills.finish(cluster)?;
     cluster.run_clients(Duration::from_secs(60), "clients end after healing")?;
     cluster.retire_replaced();
     checks.check(cluster);
@@ -144,6 +154,7 @@ fn run(
     if held_rng.is_some() {
         verify_held(cluster, &held, &models)?;
     }
+    drills.verify(cluster)?;
     agree(cluster, &mut checks)
 }
 
@@ -244,6 +255,7 @@ fn suffer(
     cluster: &mut Cluster,
     rng: &mut StdRng,
     (clients, more_faults): (usize, Vec<(Duration, Fault)>),
+    drills: &mut Drills,
     checks: &mut Checks,
 ) -> anyhow::Result<()> {
     let start = cluster.now() + Duration::from_millis(500);
@@ -254,11 +266,13 @@ fn suffer(
     schedule.sort_by_key(|(at, _)| *at);
     let mut schedule = schedule.into_iter().peekable();
     let mut next_check = start;
+    drills.begin_at(start);
     while cluster.now() < end {
         cluster.step();
         while let Some((_, fault)) = schedule.next_if(|(at, _)| *at <= cluster.now()) {
             cluster.inflict(&fault);
         }
+        drills.advance(cluster)?;
         if cluster.now() >= next_check {
             checks.check(cluster);
             next_check = cluster.now() + CHECK_EVERY;

@@ -26,7 +26,9 @@ impl Trace {
     /// Something that happened.
     pub(crate) fn event(&self, text: impl Into<String>) {
         let mut record = self.0.borrow_mut();
-        let text = format!("{:>7} {}", record.now_ms, text.into());
+        let mut text = format!("{:>7} {}", record.now_ms, text.into());
+        // RocksDB goes on with the name of a temporary file, which differs between runs.
+        text.truncate(text.find("Corruption: ").unwrap_or(text.len()));
         record.mix(text.as_bytes());
         record.count += 1;
         tracing::info!(target: "sim", "{text}");

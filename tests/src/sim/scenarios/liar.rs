@@ -28,7 +28,7 @@ use crate::sim::workload::RECORDS;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Speaks the protocol itself, so that it can say anything.
-struct Liar {
+pub(super) struct Liar {
     peers: Peers,
     leader: String,
     session: u64,
@@ -37,7 +37,7 @@ struct Liar {
 }
 
 impl Liar {
-    async fn new(fs: &FileSystem, trace: Trace) -> anyhow::Result<Self> {
+    pub(super) async fn new(fs: &FileSystem, trace: Trace) -> anyhow::Result<Self> {
         let status = fs.status().await?;
         let leader = status
             .namenodes
@@ -71,7 +71,10 @@ impl Liar {
         })
     }
 
-    async fn say(&mut self, kind: OperationKind) -> Result<Option<OutcomeKind>, RpcError> {
+    pub(super) async fn say(
+        &mut self,
+        kind: OperationKind,
+    ) -> Result<Option<OutcomeKind>, RpcError> {
         self.sequence += 1;
         let request = MutateRequest {
             session: self.session,
@@ -90,7 +93,7 @@ impl Liar {
     }
 
     /// One of its own, or one in which others have bytes.
-    async fn chunk(&mut self, whole: bool) -> anyhow::Result<ChunkGrant> {
+    pub(super) async fn chunk(&mut self, whole: bool) -> anyhow::Result<ChunkGrant> {
         let allocate = AllocateChunk {
             replication: 3,
             whole,

@@ -1,7 +1,10 @@
 //! Named histories that random seeds may take long to find. Each is a test of its own, and deterministic like a seed.
 
+mod acknowledging;
+mod consensus;
 mod crossing;
 mod evidence;
+mod fencing;
 mod holders;
 mod leaders;
 mod lease;
@@ -56,6 +59,8 @@ const SCENARIOS: &[Scenario] = &[
         "seal-against-commit-against-reclaim",
         sealing::seal_against_commit_against_reclaim,
     ),
+    plain("slow-pipeline", acknowledging::slow_pipeline),
+    plain("old-writer-returns", fencing::old_writer_returns),
     plain("late-delete-of-a-deposed-leader", leaders::late_delete),
     plain("ids-of-two-leaders", leaders::ids_of_two_leaders),
     Scenario {
@@ -93,6 +98,22 @@ const SCENARIOS: &[Scenario] = &[
         options: crossing::options,
         story: crossing::pipelines_that_cross,
     },
+    Scenario {
+        name: "slow-network",
+        options: consensus::slow_options,
+        story: consensus::slow_network,
+    },
+    Scenario {
+        name: "partial-partition",
+        options: consensus::five_options,
+        story: consensus::partial_partition,
+    },
+    Scenario {
+        name: "leader-dies-in-a-membership-change",
+        options: consensus::spare_options,
+        story: consensus::leader_dies_in_a_change,
+    },
+    plain("state-ahead-of-the-log", consensus::state_ahead_of_the_log),
 ];
 
 /// The seed of what a scenario leaves open, unless another one is asked for.
