@@ -9,7 +9,7 @@ SEEDS ?= 60
 OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
-	lint unit quick-tests doctests test-bench test-package test-upgrade sim mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery
+	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -81,6 +81,9 @@ test-upgrade: debug ## Upgrades and downgrades a cluster of the first release un
 
 sim: bootstrap ## Deterministic simulation: make sim SEEDS=200
 	@$(ENV) scripts/sim $(SEEDS)
+
+sim-mutants: bootstrap ## Checks that the simulation finds each of the bugs in tests/mutants.patch.
+	@$(ENV) scripts/sim-mutants
 
 mount-proof: bootstrap ## All tests of the mount with fsx at full length; needs root: make mount-proof OPERATIONS=100000
 	@$(ENV) scripts/mount-proof $(OPERATIONS)
