@@ -38,10 +38,14 @@ fn the_state_of_a_cluster_with_a_newer_feature_level_is_refused() {
     let refused = Store::open(dir.path(), StoreOptions::small())
         .err()
         .unwrap();
-    assert!(matches!(refused, StoreError::NewerLevel { found: 2, .. }));
+    let known = cairn_protocol::level::SUPPORTED;
+    assert!(matches!(refused, StoreError::NewerLevel { found, .. } if found == known + 1));
     let said = refused.to_string();
     assert!(
-        said.contains("feature level is 2, this version knows up to 1"),
+        said.contains(&format!(
+            "feature level is {}, this version knows up to {known}",
+            known + 1
+        )),
         "{said}"
     );
 }

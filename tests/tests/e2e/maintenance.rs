@@ -26,7 +26,7 @@ fn settings_change_together_or_not_at_all() {
     let after = nodes.dfs(&change).text();
     assert!(after.contains("session_ttl = \"90s\""), "{after}");
     nodes.put_tree("tree", 1);
-    assert_eq!(nodes.dfs(&["stat", "%r", "/tree/0"]).text(), "2\n");
+    assert_eq!(nodes.dfs(&["stat", "-c", "%r", "/tree/0"]).text(), "2\n");
     nodes.kill("n1");
     nodes.start("n1");
     assert_eq!(nodes.dfs(&["admin", "settings"]).text(), after);
