@@ -148,6 +148,8 @@ pub struct Group {
     reader: ReaderHandle,
     peers: Peers,
     leadership: watch::Receiver<Leadership>,
+    /// The term in which this member resigned, and its successor; see [`Group::resign`].
+    resignation: watch::Sender<Option<(u64, NodeId)>>,
     receiver: Arc<Mutex<Receiver>>,
     room: Arc<Room>,
     /// When a leader was heard last, or this process began.
@@ -234,8 +236,9 @@ impl Group {
         };
         tasks.component("elections", |stop| elections.run(stop));
         let (sender, leadership) = watch::channel(Leadership::default());
+        let (resignation, resigned) = watch::channel(None);
         tasks.component("leadership", |stop| {
-            watch_leadership(id, raft.clone(), sender, stop)
+            watch_leadership(id, raft.clone(), sender, resigned, stop)
         });
         let group = Self {
             id,
@@ -246,6 +249,7 @@ impl Group {
             reader: reader_handle,
             peers,
             leadership,
+            resignation,
             receiver: Arc::default(),
             room,
             heard,
@@ -566,6 +570,7 @@ async fn watch_leadership(
     id: NodeId,
     raft: RaftHandle,
     sender: watch::Sender<Leadership>,
+    mut resigned: watch::Receiver<Option<(u64, NodeId)>>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let mut metrics = raft.metrics();
@@ -583,10 +588,16 @@ async fn watch_leadership(
                 .map(|log_id| *log_id.committed_leader_id());
             let term = metrics.current_term;
             let leads = metrics.state.is_leader() && metrics.current_leader == Some(id);
+            let successor = resigned
+                .borrow_and_update()
+                .filter(|(at, _)| leads && *at == term)
+                .map(|(_, successor)| successor);
             Leadership {
                 term,
-                leader: metrics.current_leader,
-                ready: leads && applied_term.is_some_and(|applied| *applied == term),
+                leader: successor.or(metrics.current_leader),
+                ready: leads
+                    && successor.is_none()
+                    && applied_term.is_some_and(|applied| *applied == term),
             }
         };
         sender.send_if_modified(|old| {
@@ -605,6 +616,7 @@ async fn watch_leadership(
         tokio::select! {
             biased;
             () = stop.cancelled() => return Ok(()),
+            Ok(()) = resigned.changed() => {}
             changed = metrics.changed() => if changed.is_err() {
                 if stop.is_cancelled() {
                     return Ok(());

@@ -12,9 +12,7 @@ use crate::consensus::types::NodeId;
 impl Group {
     /// Hands leadership to `to`, or else to the sound voter with the most complete log. Returns the new leader.
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, RpcError> {
-        let target = self.successor(to).await?;
-        let triggered = self.raft.trigger().transfer_leader(target).await;
-        triggered.map_err(|error| RpcError::new(ErrorCode::Unavailable, error.to_string()))?;
+        let target = self.begin_transfer(to).await?;
         let mut leadership = self.leadership();
         let other = leadership.wait_for(|now| now.leader.is_some_and(|it| it != self.id));
         let leader = timeout(READ_TIMEOUT, other).await;
@@ -25,6 +23,22 @@ impl Group {
                 Err(RpcError::new(ErrorCode::Unavailable, message))
             }
         }
+    }
+
+    /// Hands leadership over, and stops serving as the leader at once. The Raft library reports the next term only after it
+    /// has stored it, which a hung disk prevents, and datanodes and clients would stay with this namenode meanwhile.
+    pub(super) async fn resign(&self) -> Result<(), RpcError> {
+        let term = self.leadership.borrow().term;
+        let successor = self.begin_transfer(None).await?;
+        self.resignation.send_replace(Some((term, successor)));
+        Ok(())
+    }
+
+    async fn begin_transfer(&self, to: Option<NodeId>) -> Result<NodeId, RpcError> {
+        let target = self.successor(to).await?;
+        let triggered = self.raft.trigger().transfer_leader(target).await;
+        triggered.map_err(|error| RpcError::new(ErrorCode::Unavailable, error.to_string()))?;
+        Ok(target)
     }
 
     async fn successor(&self, to: Option<NodeId>) -> Result<NodeId, RpcError> {

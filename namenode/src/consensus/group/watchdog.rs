@@ -61,7 +61,7 @@ impl Group {
             self.raft.runtime_config().elect(!yields);
             if yields
                 && leads
-                && let Err(error) = self.transfer(None).await
+                && let Err(error) = self.resign().await
             {
                 warn!(%error, "this namenode is unfit to lead, and cannot hand over");
             }
