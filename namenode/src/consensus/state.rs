@@ -256,7 +256,11 @@ impl State {
         *lock(&self.membership) = membership;
         self.applied.send_replace(log_id);
         // Readers may still hold the old store open: unlinked files stay readable until they close them.
-        std::fs::remove_dir_all(root.join(old_number.to_string()))
+        // Its background jobs may also add a file meanwhile. The next start removes what is left.
+        if let Err(error) = std::fs::remove_dir_all(root.join(old_number.to_string())) {
+            tracing::warn!(%error, "cannot remove the state that a snapshot has replaced");
+        }
+        Ok(())
     }
 }
 
