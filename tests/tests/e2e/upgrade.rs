@@ -115,12 +115,10 @@ fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
 
     nodes.program = binary();
     roll(&mut nodes, &load, &all);
-    assert!(
-        nodes
-            .dfs(&["status"])
-            .text()
-            .contains("all nodes support 2")
-    );
+    eventually("the status offers the upgrade", || {
+        let status = nodes.dfs(&["status"]);
+        String::from_utf8_lossy(&status.out).contains("all nodes support 2")
+    });
     nodes.dfs(&["admin", "upgrade"]).ok();
     nodes
         .dfs(&["namenode", "backup", &nodes.path("backups")])
