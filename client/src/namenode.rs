@@ -399,6 +399,13 @@ impl Namenode {
                 let given_up = |failure| Err(Attempt::Failed(failure, None));
                 unless_given_up(answered).await.unwrap_or_else(given_up)
             };
+            let result = match result {
+                Err(Attempt::Failed(failure, _)) if is_unknown_method(&failure, method) => {
+                    // Boxed, for it is rare, and would make the future of every call larger.
+                    Err(Box::pin(self.redirect_from_older(&address, method, limit)).await)
+                }
+                result => result,
+            };
             let (failure, hint) = match result {
                 Ok(reply) => {
                     self.believe(address, method);
@@ -471,6 +478,27 @@ impl Namenode {
                     maybe_done,
                 });
             }
+        }
+    }
+
+    /// A namenode rejects a method that it does not know before it checks whether it leads. The
+    /// rejection is final only if it does lead; otherwise the call goes on to the leader.
+    async fn redirect_from_older(&self, address: &str, method: Method, limit: Duration) -> Attempt {
+        let request = ClusterInfoRequest {};
+        let asked = self.attempt::<ClusterInfo>(address, Method::ClusterInfo, &request, limit);
+        let leader = asked.await.ok().and_then(|info| {
+            let mut namenodes = info.namenodes.into_iter();
+            namenodes.find(|one| one.namenode == info.leader)
+        });
+        match leader {
+            Some(leader) if Some(leader.namenode) == self.peers.node_at(address) => {
+                let message = format!(
+                    "the leader at {address} runs older software without {}: upgrade it first",
+                    method.name()
+                );
+                Attempt::Failed(Failure::new(ErrorCode::NotSupported, message), None)
+            }
+            leader => Attempt::Failed(ErrorCode::NotLeader.into(), leader.map(|one| one.address)),
         }
     }
 
@@ -662,6 +690,13 @@ fn hello(config: &ClusterConfig, cluster: Option<[u8; 16]>) -> Hello {
         Some(token) if config.tls.is_some() => hello.with_token(token.bytes().to_vec()),
         _ => hello,
     }
+}
+
+/// Released namenodes use `NotSupported` for other refusals too, so only their wording identifies
+/// an unknown method.
+fn is_unknown_method(failure: &Failure, method: Method) -> bool {
+    failure.code == ErrorCode::NotSupported
+        && failure.message == format!("method {} is unknown to this version", method as u16)
 }
 
 /// How a single attempt failed.

@@ -21,6 +21,34 @@ async fn a_hint_leads_to_the_leader() {
 }
 
 #[tokio::test]
+async fn a_method_that_older_followers_do_not_know_reaches_the_leader() {
+    let cluster = FakeCluster::start(3, 0).await;
+    let fs = cluster.connect().await;
+    {
+        let mut state = cluster.state();
+        state.leader = 2;
+        state.faults.older = BTreeSet::from([0, 1]);
+    }
+    fs.raise_level(2).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_leader_that_does_not_know_a_method_is_named_as_the_one_to_upgrade() {
+    let cluster = FakeCluster::start(3, 0).await;
+    let fs = cluster.connect().await;
+    let leader = {
+        let mut state = cluster.state();
+        state.leader = 2;
+        state.faults.older = BTreeSet::from([0, 1, 2]);
+        state.namenodes[2].clone()
+    };
+    let error = fs.raise_level(2).await.unwrap_err();
+    assert_eq!(error.code(), ErrorCode::NotSupported);
+    let advice = format!("the leader at {leader} runs older software");
+    assert!(error.to_string().contains(&advice), "{error}");
+}
+
+#[tokio::test]
 async fn without_hints_all_members_are_tried() {
     let cluster = FakeCluster::start(3, 0).await;
     {

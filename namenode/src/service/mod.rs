@@ -135,6 +135,7 @@ impl NamenodeService {
 
     async fn dispatch(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {
         let Some(method) = Method::from_number(request.method) else {
+            // Clients recognize this wording.
             let message = format!("method {} is unknown to this version", request.method);
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         };

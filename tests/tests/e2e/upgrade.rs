@@ -102,17 +102,10 @@ fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
     nodes.program = binary();
     roll(&mut nodes, &load, &["d1", "d2", "n2"]);
     nodes.make_leader("n2");
-    // A follower of level 1 refuses these requests as unknown, and gets them while the new leader awaits its datanodes.
-    let leader = nodes.address("n2");
-    let admin = |words: &[&str]| nodes.dfs(&[&["--cluster", &leader, "admin"], words].concat());
-    let obstacle = format!("datanode {} runs older", nodes.address("d3"));
-    eventually("the leader names the old datanode", || {
-        let refused = admin(&["upgrade"]);
-        assert_eq!(refused.status, Some(1));
-        refused.err.contains(&obstacle)
-    });
-    admin(&["pause"]).fails(1, "feature level 2");
-    admin(&["settings", "session_ttl=20s"]).ok();
+    let refused = nodes.dfs(&["admin", "upgrade"]);
+    refused.fails(1, &format!("datanode {} runs older", nodes.address("d3")));
+    nodes.dfs(&["admin", "pause"]).fails(1, "feature level 2");
+    nodes.dfs(&["admin", "settings", "session_ttl=20s"]).ok();
     roll(&mut nodes, &load, &["d3", "n3", "n1"]);
     assert_eq!(nodes.status()["level"], 1);
 

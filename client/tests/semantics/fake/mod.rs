@@ -87,6 +87,8 @@ pub struct Faults {
     /// Once no answer is lost any more, this many mutations are refused before anybody looks what became of them: the token
     /// of the one who asks is not good any more.
     pub unproved: u32,
+    /// These namenodes run software of feature level 1.
+    pub older: BTreeSet<usize>,
     /// These namenodes take every request, and answer none.
     pub vanished: BTreeSet<usize>,
     /// No mutation is answered before somebody has asked so many times more about the cluster.

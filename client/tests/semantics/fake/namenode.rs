@@ -65,6 +65,10 @@ impl FakeNamenode {
             self.answer_late().await;
         }
         let mut state = self.shared.state();
+        if method == Method::RaiseLevel && state.faults.older.contains(&self.index) {
+            let message = "method 78 is unknown to this version";
+            return Err(RpcError::new(ErrorCode::NotSupported, message));
+        }
         if method != Method::ClusterInfo && state.leader != self.index {
             let leader = state.namenodes[state.leader].clone();
             return Err(RpcError::not_leader(
@@ -102,6 +106,7 @@ impl FakeNamenode {
                 state.reports.extend(request.replicas);
                 Ok(Reply::new(&ReportReplicasReply {}))
             }
+            Method::RaiseLevel => Ok(Reply::new(&AdminReply {})),
             Method::RemoveNamenode => match state.faults.removals.pop() {
                 Some(failure) => Err(failure.into()),
                 None => Ok(Reply::new(&AdminReply {})),
