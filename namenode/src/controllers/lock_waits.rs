@@ -394,8 +394,8 @@ pub(super) async fn run(
             tokio::select! {
                 biased;
                 () = state.wait_unlocked() => {}
-                // Its sender ends with the process.
-                _ = leadership.changed() => {}
+                // Once Raft has stopped this fails at once, and must not end the wait.
+                Ok(()) = leadership.changed() => {}
                 () = tokio::time::sleep(controllers.options.interval) => {}
             }
             if controllers.group.require_leader().is_err() {

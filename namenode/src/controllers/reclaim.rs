@@ -70,7 +70,8 @@ async fn step(controllers: &Controllers, walks: &mut Walks) -> Result<bool, Stor
     let drops = dead
         .into_iter()
         .map(|(id, record)| drop_chunk(controllers, term, id, record));
-    join_all(drops).await;
+    // If every proposal fails, as when Raft has stopped, the next step must not follow at once.
+    let dropped_any = join_all(drops).await.contains(&true);
     if let Some(chunk) = generous {
         // One at a time: it takes as long as hundreds of other changes.
         let command = CommandKind::SettleReplication(SettleReplication { chunk: chunk.0 });
@@ -80,7 +81,7 @@ async fn step(controllers: &Controllers, walks: &mut Walks) -> Result<bool, Stor
     }
     let more = sweeps && sweep(controllers).await;
     let recounted = recount(controllers, &mut walks.overcounted).await?;
-    Ok(more || is_full || recounted)
+    Ok(more || (is_full && dropped_any) || recounted)
 }
 
 /// Counts the live bytes of the next overcounted chunk that is quiet. False at the end of their list.
@@ -203,17 +204,23 @@ fn settled(
     Ok(settled)
 }
 
-async fn drop_chunk(controllers: &Controllers, term: u64, id: ChunkId, record: ChunkRecord) {
+/// True if the chunk was dropped.
+async fn drop_chunk(
+    controllers: &Controllers,
+    term: u64,
+    id: ChunkId,
+    record: ChunkRecord,
+) -> bool {
     let command = CommandKind::DropChunk(DropChunk { chunk: id.0 });
     let answer = controllers.group.propose(command).await;
     let dropped = matches!(&answer, Ok(proposed) if proposed.outcome.code == 0);
     if !dropped {
         // Used again, gone already, or not now: the next walk sees.
-        return;
+        return false;
     }
     let Some(mut soft) = controllers.soft_of(term) else {
         // The datanodes report these replicas to the next leader.
-        return;
+        return true;
     };
     for replica in &record.replicas {
         let key = (
@@ -226,6 +233,7 @@ async fn drop_chunk(controllers: &Controllers, term: u64, id: ChunkId, record: C
     soft.work.touch(id);
     drop(soft);
     controllers.work.notify_one();
+    true
 }
 
 #[cfg(test)]

@@ -1353,3 +1353,27 @@ async fn a_session_whose_client_never_heard_of_it_expires() {
         .await;
     world.stop().await;
 }
+
+/// A loop that spins never returns from its poll, so the runtime has a thread of its own.
+#[test]
+fn the_controllers_still_stop_after_raft_has_stopped() {
+    let (stopped, has_stopped) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(async {
+            let world = World::new(0).await;
+            world.group.shutdown().await.unwrap();
+            let mut leadership = world.group.leadership();
+            while leadership.changed().await.is_ok() {}
+            // With a paused clock, a sleep ends only once every task is idle.
+            tokio::time::pause();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            tokio::time::resume();
+            let ended = world.tasks.run_until_shutdown(Duration::from_secs(10));
+            stopped.send(ended.await).unwrap();
+        });
+    });
+    let ended = has_stopped.recv_timeout(Duration::from_secs(60));
+    let reason = ended.expect("no task spins").unwrap_err();
+    assert!(format!("{reason:#}").contains("raft"), "{reason:#}");
+}
