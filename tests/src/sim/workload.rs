@@ -115,7 +115,7 @@ impl Worker {
         match &error {
             Error::OutcomeUnknown { .. } => Outcome::Unknown,
             Error::Unreachable { .. } | Error::DataLost { .. } => Outcome::Refused,
-            Error::Refused { failure, .. } if is_explained(failure.code) => Outcome::Refused,
+            Error::Refused { failure, .. } if may_fail_a_write(failure.code) => Outcome::Refused,
             Error::Refused { .. } => {
                 self.trace
                     .violation(format!("client-{} {what}: {error}", self.index));
@@ -506,5 +506,20 @@ pub(crate) fn is_explained(code: ErrorCode) -> bool {
         || matches!(
             code,
             ErrorCode::SessionExpired | ErrorCode::DataLost | ErrorCode::NotEnoughDatanodes
+        )
+}
+
+/// Like [`is_explained`], for operations that may write. A write that runs out of time or attempts
+/// reports its last pipeline failure, and the model then requires that it changed nothing.
+pub(crate) fn may_fail_a_write(code: ErrorCode) -> bool {
+    is_explained(code)
+        || matches!(
+            code,
+            ErrorCode::StaleEpoch
+                | ErrorCode::Sealed
+                | ErrorCode::WrongLength
+                | ErrorCode::NoReplica
+                | ErrorCode::DiskFailed
+                | ErrorCode::BadToken
         )
 }

@@ -24,7 +24,7 @@ use crate::sim::cluster::connect;
 use crate::sim::model::Models;
 use crate::sim::trace::Trace;
 use crate::sim::verify::Verifier;
-use crate::sim::workload::is_explained;
+use crate::sim::workload::{is_explained, may_fail_a_write};
 
 /// Of these a visitor visits the ones that were made last: there something happens.
 const TREES_LATEST: usize = 4;
@@ -131,7 +131,7 @@ impl Visitor {
     fn judge(&self, what: &str, error: &Error) {
         self.say(&format!("{what}: {error}"));
         let unknown = matches!(error, Error::OutcomeUnknown { .. });
-        if !unknown && !is_explained(error.code()) {
+        if !unknown && !may_fail_a_write(error.code()) {
             self.wrong(&format!("{what}: {error}"));
         }
     }
