@@ -7,8 +7,6 @@ mod size;
 use std::ffi::OsStr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -108,6 +106,7 @@ impl Mount {
         let (keepers, teller) = start_parts(&fs, config.delegations, &runtime);
         let entry = mounted_at(&mountpoint);
         if let Some(entry) = &entry {
+            raise_read_ahead(&entry.device);
             let _runtime = runtime.enter();
             let (fs, top, device) = (fs.clone(), mountpoint.clone(), entry.device.clone());
             keepers.component("follower of working directories", |_| async move {
@@ -115,7 +114,6 @@ impl Mount {
                 anyhow::Ok(())
             });
         }
-        raise_read_ahead(&mountpoint);
         let farewell = Farewell::of(&mountpoint);
         let farewell =
             farewell.inspect_err(|error| tracing::debug!(%error, "cannot be waited for"));
@@ -314,13 +312,9 @@ async fn look_after(fs: Arc<MountedFs>) {
 }
 
 /// The kernel starts with 128 KiB, which makes eight requests of one.
-fn raise_read_ahead(mountpoint: &Path) {
-    let Ok(metadata) = std::fs::metadata(mountpoint) else {
-        return;
-    };
-    let device = metadata.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let setting = format!("/sys/class/bdi/{major}:{minor}/read_ahead_kb");
+/// `device` comes from the mount table: a thread that stats its own mount can outlive `kill -9`.
+fn raise_read_ahead(device: &str) {
+    let setting = format!("/sys/class/bdi/{device}/read_ahead_kb");
     if let Err(error) = std::fs::write(&setting, READ_AHEAD_KIB.to_string()) {
         tracing::debug!(%setting, %error, "read-ahead not raised");
     }
