@@ -1,6 +1,9 @@
 //! Finds damage in table files. RocksDB checks a block only when it reads it, so these functions read every key.
 
+use std::collections::BTreeSet;
+use std::panic::resume_unwind;
 use std::path::Path;
+use std::thread;
 
 use rocksdb::{DB, ReadOptions};
 
@@ -9,6 +12,8 @@ use super::error::StoreError;
 use super::peek::open_read_only;
 
 const READAHEAD_BYTES: usize = 2 << 20;
+/// The most key ranges that are verified in parallel.
+const RANGES_MAX: usize = 8;
 
 impl Store {
     /// The first damage that a read or a scrub of this store ran into.
@@ -24,17 +29,45 @@ impl Store {
 
     /// Verifies up to `limit` keys from `start` on. Returns the next key, or `None` at the end. Blocks.
     pub fn verify_step(&self, start: &[u8], limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
-        verify(&self.db, start, limit).inspect_err(|error| self.note_damage(error))
+        verify(&self.db, start, None, limit).inspect_err(|error| self.note_damage(error))
     }
 
     /// Verifies the whole state in `dir`, which no process may have open for writing. Changes nothing there. Blocks.
     pub fn verify_directory(dir: &Path) -> Result<(), StoreError> {
-        verify(&open_read_only(dir)?, &[], usize::MAX).map(drop)
+        let db = &open_read_only(dir)?;
+        let starts = range_starts(db)?;
+        thread::scope(|scope| {
+            let threads = Vec::from_iter(starts.iter().enumerate().map(|(index, start)| {
+                let end = starts.get(index + 1).map(Vec::as_slice);
+                scope.spawn(move || verify(db, start, end, usize::MAX).map(drop))
+            }));
+            let mut results = threads.into_iter().map(|thread| thread.join());
+            results.try_for_each(|result| result.unwrap_or_else(|panic| resume_unwind(panic)))
+        })
     }
 }
 
-fn verify(db: &DB, start: &[u8], limit: usize) -> Result<Option<Vec<u8>>, StoreError> {
+/// Splits all keys into ranges with about equally many table files. The first starts at the empty key.
+fn range_starts(db: &DB) -> Result<Vec<Vec<u8>>, StoreError> {
+    let object = || format!("state in {}", db.path().display());
+    let tables = db.live_files().map_err(StoreError::rocks("list", object))?;
+    let mut starts = BTreeSet::from_iter(tables.into_iter().filter_map(|table| table.start_key));
+    starts.pop_first();
+    starts.insert(Vec::new());
+    let step = starts.len().div_ceil(RANGES_MAX);
+    Ok(starts.into_iter().step_by(step).collect())
+}
+
+fn verify(
+    db: &DB,
+    start: &[u8],
+    end: Option<&[u8]>,
+    limit: usize,
+) -> Result<Option<Vec<u8>>, StoreError> {
     let mut options = ReadOptions::default();
+    if let Some(end) = end {
+        options.set_iterate_upper_bound(end);
+    }
     options.fill_cache(false);
     options.set_readahead_size(READAHEAD_BYTES);
     let mut iterator = db.raw_iterator_opt(options);
@@ -96,6 +129,36 @@ mod tests {
             steps += 1;
         }
         assert_eq!((steps, store.damage()), (KEYS / 1000 + 1, None));
+    }
+
+    #[test]
+    fn damage_is_found_in_every_range_of_keys() {
+        const TABLES: u32 = 11;
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = rocksdb::Options::default();
+        options.create_if_missing(true);
+        options.set_disable_auto_compactions(true);
+        options.set_compression_type(rocksdb::DBCompressionType::None);
+        let db = rocksdb::DB::open(&options, dir.path()).unwrap();
+        for number in 0..TABLES * 100 {
+            db.put(key(number), [7; 200]).unwrap();
+            if number % 100 == 99 {
+                db.flush().unwrap();
+            }
+        }
+        assert_eq!(super::range_starts(&db).unwrap().len(), 6);
+        let tables = db.live_files().unwrap();
+        drop(db);
+        for table in tables {
+            let path = dir.path().join(table.name.trim_start_matches('/'));
+            let sound = std::fs::read(&path).unwrap();
+            let mut damaged = sound.clone();
+            damaged[sound.len() / 2] ^= 1;
+            std::fs::write(&path, damaged).unwrap();
+            assert!(Store::verify_directory(dir.path()).unwrap_err().is_damage());
+            std::fs::write(&path, sound).unwrap();
+        }
+        Store::verify_directory(dir.path()).unwrap();
     }
 
     #[test]
