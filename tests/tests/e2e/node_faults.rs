@@ -24,6 +24,7 @@ fn with_frequent_snapshots() -> Nodes {
     let mut nodes = Nodes::new(3);
     nodes.settings = "replication = 1\n[raft]\nsnapshot_every_entries = 100".to_owned();
     nodes.found(1);
+    nodes.wait_serving("n3");
     nodes.make_leader("n1");
     nodes
 }
@@ -57,7 +58,9 @@ fn a_namenode_with_a_damaged_table_stops_is_named_and_is_replaced() {
     nodes.put_tree("tree", 20);
     make_directories(&nodes, "some-long-name-", 1000);
     let id = nodes.id("n3");
-    nodes.kill("n3");
+    nodes.wait_healthy();
+    // A crash could leave an unfinished table, which the namenode would never read.
+    nodes.stop("n3");
     let tables = files_below(Path::new(&nodes.path("n3/state")), "sst");
     let length = |path: &Path| path.metadata().unwrap().len();
     let table = tables.iter().max_by_key(|path| length(path)).unwrap();
@@ -131,7 +134,7 @@ fn a_change_that_would_lose_the_quorum_is_refused() {
     }
     assert_eq!(member_count(&nodes), 3);
     nodes.dfs(&["namenode", "transfer"]).ok();
-    assert_eq!(nodes.entry("n2")["role"], "leader");
+    eventually("n2 leads", || nodes.entry("n2")["role"] == "leader");
     nodes.dfs(&["namenode", "remove", &dead]).ok();
     make_directories(&nodes, "still-writable", 1);
     assert_eq!(member_count(&nodes), 2);
@@ -142,9 +145,11 @@ fn a_namenode_changes_its_address_but_its_clone_is_refused() {
     let mut nodes = Nodes::up(3, 3);
     nodes.make_leader("n1");
     let id = nodes.id("n3");
+    nodes.wait_serving("n3");
     nodes.kill("n3");
     copy(&nodes, "n3", "n5");
     nodes.start("n3");
+    nodes.wait_serving("n3");
     nodes.wait_healthy();
     nodes.start("n5");
     assert!(nodes.wait_exit("n5").contains("is already running"));
@@ -170,7 +175,8 @@ fn a_cloned_datanode_is_refused_and_a_moved_one_is_not() {
     let mut nodes = Nodes::up(1, 3);
     nodes.put_tree("tree", 10);
     let id = nodes.id("d1");
-    copy(&nodes, "d1", "d4");
+    // `cp` fails if a file is renamed under it.
+    nodes.while_suspended("d1", || copy(&nodes, "d1", "d4"));
     let settings = nodes.configure("d4");
     nodes
         .dfs(&["datanode", "--config", &settings])

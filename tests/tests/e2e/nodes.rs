@@ -132,6 +132,21 @@ impl Nodes {
         self.wait_exit(node);
     }
 
+    /// Runs `work` while the node's process is suspended.
+    pub(crate) fn while_suspended(&self, node: &str, work: impl FnOnce()) {
+        signal("STOP", self.processes[node].id());
+        work();
+        signal("CONT", self.processes[node].id());
+    }
+
+    /// Waits until this namenode itself serves a client. The status can lag behind a restart.
+    pub(crate) fn wait_serving(&self, node: &str) {
+        let list = ["--cluster", &self.address(node), "ls", "/"];
+        eventually(&format!("{node} serves"), || {
+            self.dfs(&list).status == Some(0)
+        });
+    }
+
     /// Waits until it has exited by itself, and returns its log.
     pub(crate) fn wait_exit(&mut self, node: &str) -> String {
         let child = self.processes.get_mut(node).expect("it was started");
