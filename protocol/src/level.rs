@@ -6,6 +6,9 @@ pub const FIRST: u32 = 1;
 /// Adds backup holds, recovery and pausing.
 pub const BACKUP: u32 = 2;
 
+/// Adds shared delegations, delegations that cover files, and the rewriting of fragmented files.
+pub const DELEGATIONS: u32 = 3;
+
 /// The highest level that this software supports.
 pub const SUPPORTED: u32 = BACKUP;
 
