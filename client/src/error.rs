@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::{ErrorCode, Failure};
 
-use crate::place::normalise;
+use crate::path::normalise;
 
 /// The result of a client operation.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -186,7 +186,7 @@ impl Error {
 
     /// Whoever waited does not any more.
     pub(crate) fn given_up(subject: &Subject) -> Self {
-        Self::refused(subject, crate::giving_up::failure())
+        Self::refused(subject, crate::cancel::failure())
     }
 
     /// An answer of another kind than was asked for.

@@ -22,53 +22,40 @@
 
 #![warn(clippy::expect_used)]
 
-mod acl;
-mod admin;
+mod boot_time;
+mod cancel;
 mod config;
-mod datanodes;
-mod delegations;
 mod error;
-mod file_system;
-mod giving_up;
-mod handles;
-mod locks;
-mod maintenance;
-mod moment;
-mod namenode;
+mod fs;
+mod health;
 mod open_file;
-mod operations;
-mod place;
-mod queries;
+mod path;
 mod read;
-mod retry;
+mod rpc;
 mod session;
-mod sync;
-mod tokens;
-mod verdict;
-mod watch;
 mod write;
 
-pub use acl::{AccessListKind, AccessLists};
-pub use admin::{belong_to_no_cluster, found_cluster, note_answers};
+pub use cancel::{given_up, is_given_up, until};
 pub use config::{ClusterConfig, Timeouts};
-pub use delegations::Tenure;
 pub use error::{Error, Result, Subject};
-pub use file_system::{FileSystem, MemoryUse};
-pub use giving_up::{given_up, is_given_up, until};
-pub use locks::LockRequest;
-pub use namenode::Waiting;
-pub use open_file::{Custodian, InCustody, OpenFile};
-pub use operations::AttributeChange;
-pub use place::{Place, normalise};
-pub use queries::Directory;
-pub use read::checksum::FileChecksum;
-pub use read::reader::{READ_AT_BYTES_MAX, Reader};
-pub use read::sequential::ReadStream;
-pub use tokens::{TokenName, TokenWish};
-pub use verdict::{
+pub use fs::acl::{AccessListKind, AccessLists};
+pub use fs::admin::{belong_to_no_cluster, found_cluster, note_answers};
+pub use fs::locks::LockRequest;
+pub use fs::mount_support::Tenure;
+pub use fs::namespace::AttributeChange;
+pub use fs::query::Directory;
+pub use fs::tokens::{TokenName, TokenWish};
+pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
+pub use fs::{FileSystem, MemoryUse};
+pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,
     is_almost_full, is_awaited, is_gone, verdict,
 };
-pub use watch::{Watch, WatchEvent, WatchOptions, WatchScope};
-pub use write::whole::{RECORD_BYTES_MAX, WriteOptions};
+pub use open_file::{Custodian, InCustody, OpenFile};
+pub use path::{Place, normalise};
+pub use read::checksum::FileChecksum;
+pub use read::reader::{READ_AT_BYTES_MAX, Reader};
+pub use read::sequential::ReadStream;
+pub use rpc::namenode::Waiting;
+pub use write::one_shot::{RECORD_BYTES_MAX, WriteOptions};
 pub use write::writer::Writer;

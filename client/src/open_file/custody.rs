@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use super::{Inner, OpenFile};
 use crate::error::{Error, Result, Subject};
-use crate::namenode::lock;
+use crate::rpc::namenode::lock;
 
 /// What became of a commit that somebody else saw to.
 #[derive(Debug)]

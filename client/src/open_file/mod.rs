@@ -16,15 +16,15 @@
 //! A write is taken over into memory, like `write(2)`; flush and sync say when it has arrived. Nothing leaves the overlay
 //! before it is committed.
 
-mod ahead;
 mod custody;
-mod doubt;
-mod engine;
+mod in_doubt;
 mod mtime;
-mod opened;
 mod overlay;
-mod reads;
+mod read;
+mod readahead;
+mod registry;
 mod state;
+mod writeback;
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -40,19 +40,19 @@ use cairn_protocol::{ErrorCode, Failure};
 use tokio::sync::{Notify, RwLock, Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
-use self::ahead::Ahead;
 pub use self::custody::{Custodian, InCustody};
-use self::engine::Engine;
-pub(crate) use self::opened::OpenFiles;
+use self::readahead::Ahead;
+pub(crate) use self::registry::OpenFiles;
 use self::state::{Flushed, Room, State};
+use self::writeback::Engine;
+use crate::cancel::{given_up, unless_given_up};
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
-use crate::giving_up::{given_up, unless_given_up};
-use crate::namenode::lock;
+use crate::fs::FileSystem;
 use crate::read::reader::Reader;
+use crate::rpc::namenode::lock;
+use crate::write::dedicated_chunk::Follower;
+use crate::write::one_shot::reserve;
 use crate::write::packet::PACKET_BYTES;
-use crate::write::stream::Follower;
-use crate::write::whole::reserve;
 
 /// Most bytes of one file that are written and not yet committed: enough for a stream that commits every 16 MiB to go on
 /// meanwhile.

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::mtime::Mtime;
 use super::overlay::{Overlay, Taken};
 use crate::error::{Error, Result};
-use crate::sync::SyncedVersion;
 use crate::write::packet::PACKET_BYTES;
+use crate::write::synced_version::SyncedVersion;
 
 /// Gathered bytes that are written without being asked for: from here on a file gets a stream with a chunk of its own.
 /// Less is written together with other files' bytes.

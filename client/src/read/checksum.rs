@@ -6,8 +6,8 @@ use cairn_protocol::messages::query::Extents;
 
 use super::reader::Reader;
 use crate::error::{Error, Result};
-use crate::file_system::FileSystem;
-use crate::place::Place;
+use crate::fs::FileSystem;
+use crate::path::Place;
 
 /// Extents per request.
 const PAGE_EXTENTS: u32 = 4096;

@@ -9,8 +9,8 @@ use cairn_protocol::messages::common::{Attributes, DatanodeAddress, Extent};
 use cairn_protocol::messages::query::{Extents, LocatedExtents};
 
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
-use crate::place::Place;
+use crate::fs::FileSystem;
+use crate::path::Place;
 
 /// Tokens are renewed this long before they expire.
 const EXPIRY_MARGIN_MS: u64 = 5_000;

@@ -28,9 +28,9 @@ use tokio::time::{Instant, sleep};
 
 use super::extents::PageExtent;
 use super::replica::report;
-use crate::datanodes::ReadKind;
-use crate::file_system::Core;
-use crate::namenode::lock;
+use crate::fs::Core;
+use crate::rpc::datanodes::ReadKind;
+use crate::rpc::namenode::lock;
 
 /// Extents below this size are not worth a question.
 const EXTENT_BYTES_MIN: u64 = 64 << 10;

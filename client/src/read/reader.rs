@@ -16,10 +16,10 @@ use super::local::{Found, LocalReplicas};
 use super::replica::{self, READ_BYTES};
 use super::sequential::ReadStream;
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
-use crate::namenode::lock;
-use crate::place::Place;
-use crate::retry::Backoff;
+use crate::fs::FileSystem;
+use crate::path::Place;
+use crate::rpc::namenode::lock;
+use crate::rpc::retry::Backoff;
 
 /// What part of its patience an operation waits for datanodes that do not serve now: they start again within seconds, or stay dead.
 const RETURN_PATIENCE_DIVISOR: u32 = 6;

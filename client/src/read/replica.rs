@@ -18,8 +18,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
 use super::extents::PageExtent;
-use crate::datanodes::ReadKind;
-use crate::file_system::Core;
+use crate::fs::Core;
+use crate::rpc::datanodes::ReadKind;
 
 /// Most bytes of one request.
 pub(crate) const READ_BYTES: u64 = 1 << 20;

@@ -11,11 +11,12 @@
 //! | `whole` | operations that write all they have at once |
 //! | `writer` | the writer that callers hold |
 
+pub(crate) mod dedicated_chunk;
+pub(crate) mod one_shot;
 pub(crate) mod packet;
 pub(crate) mod pipeline;
 pub(crate) mod placement;
 pub(crate) mod replication;
-pub(crate) mod small;
-pub(crate) mod stream;
-pub(crate) mod whole;
+pub(crate) mod shared_chunk;
+pub(crate) mod synced_version;
 pub(crate) mod writer;

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::packet::Packet;
 use crate::error::{Error, Result, Subject};
-use crate::file_system::Core;
+use crate::fs::Core;
 
 /// Most packets in flight, however small they are.
 const PACKETS_MAX: usize = 64;

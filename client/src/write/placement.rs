@@ -9,8 +9,8 @@ use cairn_protocol::messages::operation::{OperationKind, ReturnChunk};
 
 use super::pipeline::{Pipeline, PipelineFailure, allocate, seal};
 use crate::error::{Error, Result, Subject};
-use crate::file_system::Core;
-use crate::retry::Backoff;
+use crate::fs::Core;
+use crate::rpc::retry::Backoff;
 
 /// A writer that has seen this many datanodes fail forgets them and asks without exclusions.
 const EXCLUDED_MAX: usize = 16;

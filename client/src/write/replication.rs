@@ -9,9 +9,9 @@ use std::sync::Mutex;
 use cairn_protocol::messages::common::Attributes;
 
 use crate::error::Result;
-use crate::file_system::FileSystem;
-use crate::namenode::lock;
-use crate::place::Place;
+use crate::fs::FileSystem;
+use crate::path::Place;
+use crate::rpc::namenode::lock;
 
 /// Places remembered at most; then all are forgotten.
 const PLACES_MAX: usize = 4096;
@@ -54,7 +54,7 @@ impl FileSystem {
 #[cfg(test)]
 mod tests {
     use super::{PLACES_MAX, Wishes};
-    use crate::place::Place;
+    use crate::path::Place;
 
     #[test]
     fn what_was_heard_last_counts_and_memory_is_bounded() {

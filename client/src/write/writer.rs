@@ -13,16 +13,16 @@ use cairn_protocol::messages::operation::{
 };
 use cairn_protocol::{ErrorCode, Failure};
 
+use super::dedicated_chunk::{self, StreamHandle, Target, Unit};
+use super::one_shot::{WriteOptions, reserve};
 use super::packet::{BLOCK_BYTES, PACKET_BYTES, Packet};
 use super::placement::Placement;
-use super::stream::{self, StreamHandle, Target, Unit};
-use super::whole::{WriteOptions, reserve};
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
-use crate::operations::AttributeChange;
-use crate::place::Place;
+use crate::fs::FileSystem;
+use crate::fs::namespace::AttributeChange;
+use crate::path::Place;
 use crate::read::checksum::FileChecksum;
-use crate::sync::SyncedVersion;
+use crate::write::synced_version::SyncedVersion;
 
 /// Bytes that come in larger pieces are sent from where they are; smaller ones are gathered.
 const SLICE_BYTES_MIN: usize = 256 << 10;
@@ -548,7 +548,7 @@ impl Writer {
         };
         let window = self.fs.core().config.write_window_bytes;
         let placement = Placement::new(replication, true, window);
-        let handle = stream::start(self.fs.core(), target, placement, None);
+        let handle = dedicated_chunk::start(self.fs.core(), target, placement, None);
         Ok(Large {
             inode,
             handle,
@@ -645,8 +645,8 @@ pub(super) fn parent(place: &Place, subject: &Subject) -> Result<Place> {
         Place::Entry(parent, _) => Ok(Place::Inode(*parent)),
         Place::Inode(_) => Err(Error::invalid(subject, "a new file needs a name")),
         Place::Path(path) => {
-            let normal = crate::place::normalise(path)
-                .map_err(|failure| Error::refused(subject, failure))?;
+            let normal =
+                crate::path::normalise(path).map_err(|failure| Error::refused(subject, failure))?;
             match normal.iter().rposition(|&byte| byte == b'/') {
                 _ if normal == b"/" => Err(Error::refused(subject, ErrorCode::IsADirectory)),
                 Some(0) | None => Ok(Place::Path(b"/".to_vec())),

@@ -11,12 +11,12 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::packet::{PACKET_BYTES, Packet};
 use super::placement::lost_the_chunk;
-use super::small::Placed;
+use super::shared_chunk::Placed;
 use super::writer::{parent, parent_mode};
+use crate::cancel::unless_given_up;
 use crate::error::{Error, Result, Subject};
-use crate::file_system::{Core, FileSystem};
-use crate::giving_up::unless_given_up;
-use crate::place::Place;
+use crate::fs::{Core, FileSystem};
+use crate::path::Place;
 
 /// Most bytes of one record or positional write.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;

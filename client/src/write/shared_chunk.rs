@@ -23,10 +23,10 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::packet::{PACKET_BYTES, Packet};
 use super::pipeline::{Pipeline, PipelineFailure, seal};
 use super::placement::Placement;
+use crate::cancel::unless_given_up;
 use crate::error::{Error, Result, Subject};
-use crate::file_system::Core;
-use crate::giving_up::unless_given_up;
-use crate::namenode::lock;
+use crate::fs::Core;
+use crate::rpc::namenode::lock;
 
 /// Streams of one kind: two, so that one may roll over to another chunk while the other goes on.
 const STREAMS: usize = 2;

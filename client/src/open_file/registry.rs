@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use cairn_protocol::ids::InodeId;
 
 use super::Inner;
-use crate::namenode::lock;
+use crate::rpc::namenode::lock;
 
 /// States of inodes with an open file, or with bytes that are still to be written. Locked for look-ups alone.
 #[derive(Default)]

@@ -2,6 +2,16 @@
 //!
 //! The operations are in `operations.rs` (changes), `queries.rs` (questions), `admin.rs` (operators), `read/` and `write/`.
 
+pub(crate) mod acl;
+pub(crate) mod admin;
+pub(crate) mod locks;
+mod maintenance;
+pub(crate) mod mount_support;
+pub(crate) mod namespace;
+pub(crate) mod query;
+pub(crate) mod tokens;
+pub(crate) mod watch;
+
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,15 +30,15 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use crate::config::ClusterConfig;
-use crate::datanodes::Datanodes;
 use crate::error::{Error, Result, Subject};
-use crate::namenode::{Namenode, Waiting, lock};
 use crate::open_file::OpenFiles;
-use crate::read::hedging::Hedging;
 use crate::read::local::LocalReplicas;
+use crate::rpc::datanodes::Datanodes;
+use crate::rpc::hedging::Hedging;
+use crate::rpc::namenode::{Namenode, Waiting, lock};
 use crate::session::Sessions;
 use crate::write::replication::Wishes;
-use crate::write::small::SmallFiles;
+use crate::write::shared_chunk::SmallFiles;
 
 /// How long [`FileSystem::close`] waits for writers to give their chunks back.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -379,7 +389,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::Background;
-    use crate::namenode::lock;
+    use crate::rpc::namenode::lock;
 
     #[test]
     fn what_begins_where_no_runtime_is_is_left_out() {

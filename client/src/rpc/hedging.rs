@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::datanodes::ReadKind;
-use crate::namenode::lock;
+use crate::rpc::datanodes::ReadKind;
+use crate::rpc::namenode::lock;
 
 /// Answers whose times are remembered.
 const SAMPLES: usize = 64;
@@ -111,7 +111,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{HEDGES_MAX, Hedging, READS_PER_HEDGE, SAMPLES};
-    use crate::datanodes::ReadKind;
+    use crate::rpc::datanodes::ReadKind;
 
     const FLOOR: Duration = Duration::from_millis(20);
 

@@ -23,11 +23,11 @@ use cairn_protocol::{ErrorCode, Method};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::cancel::{is_given_up, unless_given_up};
 use crate::error::{Error, Result, Subject};
-use crate::file_system::{Core, FileSystem};
-use crate::giving_up::{is_given_up, unless_given_up};
-use crate::namenode::lock;
-use crate::place::Place;
+use crate::fs::{Core, FileSystem};
+use crate::path::Place;
+use crate::rpc::namenode::lock;
 use crate::session::{MutateError, lock_lost};
 
 /// How long the namenode is asked to wait at a time. A leader that dies without a word is noticed after this.

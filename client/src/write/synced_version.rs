@@ -6,7 +6,7 @@ use cairn_protocol::messages::operation::InodeOutcome;
 use cairn_protocol::messages::session::{SyncReply, SyncRequest};
 
 use crate::error::{Result, Subject};
-use crate::file_system::FileSystem;
+use crate::fs::FileSystem;
 
 /// The last version of a file of which all bytes are known to be on disk; 0 for none.
 ///

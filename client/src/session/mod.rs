@@ -24,12 +24,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::delegations::Tenure;
+use crate::boot_time::Moment;
+use crate::cancel::unless_given_up;
 use crate::error::{Error, Result, Subject};
-use crate::giving_up::unless_given_up;
-use crate::locks::{Fence, HeldLocks, changed_files};
-use crate::moment::Moment;
-use crate::namenode::{CallError, Namenode, lock};
+use crate::fs::locks::{Fence, HeldLocks, changed_files};
+use crate::fs::mount_support::Tenure;
+use crate::rpc::namenode::{CallError, Namenode, lock};
 
 /// Most mutations in flight: bounds what the namenode must remember of one session.
 const MUTATIONS_MAX: usize = 1024;

@@ -15,7 +15,7 @@ use cairn_protocol::messages::maintenance::{
 use prost::Message;
 
 use crate::error::Result;
-use crate::file_system::FileSystem;
+use crate::fs::FileSystem;
 
 impl FileSystem {
     /// Raises the cluster's feature level. This cannot be undone.

@@ -16,9 +16,9 @@ use cairn_protocol::messages::query::Extents;
 use cairn_protocol::{ErrorCode, Failure};
 
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
+use crate::fs::FileSystem;
 use crate::session::Answer;
-use crate::write::stream::{Doubt, InDoubt};
+use crate::write::dedicated_chunk::{Doubt, InDoubt};
 
 /// Most extents of a commit that are looked for. Any one proves it.
 const LOOKS_MAX: usize = 32;

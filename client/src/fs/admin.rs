@@ -14,8 +14,8 @@ use prost::Message;
 
 use crate::config::ClusterConfig;
 use crate::error::{Result, Subject};
-use crate::file_system::FileSystem;
-use crate::namenode::Namenode;
+use crate::fs::FileSystem;
+use crate::rpc::namenode::Namenode;
 
 /// One attempt to found a cluster: the namenode asks the others, and waits for the first election.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(15);

@@ -14,11 +14,11 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 use super::Inner;
+use crate::cancel::unless_given_up;
 use crate::error::Result;
-use crate::giving_up::unless_given_up;
-use crate::namenode::lock;
 use crate::read::reader::Reader;
 use crate::read::replica::READ_BYTES;
+use crate::rpc::namenode::lock;
 
 /// How far a read may lie from where the ones before ended and still belong to them.
 const NEAR_BYTES: u64 = 2 << 20;

@@ -22,8 +22,8 @@ use super::packet::{PACKET_BYTES, Packet};
 use super::pipeline::{Pipeline, PipelineFailure, seal};
 use super::placement::{Placement, lost_the_chunk};
 use crate::error::{Error, Result, Subject};
-use crate::file_system::Core;
-use crate::namenode::lock;
+use crate::fs::Core;
+use crate::rpc::namenode::lock;
 use crate::session::{MutateError, Unanswered};
 
 /// Acknowledged bytes are committed when there are this many.

@@ -10,7 +10,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::feed::{ChangeSet, ChangesReply, ChangesRequest};
 
 use crate::error::{Result, Subject};
-use crate::file_system::FileSystem;
+use crate::fs::FileSystem;
 
 /// How long one question waits for a change: so often a quiet watch hears that there were none.
 const WAIT: Duration = Duration::from_secs(1);

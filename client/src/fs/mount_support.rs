@@ -14,8 +14,8 @@ use cairn_protocol::{ErrorCode, Failure};
 use tokio::time::sleep;
 
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
-use crate::locks::Fence;
+use crate::fs::FileSystem;
+use crate::fs::locks::Fence;
 use crate::session::{Answer, MutateError};
 
 /// Pause between two questions for an answer that does not come.

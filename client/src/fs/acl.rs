@@ -5,8 +5,8 @@ use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::XattrMode;
 
 use crate::error::Result;
-use crate::file_system::FileSystem;
-use crate::place::Place;
+use crate::fs::FileSystem;
+use crate::path::Place;
 
 const ACCESS: &str = "system.posix_acl_access";
 const DEFAULT: &str = "system.posix_acl_default";

@@ -12,7 +12,7 @@ use cairn_protocol::rpc::{ConnectionOptions, FramedStream, Hello, Peers};
 use cairn_protocol::{Failure, rpc::Connection};
 use tokio::time::Instant;
 
-use crate::namenode::lock;
+use crate::rpc::namenode::lock;
 
 /// Bulk connections per datanode.
 const BULK_CONNECTIONS: usize = 2;

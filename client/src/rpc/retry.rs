@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 
-use crate::giving_up::{is_given_up, unless_given_up};
+use crate::cancel::{is_given_up, unless_given_up};
 
 /// First pause; it doubles from there.
 const PAUSE_MIN: Duration = Duration::from_millis(10);

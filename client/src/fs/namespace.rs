@@ -11,8 +11,8 @@ use cairn_protocol::messages::operation::{
 };
 
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
-use crate::place::Place;
+use crate::fs::FileSystem;
+use crate::path::Place;
 
 /// What an attribute change leaves as it is: everything that is `None` or false.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

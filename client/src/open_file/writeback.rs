@@ -20,19 +20,19 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Inner;
 use super::custody::{self, InCustody};
-use super::doubt::{self, Settled};
+use super::in_doubt::{self, Settled};
 use super::overlay::Taken;
 use super::state::{Flushed, STREAM_BYTES_MIN, Waiter};
 use crate::error::{Error, Result};
-use crate::namenode::lock;
+use crate::rpc::namenode::lock;
 use crate::session::MutateError;
-use crate::write::packet::Packet;
-use crate::write::placement::{Placement, lost_the_chunk};
-use crate::write::small::Placed;
-use crate::write::stream::{
+use crate::write::dedicated_chunk::{
     self, COMMIT_EXTENTS, Doubt, Follower, InDoubt, StreamHandle, Target, Unit, UnitPiece,
     extents_of,
 };
+use crate::write::packet::Packet;
+use crate::write::placement::{Placement, lost_the_chunk};
+use crate::write::shared_chunk::Placed;
 
 /// A stream that got nothing for this long gives its chunk back.
 const STREAM_IDLE: Duration = Duration::from_secs(2);
@@ -300,7 +300,7 @@ impl Engine {
             return Ok(());
         };
         let file = &self.file;
-        match doubt::settle(&file.fs, file.inode, doubt).await? {
+        match in_doubt::settle(&file.fs, file.inode, doubt).await? {
             Settled::Committed(attributes) => {
                 // In this order: see `reads`.
                 file.forget();
@@ -495,7 +495,7 @@ fn start(file: &Arc<Inner>) -> StreamHandle {
         true,
         core.config.write_window_bytes,
     );
-    stream::start(core, target, placement, Some(file.clone()))
+    dedicated_chunk::start(core, target, placement, Some(file.clone()))
 }
 
 /// Checksums, and one buffer for all the runs.

@@ -13,9 +13,9 @@ use bytes::{Bytes, BytesMut};
 use super::Inner;
 use super::state::State;
 use crate::error::Result;
-use crate::namenode::lock;
 use crate::read::reader::Pinned;
 use crate::read::replica::READ_BYTES;
+use crate::rpc::namenode::lock;
 
 /// How often a read decides anew without a pause.
 const PLANS_AT_ONCE: u32 = 3;

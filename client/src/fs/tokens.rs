@@ -11,7 +11,7 @@ use cairn_protocol::user_token::UserToken;
 use cairn_protocol::{ErrorCode, Failure, Method};
 
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
+use crate::fs::FileSystem;
 
 /// What a new token shall be.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use cairn_protocol::inode_handle::{NamesInodes, TellsInodes};
 use cairn_protocol::messages::common::Caller;
 
-use crate::namenode::lock;
+use crate::rpc::namenode::lock;
 
 /// A handle that nobody holds or uses outlives at least this many new ones.
 const GENERATION: usize = 32_768;

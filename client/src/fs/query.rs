@@ -9,8 +9,8 @@ use cairn_protocol::messages::query::{
 };
 
 use crate::error::{Error, Result, Subject};
-use crate::file_system::FileSystem;
-use crate::place::Place;
+use crate::fs::FileSystem;
+use crate::path::Place;
 
 /// Entries per page of [`Directory`].
 const PAGE_ENTRIES: u32 = 1000;

@@ -23,12 +23,12 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use crate::boot_time::Moment;
+use crate::cancel::{self, is_given_up, unless_given_up};
 use crate::config::{ClusterConfig, Timeouts};
 use crate::error::{Error, Result, Subject};
-use crate::giving_up::{self, is_given_up, unless_given_up};
-use crate::handles::Handles;
-use crate::moment::Moment;
-use crate::retry::{Backoff, Randomness};
+use crate::rpc::inode_handles::Handles;
+use crate::rpc::retry::{Backoff, Randomness};
 
 /// A leader that names another leader is believed this often in a row; then we pause, as for any failure.
 const HINTS_MAX: u32 = 3;
@@ -376,7 +376,7 @@ impl Namenode {
     ) -> std::result::Result<R, CallError> {
         if is_given_up() {
             return Err(CallError {
-                failure: giving_up::failure(),
+                failure: cancel::failure(),
                 answered: false,
                 maybe_done: false,
             });

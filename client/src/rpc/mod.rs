@@ -1,0 +1,15 @@
+//! Connections to namenodes and datanodes, and the policy for repeating a request.
+//!
+//! | module | job |
+//! |---|---|
+//! | `namenode` | finds the leader and retries requests to it |
+//! | `datanodes` | pools connections, and avoids datanodes that failed |
+//! | `retry` | backoff with jitter |
+//! | `hedging` | decides when a read goes to a second replica |
+//! | `inode_handles` | caches the handles that requests by inode number must carry |
+
+pub(crate) mod datanodes;
+pub(crate) mod hedging;
+pub(crate) mod inode_handles;
+pub(crate) mod namenode;
+pub(crate) mod retry;
