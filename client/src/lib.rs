@@ -1,33 +1,39 @@
-//! The client of Cairn: [`FileSystem`], the only implementation of client semantics. The command line, the mount and the
-//! HTTP gateway translate names, errors and flags, and stand on this.
+//! The client of Cairn. [`FileSystem`] is the only implementation of client semantics: the command
+//! line, the mount and the HTTP gateway translate names, errors and flags, and call it.
 //!
-//! | module | what |
+//! A module imports only from the rows below its own; `tests/tests/tidy` checks that.
+//!
+//! | module | job |
 //! |---|---|
-//! | `file_system` | connects, owns what operations share |
-//! | `operations`, `queries`, `admin`, `maintenance`, `sync` | one method per operation of the namenode |
-//! | `read`, `write` | data |
-//! | `acl` | access control lists |
-//! | `locks` | advisory locks |
-//! | `open_file` | a file open for reads and writes at any offset |
-//! | `watch` | what others change |
-//! | `session` | why a change happens exactly once |
-//! | `namenode`, `retry` | finds the leader; the one place that repeats requests |
-//! | `giving_up` | ends what is done for somebody who does not wait any more |
-//! | `datanodes` | connections to datanodes |
-//! | `verdict` | whether all data is safe, in one sentence |
-//! | `place`, `error`, `config` | names, failures, settings |
+//! | `fs` | the facade: every method of [`FileSystem`] |
+//! | `health` | summarises the cluster's status in a sentence |
+//! | `open_file` | [`OpenFile`]: reads and writes at any offset, with write-back |
+//! | `write` | [`Writer`]; appends bytes to chunks and commits them |
+//! | `read` | [`Reader`]; fetches extents and reads replicas |
+//! | `context` | the state that operations share, and the caller that they act for |
+//! | `memory` | budgets for bytes in flight and for read-ahead |
+//! | `session` | applies each mutation exactly once, and fences locked files |
+//! | `rpc` | connections, leader discovery and retries |
+//! | `attribute_change`, `background`, `config` | attribute updates, background tasks, settings |
+//! | `error`, `path` | errors, and names in the namespace |
+//! | `boot_time`, `cancel`, `mutex` | a clock that counts suspend, cancellation, locking |
 //!
-//! Memory is bounded whatever a file's size. Nothing panics on what the network says. [`FileSystem`] says which futures may be dropped
-//! half-way.
+//! Memory is bounded whatever a file's size. No input from the network causes a panic.
+//! [`FileSystem`] states which futures are cancel-safe.
 
 #![warn(clippy::expect_used)]
 
+mod attribute_change;
+mod background;
 mod boot_time;
 mod cancel;
 mod config;
+mod context;
 mod error;
 mod fs;
 mod health;
+mod memory;
+mod mutex;
 mod open_file;
 mod path;
 mod read;
@@ -35,27 +41,30 @@ mod rpc;
 mod session;
 mod write;
 
+pub use attribute_change::AttributeChange;
 pub use cancel::{given_up, is_given_up, until};
 pub use config::{ClusterConfig, Timeouts};
 pub use error::{Error, Result, Subject};
+pub use fs::FileSystem;
 pub use fs::acl::{AccessListKind, AccessLists};
-pub use fs::admin::{belong_to_no_cluster, found_cluster, note_answers};
+pub use fs::admin::note_answers;
+pub use fs::founding::{belong_to_no_cluster, found_cluster};
 pub use fs::locks::LockRequest;
-pub use fs::mount_support::Tenure;
-pub use fs::namespace::AttributeChange;
 pub use fs::query::Directory;
 pub use fs::tokens::{TokenName, TokenWish};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
-pub use fs::{FileSystem, MemoryUse};
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,
     is_almost_full, is_awaited, is_gone, verdict,
 };
+pub use memory::MemoryUse;
 pub use open_file::{Custodian, InCustody, OpenFile};
 pub use path::{Place, normalise};
 pub use read::checksum::FileChecksum;
 pub use read::reader::{READ_AT_BYTES_MAX, Reader};
 pub use read::sequential::ReadStream;
 pub use rpc::namenode::Waiting;
-pub use write::one_shot::{RECORD_BYTES_MAX, WriteOptions};
+pub use session::Tenure;
+pub use write::commit::RECORD_BYTES_MAX;
+pub use write::options::WriteOptions;
 pub use write::writer::Writer;

@@ -1,7 +1,9 @@
-//! Directories whose names are this client's alone for a while: see `WriteBehind` and `Delegate` of the protocol.
+//! Delegations and write-behind, which only the mount uses: see `Delegate` and `WriteBehind` in the
+//! protocol. The methods are hidden from the documentation.
 //!
-//! Whoever uses them keeps by itself what it does in such directories, tells the namenodes in order, and gives the directories back
-//! when the change feed tells that somebody else has "changed" one: nobody can, so that means that somebody waits for it.
+//! The holder of a delegation applies operations in the directory locally and flushes them in
+//! order. A change of that directory in the change feed is a recall: no other session can change
+//! it, so one is waiting for it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,86 +15,86 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::time::sleep;
 
+use super::FileSystem;
 use crate::error::{Error, Result, Subject};
-use crate::fs::FileSystem;
-use crate::fs::locks::Fence;
-use crate::session::{Answer, MutateError};
+use crate::session::{Answer, Fence, MutateError, Tenure};
 
-/// Pause between two questions for an answer that does not come.
+/// Pause between resends of a mutation that has no reply.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// To whom directories are delegated.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tenure {
-    /// A session; 0 for nobody.
-    pub session: u64,
-    /// How often its delegations ended because it was silent: those of earlier rounds are none any more.
-    pub round: u64,
-}
-
 impl FileSystem {
-    /// To whom directories are delegated now, as far as this client was told; nobody if its session may be over by its own clock.
+    /// The holder of this client's delegations, as last reported. Session 0 if the lease may have
+    /// expired.
+    #[doc(hidden)]
     pub fn tenure(&self) -> Tenure {
         self.core().sessions.tenure()
     }
 
-    /// The session in which changes are made now; 0 if there is none, or if it may be over by this client's own clock.
+    /// The current session; 0 if there is none, or if its lease may have expired.
+    #[doc(hidden)]
     pub fn session(&self) -> u64 {
         self.core().sessions.current_id()
     }
 
-    /// User and group in whose name this file system asks.
+    /// User and group of the caller of queries.
+    #[doc(hidden)]
     pub fn identity(&self) -> (u32, u32) {
         let caller = self.asker();
         (caller.uid, caller.gid)
     }
 
-    /// True if a session that may be over by this client's own clock could turn out to live.
+    /// True if the session is not known to have ended, even if its lease expired locally.
+    #[doc(hidden)]
     pub fn session_may_live(&self, session: u64) -> bool {
         self.core().sessions.may_live(session)
     }
 
-    /// Returns when a session certainly lives that may be over by this client's own clock. Cancel-safe.
+    /// Confirms that a session is alive, and asks the namenode if its lease expired locally.
+    /// Cancel-safe.
     ///
     /// # Errors
     /// `SessionExpired`; or that the cluster cannot be reached.
+    #[doc(hidden)]
     pub async fn confirm_session(&self, session: u64) -> Result<()> {
         let confirmed = self.core().sessions.confirm(&Subject::Cluster, session);
-        confirmed.await.map(drop).map_err(over)
+        confirmed.await.map(drop).map_err(as_session_error)
     }
 
-    /// One thing that is done at once, as [`FileSystem::write_behind`] does it, in whichever session there is: returns which one that was,
-    /// and the answer. Not cancel-safe.
+    /// Applies one step immediately, in any session. Returns that session and the outcome. Not
+    /// cancel-safe.
+    #[doc(hidden)]
     pub async fn write_through(&self, step: Step) -> Result<(u64, OutcomeKind)> {
         let steps = vec![step];
         let operation = OperationKind::WriteBehind(WriteBehind { steps });
         self.mutate_in(None, operation).await
     }
 
-    /// Tells what was done in delegated directories: all of it happens, or nothing. An answer that does not come is asked for until it
-    /// comes, or the namenodes say that the session is over. Not cancel-safe.
+    /// Flushes steps made in delegated directories, atomically. Resends until there is a reply, or
+    /// until the namenodes report that the session has ended. Not cancel-safe.
     ///
     /// # Errors
-    /// `OutcomeUnknown` if the session is over, and with it all its delegations: it happened before that, or never will. After any other
-    /// failure it has not happened. `TooLarge` if several steps touch too many extents together: they are to be sent in parts.
+    /// `OutcomeUnknown` if the session is over, and with it all its delegations: it happened before
+    /// that, or never will. After any other failure it has not happened. `TooLarge` if several
+    /// steps touch too many extents together: they are to be sent in parts.
+    #[doc(hidden)]
     pub async fn write_behind(&self, session: u64, steps: Vec<Step>) -> Result<()> {
         let subject = Subject::Cluster;
         let sessions = &self.core().sessions;
         let operation = OperationKind::WriteBehind(WriteBehind { steps });
         let fence = Fence::Only(session);
-        let told = sessions
+        let result = sessions
             .mutate_or_keep(&subject, operation, self.caller(), fence)
             .await;
-        let MutateError { error, unanswered } = match told {
+        let MutateError { error, unanswered } = match result {
             Ok(_) => return Ok(()),
             Err(failed) => failed,
         };
         let Some(unanswered) = unanswered else {
-            return Err(over(error));
+            return Err(as_session_error(error));
         };
         loop {
             match sessions.ask_again(&subject, &unanswered).await {
-                Answer::Known(told) => return told.map(drop),
+                Answer::Known(result) => return result.map(drop),
                 Answer::SessionOver => return Err(error),
                 Answer::None(error) => tracing::debug!(%error, "asked again"),
             }
@@ -100,7 +102,9 @@ impl FileSystem {
         }
     }
 
-    /// Takes the delegation of directories, or gives it back. Waits for whoever has it. Not cancel-safe.
+    /// Acquires or returns delegations of directories. Waits for the current holder. Not
+    /// cancel-safe.
+    #[doc(hidden)]
     pub async fn delegate(
         &self,
         session: u64,
@@ -115,7 +119,9 @@ impl FileSystem {
         self.mutate_in(Some(session), operation).await.map(drop)
     }
 
-    /// Inode numbers for what is made in delegated directories, instead of those that the session has left. Not cancel-safe.
+    /// Reserves inode numbers for files created under delegation, in place of the session's unused
+    /// ones. Not cancel-safe.
+    #[doc(hidden)]
     pub async fn reserve_inodes(&self, session: u64, count: u32) -> Result<Range<u64>> {
         let operation = OperationKind::ReserveInodes(ReserveInodes { count });
         match self.mutate_in(Some(session), operation).await? {
@@ -124,7 +130,8 @@ impl FileSystem {
         }
     }
 
-    /// Tells when inodes were read: times of access alone change. At most 1,024. Not cancel-safe.
+    /// Updates the access times of at most 1,024 inodes. Not cancel-safe.
+    #[doc(hidden)]
     pub async fn note_reads(&self, reads: Vec<ReadNote>) -> Result<()> {
         let operation = OperationKind::NoteReads(NoteReads { reads });
         self.mutate_in(None, operation).await.map(drop)
@@ -141,17 +148,18 @@ impl FileSystem {
         let mutated = sessions
             .mutate_within(&subject, operation, self.caller(), fence)
             .await;
-        mutated.map_err(over)
+        mutated.map_err(as_session_error)
     }
 
-    /// How long an operation goes on before it fails when nobody answers.
+    /// How long an operation retries while no namenode answers.
+    #[doc(hidden)]
     pub fn patience(&self) -> Duration {
         self.core().namenode.timeouts().patience
     }
 }
 
-/// Locks, for which the fence was made, are not what is at stake.
-fn over(error: Error) -> Error {
+/// The fence reports `LockLost`, but here it protects delegations.
+fn as_session_error(error: Error) -> Error {
     match error.code() {
         ErrorCode::LockLost => session_over(),
         _ => error,

@@ -2,81 +2,27 @@
 //! is dropped, the change may happen or not.
 
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
+use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::{
-    ClaimInode, CloneRange, Concat, Create, IfExists, InodeOutcome, Link, Mkdir, Operation,
-    OperationKind, OutcomeKind, Precondition, PunchHole, ReleaseInode, RemoveTree, RemoveXattr,
-    Rename, RenameMode, Rmdir, SetAttributes, SetXattr, Symlink, Transaction, Truncate, Unlink,
-    XattrMode,
+    ClaimInode, CloneRange, Concat, Create, IfExists, Link, Operation, OperationKind, OutcomeKind,
+    Precondition, RemoveTree, RemoveXattr, Rename, RenameMode, Rmdir, SetXattr, Symlink,
+    Transaction, Unlink, XattrMode,
 };
 
+use super::FileSystem;
+use crate::attribute_change::AttributeChange;
 use crate::error::{Error, Result, Subject};
-use crate::fs::FileSystem;
 use crate::path::Place;
-
-/// What an attribute change leaves as it is: everything that is `None` or false.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AttributeChange {
-    /// Follow a symbolic link at the end of the path.
-    pub follow: bool,
-    /// Permission bits, 0 to 0o7777.
-    pub mode: Option<u32>,
-    /// Owner.
-    pub uid: Option<u32>,
-    /// Group.
-    pub gid: Option<u32>,
-    /// Time of the last read, in nanoseconds since 1970.
-    pub atime_ns: Option<u64>,
-    /// Time of the last change, in nanoseconds since 1970.
-    pub mtime_ns: Option<u64>,
-    /// Set `atime` to the cluster's time.
-    pub atime_now: bool,
-    /// Set `mtime` to the cluster's time.
-    pub mtime_now: bool,
-    /// Replicas of a file, or of new files in a directory.
-    pub replication: Option<u32>,
-}
-
-impl AttributeChange {
-    /// The same as a message, for the inode at a location.
-    pub fn of(&self, location: Location) -> SetAttributes {
-        SetAttributes {
-            location,
-            follow: self.follow,
-            mode: self.mode,
-            uid: self.uid,
-            gid: self.gid,
-            atime_ns: self.atime_ns,
-            mtime_ns: self.mtime_ns,
-            atime_now: self.atime_now,
-            mtime_now: self.mtime_now,
-            replication: self.replication,
-        }
-    }
-}
 
 impl FileSystem {
     /// Makes a directory. `mode` has the umask already applied.
     pub async fn mkdir(&self, place: impl Into<Place>, mode: u32) -> Result<Attributes> {
-        self.make_directory(place.into(), mode, false).await
+        self.context.make_directory(place.into(), mode, false).await
     }
 
     /// Makes a directory and what is missing above it; one that exists is fine.
     pub async fn mkdir_all(&self, place: impl Into<Place>, mode: u32) -> Result<Attributes> {
-        self.make_directory(place.into(), mode, true).await
-    }
-
-    async fn make_directory(&self, place: Place, mode: u32, parents: bool) -> Result<Attributes> {
-        let (location, subject) = place.resolve()?;
-        let mkdir = Mkdir {
-            location,
-            mode,
-            parents,
-        };
-        Ok(self
-            .change(&subject, OperationKind::Mkdir(mkdir))
-            .await?
-            .attributes)
+        self.context.make_directory(place.into(), mode, true).await
     }
 
     /// Makes an empty file, or opens one, as `if_exists` says; true if it was made.
@@ -94,7 +40,10 @@ impl FileSystem {
             if_exists: if_exists as i32,
             ..Create::default()
         };
-        let outcome = self.change(&subject, OperationKind::Create(create)).await?;
+        let outcome = self
+            .context
+            .change(&subject, OperationKind::Create(create))
+            .await?;
         Ok((outcome.attributes, outcome.created))
     }
 
@@ -114,6 +63,7 @@ impl FileSystem {
             ..Create::default()
         };
         Ok(self
+            .context
             .change(&subject, OperationKind::Create(create))
             .await?
             .attributes)
@@ -136,6 +86,7 @@ impl FileSystem {
             ..Create::default()
         };
         Ok(self
+            .context
             .change(&subject, OperationKind::Create(create))
             .await?
             .attributes)
@@ -155,6 +106,7 @@ impl FileSystem {
         }
         let symlink = Symlink { location, target };
         Ok(self
+            .context
             .change(&subject, OperationKind::Symlink(symlink))
             .await?
             .attributes)
@@ -184,6 +136,7 @@ impl FileSystem {
             if_exists: if_exists as i32,
         };
         Ok(self
+            .context
             .change(&subject, OperationKind::Link(link))
             .await?
             .attributes)
@@ -215,6 +168,7 @@ impl FileSystem {
             mode: mode as i32,
         };
         Ok(self
+            .context
             .change(&subject, OperationKind::Rename(rename))
             .await?
             .attributes)
@@ -224,21 +178,21 @@ impl FileSystem {
     pub async fn unlink(&self, place: impl Into<Place>) -> Result<Attributes> {
         let (location, subject) = place.into().resolve()?;
         let unlink = OperationKind::Unlink(Unlink { location });
-        Ok(self.change(&subject, unlink).await?.attributes)
+        Ok(self.context.change(&subject, unlink).await?.attributes)
     }
 
     /// Removes an empty directory.
     pub async fn rmdir(&self, place: impl Into<Place>) -> Result<Attributes> {
         let (location, subject) = place.into().resolve()?;
         let rmdir = OperationKind::Rmdir(Rmdir { location });
-        Ok(self.change(&subject, rmdir).await?.attributes)
+        Ok(self.context.change(&subject, rmdir).await?.attributes)
     }
 
     /// Removes a name and all below it, in one step.
     pub async fn remove_tree(&self, place: impl Into<Place>) -> Result<Attributes> {
         let (location, subject) = place.into().resolve()?;
         let remove = OperationKind::RemoveTree(RemoveTree { location });
-        Ok(self.change(&subject, remove).await?.attributes)
+        Ok(self.context.change(&subject, remove).await?.attributes)
     }
 
     /// Changes mode, owner, times or replication.
@@ -247,23 +201,12 @@ impl FileSystem {
         place: impl Into<Place>,
         change: AttributeChange,
     ) -> Result<Attributes> {
-        let (location, subject) = place.into().resolve()?;
-        let set = change.of(location);
-        Ok(self
-            .change(&subject, OperationKind::SetAttributes(set))
-            .await?
-            .attributes)
+        self.context.set_attributes(place, change).await
     }
 
     /// Cuts or extends a file.
     pub async fn truncate(&self, place: impl Into<Place>, size: u64) -> Result<Attributes> {
-        let (location, subject) = place.into().resolve()?;
-        let truncate = OperationKind::Truncate(Truncate {
-            location,
-            size,
-            written_ms: 0,
-        });
-        Ok(self.change_until_done(&subject, truncate).await?.attributes)
+        self.context.truncate(place, size).await
     }
 
     /// Makes a range of a file read as zeros; with `extend` the file may grow to its end.
@@ -274,14 +217,7 @@ impl FileSystem {
         length: u64,
         extend: bool,
     ) -> Result<Attributes> {
-        let (location, subject) = place.into().resolve()?;
-        let punch = OperationKind::PunchHole(PunchHole {
-            location,
-            offset,
-            length,
-            extend,
-        });
-        Ok(self.change_until_done(&subject, punch).await?.attributes)
+        self.context.punch_hole(place, offset, length, extend).await
     }
 
     /// Sets an extended attribute.
@@ -301,7 +237,8 @@ impl FileSystem {
             value: value.into(),
             mode: mode as i32,
         };
-        self.change(&subject, OperationKind::SetXattr(set))
+        self.context
+            .change(&subject, OperationKind::SetXattr(set))
             .await
             .map(|_| ())
     }
@@ -319,7 +256,8 @@ impl FileSystem {
             follow,
             name: name.into(),
         };
-        self.change(&subject, OperationKind::RemoveXattr(remove))
+        self.context
+            .change(&subject, OperationKind::RemoveXattr(remove))
             .await
             .map(|_| ())
     }
@@ -347,7 +285,7 @@ impl FileSystem {
             target,
             sources: locations,
         });
-        Ok(self.change(&subject, concat).await?.attributes)
+        Ok(self.context.change(&subject, concat).await?.attributes)
     }
 
     /// Shares a range of one file with another; no data moves. Returns how many bytes were shared: fewer than `length` at
@@ -384,6 +322,7 @@ impl FileSystem {
                 target_offset: target_offset.saturating_add(shared),
             };
             let outcome = self
+                .context
                 .change(&subject, OperationKind::CloneRange(clone))
                 .await?;
             shared = shared.saturating_add(outcome.length_done).min(length);
@@ -405,12 +344,7 @@ impl FileSystem {
 
     /// Gives a claim up: the last one lets an unlinked inode go.
     pub async fn release(&self, inode: InodeId) -> Result<()> {
-        let release = OperationKind::ReleaseInode(ReleaseInode { inode: inode.0 });
-        self.core()
-            .sessions
-            .mutate(&Subject::Inode(inode), release)
-            .await
-            .map(|_| ())
+        self.context.release(inode).await
     }
 
     /// Several operations in one step: all of them happen, or none. Locations inside are sent as they are; see
@@ -462,35 +396,6 @@ impl FileSystem {
                     .ok_or_else(|| Error::unexpected(&subject))
             }
             _ => Err(Error::unexpected(&subject)),
-        }
-    }
-
-    pub(crate) async fn change(
-        &self,
-        subject: &Subject,
-        operation: OperationKind,
-    ) -> Result<InodeOutcome> {
-        let sessions = &self.core().sessions;
-        match sessions
-            .mutate_as(subject, operation, self.caller())
-            .await?
-        {
-            OutcomeKind::Inode(outcome) => Ok(outcome),
-            _ => Err(Error::unexpected(subject)),
-        }
-    }
-
-    /// For operations that may need several entries of the log: the same call goes on.
-    async fn change_until_done(
-        &self,
-        subject: &Subject,
-        operation: OperationKind,
-    ) -> Result<InodeOutcome> {
-        loop {
-            let outcome = self.change(subject, operation.clone()).await?;
-            if outcome.done {
-                return Ok(outcome);
-            }
         }
     }
 }

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::query::{
     Access, Extents, FilesystemSpace, Freshness, GetXattr, List, ListXattrs, Listing, ListingEntry,
-    LocatedExtents, QueryKind, QueryResult, Stat, Statfs,
+    LocatedExtents, QueryKind, QueryResult, Statfs,
 };
 
+use super::FileSystem;
 use crate::error::{Error, Result, Subject};
-use crate::fs::FileSystem;
 use crate::path::Place;
 
 /// Entries per page of [`Directory`].
@@ -18,46 +18,27 @@ const PAGE_ENTRIES: u32 = 1000;
 impl FileSystem {
     /// Attributes; a symbolic link at the end is followed.
     pub async fn stat(&self, place: impl Into<Place>) -> Result<Attributes> {
-        self.attributes(place.into(), true, Freshness::Linearizable)
-            .await
+        self.context.stat(place).await
     }
 
     /// Attributes; a symbolic link at the end is what they are about.
     pub async fn stat_link(&self, place: impl Into<Place>) -> Result<Attributes> {
-        self.attributes(place.into(), false, Freshness::Linearizable)
-            .await
+        self.context.stat_link(place).await
     }
 
     /// As [`FileSystem::stat`], from what one namenode has applied: it asks no other, so it needs no quorum. The answer may be of any age, and
     /// older than this client's own changes. A directory that is delegated to another client is recalled first, which does need a quorum.
     pub async fn stat_stale(&self, place: impl Into<Place>) -> Result<Attributes> {
-        self.attributes(place.into(), true, Freshness::Stale).await
-    }
-
-    async fn attributes(
-        &self,
-        place: Place,
-        follow: bool,
-        freshness: Freshness,
-    ) -> Result<Attributes> {
-        let (location, subject) = place.resolve()?;
-        match self
-            .query_with(
-                &subject,
-                QueryKind::Stat(Stat { location, follow }),
-                freshness,
-            )
-            .await?
-        {
-            QueryResult::Attributes(attributes) => Ok(attributes),
-            _ => Err(Error::unexpected(&subject)),
-        }
+        self.context
+            .attributes(place.into(), true, Freshness::Stale)
+            .await
     }
 
     /// Checks that the caller may read (4), write (2) and search or execute (1).
     pub async fn access(&self, place: impl Into<Place>, mask: u32) -> Result<()> {
         let (location, subject) = place.into().resolve()?;
-        self.query(&subject, QueryKind::Access(Access { location, mask }))
+        self.context
+            .query(&subject, QueryKind::Access(Access { location, mask }))
             .await
             .map(|_| ())
     }
@@ -107,7 +88,7 @@ impl FileSystem {
             limit,
             attributes,
         };
-        match self.query(&subject, QueryKind::List(list)).await? {
+        match self.context.query(&subject, QueryKind::List(list)).await? {
             QueryResult::Listing(listing) => Ok(listing),
             _ => Err(Error::unexpected(&subject)),
         }
@@ -126,7 +107,11 @@ impl FileSystem {
             follow,
             name: name.into(),
         };
-        match self.query(&subject, QueryKind::GetXattr(get)).await? {
+        match self
+            .context
+            .query(&subject, QueryKind::GetXattr(get))
+            .await?
+        {
             QueryResult::Value(value) => Ok(value.value),
             _ => Err(Error::unexpected(&subject)),
         }
@@ -136,7 +121,11 @@ impl FileSystem {
     pub async fn list_xattrs(&self, place: impl Into<Place>, follow: bool) -> Result<Vec<Vec<u8>>> {
         let (location, subject) = place.into().resolve()?;
         let list = ListXattrs { location, follow };
-        match self.query(&subject, QueryKind::ListXattrs(list)).await? {
+        match self
+            .context
+            .query(&subject, QueryKind::ListXattrs(list))
+            .await?
+        {
             QueryResult::Names(names) => Ok(names.names),
             _ => Err(Error::unexpected(&subject)),
         }
@@ -145,6 +134,7 @@ impl FileSystem {
     /// Space and counts of the whole file system.
     pub async fn statfs(&self) -> Result<FilesystemSpace> {
         match self
+            .context
             .query(&Subject::Cluster, QueryKind::Statfs(Statfs {}))
             .await?
         {
@@ -168,35 +158,7 @@ impl FileSystem {
             limit: 0,
             without_locations: false,
         };
-        self.located_extents(&subject, extents).await
-    }
-
-    pub(crate) async fn located_extents(
-        &self,
-        subject: &Subject,
-        extents: Extents,
-    ) -> Result<LocatedExtents> {
-        match self.query(subject, QueryKind::Extents(extents)).await? {
-            QueryResult::LocatedExtents(located) => Ok(located),
-            _ => Err(Error::unexpected(subject)),
-        }
-    }
-
-    pub(crate) async fn query(&self, subject: &Subject, kind: QueryKind) -> Result<QueryResult> {
-        self.query_with(subject, kind, Freshness::Linearizable)
-            .await
-    }
-
-    async fn query_with(
-        &self,
-        subject: &Subject,
-        kind: QueryKind,
-        freshness: Freshness,
-    ) -> Result<QueryResult> {
-        self.core()
-            .namenode
-            .query(subject, kind, self.asker(), freshness)
-            .await
+        self.context.located_extents(&subject, extents).await
     }
 }
 
@@ -234,6 +196,7 @@ impl Directory {
             };
             let QueryResult::Listing(page) = self
                 .fs
+                .context
                 .query_with(&self.subject, QueryKind::List(list), self.freshness)
                 .await?
             else {

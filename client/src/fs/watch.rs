@@ -9,8 +9,8 @@ use cairn_protocol::Method;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::feed::{ChangeSet, ChangesReply, ChangesRequest};
 
+use super::FileSystem;
 use crate::error::{Result, Subject};
-use crate::fs::FileSystem;
 
 /// How long one question waits for a change: so often a quiet watch hears that there were none.
 const WAIT: Duration = Duration::from_secs(1);
@@ -113,17 +113,20 @@ impl FileSystem {
 
     /// The last entry of the log that any answer so far is known to reflect: whatever is asked for from now on is done in a later one,
     /// and what it changes has a later version.
+    #[doc(hidden)]
     pub fn applied_index(&self) -> u64 {
         self.core().namenode.feed.applied_index()
     }
 
     /// A number that grows with each change that this client asks for; `None` while one is on its way. Who caches, and hears only of
     /// others' changes, knows by the same number that none of his own has come between.
+    #[doc(hidden)]
     pub fn changes_made(&self) -> Option<u64> {
         self.core().sessions.mutations_sent()
     }
 
     /// Whether a change is this file system's own.
+    #[doc(hidden)]
     pub fn is_own_change(&self, set: &ChangeSet) -> bool {
         self.core().namenode.feed.is_own(set.session)
     }

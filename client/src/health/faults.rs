@@ -3,7 +3,8 @@
 use cairn_protocol::messages::admin::{NamenodeStatus, StatusReply};
 use cairn_protocol::messages::common::CertificateExpiry;
 
-use super::{Safety, counted};
+use super::Safety;
+use super::wording::counted;
 
 /// A sentence names this many nodes or volumes, and counts the rest.
 const NAMED_MAX: usize = 3;

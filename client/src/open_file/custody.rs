@@ -1,33 +1,36 @@
-//! Files that exist in this client only so far, or whose names nobody else can see: somebody tells the namenodes of their commits
-//! together with all else that this client has done, in order.
+//! Routes an open file's commits. Under write-behind the file may not exist at the namenode yet, so
+//! a custodian sends its commits in order with the client's other pending operations.
 
 use std::sync::Arc;
 
 use cairn_protocol::messages::common::Attributes;
-use cairn_protocol::messages::operation::Commit;
+use cairn_protocol::messages::operation::{Commit, InodeOutcome};
 use cairn_protocol::{ErrorCode, Failure};
 use futures::future::BoxFuture;
 
-use super::{Inner, OpenFile};
+use super::OpenFile;
+use super::inode::OpenInode;
 use crate::error::{Error, Result, Subject};
-use crate::rpc::namenode::lock;
+use crate::mutex::lock;
+use crate::session::MutateError;
+use crate::write::commit::{CommitError, Doubt, InDoubt};
 
-/// What became of a commit that somebody else saw to.
+/// The outcome of a commit that a custodian sent.
 #[derive(Debug)]
 pub enum InCustody {
     /// It happened; the file as it is now.
     Committed(Attributes),
     /// It has not happened, and will not.
     Failed(Error),
-    /// It was sent in a session that is over, and nobody knows whether it happened before. If it did, the file's version is later than
-    /// this one.
+    /// It was sent in a session that has ended, and may have been applied. If it was, the file's
+    /// version is later than `version_before`.
     Unknown {
-        /// An entry of the log from before it was sent ([`crate::FileSystem::applied_index`]); 0 if not even that is known.
+        /// A log index from before it was sent; 0 if unknown.
         version_before: u64,
     },
 }
 
-pub(super) fn unknown(subject: &Subject) -> Error {
+fn unknown(subject: &Subject) -> Error {
     let message = "the session ended before it was known whether the bytes are committed";
     Error::OutcomeUnknown {
         subject: subject.clone(),
@@ -35,26 +38,71 @@ pub(super) fn unknown(subject: &Subject) -> Error {
     }
 }
 
-/// Who sees to it that commits of a file happen after the file was made.
+/// Orders a file's commits after its creation.
 pub trait Custodian: Send + Sync + std::fmt::Debug {
-    /// Makes a commit happen, and answers what became of it. `None` once it is not the custodian's business any more: the file exists by
-    /// then, and it is to be committed as usual.
+    /// Sends a commit and returns its outcome. `None` once custody has ended: the file exists by
+    /// then, and the caller commits as usual.
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Option<InCustody>>;
 
-    /// From now on it is not: returns when the file exists and all that was taken has happened.
+    /// Ends custody. Returns once the file exists and all accepted commits are applied.
     fn release(&self) -> BoxFuture<'_, Result<()>>;
 }
 
 impl OpenFile {
-    /// Commits of the inode, through whichever open file, are this one's to make happen, until it says that they are not.
+    /// Routes all commits of the inode through `custodian`, until it ends custody.
+    #[doc(hidden)]
     pub fn entrust(&self, custodian: Arc<dyn Custodian>) {
         *lock(&self.inner().custodian) = Some(custodian);
     }
 }
 
-impl Inner {
-    /// Answers a commit if that is somebody's business.
-    pub(super) async fn commit_in_custody(&self, commit: &Commit) -> Option<InCustody> {
+impl OpenInode {
+    /// Sends a commit of the units up to `last`: through the custodian if there is one and it
+    /// accepts, or else to the namenode.
+    pub(super) async fn send_commit(
+        &self,
+        commit: Commit,
+        last: u64,
+    ) -> std::result::Result<InodeOutcome, CommitError> {
+        match self.commit_in_custody(&commit).await {
+            Some(InCustody::Committed(attributes)) => {
+                lock(&self.state).committed_in_custody();
+                // No `synced_since`: a sync must ask the namenode.
+                Ok(InodeOutcome {
+                    attributes,
+                    done: true,
+                    ..InodeOutcome::default()
+                })
+            }
+            Some(InCustody::Failed(error)) => Err(error.into()),
+            Some(InCustody::Unknown { version_before }) => Err(CommitError {
+                error: unknown(&self.subject),
+                doubt: Some(Doubt {
+                    sent: InDoubt::Step(commit.extents),
+                    version_before,
+                    last,
+                }),
+            }),
+            None => {
+                let version_before = lock(&self.state).version();
+                let sessions = &self.context.core().sessions;
+                let committed = sessions
+                    .commit(&self.subject, commit, self.context.caller())
+                    .await;
+                committed.map_err(|MutateError { error, unanswered }| CommitError {
+                    error,
+                    doubt: unanswered.map(|unanswered| Doubt {
+                        sent: InDoubt::Mutation(unanswered),
+                        version_before,
+                        last,
+                    }),
+                })
+            }
+        }
+    }
+
+    /// `None` if there is no custodian, or if it has ended custody.
+    async fn commit_in_custody(&self, commit: &Commit) -> Option<InCustody> {
         let custodian = lock(&self.custodian).clone()?;
         let committed = custodian.commit(commit.clone()).await;
         if committed.is_none() {
@@ -63,7 +111,7 @@ impl Inner {
         committed
     }
 
-    /// Before what a custodian does not do: streams.
+    /// Ends custody before a dedicated chunk is used: its stream commits directly.
     pub(super) async fn end_custody(&self) -> Result<()> {
         let Some(custodian) = lock(&self.custodian).clone() else {
             return Ok(());

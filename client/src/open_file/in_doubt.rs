@@ -1,13 +1,14 @@
-//! Finds out whether a commit happened whose answer never came. Until that is known its bytes must not be committed again: if
-//! they were committed, others may have read them and written over them since, and would find their own bytes gone.
+//! Resolves a commit whose reply was lost. Until then its bytes must not be committed again: if it
+//! was applied, other clients may have overwritten them since, and would lose their writes.
 //!
-//! While the session lives the same mutation is sent again under its number, and the answer is certain. Once the session is over
-//! the commit happens no more if it has not, and the file shows which: a place in a chunk is written once, so an extent of
-//! ours in the file proves that the commit happened; and if the version is not later than the one from before, it has not. Else somebody
-//! has changed the file since, and perhaps written over all of it: then nobody can tell.
+//! While the session is alive, resending the mutation under its sequence number gives a definite
+//! answer. After the session ends the commit can no longer be applied, and the file is the
+//! evidence. A range of a chunk is written once, so finding one of its extents proves that it was
+//! applied. A version no later than the one before proves that it was not. Otherwise another client
+//! may have overwritten all of it, and the outcome stays unknown.
 //!
-//! The file as it is now also tells who wrote to it last. If that was somebody else, bytes that still wait here must stay older than theirs,
-//! so that the namenodes refuse them.
+//! The file also shows its last writer. If that is another session, the remaining dirty bytes must
+//! stay older than that change, so that the namenodes refuse them.
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Extent, Location};
@@ -15,10 +16,10 @@ use cairn_protocol::messages::operation::{CommitExtent, OutcomeKind};
 use cairn_protocol::messages::query::Extents;
 use cairn_protocol::{ErrorCode, Failure};
 
+use crate::context::Context;
 use crate::error::{Error, Result, Subject};
-use crate::fs::FileSystem;
 use crate::session::Answer;
-use crate::write::dedicated_chunk::{Doubt, InDoubt};
+use crate::write::commit::{Doubt, InDoubt};
 
 /// Most extents of a commit that are looked for. Any one proves it.
 const LOOKS_MAX: usize = 32;
@@ -31,31 +32,36 @@ pub(super) enum Settled {
     Overtaken(Attributes),
     /// It has not happened, and will not.
     NotCommitted,
-    /// Nobody will ever know.
+    /// The outcome can never be determined.
     Unknown(Error),
 }
 
-/// Fails if nobody answers, or if the file takes such bytes no more.
-pub(super) async fn settle(fs: &FileSystem, inode: InodeId, doubt: &Doubt) -> Result<Settled> {
+/// Fails if no namenode answers, or if the file can no longer be queried.
+pub(super) async fn settle(context: &Context, inode: InodeId, doubt: &Doubt) -> Result<Settled> {
     let subject = Subject::Inode(inode);
     let InDoubt::Mutation(unanswered) = &doubt.sent else {
-        return look(fs, &subject, inode, doubt).await;
+        return look(context, &subject, inode, doubt).await;
     };
-    match fs.core().sessions.ask_again(&subject, unanswered).await {
+    match context
+        .core()
+        .sessions
+        .ask_again(&subject, unanswered)
+        .await
+    {
         Answer::Known(Ok(OutcomeKind::Inode(outcome))) => {
             Ok(Settled::Committed(outcome.attributes))
         }
         Answer::Known(Ok(_)) => Err(Error::unexpected(&subject)),
-        // The next attempt will hear of it, too.
+        // The next attempt gets the same error.
         Answer::Known(Err(_)) => Ok(Settled::NotCommitted),
         Answer::None(error) => Err(error),
-        Answer::SessionOver => look(fs, &subject, inode, doubt).await,
+        Answer::SessionOver => look(context, &subject, inode, doubt).await,
     }
 }
 
 /// Looks for what the commit would have left in the file.
 async fn look(
-    fs: &FileSystem,
+    context: &Context,
     subject: &Subject,
     inode: InodeId,
     doubt: &Doubt,
@@ -68,12 +74,13 @@ async fn look(
             limit: 0,
             without_locations: true,
         };
-        fs.located_extents(subject, query)
+        context.located_extents(subject, query)
     };
-    let sessions = &fs.core().sessions;
+    let sessions = &context.core().sessions;
     if doubt.sent.extents().is_empty() {
-        // A size alone replaces nobody's bytes, and is committed once more either way. But a change of ours must count as ours: else bytes
-        // that wait would be refused as older than somebody else's.
+        // A size alone overwrites no bytes, and is committed again either way. But this client's
+        // change must count as its own, or its dirty bytes would be refused as older than another
+        // client's.
         return match extents(0, 0).await {
             Ok(found) if sessions.is_own(found.changed_by) => {
                 Ok(Settled::Committed(found.attributes))

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::Inner;
+use super::inode::OpenInode;
 use super::state::State;
 use crate::error::Result;
+use crate::mutex::lock;
 use crate::read::reader::Pinned;
 use crate::read::replica::READ_BYTES;
-use crate::rpc::namenode::lock;
 
 /// How often a read decides anew without a pause.
 const PLANS_AT_ONCE: u32 = 3;
@@ -34,7 +34,7 @@ struct Plan {
     below_to: u64,
 }
 
-impl Inner {
+impl OpenInode {
     /// Up to `length` bytes from `offset`, fewer only at the end of the file.
     pub(super) async fn read(self: &Arc<Self>, offset: u64, length: usize) -> Result<Bytes> {
         self.refresh_if_stale(offset).await?;

@@ -13,12 +13,12 @@ use futures::future::{BoxFuture, Shared};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
 
-use super::Inner;
+use super::inode::OpenInode;
 use crate::cancel::unless_given_up;
 use crate::error::Result;
+use crate::mutex::lock;
 use crate::read::reader::Reader;
 use crate::read::replica::READ_BYTES;
-use crate::rpc::namenode::lock;
 
 /// How far a read may lie from where the ones before ended and still belong to them.
 const NEAR_BYTES: u64 = 2 << 20;
@@ -83,8 +83,8 @@ impl Runs {
     }
 
     /// Asks for the blocks that `run`, which is taken out, has earned with the read at `offset`, as far as its share goes.
-    fn fill(&mut self, run: &mut Run, file: &Arc<Inner>, offset: u64, size: u64) {
-        let core = file.fs.core();
+    fn fill(&mut self, run: &mut Run, file: &Arc<OpenInode>, offset: u64, size: u64) {
+        let core = file.context.core();
         let others = self.all.iter().filter(|other| !other.blocks.is_empty());
         let depth = core.config.read_ahead_bytes as u64 / READ_BYTES;
         let share = depth / (others.count() as u64 + 1);
@@ -98,7 +98,7 @@ impl Runs {
             if run.blocks.contains_key(&index) || self.block_with(start).is_some() {
                 continue;
             }
-            let permit = core.read_ahead.clone();
+            let permit = core.memory.read_ahead.clone();
             let Ok(permit) = permit.try_acquire_many_owned(READ_BYTES as u32) else {
                 return;
             };
@@ -204,7 +204,7 @@ impl Ahead {
     }
 
     /// Notes a read, and asks for what will follow it in a file of `size` committed bytes.
-    pub(super) fn note(&self, file: &Arc<Inner>, offset: u64, length: u64, size: u64) {
+    pub(super) fn note(&self, file: &Arc<OpenInode>, offset: u64, length: u64, size: u64) {
         let read = offset..offset.saturating_add(length);
         let mut runs = lock(&self.0);
         let mut run = runs.take(&read);
@@ -226,7 +226,7 @@ impl Ahead {
 
 /// Reads a block in a task of its own, which then waits a while and drops it.
 fn fetch(
-    file: &Arc<Inner>,
+    file: &Arc<OpenInode>,
     index: u64,
     number: u64,
     range: Range<u64>,
@@ -234,9 +234,9 @@ fn fetch(
 ) -> Coming {
     let (sender, receiver) = oneshot::channel();
     let reader = file.reader.clone();
-    let closing = file.fs.core().closing.clone();
+    let closing = file.context.core().closing.clone();
     let weak = Arc::downgrade(file);
-    file.fs.core().background.spawn(async move {
+    file.context.core().background.spawn(async move {
         // Who needs the bytes and does not find them asks for them, and hears what is wrong.
         let read = read_block(&reader, range).await.unwrap_or_default();
         let block = read.map(|(bytes, version)| {

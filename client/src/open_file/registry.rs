@@ -1,34 +1,60 @@
-//! Finds the state of an inode that is open in this file system. While there is one, nobody makes another: bytes that are
-//! still on their way from an earlier open file would arrive after those of a later one.
+//! Finds the shared state of an open inode. There is at most one: with two, bytes still in flight
+//! from an earlier open could overwrite those of a later one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Attributes;
 
-use super::Inner;
-use crate::rpc::namenode::lock;
+use super::OpenFile;
+use super::inode::OpenInode;
+use crate::mutex::lock;
+use crate::write::context::WriteContext;
 
-/// States of inodes with an open file, or with bytes that are still to be written. Locked for look-ups alone.
+/// States of inodes with an open file, or with bytes that are still to be written. Locked for
+/// look-ups alone.
 #[derive(Default)]
-pub(crate) struct OpenFiles(Mutex<BTreeMap<InodeId, Weak<Inner>>>);
+pub(crate) struct OpenFiles(Mutex<BTreeMap<InodeId, Weak<OpenInode>>>);
 
 impl OpenFiles {
-    pub(super) fn find(&self, inode: InodeId) -> Option<Arc<Inner>> {
+    /// Opens the regular file that has these attributes. Sends nothing.
+    pub(crate) fn open(
+        self: &Arc<Self>,
+        context: &WriteContext,
+        attributes: &Attributes,
+    ) -> OpenFile {
+        let make = || OpenInode::new(context, self.clone(), attributes);
+        let file = OpenFile::new(self.find_or(InodeId(attributes.inode), make));
+        file.observe(attributes);
+        file
+    }
+
+    /// Opens an inode again if it still has state here.
+    pub(crate) fn reopen(&self, inode: InodeId) -> Option<OpenFile> {
+        self.find(inode).map(OpenFile::new)
+    }
+
+    pub(crate) fn is_dirty(&self, inode: InodeId) -> bool {
+        self.find(inode)
+            .is_some_and(|inner| lock(&inner.state).is_dirty())
+    }
+
+    fn find(&self, inode: InodeId) -> Option<Arc<OpenInode>> {
         lock(&self.0).get(&inode).and_then(Weak::upgrade)
     }
 
-    pub(super) fn find_or(&self, inode: InodeId, make: impl FnOnce() -> Inner) -> Arc<Inner> {
+    fn find_or(&self, inode: InodeId, make: impl FnOnce() -> OpenInode) -> Arc<OpenInode> {
         let mut files = lock(&self.0);
         if let Some(known) = files.get(&inode).and_then(Weak::upgrade) {
             return known;
         }
-        let made = Arc::new(make());
-        files.insert(inode, Arc::downgrade(&made));
-        made
+        let created = Arc::new(make());
+        files.insert(inode, Arc::downgrade(&created));
+        created
     }
 
-    /// A state is gone; perhaps there is another one by now.
+    /// Removes the entry of a dropped state, unless a new state has replaced it.
     pub(super) fn forget(&self, inode: InodeId) {
         let mut files = lock(&self.0);
         if files

@@ -14,12 +14,10 @@ use tokio::time::Instant;
 use super::mtime::Mtime;
 use super::overlay::{Overlay, Taken};
 use crate::error::{Error, Result};
+use crate::write::commit::STREAM_BYTES_MIN;
 use crate::write::packet::PACKET_BYTES;
 use crate::write::synced_version::SyncedVersion;
 
-/// Gathered bytes that are written without being asked for: from here on a file gets a stream with a chunk of its own.
-/// Less is written together with other files' bytes.
-pub(super) const STREAM_BYTES_MIN: usize = 4 << 20;
 /// Most gathered bytes that wait for others to fill packets with.
 const GATHERED_BYTES_MAX: usize = 8 << 20;
 /// Most gathered ranges.
@@ -108,7 +106,7 @@ pub(super) struct State {
     /// Who waits until nothing is sent.
     pub(super) settles: Vec<Waiter>,
     /// Nothing is taken: an operation is on its way that must not meet a commit.
-    pub(super) held_back: bool,
+    pub(super) paused: bool,
     pub(super) room_waiters: usize,
     /// Open files of this inode.
     handles: usize,
@@ -122,7 +120,7 @@ pub(super) struct State {
     unreported: Option<Attributes>,
     loss: Option<Loss>,
     /// Number of the last loss that anybody was told of.
-    loss_told: u64,
+    loss_reported: u64,
     /// What went wrong last, for writers that wait for room.
     pub(super) last_error: Option<Error>,
 
@@ -169,7 +167,7 @@ impl State {
             sync_wanted: false,
             attempts: Vec::new(),
             settles: Vec::new(),
-            held_back: false,
+            paused: false,
             room_waiters: 0,
             handles: 0,
             unwanted: false,
@@ -177,7 +175,7 @@ impl State {
             running: false,
             unreported: None,
             loss: None,
-            loss_told: 0,
+            loss_reported: 0,
             last_error: None,
             dirty_since: None,
             gathered_since_ms: 0,
@@ -193,7 +191,7 @@ impl State {
     pub(super) fn opened(&mut self) -> u64 {
         self.handles += 1;
         self.closed_at = None;
-        self.loss_told
+        self.loss_reported
     }
 
     /// One open file fewer.
@@ -215,9 +213,9 @@ impl State {
     }
 
     /// The last loss, if it is not yet told to somebody who was told those up to `told`.
-    pub(super) fn tell_loss(&mut self, told: u64) -> Option<Loss> {
+    pub(super) fn report_loss(&mut self, told: u64) -> Option<Loss> {
         let loss = self.loss.clone().filter(|loss| loss.number > told)?;
-        self.loss_told = self.loss_told.max(loss.number);
+        self.loss_reported = self.loss_reported.max(loss.number);
         Some(loss)
     }
 

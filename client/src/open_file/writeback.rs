@@ -1,68 +1,59 @@
-//! Writes what an open file has gathered: a task that runs while there is something to write.
+//! Writes back the dirty bytes of an open file, in a task that runs while there are any.
 //!
-//! Little goes together with other files' bytes: one append and one commit, in one go. Much goes through a stream with a
-//! chunk of its own, packet by packet while more is gathered. Either way units are committed in the order in which they
-//! were taken, and the bytes stay in the overlay until then, so that any failure costs time and nothing else. While nobody
-//! knows whether a commit happened, no other one is sent: see `doubt`.
+//! A small amount goes to shared chunks, with one append per packet and one commit. A large amount
+//! streams to a dedicated chunk while the caller writes on. Units are committed in the order in
+//! which they were taken, and their bytes stay in the overlay until then, so that they can be
+//! retried. While a commit is in doubt no other is sent: see `in_doubt`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use cairn_protocol::checksum::combine;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{Commit, CommitExtent, CommitPlace, InodeOutcome};
 use cairn_protocol::{ErrorCode, Failure};
-use futures::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use super::Inner;
-use super::custody::{self, InCustody};
+use super::encode::{EncodedUnit, encode};
 use super::in_doubt::{self, Settled};
+use super::inode::OpenInode;
 use super::overlay::Taken;
-use super::state::{Flushed, STREAM_BYTES_MIN, Waiter};
+use super::state::{Flushed, Waiter};
 use crate::error::{Error, Result};
-use crate::rpc::namenode::lock;
-use crate::session::MutateError;
-use crate::write::dedicated_chunk::{
-    self, COMMIT_EXTENTS, Doubt, Follower, InDoubt, StreamHandle, Target, Unit, UnitPiece,
-    extents_of,
-};
-use crate::write::packet::Packet;
-use crate::write::placement::{Placement, lost_the_chunk};
-use crate::write::shared_chunk::Placed;
+use crate::mutex::lock;
+use crate::write::commit::{Batch, CommitError, Doubt, STREAM_BYTES_MIN};
+use crate::write::dedicated_chunk::{self, Follower, StreamHandle, Target};
+use crate::write::placement::Placement;
+use crate::write::unit::{COMMIT_EXTENTS, Unit, extents_of};
 
 /// A stream that got nothing for this long gives its chunk back.
 const STREAM_IDLE: Duration = Duration::from_secs(2);
-/// How often bytes go into another chunk because the namenode closed theirs.
-const ATTEMPTS_MAX: u32 = 8;
-
-/// See the module.
-pub(super) struct Engine {
-    file: Arc<Inner>,
+/// The write-back task of one inode.
+pub(super) struct Writeback {
+    file: Arc<OpenInode>,
     stream: Option<StreamHandle>,
     stream_until: Instant,
-    /// Its units are the ones that are sent, and nothing is taken before it is settled.
+    /// The commit in doubt, which covers the units in flight. Nothing is taken until it is
+    /// resolved.
     doubt: Option<Doubt>,
-    /// There was no place for as many replicas as the file asked for.
+    /// The last attempt found too few datanodes, or no space, for the file's replication.
     misplaced: bool,
-    /// The last commit of a size failed. A custodian may have told that size nevertheless.
+    /// The last commit of a size failed. A custodian may have reported that size nevertheless.
     size_failed: bool,
 }
 
-/// A bug that ends the task costs the bytes that it had, and whoever wrote them is told: nobody waits for it for ever.
-struct IfBroken(Arc<Inner>);
+/// If the task panics, discards the dirty bytes and fails all waiters, so that none waits for ever.
+struct PanicGuard(Arc<OpenInode>);
 
-impl Drop for IfBroken {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;
         }
         let failure = Failure::new(ErrorCode::Internal, "the client has failed to write it");
         let error = Error::refused(&self.0.subject, failure);
-        let core = self.0.fs.core();
+        let core = self.0.context.core();
         let (waiting, attempts) = {
             let mut state = lock(&self.0.state);
             if core.closing.is_cancelled() && !state.unwanted {
@@ -103,24 +94,17 @@ struct Work {
     settles: Vec<Waiter>,
 }
 
-/// A packet with what it is made of.
-struct Made {
-    unit: u64,
-    pieces: Vec<UnitPiece>,
-    packet: Packet,
-}
-
-impl Engine {
+impl Writeback {
     /// Starts the task if none runs. The caller holds no lock.
-    pub(super) fn wake(file: &Arc<Inner>) {
+    pub(super) fn wake(file: &Arc<OpenInode>) {
         let runs = std::mem::replace(&mut lock(&file.state).running, true);
         if runs {
             file.wake.notify_one();
             return;
         }
-        let core = file.fs.core();
+        let core = file.context.core();
         let token = core.dirty_files.token();
-        let engine = Self {
+        let writeback = Self {
             file: file.clone(),
             stream: None,
             stream_until: Instant::now(),
@@ -128,19 +112,19 @@ impl Engine {
             misplaced: false,
             size_failed: false,
         };
-        let broken = IfBroken(file.clone());
+        let panic_guard = PanicGuard(file.clone());
         core.background.spawn_for_all(async move {
-            engine.run().await;
-            drop((broken, token));
+            writeback.run().await;
+            drop((panic_guard, token));
         });
     }
 
     async fn run(mut self) {
         let file = self.file.clone();
-        let core = file.fs.core();
+        let core = file.context.core();
         loop {
-            // Made before the look, so that no shortage begins unseen between look and sleep.
-            let shortage = core.shortage.begun();
+            // Created first, so that backpressure between the decision and the sleep is not missed.
+            let backpressure = core.memory.backpressure.begun();
             match self.next() {
                 Next::Work(work) => self.work(work).await,
                 Next::End => return,
@@ -150,7 +134,7 @@ impl Engine {
                         biased;
                         () = core.closing.cancelled(), if !closing => {}
                         () = file.wake.notified() => {}
-                        () = shortage => {}
+                        () = backpressure => {}
                         () = sleep_until(until) => {}
                     }
                 }
@@ -158,9 +142,9 @@ impl Engine {
         }
     }
 
-    /// Decides, in one look at the state.
+    /// Decides the next step under one lock of the state.
     fn next(&mut self) -> Next {
-        let core = self.file.fs.core();
+        let core = self.file.context.core();
         let now = Instant::now();
         let mut state = lock(&self.file.state);
         let settles = std::mem::take(&mut state.settles);
@@ -173,8 +157,8 @@ impl Engine {
             });
         }
         let ending = state.is_closed() || core.closing.is_cancelled();
-        if state.held_back {
-            // Who holds it back wakes us.
+        if state.paused {
+            // The end of the pause wakes the task.
             return Next::Sleep(now + STREAM_IDLE);
         }
         if !state.is_dirty() && state.flushes.is_empty() {
@@ -186,7 +170,7 @@ impl Engine {
             return Next::Sleep(self.stream_until);
         }
         let starved = state.room_waiters > 0 && self.file.commits_for_room;
-        let urgent = ending || core.shortage.exists() || starved;
+        let urgent = ending || core.memory.backpressure.exists() || starved;
         let due = match state.due(now, urgent) {
             Ok(due) => due,
             Err(until) => return Next::Sleep(until),
@@ -216,8 +200,9 @@ impl Engine {
 
     async fn work(&mut self, mut work: Work) {
         let taken = std::mem::take(&mut work.taken);
-        // Else what is committed may have been sent before anybody asked, and others may have changed the file since.
-        let told_by_commit = work.sync && !taken.is_empty();
+        // Otherwise the committed bytes may predate the sync request, and other clients may have
+        // changed the file since.
+        let synced_by_commit = work.sync && !taken.is_empty();
         let result = if work.settle {
             self.settle_doubt().await
         } else {
@@ -227,7 +212,7 @@ impl Engine {
         let now = Instant::now();
         match result {
             Ok(()) if work.settle => {
-                // What they ask for is still to be written.
+                // Their bytes are still to be written.
                 let mut state = lock(&file.state);
                 state.flushes.append(&mut work.flushes);
                 state.attempts.append(&mut work.attempts);
@@ -236,10 +221,10 @@ impl Engine {
                 let mut state = lock(&file.state);
                 state.succeeded(now);
                 state.looked(self.stream.is_some());
-                // Without a flush that waits, the next one tells what there is to tell.
+                // If no flush waits, the next one reports the result.
                 if !work.flushes.is_empty() {
                     let mut report = state.report();
-                    report.is_synced |= told_by_commit && state.commit_is_synced;
+                    report.is_synced |= synced_by_commit && state.commit_is_synced;
                     drop(state);
                     answer(work.flushes, &Ok(report));
                 }
@@ -255,7 +240,7 @@ impl Engine {
             }
         }
         answer(work.settles, &Ok(Flushed::default()));
-        // They have waited for this, whatever came of it.
+        // Attempts end whatever the result.
         drop(work.attempts);
     }
 
@@ -269,7 +254,7 @@ impl Engine {
             error.code(),
             ErrorCode::NotEnoughDatanodes | ErrorCode::NoSpace
         );
-        let (file, core) = (&self.file, self.file.fs.core());
+        let (file, core) = (&self.file, self.file.context.core());
         let mut state = lock(&file.state);
         let closing = core.closing.is_cancelled();
         let abandoned =
@@ -290,19 +275,19 @@ impl Engine {
         drop(state);
         file.failed.notify_waiters();
         if error.code() == ErrorCode::NoSpace {
-            core.shortage.tell_full();
+            core.memory.backpressure.report_full();
         }
     }
 
-    /// Finds out whether the commit in doubt happened. Fails if that cannot be found out now.
+    /// Resolves the commit in doubt. Fails if that is not possible now.
     async fn settle_doubt(&mut self) -> Result<()> {
         let Some(doubt) = &self.doubt else {
             return Ok(());
         };
         let file = &self.file;
-        match in_doubt::settle(&file.fs, file.inode, doubt).await? {
+        match in_doubt::settle(&file.context, file.inode, doubt).await? {
             Settled::Committed(attributes) => {
-                // In this order: see `reads`.
+                // In this order: see `read`.
                 file.forget();
                 lock(&file.state).turned_out_committed(doubt.last, &attributes);
             }
@@ -320,7 +305,8 @@ impl Engine {
         Ok(())
     }
 
-    /// The size comes last, and only if the bytes do not bring it: if this process dies before it has stored them, the file is too short.
+    /// The size comes last, and only if the bytes do not bring it: if this process dies before it
+    /// has stored them, the file is too short.
     async fn write(&mut self, taken: Vec<Taken>, work: &Work) -> Result<()> {
         self.write_bytes(taken, work).await?;
         if work.size == 0 {
@@ -337,8 +323,9 @@ impl Engine {
 
     async fn write_bytes(&mut self, taken: Vec<Taken>, work: &Work) -> Result<()> {
         if std::mem::take(&mut self.misplaced) {
-            // Perhaps it asks for fewer by now. Where it is not known yet, all stays as it was.
-            if let Ok(now) = self.file.fs.stat_link(self.file.inode).await {
+            // The file's replication may have been lowered. If the query fails, the old value
+            // stays.
+            if let Ok(now) = self.file.context.stat_link(self.file.inode).await {
                 let replication = &self.file.replication;
                 replication.store(now.replication, Ordering::Relaxed);
             }
@@ -350,11 +337,11 @@ impl Engine {
         self.file.end_custody().await?;
         let last = taken.last().map(|taken| taken.unit);
         for taken in taken {
-            let Made {
+            let EncodedUnit {
                 unit,
                 pieces,
                 packet,
-            } = make(&taken);
+            } = encode(&taken);
             let stream = self.stream.get_or_insert_with(|| start(&self.file));
             // With the last packet everything before it in its chunk is on disk.
             let sync = work.sync && Some(unit) == last;
@@ -370,16 +357,16 @@ impl Engine {
 
     /// One append for each packet, all at the same time, and one commit for as many as it takes.
     async fn write_small(&mut self, taken: Vec<Taken>, sync: bool) -> Result<()> {
-        let mut made: Vec<Made> = taken.iter().map(make).collect();
+        let mut encoded: Vec<EncodedUnit> = taken.iter().map(encode).collect();
         drop(taken);
-        while !made.is_empty() {
+        while !encoded.is_empty() {
             let mut pieces = 0;
-            let fits = |made: &&Made| {
-                pieces += made.pieces.len();
+            let fits = |encoded: &&EncodedUnit| {
+                pieces += encoded.pieces.len();
                 pieces <= COMMIT_EXTENTS
             };
-            let count = made.iter().take_while(fits).count().max(1);
-            let group: Vec<Made> = made.drain(..count).collect();
+            let count = encoded.iter().take_while(fits).count().max(1);
+            let group: Vec<EncodedUnit> = encoded.drain(..count).collect();
             let outcome = self.write_group(&group, 0, sync).await?;
             if let Some(last) = group.last() {
                 self.file.committed(last.unit, &outcome);
@@ -388,107 +375,65 @@ impl Engine {
         Ok(())
     }
 
+    /// Appends a group to shared chunks and commits it. Records a commit in doubt.
     async fn write_group(
         &mut self,
-        group: &[Made],
+        group: &[EncodedUnit],
         size_at_least: u64,
         sync: bool,
     ) -> Result<InodeOutcome> {
         let file = &self.file;
         let last = group.last().map_or(0, |last| last.unit);
-        let mut attempts = 0;
-        loop {
-            let replication = file.replication.load(Ordering::Relaxed);
-            let append = |made: &Made| {
-                let packet = made.packet.clone();
-                let small = &file.fs.inner.small;
-                small.append(&file.subject, replication, packet, sync)
-            };
-            let placed: Vec<Placed> = try_join_all(group.iter().map(append)).await?;
-            let pieces = group.iter().zip(&placed).flat_map(|(made, placed)| {
-                let at = placed.extent;
-                extents_of(&made.pieces, at.chunk, at.epoch, at.offset_in_chunk).map(
-                    move |extent| CommitExtent {
-                        synced: at.synced,
-                        ..extent
-                    },
-                )
+        let batch = Batch {
+            subject: &file.subject,
+            packets: group.iter().map(|encoded| encoded.packet.clone()).collect(),
+            replication: file.replication.load(Ordering::Relaxed),
+            sync,
+            concurrent: true,
+        };
+        let commit = |appended: Vec<CommitExtent>| {
+            let extents = group.iter().zip(appended).flat_map(|(encoded, at)| {
+                let extents = extents_of(&encoded.pieces, at.chunk, at.epoch, at.offset_in_chunk);
+                extents.map(move |extent| CommitExtent {
+                    synced: at.synced,
+                    ..extent
+                })
             });
             let commit = Commit {
                 location: Location::inode(file.inode),
-                extents: pieces.collect::<Vec<CommitExtent>>(),
+                extents: extents.collect(),
                 place: CommitPlace::At as i32,
                 written_ms: file.written_ms(),
                 mtime_ns: file.mtime_ns(),
                 size_at_least,
             };
-            attempts += 1;
-            match file.commit_in_custody(&commit).await {
-                Some(InCustody::Failed(error))
-                    if lost_the_chunk(&error) && attempts < ATTEMPTS_MAX =>
-                {
-                    placed.iter().for_each(Placed::mark_stale);
-                    continue;
-                }
-                Some(InCustody::Failed(error)) => return Err(error),
-                // Nothing is said of what is fsynced: that is asked for.
-                Some(InCustody::Committed(attributes)) => {
-                    lock(&file.state).committed_in_custody();
-                    return Ok(InodeOutcome {
-                        attributes,
-                        done: true,
-                        ..InodeOutcome::default()
-                    });
-                }
-                Some(InCustody::Unknown { version_before }) => {
-                    self.doubt = Some(Doubt {
-                        sent: InDoubt::Step(commit.extents),
-                        version_before,
-                        last,
-                    });
-                    return Err(custody::unknown(&file.subject));
-                }
-                None => {}
-            }
-            let version_before = file.version();
-            let sessions = &file.fs.core().sessions;
-            match sessions
-                .commit(&file.subject, commit, file.fs.caller())
-                .await
-            {
-                Ok(outcome) => return Ok(outcome),
-                Err(MutateError { error, .. })
-                    if lost_the_chunk(&error) && attempts < ATTEMPTS_MAX =>
-                {
-                    placed.iter().for_each(Placed::mark_stale);
-                }
-                Err(MutateError { error, unanswered }) => {
-                    self.doubt = unanswered.map(|unanswered| Doubt {
-                        sent: InDoubt::Mutation(unanswered),
-                        version_before,
-                        last,
-                    });
-                    return Err(error);
-                }
-            }
-        }
+            file.send_commit(commit, last)
+        };
+        let committed = batch
+            .append_and_commit(file.context.shared_chunks(), commit)
+            .await;
+        committed.map_err(|CommitError { error, doubt }| {
+            // No doubt is overwritten: nothing is written while there is one.
+            self.doubt = doubt;
+            error
+        })
     }
 }
 
 fn answer(waiters: Vec<Waiter>, report: &Result<Flushed>) {
     for waiter in waiters {
-        // A caller that has gone does not miss the answer.
+        // The caller may have been cancelled.
         let _ = waiter.send(report.clone());
     }
 }
 
-fn start(file: &Arc<Inner>) -> StreamHandle {
-    let core = file.fs.core();
+fn start(file: &Arc<OpenInode>) -> StreamHandle {
+    let core = file.context.core();
     let target = Target {
         inode: file.inode,
         subject: file.subject.clone(),
         place: CommitPlace::At,
-        caller: file.fs.caller(),
+        caller: file.context.caller(),
     };
     let placement = Placement::new(
         file.replication.load(Ordering::Relaxed),
@@ -498,47 +443,8 @@ fn start(file: &Arc<Inner>) -> StreamHandle {
     dedicated_chunk::start(core, target, placement, Some(file.clone()))
 }
 
-/// Checksums, and one buffer for all the runs.
-fn make(taken: &Taken) -> Made {
-    let mut packet = Packet::default();
-    let mut pieces = Vec::with_capacity(taken.runs.len());
-    let mut joined = BytesMut::new();
-    for run in &taken.runs {
-        let bytes = match run.parts.as_slice() {
-            [only] => only.clone(),
-            parts => parts.concat().into(),
-        };
-        let part = Packet::new(bytes);
-        pieces.push(UnitPiece {
-            offset_in_file: run.offset_in_file,
-            length: part.len(),
-            crc: part.crc,
-        });
-        if pieces.len() == 1 {
-            packet = part;
-            continue;
-        }
-        if joined.is_empty() {
-            joined.reserve(taken.length);
-            joined.extend_from_slice(&packet.bytes);
-        }
-        joined.extend_from_slice(&part.bytes);
-        packet.crc = combine(packet.crc, part.crc, part.len());
-        packet.block_lengths.extend(part.block_lengths);
-        packet.block_crcs.extend(part.block_crcs);
-    }
-    if !joined.is_empty() {
-        packet.bytes = joined.freeze();
-    }
-    Made {
-        unit: taken.unit,
-        pieces,
-        packet,
-    }
-}
-
-/// True if no later attempt can succeed: the file is gone, or takes no such bytes. All else may pass, and the bytes are
-/// kept: what is committed twice is the same bytes at the same place.
+/// True if no later attempt can succeed: the file is gone, or takes no such bytes. All else may
+/// pass, and the bytes are kept: what is committed twice is the same bytes at the same place.
 fn is_final(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -5,14 +5,14 @@ use cairn_protocol::messages::common::Extent;
 use cairn_protocol::messages::query::Extents;
 
 use super::reader::Reader;
+use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::fs::FileSystem;
 use crate::path::Place;
 
 /// Extents per request.
 const PAGE_EXTENTS: u32 = 4096;
 
-/// What [`FileSystem::checksum`] tells.
+/// What [`crate::FileSystem::checksum`] tells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileChecksum {
     /// CRC32C (Castagnoli) of all bytes, holes as zeros.
@@ -21,60 +21,56 @@ pub struct FileChecksum {
     pub length: u64,
 }
 
-impl FileSystem {
-    /// The checksum of a file's content. Moves no data, unless overwrites have cut extents. If the file changes meanwhile,
-    /// it starts again. Cancel-safe.
-    pub async fn checksum(&self, place: impl Into<Place>) -> Result<FileChecksum> {
-        let place = place.into();
-        loop {
-            // Opened first, so that its inode is what all pages are about, whatever happens to the name.
-            let reader = self.open(&place).await?;
-            if let Some(checksum) = self.checksum_of(&reader).await? {
-                return Ok(checksum);
-            }
+/// Starts again if the file changes meanwhile.
+pub(crate) async fn checksum(context: &Context, place: &Place) -> Result<FileChecksum> {
+    loop {
+        // Opened first, so that its inode is what all pages are about, whatever happens to the name.
+        let reader = Reader::open(context, place).await?;
+        if let Some(checksum) = checksum_of(context, &reader).await? {
+            return Ok(checksum);
         }
     }
+}
 
-    /// `None` if the file changed meanwhile.
-    async fn checksum_of(&self, reader: &Reader) -> Result<Option<FileChecksum>> {
-        let attributes = reader.attributes();
-        let (mut crc, mut offset) = (0, 0);
-        while offset < attributes.size {
-            let (location, _) = Place::Inode(reader.inode()).resolve()?;
-            let query = Extents {
-                location,
-                offset,
-                length: attributes.size - offset,
-                limit: PAGE_EXTENTS,
-                without_locations: true,
-            };
-            let page = self.located_extents(reader.subject(), query).await?;
-            if page.attributes.version != attributes.version {
-                return Ok(None);
-            }
-            for located in &page.extents {
-                let extent = &located.extent;
-                let end = extent.offset_in_file.checked_add(extent.length);
-                let end = end.filter(|&end| end <= attributes.size);
-                let (Some(end), true) = (end, extent.offset_in_file >= offset) else {
-                    return Err(Error::unexpected(reader.subject()));
-                };
-                crc = append_zeros(crc, extent.offset_in_file - offset);
-                crc = combine(crc, extent_crc(reader, extent).await?, extent.length);
-                offset = end;
-            }
-            if !page.more {
-                crc = append_zeros(crc, attributes.size - offset);
-                offset = attributes.size;
-            } else if page.extents.is_empty() {
-                return Err(Error::unexpected(reader.subject()));
-            }
+/// `None` if the file changed meanwhile.
+async fn checksum_of(context: &Context, reader: &Reader) -> Result<Option<FileChecksum>> {
+    let attributes = reader.attributes();
+    let (mut crc, mut offset) = (0, 0);
+    while offset < attributes.size {
+        let (location, _) = Place::Inode(reader.inode()).resolve()?;
+        let query = Extents {
+            location,
+            offset,
+            length: attributes.size - offset,
+            limit: PAGE_EXTENTS,
+            without_locations: true,
+        };
+        let page = context.located_extents(reader.subject(), query).await?;
+        if page.attributes.version != attributes.version {
+            return Ok(None);
         }
-        Ok(Some(FileChecksum {
-            crc32c: crc,
-            length: attributes.size,
-        }))
+        for located in &page.extents {
+            let extent = &located.extent;
+            let end = extent.offset_in_file.checked_add(extent.length);
+            let end = end.filter(|&end| end <= attributes.size);
+            let (Some(end), true) = (end, extent.offset_in_file >= offset) else {
+                return Err(Error::unexpected(reader.subject()));
+            };
+            crc = append_zeros(crc, extent.offset_in_file - offset);
+            crc = combine(crc, extent_crc(reader, extent).await?, extent.length);
+            offset = end;
+        }
+        if !page.more {
+            crc = append_zeros(crc, attributes.size - offset);
+            offset = attributes.size;
+        } else if page.extents.is_empty() {
+            return Err(Error::unexpected(reader.subject()));
+        }
     }
+    Ok(Some(FileChecksum {
+        crc32c: crc,
+        length: attributes.size,
+    }))
 }
 
 async fn extent_crc(reader: &Reader, extent: &Extent) -> Result<u32> {

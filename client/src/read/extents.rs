@@ -8,8 +8,8 @@ use bytes::Bytes;
 use cairn_protocol::messages::common::{Attributes, DatanodeAddress, Extent};
 use cairn_protocol::messages::query::{Extents, LocatedExtents};
 
+use crate::context::Context;
 use crate::error::{Error, Result, Subject};
-use crate::fs::FileSystem;
 use crate::path::Place;
 
 /// Tokens are renewed this long before they expire.
@@ -56,11 +56,7 @@ pub(crate) enum Piece<'a> {
 
 impl ExtentPage {
     /// Fetches the page that begins at `offset`.
-    pub(crate) async fn fetch(
-        fs: &FileSystem,
-        place: &Place,
-        offset: u64,
-    ) -> Result<(Self, Subject)> {
+    pub(crate) async fn fetch(fs: &Context, place: &Place, offset: u64) -> Result<(Self, Subject)> {
         let (location, subject) = place.resolve()?;
         let length = OFFSET_MAX.saturating_sub(offset);
         let query = Extents {

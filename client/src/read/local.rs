@@ -1,21 +1,23 @@
-//! Replicas on this machine, read without a datanode in between: it tells which file a sealed replica is in and the checksums of its
-//! blocks, and whoever may open that file reads it.
+//! Replicas on this machine, read without a datanode in between: it tells which file a sealed
+//! replica is in and the checksums of its blocks, and whoever may open that file reads it.
 //!
-//! The system decides who may open a datanode's files: as a rule root and the datanode's own user, whom no token keeps from them. A path
-//! is only a hint, as it may mean something else here (a container): every block that leaves this file has passed its CRC, which came over the
-//! datanode's own connection. Whatever goes wrong, the range is read through datanodes for a while; they find out what it was.
+//! The system decides who may open a datanode's files: as a rule root and the datanode's own user,
+//! whom no token keeps from them. A path is only a hint, as it may mean something else here (a
+//! container): every block that leaves this file has passed its CRC, which came over the datanode's
+//! own connection. Whatever goes wrong, the range is read through datanodes for a while; they find
+//! out what it was.
 //!
-//! A sealed replica never changes, and an open file stays whole when it is deleted. So what is known of it needs no news; it is kept for
-//! a few minutes, no longer than a token, and bounded. This is the one place of the client that opens files, and it blocks; in the
-//! simulator, where replicas are in no file, nothing can be opened.
+//! A sealed replica never changes, and an open file stays whole when it is deleted. So what is
+//! known of it needs no news; it is kept for a few minutes, no longer than a token, and bounded.
+//! This is the one place of the client that opens files, and it blocks; in the simulator, where
+//! replicas are in no file, nothing can be opened.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,107 +30,21 @@ use tokio::time::{Instant, sleep};
 
 use super::extents::PageExtent;
 use super::replica::report;
-use crate::fs::Core;
+use crate::context::Core;
 use crate::rpc::datanodes::ReadKind;
-use crate::rpc::namenode::lock;
+use crate::rpc::local_replicas::{Block, LocalFile, LocalRange, LocalReplicas};
 
-/// Extents below this size are not worth a question.
-const EXTENT_BYTES_MIN: u64 = 64 << 10;
 /// How long a file is kept open without being asked for anew.
 const LIFE: Duration = Duration::from_secs(300);
-/// How long a range that cannot be read here is not tried again. Extents become sealed within minutes.
-const REFUSED_LIFE: Duration = Duration::from_secs(30);
-/// Only what was not used for this long makes room.
-const UNUSED_MIN: Duration = Duration::from_secs(5);
-/// How long nobody looks for room where there was none.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
-/// Most ranges, files and checksum blocks (eight bytes each) that are kept.
-const RANGES_MAX: usize = 4096;
-const FILES_MAX: usize = 256;
-const BLOCKS_MAX: usize = 8 << 20;
 /// The largest block that there is.
 const BLOCK_BYTES_MAX: u64 = 64 << 10;
 
-/// An open replica.
-#[derive(Debug)]
-struct LocalFile {
-    file: File,
-    /// Whose it is.
-    datanode: u64,
-    /// When it is closed: the replica may have been deleted, and its bytes take space until then.
-    until: Instant,
-}
-
-/// A range of one replica that can be read here.
-#[derive(Debug)]
-pub(crate) struct LocalRange {
-    file: Arc<LocalFile>,
-    /// Where in the chunk, and in the file, the first block begins.
-    offset: u64,
-    blocks: Vec<Block>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Block {
-    /// Counted from the range's offset.
-    end: u32,
-    crc32c: u32,
-}
-
-/// Chunk, and where in it an extent begins.
-type Key = (u64, u64);
-
-/// See the module.
-#[derive(Default)]
-pub(crate) struct LocalReplicas(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    ranges: BTreeMap<Key, Known>,
-    blocks: usize,
-    /// Until then everything is in use: nobody looks again whether there is room.
-    full_until: Option<Instant>,
-    sweeping: bool,
-}
-
-struct Known {
-    /// `None` while it is asked for, or after it was refused.
-    range: Option<Arc<LocalRange>>,
-    until: Instant,
-    used_at: Instant,
-}
-
-/// What is known of an extent's bytes on this machine.
-pub(crate) enum Found {
-    Here(Arc<LocalRange>),
-    /// Nobody has asked yet.
-    Unknown,
-    /// Somebody asks, or was refused.
-    NotHere,
-}
-
 impl LocalReplicas {
-    pub(crate) fn find(&self, extent: &Extent) -> Found {
-        if extent.length < EXTENT_BYTES_MIN {
-            return Found::NotHere;
-        }
-        let now = Instant::now();
-        let mut state = lock(&self.0);
-        match state.ranges.get_mut(&key(extent)) {
-            Some(known) if now < known.until => {
-                known.used_at = now;
-                known.range.clone().map_or(Found::NotHere, Found::Here)
-            }
-            _ => Found::Unknown,
-        }
-    }
-
-    /// The extent is read through datanodes for a while, and the namenode is told: its bytes here cannot be read, or are not what they
-    /// should be.
+    /// Sends reads of the extent through datanodes for a while, and reports the unreadable or
+    /// corrupt replica to the namenode.
     pub(crate) fn refuse(core: &Core, extent: &Extent, range: &LocalRange) {
-        let now = Instant::now();
-        lock(&core.local.0).put(key(extent), None, now, now + REFUSED_LIFE);
+        core.local.exclude(extent);
         let failed = FailedReplica {
             chunk: extent.chunk,
             datanode: range.file.datanode,
@@ -137,7 +53,8 @@ impl LocalReplicas {
         report(core, vec![failed]);
     }
 
-    /// Asks in the background where the bytes of an extent are, if a replica is on this machine and there is room to remember it.
+    /// Asks in the background where the bytes of an extent are, if a replica is on this machine and
+    /// there is room to remember it.
     pub(crate) fn want(core: &Arc<Core>, wanted: &PageExtent) {
         let host = core.datanodes.host();
         let here = |replica: &&DatanodeAddress| {
@@ -146,18 +63,9 @@ impl LocalReplicas {
         let Some(datanode) = wanted.replicas.iter().find(here).cloned() else {
             return;
         };
-        let (now, extent) = (Instant::now(), wanted.extent);
-        {
-            let mut state = lock(&core.local.0);
-            let key = key(&extent);
-            let asked = state
-                .ranges
-                .get(&key)
-                .is_some_and(|known| now < known.until);
-            if asked || !state.make_room(now) {
-                return;
-            }
-            state.put(key, None, now, now + REFUSED_LIFE);
+        let extent = wanted.extent;
+        if !core.local.reserve(&extent) {
+            return;
         }
         let (task_core, token) = (core.clone(), wanted.token.to_vec());
         core.background.spawn(async move {
@@ -170,94 +78,11 @@ impl LocalReplicas {
             }
         });
     }
-
-    fn file_of(&self, chunk: u64, datanode: u64) -> Option<Arc<LocalFile>> {
-        let now = Instant::now();
-        let state = lock(&self.0);
-        let mut of_chunk = state.ranges.range((chunk, 0)..=(chunk, u64::MAX));
-        let file = of_chunk.find_map(|(_, known)| {
-            let file = &known.range.as_ref()?.file;
-            (file.datanode == datanode && now < file.until).then_some(file)
-        });
-        file.cloned()
-    }
 }
 
-impl State {
-    fn put(&mut self, key: Key, range: Option<Arc<LocalRange>>, now: Instant, until: Instant) {
-        self.remove(&key);
-        self.blocks += range.as_ref().map_or(0, |range| range.blocks.len());
-        let used_at = now;
-        self.ranges.insert(
-            key,
-            Known {
-                range,
-                until,
-                used_at,
-            },
-        );
-    }
-
-    fn remove(&mut self, key: &Key) {
-        let known = self.ranges.remove(key);
-        let range = known.and_then(|known| known.range);
-        self.blocks -= range.map_or(0, |range| range.blocks.len());
-    }
-
-    /// Makes room for one more range, if what is there is not in use.
-    fn make_room(&mut self, now: Instant) -> bool {
-        if self.full_until.is_some_and(|until| now < until) {
-            return false;
-        }
-        while self.is_full() {
-            let oldest = self.ranges.iter().min_by_key(|(_, known)| known.used_at);
-            let Some((&key, known)) = oldest else {
-                return true;
-            };
-            if now < known.used_at + UNUSED_MIN {
-                self.full_until = Some(now + FULL_PAUSE);
-                return false;
-            }
-            self.remove(&key);
-        }
-        true
-    }
-
-    fn is_full(&self) -> bool {
-        if self.ranges.len() >= RANGES_MAX || self.blocks >= BLOCKS_MAX {
-            return true;
-        }
-        if self.ranges.len() < FILES_MAX {
-            return false;
-        }
-        let open = self
-            .ranges
-            .iter()
-            .filter(|(_, known)| known.range.is_some());
-        let chunks: BTreeSet<u64> = open.map(|((chunk, _), _)| *chunk).collect();
-        chunks.len() >= FILES_MAX
-    }
-
-    fn sweep(&mut self, now: Instant) {
-        let over = self.ranges.iter().filter(|(_, known)| known.until <= now);
-        let over: Vec<Key> = over.map(|(key, _)| *key).collect();
-        over.iter().for_each(|key| self.remove(key));
-    }
-}
-
-fn key(extent: &Extent) -> Key {
-    (extent.chunk, extent.offset_in_chunk)
-}
-
-/// Remembers a range, and sees to it that it is forgotten.
+/// Caches a range, and starts the task that evicts expired ones.
 fn keep(core: &Arc<Core>, extent: &Extent, range: LocalRange) {
-    let (now, until) = (Instant::now(), range.file.until);
-    let sweep = {
-        let mut state = lock(&core.local.0);
-        state.put(key(extent), Some(Arc::new(range)), now, until);
-        !std::mem::replace(&mut state.sweeping, true)
-    };
-    if !sweep {
+    if !core.local.insert(extent, range) {
         return;
     }
     let (local, closing) = (core.local.clone(), core.closing.clone());
@@ -268,10 +93,7 @@ fn keep(core: &Arc<Core>, extent: &Extent, range: LocalRange) {
                 () = closing.cancelled() => return,
                 () = sleep(SWEEP_PAUSE) => {}
             }
-            let mut state = lock(&local.0);
-            state.sweep(Instant::now());
-            if state.ranges.is_empty() {
-                state.sweeping = false;
+            if !local.sweep() {
                 return;
             }
         }
@@ -382,8 +204,8 @@ fn open_blocking(path: &Path) -> io::Result<File> {
 }
 
 impl LocalRange {
-    /// Bytes of the chunk, which must lie in the extent: `None` if some are in no block that was told of. Fails if they cannot be read, or are
-    /// not what they should be. Blocks.
+    /// Bytes of the chunk, which must lie in the extent: `None` if some are in no block that was
+    /// told of. Fails if they cannot be read, or are not what they should be. Blocks.
     pub(crate) fn read(&self, range: Range<u64>) -> io::Result<Option<Bytes>> {
         let (Some(from), Some(to)) = (
             range.start.checked_sub(self.offset),

@@ -12,13 +12,13 @@ use futures::future::join_all;
 use tokio::task::coop::consume_budget;
 
 use super::extents::{ExtentPage, PageExtent, Piece};
-use super::local::{Found, LocalReplicas};
 use super::replica::{self, READ_BYTES};
 use super::sequential::ReadStream;
+use crate::context::Context;
 use crate::error::{Error, Result, Subject};
-use crate::fs::FileSystem;
+use crate::mutex::lock;
 use crate::path::Place;
-use crate::rpc::namenode::lock;
+use crate::rpc::local_replicas::{Found, LocalReplicas};
 use crate::rpc::retry::Backoff;
 
 /// What part of its patience an operation waits for datanodes that do not serve now: they start again within seconds, or stay dead.
@@ -52,7 +52,7 @@ pub struct Reader {
 }
 
 struct Inner {
-    fs: FileSystem,
+    fs: Context,
     subject: Subject,
     inode: InodeId,
     /// Held for a look-up or an exchange.
@@ -129,10 +129,10 @@ impl Pages {
     }
 }
 
-impl FileSystem {
-    /// Opens a file for reading: one request to the namenode. Cancel-safe.
-    pub async fn open(&self, place: impl Into<Place>) -> Result<Reader> {
-        let (page, subject) = ExtentPage::fetch(self, &place.into(), 0).await?;
+impl Reader {
+    /// Opens a regular file with one request to the namenode.
+    pub(crate) async fn open(fs: &Context, place: &Place) -> Result<Self> {
+        let (page, subject) = ExtentPage::fetch(fs, place, 0).await?;
         if page.attributes.kind == InodeKind::Directory as i32 {
             return Err(Error::refused(&subject, ErrorCode::IsADirectory));
         }
@@ -141,9 +141,9 @@ impl FileSystem {
         }
         let inode = InodeId(page.attributes.inode);
         let pages = Mutex::new(Pages::new(page));
-        Ok(Reader {
+        Ok(Self {
             inner: Arc::new(Inner {
-                fs: self.clone(),
+                fs: fs.clone(),
                 subject,
                 inode,
                 pages,
@@ -151,18 +151,8 @@ impl FileSystem {
         })
     }
 
-    /// Reads a whole file of at most 64 MiB. Cancel-safe.
-    pub async fn read_file(&self, place: impl Into<Place>) -> Result<Bytes> {
-        let reader = self.open(place).await?;
-        let size = reader.attributes().size;
-        let length = usize::try_from(size).unwrap_or(usize::MAX);
-        reader.read_at(0, length).await
-    }
-}
-
-impl Reader {
     /// Of a regular file whose attributes are known. Nothing is fetched before the first read.
-    pub(crate) fn unfetched(fs: &FileSystem, attributes: &Attributes) -> Self {
+    pub(crate) fn unfetched(fs: &Context, attributes: &Attributes) -> Self {
         let inode = InodeId(attributes.inode);
         let pages = Mutex::new(Pages::new(ExtentPage::unknown(attributes.clone())));
         Self {

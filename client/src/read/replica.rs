@@ -12,13 +12,12 @@ use cairn_protocol::messages::session::{
 };
 use cairn_protocol::messages::transfer::{ReadReplica, ReadReply};
 use cairn_protocol::{ErrorCode, Failure, Method};
-
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
 use super::extents::PageExtent;
-use crate::fs::Core;
+use crate::context::Core;
 use crate::rpc::datanodes::ReadKind;
 
 /// Most bytes of one request.

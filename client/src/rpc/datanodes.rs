@@ -7,12 +7,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cairn_protocol::ErrorCode;
-use cairn_protocol::rpc::{ConnectionOptions, FramedStream, Hello, Peers};
-use cairn_protocol::{Failure, rpc::Connection};
+use cairn_protocol::rpc::{Connection, ConnectionOptions, FramedStream, Hello, Peers};
+use cairn_protocol::{ErrorCode, Failure};
 use tokio::time::Instant;
 
-use crate::rpc::namenode::lock;
+use crate::mutex::lock;
 
 /// Bulk connections per datanode.
 const BULK_CONNECTIONS: usize = 2;

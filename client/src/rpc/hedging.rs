@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::rpc::datanodes::ReadKind;
-use crate::rpc::namenode::lock;
+use super::datanodes::ReadKind;
+use crate::mutex::lock;
 
 /// Answers whose times are remembered.
 const SAMPLES: usize = 64;

@@ -12,14 +12,14 @@ use bytes::Bytes;
 use cairn_protocol::inode_handle::{NamesInodes, TellsInodes};
 use cairn_protocol::messages::common::Caller;
 
-use crate::rpc::namenode::lock;
+use crate::mutex::lock;
 
 /// A handle that nobody holds or uses outlives at least this many new ones.
 const GENERATION: usize = 32_768;
 
 /// Those of one client. The lock is held for look-ups and sweeps.
 #[derive(Debug, Default)]
-pub(crate) struct Handles(Mutex<Table>);
+pub(crate) struct InodeHandles(Mutex<Table>);
 
 /// Stands for a token: a gateway asks with many.
 type Bearer = u64;
@@ -46,7 +46,7 @@ fn bearer(caller: &Caller) -> Bearer {
     hasher.finish()
 }
 
-impl Handles {
+impl InodeHandles {
     /// Keeps the handles of an answer to this caller.
     pub(crate) fn learn(&self, caller: &Caller, answer: &mut impl TellsInodes) {
         answer.visit_handles(&mut |inodes, handle| {
@@ -117,9 +117,9 @@ mod tests {
     use cairn_protocol::messages::common::{Attributes, Caller, Location};
     use cairn_protocol::messages::operation::{InodeRange, OutcomeKind};
 
-    use super::{GENERATION, Handles, lock};
+    use super::{GENERATION, InodeHandles, lock};
 
-    fn learn(handles: &Handles, inode: u64) -> Attributes {
+    fn learn(handles: &InodeHandles, inode: u64) -> Attributes {
         let handle = inode.to_string().into();
         let mut attributes = Attributes {
             inode,
@@ -130,7 +130,7 @@ mod tests {
         attributes
     }
 
-    fn has(handles: &Handles, token: &[u8], inode: u64) -> bool {
+    fn has(handles: &InodeHandles, token: &[u8], inode: u64) -> bool {
         let caller = Caller {
             token: token.to_vec(),
             ..Caller::default()
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn what_is_held_or_recent_stays_and_the_rest_goes() {
-        let handles = Handles::default();
+        let handles = InodeHandles::default();
         let _held = learn(&handles, 2);
         let (generation, end) = (GENERATION as u64, 5 * GENERATION as u64);
         for inode in 2..end {
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_handle_is_shown_for_its_inodes_and_its_token_alone() {
-        let handles = Handles::default();
+        let handles = InodeHandles::default();
         learn(&handles, 2);
         let range = InodeRange {
             first: 10,

@@ -7,9 +7,13 @@
 //! | `retry` | backoff with jitter |
 //! | `hedging` | decides when a read goes to a second replica |
 //! | `inode_handles` | caches the handles that requests by inode number must carry |
+//! | `feed_position` | tracks the log index that replies reflect |
+//! | `local_replicas` | caches open replica files for short-circuit reads |
 
 pub(crate) mod datanodes;
+pub(crate) mod feed_position;
 pub(crate) mod hedging;
 pub(crate) mod inode_handles;
+pub(crate) mod local_replicas;
 pub(crate) mod namenode;
 pub(crate) mod retry;

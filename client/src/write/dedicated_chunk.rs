@@ -14,22 +14,22 @@ use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::operation::{Commit, CommitExtent, CommitPlace, InodeOutcome};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::packet::{PACKET_BYTES, Packet};
+use super::commit::{Doubt, InDoubt};
+use super::packet::PACKET_BYTES;
 use super::pipeline::{Pipeline, PipelineFailure, seal};
 use super::placement::{Placement, lost_the_chunk};
+use super::unit::{COMMIT_EXTENTS, ChunkEpoch, Unit, extents_of};
+use crate::context::Core;
 use crate::error::{Error, Result, Subject};
-use crate::fs::Core;
-use crate::rpc::namenode::lock;
-use crate::session::{MutateError, Unanswered};
+use crate::mutex::lock;
+use crate::session::MutateError;
 
 /// Acknowledged bytes are committed when there are this many.
 const COMMIT_BYTES: u64 = 16 << 20;
-/// Most extents in one commit.
-pub(crate) const COMMIT_EXTENTS: usize = 1024;
 /// Acknowledged bytes of a writer that pauses are committed after this long, so that they do not hold memory.
 const COMMIT_IDLE: Duration = Duration::from_millis(100);
 /// Pipelines in a row that fail without a single acknowledgement or commit between them, before the writer gives up.
@@ -48,87 +48,6 @@ pub(crate) struct Target {
     pub(crate) caller: Caller,
 }
 
-/// A packet and where in the file its bytes go.
-pub(crate) struct Unit {
-    pieces: Vec<UnitPiece>,
-    packet: Packet,
-    /// For whoever follows the commits.
-    number: u64,
-    /// Holds its share of the memory for bytes in flight until it is committed, unless its sender does.
-    _permit: Option<OwnedSemaphorePermit>,
-    /// It is to be on the disks of all replicas before it is committed, and what came before it in its chunk, unless that fails.
-    sync: bool,
-    /// Where it was sent to.
-    placed: Option<(ChunkEpoch, u64)>,
-}
-
-/// Consecutive bytes of the file in a packet: they follow those of the piece before.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct UnitPiece {
-    pub(crate) offset_in_file: u64,
-    pub(crate) length: u64,
-    pub(crate) crc: u32,
-}
-
-impl Unit {
-    pub(crate) fn new(offset_in_file: u64, packet: Packet, permit: OwnedSemaphorePermit) -> Self {
-        let piece = UnitPiece {
-            offset_in_file,
-            length: packet.len(),
-            crc: packet.crc,
-        };
-        Self {
-            pieces: vec![piece],
-            packet,
-            number: 0,
-            _permit: Some(permit),
-            sync: false,
-            placed: None,
-        }
-    }
-
-    /// A packet whose bytes go to several places, at most [`COMMIT_EXTENTS`]. The sender counts its memory.
-    pub(crate) fn scattered(number: u64, pieces: Vec<UnitPiece>, packet: Packet) -> Self {
-        debug_assert!(pieces.len() <= COMMIT_EXTENTS);
-        Self {
-            pieces,
-            packet,
-            number,
-            _permit: None,
-            sync: false,
-            placed: None,
-        }
-    }
-
-    /// The same, fsynced by all replicas before it is committed.
-    pub(crate) fn synced(self, sync: bool) -> Self {
-        Self { sync, ..self }
-    }
-}
-
-/// The extents of pieces that lie one after the other in a chunk.
-pub(crate) fn extents_of(
-    pieces: &[UnitPiece],
-    chunk: u64,
-    epoch: u64,
-    offset_in_chunk: u64,
-) -> impl Iterator<Item = CommitExtent> {
-    let mut at = offset_in_chunk;
-    pieces.iter().map(move |piece| {
-        let offset_in_chunk = at;
-        at += piece.length;
-        CommitExtent {
-            offset_in_file: piece.offset_in_file,
-            chunk,
-            epoch,
-            offset_in_chunk,
-            length: piece.length,
-            crc32c: piece.crc,
-            synced: false,
-        }
-    })
-}
-
 /// Whoever keeps the bytes of a stream until they are committed. Units are committed in order.
 pub(crate) trait Follower: Send + Sync {
     /// The version of the file as last heard of.
@@ -144,35 +63,6 @@ pub(crate) trait Follower: Send + Sync {
     fn committed(&self, last: u64, outcome: &InodeOutcome);
 }
 
-/// A commit of which nobody knows whether it happened.
-#[derive(Debug)]
-pub(crate) struct Doubt {
-    pub(crate) sent: InDoubt,
-    /// The commit makes a later version than this; the file had it before it was sent, or an earlier one.
-    pub(crate) version_before: u64,
-    /// The last unit in it; the first is the oldest that is not committed.
-    pub(crate) last: u64,
-}
-
-/// How it was sent.
-#[derive(Debug)]
-pub(crate) enum InDoubt {
-    /// By itself: it can be asked again under its number.
-    Mutation(Box<Unanswered>),
-    /// By a custodian, with other things, in a session that is over. It brought these.
-    Step(Vec<CommitExtent>),
-}
-
-impl InDoubt {
-    /// The extents that it commits.
-    pub(crate) fn extents(&self) -> &[CommitExtent] {
-        match self {
-            Self::Mutation(unanswered) => unanswered.extents(),
-            Self::Step(extents) => extents,
-        }
-    }
-}
-
 /// Why a stream ended.
 struct StreamFailure {
     error: Error,
@@ -184,12 +74,6 @@ impl From<Error> for StreamFailure {
         let doubt = None;
         Self { error, doubt }
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ChunkEpoch {
-    chunk: u64,
-    epoch: u64,
 }
 
 enum Command {
@@ -529,7 +413,7 @@ impl Stream {
     fn start_commit(&mut self) {
         let waiting = !self.flushes.is_empty() || self.closing;
         let all_acked = self.sent.is_empty() && self.unsent.is_empty();
-        let memory_is_short = self.core.in_flight.available_permits() < PACKET_BYTES;
+        let memory_is_short = self.core.memory.in_flight.available_permits() < PACKET_BYTES;
         let due = self.commit_now
             || self.acked_bytes >= COMMIT_BYTES
             || (waiting && all_acked)

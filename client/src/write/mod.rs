@@ -1,22 +1,28 @@
 //! Writing: bytes go into a chunk through its pipeline, then a commit makes them part of a file.
 //!
-//! | file | what |
+//! | module | job |
 //! |---|---|
-//! | `packet` | bytes cut into checksum blocks |
+//! | `writer` | the sequential writer that callers hold |
+//! | `one_shot` | writes that bring all their bytes at once |
+//! | `commit` | the append-and-commit loop for shared chunks; size thresholds |
+//! | `shared_chunk` | small writes share a chunk and a pipeline |
+//! | `dedicated_chunk`, `unit` | a large write streams to chunks of its own, unit by unit |
+//! | `placement` | finds a chunk and a pipeline, avoiding failed datanodes |
 //! | `pipeline` | one append stream through the datanodes of one chunk |
-//! | `placement` | finds a chunk and a pipeline, around datanodes that fail |
-//! | `replication` | how many replicas small writes want |
-//! | `small` | many small contents share a pipeline |
-//! | `stream` | one large content: window, commits, rolling over chunks, failures |
-//! | `whole` | operations that write all they have at once |
-//! | `writer` | the writer that callers hold |
+//! | `packet` | bytes cut into checksum blocks |
+//! | `context`, `replication` | the state that writers share; cached replication factors |
+//! | `options`, `synced_version` | options of a new file; the version known to be on disk |
 
+pub(crate) mod commit;
+pub(crate) mod context;
 pub(crate) mod dedicated_chunk;
 pub(crate) mod one_shot;
+pub(crate) mod options;
 pub(crate) mod packet;
 pub(crate) mod pipeline;
 pub(crate) mod placement;
 pub(crate) mod replication;
 pub(crate) mod shared_chunk;
 pub(crate) mod synced_version;
+pub(crate) mod unit;
 pub(crate) mod writer;

@@ -19,8 +19,8 @@ use prost::Message;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::packet::Packet;
+use crate::context::Core;
 use crate::error::{Error, Result, Subject};
-use crate::fs::Core;
 
 /// Most packets in flight, however small they are.
 const PACKETS_MAX: usize = 64;

@@ -8,8 +8,8 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{OperationKind, ReturnChunk};
 
 use super::pipeline::{Pipeline, PipelineFailure, allocate, seal};
+use crate::context::Core;
 use crate::error::{Error, Result, Subject};
-use crate::fs::Core;
 use crate::rpc::retry::Backoff;
 
 /// A writer that has seen this many datanodes fail forgets them and asks without exclusions.

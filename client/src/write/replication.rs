@@ -1,72 +1,56 @@
-//! How many replicas the bytes of a small write want: what its file asks for, or the directory of a new one.
+//! Caches the replication of files and directories, so that only the first small write to a place
+//! queries it.
 //!
-//! The commit itself raises what a chunk is to have, so a wrong guess costs a repair and never a promise for good. To guess right the
-//! client remembers what earlier answers said; only the first write at a place asks.
+//! A commit raises its chunk's replication if needed, so a stale entry costs a repair and nothing
+//! more.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use cairn_protocol::messages::common::Attributes;
-
-use crate::error::Result;
-use crate::fs::FileSystem;
+use crate::mutex::lock;
 use crate::path::Place;
-use crate::rpc::namenode::lock;
 
-/// Places remembered at most; then all are forgotten.
+/// Most entries. A full cache is cleared.
 const PLACES_MAX: usize = 4096;
 
-/// What files and directories asked for when they were heard of last.
+/// The replication that replies last reported for each place.
 #[derive(Debug, Default)]
-pub(crate) struct Wishes(Mutex<HashMap<Place, u32>>);
+pub(crate) struct ReplicationCache(Mutex<HashMap<Place, u32>>);
 
-impl Wishes {
-    fn get(&self, place: &Place) -> Option<u32> {
+impl ReplicationCache {
+    pub(super) fn get(&self, place: &Place) -> Option<u32> {
         lock(&self.0).get(place).copied()
     }
 
-    /// An answer said what a file, or a new file in a directory, has.
+    /// Records the replication of a file, or of new files in a directory.
     pub(crate) fn learn(&self, place: &Place, replication: u32) {
-        let mut wishes = lock(&self.0);
-        if wishes.get(place) == Some(&replication) {
+        let mut cache = lock(&self.0);
+        if cache.get(place) == Some(&replication) {
             return;
         }
-        if wishes.len() >= PLACES_MAX && !wishes.contains_key(place) {
-            wishes.clear();
+        if cache.len() >= PLACES_MAX && !cache.contains_key(place) {
+            cache.clear();
         }
-        wishes.insert(place.clone(), replication);
-    }
-}
-
-impl FileSystem {
-    /// Replicas for bytes that go into the file, or into new files of the directory, at this place; 0 for the cluster's default.
-    /// Cancel-safe.
-    pub(crate) async fn wanted_replication(&self, place: &Place) -> Result<u32> {
-        if let Some(known) = self.inner.wishes.get(place) {
-            return Ok(known);
-        }
-        let Attributes { replication, .. } = self.stat(place).await?;
-        self.inner.wishes.learn(place, replication);
-        Ok(replication)
+        cache.insert(place.clone(), replication);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{PLACES_MAX, Wishes};
+    use super::{PLACES_MAX, ReplicationCache};
     use crate::path::Place;
 
     #[test]
     fn what_was_heard_last_counts_and_memory_is_bounded() {
-        let wishes = Wishes::default();
+        let cache = ReplicationCache::default();
         let place = Place::from("/a");
-        assert_eq!(wishes.get(&place), None);
-        wishes.learn(&place, 2);
-        wishes.learn(&place, 1);
-        assert_eq!(wishes.get(&place), Some(1));
+        assert_eq!(cache.get(&place), None);
+        cache.learn(&place, 2);
+        cache.learn(&place, 1);
+        assert_eq!(cache.get(&place), Some(1));
         for index in 0..PLACES_MAX {
-            wishes.learn(&Place::from(format!("/{index}")), 3);
+            cache.learn(&Place::from(format!("/{index}")), 3);
         }
-        assert_eq!(wishes.get(&place), None);
+        assert_eq!(cache.get(&place), None);
     }
 }

@@ -12,9 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_protocol::buffer;
 use cairn_protocol::messages::operation::CommitExtent;
-use cairn_protocol::{ErrorCode, Failure};
+use cairn_protocol::{ErrorCode, Failure, buffer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
@@ -24,9 +23,9 @@ use super::packet::{PACKET_BYTES, Packet};
 use super::pipeline::{Pipeline, PipelineFailure, seal};
 use super::placement::Placement;
 use crate::cancel::unless_given_up;
+use crate::context::Core;
 use crate::error::{Error, Result, Subject};
-use crate::fs::Core;
-use crate::rpc::namenode::lock;
+use crate::mutex::lock;
 
 /// Streams of one kind: two, so that one may roll over to another chunk while the other goes on.
 const STREAMS: usize = 2;
@@ -55,7 +54,7 @@ struct StreamKind {
 }
 
 /// The shared streams of a file system.
-pub(crate) struct SmallFiles {
+pub(crate) struct SharedChunks {
     core: Arc<Core>,
     /// Senders to the streams' tasks; `None` once closed. Held for a look-up.
     streams: Mutex<Option<BTreeMap<StreamKind, Streams>>>,
@@ -108,7 +107,7 @@ struct Append {
     answer: oneshot::Sender<Result<Placed>>,
 }
 
-impl SmallFiles {
+impl SharedChunks {
     pub(crate) fn new(core: Arc<Core>) -> Self {
         Self {
             core,

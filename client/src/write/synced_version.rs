@@ -1,23 +1,17 @@
-//! Durability on demand, and evidence about replicas.
+//! Tracks which version of a file is known to be on disk, so that a sync can often send nothing.
 
-use cairn_protocol::Method;
-use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::InodeOutcome;
-use cairn_protocol::messages::session::{SyncReply, SyncRequest};
-
-use crate::error::{Result, Subject};
-use crate::fs::FileSystem;
 
 /// The last version of a file of which all bytes are known to be on disk; 0 for none.
 ///
-/// Replicas that were asked to fsync what they append leave nothing to ask for: the commit tells that its own bytes are on disk,
-/// and on top of which version. If that is the known one, all bytes of the new version are. Whoever else changes the file
-/// in between breaks the chain, and the namenode is asked.
+/// A commit of fsynced appends reports that its bytes are on disk, and on top of which version. If
+/// that is the known version, all bytes of the new one are on disk. Any other change in between
+/// breaks the chain, and the next sync asks the namenode.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SyncedVersion(u64);
 
 impl SyncedVersion {
-    /// The namenode has had all bytes of a version synced; 0 if it does not tell of which.
+    /// Records a version that the namenode synced; 0 if it reported none.
     pub(crate) fn learn(&mut self, version: u64) {
         self.0 = self.0.max(version);
     }
@@ -27,7 +21,7 @@ impl SyncedVersion {
         self.0 != 0 && self.0 >= version
     }
 
-    /// An operation of our own has brought bytes. True if all bytes of the version that it made are on disk.
+    /// Records a commit of this client. True if all bytes of the resulting version are on disk.
     pub(crate) fn committed(&mut self, outcome: &InodeOutcome) -> bool {
         let is_synced = match outcome.synced_since {
             // The content is new as a whole.
@@ -39,25 +33,6 @@ impl SyncedVersion {
             self.0 = outcome.attributes.version;
         }
         is_synced
-    }
-}
-
-impl FileSystem {
-    /// Tells of which version of the file all bytes are on disk now; 0 if the namenode does not say. Repeating it is harmless, so it
-    /// may take as long as disks do and be asked of another leader.
-    pub(crate) async fn sync_inode(&self, subject: &Subject, inode: InodeId) -> Result<u64> {
-        let namenode = &self.core().namenode;
-        let patience = namenode.timeouts().patience;
-        let request = SyncRequest {
-            inode: inode.0,
-            caller: self.asker(),
-        };
-        let reply: std::result::Result<SyncReply, _> = namenode
-            .call_within(Method::Sync, &request, patience / 2, patience)
-            .await;
-        reply
-            .map(|reply| reply.version)
-            .map_err(|error| error.into_error(subject, patience))
     }
 }
 

@@ -4,25 +4,26 @@
 //! that name. Contents of up to 1 MiB then cost one pipeline append, shared with others, and one entry of the log.
 
 use bytes::Bytes;
-use cairn_protocol::buffer::{self, Buffer};
+use cairn_protocol::buffer::Buffer;
 use cairn_protocol::checksum::crc32c;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{
     Commit, CommitPlace, Create, IfExists, Link, OperationKind, ReleaseInode,
 };
-use cairn_protocol::{ErrorCode, Failure};
+use cairn_protocol::{ErrorCode, Failure, buffer};
 
-use super::dedicated_chunk::{self, StreamHandle, Target, Unit};
-use super::one_shot::{WriteOptions, reserve};
+use super::context::WriteContext;
+use super::dedicated_chunk::{self, StreamHandle, Target};
+use super::options::WriteOptions;
 use super::packet::{BLOCK_BYTES, PACKET_BYTES, Packet};
 use super::placement::Placement;
+use super::synced_version::SyncedVersion;
+use super::unit::Unit;
+use crate::attribute_change::AttributeChange;
 use crate::error::{Error, Result, Subject};
-use crate::fs::FileSystem;
-use crate::fs::namespace::AttributeChange;
 use crate::path::Place;
-use crate::read::checksum::FileChecksum;
-use crate::write::synced_version::SyncedVersion;
+use crate::read::checksum::{FileChecksum, checksum};
 
 /// Bytes that come in larger pieces are sent from where they are; smaller ones are gathered.
 const SLICE_BYTES_MIN: usize = 256 << 10;
@@ -49,7 +50,7 @@ const ORPHAN_MODE: u32 = 0o600;
 /// # }
 /// ```
 pub struct Writer {
-    fs: FileSystem,
+    context: WriteContext,
     subject: Subject,
     kind: Kind,
     /// Bytes of the next packet.
@@ -89,65 +90,33 @@ struct Large {
     mode: Option<u32>,
 }
 
-impl FileSystem {
-    /// Writes a new file. Nothing is sent before the content exceeds 1 MiB or the writer is flushed or closed.
-    pub fn create_writer(&self, place: impl Into<Place>, options: WriteOptions) -> Result<Writer> {
-        let place = place.into();
+impl Writer {
+    /// A writer of a new file. Sends nothing yet.
+    pub(crate) fn create(
+        context: WriteContext,
+        place: Place,
+        options: WriteOptions,
+    ) -> Result<Self> {
         let (_, subject) = place.resolve()?;
         options.check(&subject)?;
-        Ok(Writer::new(
-            self.clone(),
-            subject,
-            Kind::New { place, options },
-        ))
+        Ok(Self::new(context, subject, Kind::New { place, options }))
     }
 
-    /// Appends to a file that exists. Bytes of several writers appear in the order of their commits, each flush of up to
-    /// 1 MiB in one piece. Cancel-safe.
-    pub async fn open_append(&self, place: impl Into<Place>) -> Result<Writer> {
-        let place = place.into();
-        let subject = place.subject();
-        let attributes = self.stat(&place).await?;
-        if attributes.kind != InodeKind::File as i32 {
-            let directory = attributes.kind == InodeKind::Directory as i32;
-            let code = if directory {
-                ErrorCode::IsADirectory
-            } else {
-                ErrorCode::InvalidArgument
-            };
-            return Err(Error::refused(&subject, code));
-        }
-        let inode = InodeId(attributes.inode);
-        self.access(inode, 2)
-            .await
-            .map_err(|error| error.about(subject.clone()))?;
+    /// A writer that appends to a regular file, which the caller may write.
+    pub(crate) fn append(context: WriteContext, subject: Subject, attributes: Attributes) -> Self {
         let kind = Kind::Append {
-            inode,
+            inode: InodeId(attributes.inode),
             replication: attributes.replication,
         };
-        let mut writer = Writer::new(self.clone(), subject, kind);
+        let mut writer = Self::new(context, subject, kind);
         writer.inode_handle = attributes.handle;
-        Ok(writer)
+        writer
     }
 
-    /// Makes every byte of a file durable on every replica, whoever wrote it: survives a power loss of the whole cluster.
-    /// Cancel-safe.
-    pub async fn sync(&self, place: impl Into<Place>) -> Result<()> {
-        let place = place.into();
-        let subject = place.subject();
-        let inode = match &place {
-            Place::Inode(inode) => *inode,
-            _ => self.stat(&place).await?.inode.into(),
-        };
-        self.sync_inode(&subject, inode).await.map(drop)
-    }
-}
-
-impl Writer {
-    fn new(fs: FileSystem, subject: Subject, kind: Kind) -> Self {
+    fn new(context: WriteContext, subject: Subject, kind: Kind) -> Self {
         let (buffer, stream, failed) = (None, None, None);
         Self {
-            fs,
+            context,
             subject,
             kind,
             buffer,
@@ -252,7 +221,7 @@ impl Writer {
             (None, Kind::Append { inode, .. }) => *inode,
             (None, Kind::New { .. }) => return Ok(()),
         };
-        let synced = self.fs.sync_inode(&self.subject, inode).await;
+        let synced = self.context.sync_inode(&self.subject, inode).await;
         let version = self.explain(inode, synced).await?;
         self.synced.learn(version);
         Ok(())
@@ -277,7 +246,7 @@ impl Writer {
     }
 
     /// The same, but that a new file does not get its name: it belongs to this client's session, with which it goes, until
-    /// [`FileSystem::link_with`] names it. To be followed by [`FileSystem::release`] in any case. For those who change it before anybody sees it.
+    /// [`crate::FileSystem::link_with`] names it. To be followed by [`crate::FileSystem::release`] in any case. For those who change it before anybody sees it.
     pub async fn close_unnamed(self, expected: FileChecksum) -> Result<Attributes> {
         self.finish(Some(expected), false).await
     }
@@ -287,12 +256,12 @@ impl Writer {
         let (place, options) = match &self.kind {
             Kind::Append { inode, .. } => {
                 let inode = *inode;
-                let sync = self.fs.settings().sync_on_close;
+                let sync = self.context.settings().sync_on_close;
                 let flushed = self.flush_all(sync).await?;
                 if sync && !flushed.is_synced {
-                    self.fs.sync_inode(&self.subject, inode).await?;
+                    self.context.sync_inode(&self.subject, inode).await?;
                 }
-                let attributes = self.fs.stat(inode).await;
+                let attributes = self.context.stat(inode).await;
                 return attributes.map_err(|error| error.about(self.subject.clone()));
             }
             Kind::New { place, options } => (place.clone(), options.clone()),
@@ -305,21 +274,22 @@ impl Writer {
             })
             .await?;
             return self
-                .fs
+                .context
                 .write_small(&place, &content, &options, !named)
                 .await;
         }
         self.flush_all(false).await?;
         if let Some(large) = self.stream.as_ref().filter(|_| self.ends_in_hole) {
-            let grown = self.fs.truncate(large.inode, self.streamed).await;
+            let grown = self.context.truncate(large.inode, self.streamed).await;
             let grown = self.explain(large.inode, grown).await;
             grown.map_err(|error| error.about(self.subject.clone()))?;
         }
         let Some(large) = self.stream.take() else {
             return Err(Error::unexpected(&self.subject));
         };
+        let file = Place::Inode(large.inode);
         let compared = self
-            .compare(expected, || self.fs.checksum(large.inode))
+            .compare(expected, || checksum(&self.context, &file))
             .await;
         let done = match compared {
             Ok(()) => self.complete(&large, &options).await,
@@ -344,8 +314,8 @@ impl Writer {
             return result;
         }
         // Unnamed inodes stay for a while after their session, and nobody can name them any more.
-        let is_orphaned = self.fs.core().sessions.current_id() != self.session;
-        match self.fs.stat(inode).await {
+        let is_orphaned = self.context.core().sessions.current_id() != self.session;
+        match self.context.stat(inode).await {
             Ok(attributes) if is_orphaned && attributes.nlink == 0 => Err(self.expired()),
             Err(error) if error.code() == ErrorCode::NotFound => Err(self.expired()),
             _ => result,
@@ -391,10 +361,10 @@ impl Writer {
             atime_ns: Some(options.atime_ns).filter(|&time| time != 0),
             ..AttributeChange::default()
         };
-        let changed = self.fs.set_attributes(inode, change).await;
+        let changed = self.context.set_attributes(inode, change).await;
         let changed = changed.map_err(|error| error.about(self.subject.clone()))?;
-        if options.sync || self.fs.settings().sync_on_close {
-            self.fs.sync_inode(&self.subject, inode).await?;
+        if options.sync || self.context.settings().sync_on_close {
+            self.context.sync_inode(&self.subject, inode).await?;
         }
         Ok(changed)
     }
@@ -416,7 +386,7 @@ impl Writer {
             if_exists: if_exists as i32,
         };
         Ok(self
-            .fs
+            .context
             .change(&self.subject, OperationKind::Link(link))
             .await?
             .attributes)
@@ -462,8 +432,8 @@ impl Writer {
                 ..Commit::default()
             })
         };
-        let (fs, subject) = (&self.fs, &self.subject);
-        let result = fs
+        let (context, subject) = (&self.context, &self.subject);
+        let result = context
             .append_and_commit(subject, replication, (0, &bytes, sync), commit)
             .await;
         self.failed = result.as_ref().err().cloned();
@@ -501,7 +471,7 @@ impl Writer {
     async fn need_stream(&mut self) -> Result<()> {
         if self.stream.is_none() {
             self.stream = Some(self.start_stream().await?);
-            self.session = self.fs.core().sessions.current_id();
+            self.session = self.context.core().sessions.current_id();
         }
         Ok(())
     }
@@ -512,7 +482,7 @@ impl Writer {
             return Err(Error::unexpected(&self.subject));
         };
         let length = bytes.len();
-        let Some(permit) = reserve(self.fs.core(), length).await else {
+        let Some(permit) = self.context.core().memory.reserve(length).await else {
             let failure = Failure::new(ErrorCode::Unavailable, "the file system is closed");
             return Err(Error::refused(&self.subject, failure));
         };
@@ -544,11 +514,11 @@ impl Writer {
             inode,
             subject: self.subject.clone(),
             place,
-            caller: self.fs.caller(),
+            caller: self.context.caller(),
         };
-        let window = self.fs.core().config.write_window_bytes;
+        let window = self.context.core().config.write_window_bytes;
         let placement = Placement::new(replication, true, window);
-        let handle = dedicated_chunk::start(self.fs.core(), target, placement, None);
+        let handle = dedicated_chunk::start(self.context.core(), target, placement, None);
         Ok(Large {
             inode,
             handle,
@@ -561,8 +531,8 @@ impl Writer {
     async fn create_orphan(&self, place: &Place, options: &WriteOptions) -> Result<Attributes> {
         let parent = parent(place, &self.subject)?;
         if options.parents {
-            self.fs
-                .mkdir_all(&parent, parent_mode(options.mode))
+            self.context
+                .make_directory(parent.clone(), parent_mode(options.mode), true)
                 .await?;
         }
         let (location, _) = parent.resolve()?;
@@ -574,7 +544,9 @@ impl Writer {
             orphan: true,
             ..Create::default()
         };
-        let made = self.fs.change(&self.subject, OperationKind::Create(create));
+        let made = self
+            .context
+            .change(&self.subject, OperationKind::Create(create));
         let made = made.await?.attributes;
         let inode = InodeId(made.inode);
         let private = AttributeChange {
@@ -582,7 +554,7 @@ impl Writer {
             ..AttributeChange::default()
         };
         if made.mode != ORPHAN_MODE
-            && let Err(error) = self.fs.set_attributes(inode, private).await
+            && let Err(error) = self.context.set_attributes(inode, private).await
         {
             self.release(inode);
             return Err(error.about(self.subject.clone()));
@@ -592,9 +564,9 @@ impl Writer {
 
     /// Gives our claim on the inode up; without a name it then goes.
     fn release(&self, inode: InodeId) {
-        let sessions = self.fs.core().sessions.clone();
+        let sessions = self.context.core().sessions.clone();
         let subject = self.subject.clone();
-        self.fs.core().background.spawn(async move {
+        self.context.core().background.spawn(async move {
             let release = OperationKind::ReleaseInode(ReleaseInode { inode: inode.0 });
             if let Err(error) = sessions.mutate(&subject, release).await {
                 // It goes with the session.

@@ -8,9 +8,7 @@ use cairn_protocol::messages::transfer::{LocateReplica, LocateReply};
 use proptest::prelude::{prop, prop_assert_eq, proptest};
 use tokio::time::Instant;
 
-use super::{
-    FILES_MAX, LocalFile, LocalRange, RANGES_MAX, State, UNUSED_MIN, blocks, open_blocking,
-};
+use super::{LocalFile, LocalRange, blocks, open_blocking};
 
 /// A range from byte `offset` of a file on, in blocks of these lengths; and all of the file's bytes.
 fn range(offset: u64, lengths: &[u32]) -> (LocalRange, Vec<u8>) {
@@ -121,36 +119,4 @@ fn only_regular_files_are_opened() {
     assert!(open_blocking(&link).is_err());
     assert!(open_blocking(folder.path()).is_err());
     assert!(open_blocking(std::path::Path::new("/dev/null")).is_err());
-}
-
-#[test]
-fn what_is_kept_is_bounded_and_only_what_is_unused_goes() {
-    let begun = Instant::now();
-    let mut state = State::default();
-    let local = Arc::new(range(0, &[10, 20]).0);
-    for chunk in 0..FILES_MAX as u64 {
-        assert!(state.make_room(begun));
-        state.put(
-            (chunk, 0),
-            Some(local.clone()),
-            begun,
-            begun + UNUSED_MIN * 3,
-        );
-    }
-    assert!(!state.make_room(begun));
-    let later = begun + UNUSED_MIN;
-    assert!(state.make_room(later));
-    assert_eq!(
-        (state.ranges.len(), state.blocks),
-        (FILES_MAX - 1, 2 * (FILES_MAX - 1))
-    );
-    for offset in 1..RANGES_MAX as u64 {
-        state.make_room(later);
-        state.put((1, offset), None, later, later + UNUSED_MIN);
-    }
-    assert!(state.ranges.len() <= RANGES_MAX);
-    state.sweep(begun + UNUSED_MIN * 2);
-    assert!(state.ranges.values().all(|known| known.range.is_some()));
-    state.sweep(begun + UNUSED_MIN * 3);
-    assert_eq!((state.ranges.len(), state.blocks), (0, 0));
 }

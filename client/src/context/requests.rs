@@ -1,0 +1,192 @@
+//! Namenode requests in a context's name: the generic query and mutation, and those that readers,
+//! writers and open files need. The `FileSystem` methods of the same names document them.
+
+use cairn_protocol::Method;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::messages::operation::{
+    InodeOutcome, Mkdir, OperationKind, OutcomeKind, PunchHole, ReleaseInode, Truncate,
+};
+use cairn_protocol::messages::query::{
+    Extents, Freshness, LocatedExtents, QueryKind, QueryResult, Stat,
+};
+use cairn_protocol::messages::session::{SyncReply, SyncRequest};
+
+use super::Context;
+use crate::attribute_change::AttributeChange;
+use crate::error::{Error, Result, Subject};
+use crate::path::Place;
+
+impl Context {
+    pub(crate) async fn stat(&self, place: impl Into<Place>) -> Result<Attributes> {
+        self.attributes(place.into(), true, Freshness::Linearizable)
+            .await
+    }
+
+    pub(crate) async fn stat_link(&self, place: impl Into<Place>) -> Result<Attributes> {
+        self.attributes(place.into(), false, Freshness::Linearizable)
+            .await
+    }
+
+    pub(crate) async fn set_attributes(
+        &self,
+        place: impl Into<Place>,
+        change: AttributeChange,
+    ) -> Result<Attributes> {
+        let (location, subject) = place.into().resolve()?;
+        let set = change.of(location);
+        Ok(self
+            .change(&subject, OperationKind::SetAttributes(set))
+            .await?
+            .attributes)
+    }
+
+    pub(crate) async fn truncate(&self, place: impl Into<Place>, size: u64) -> Result<Attributes> {
+        let (location, subject) = place.into().resolve()?;
+        let truncate = OperationKind::Truncate(Truncate {
+            location,
+            size,
+            written_ms: 0,
+        });
+        Ok(self.change_until_done(&subject, truncate).await?.attributes)
+    }
+
+    pub(crate) async fn punch_hole(
+        &self,
+        place: impl Into<Place>,
+        offset: u64,
+        length: u64,
+        extend: bool,
+    ) -> Result<Attributes> {
+        let (location, subject) = place.into().resolve()?;
+        let punch = OperationKind::PunchHole(PunchHole {
+            location,
+            offset,
+            length,
+            extend,
+        });
+        Ok(self.change_until_done(&subject, punch).await?.attributes)
+    }
+
+    pub(crate) async fn release(&self, inode: InodeId) -> Result<()> {
+        let release = OperationKind::ReleaseInode(ReleaseInode { inode: inode.0 });
+        self.core()
+            .sessions
+            .mutate(&Subject::Inode(inode), release)
+            .await
+            .map(|_| ())
+    }
+
+    pub(crate) async fn make_directory(
+        &self,
+        place: Place,
+        mode: u32,
+        parents: bool,
+    ) -> Result<Attributes> {
+        let (location, subject) = place.resolve()?;
+        let mkdir = Mkdir {
+            location,
+            mode,
+            parents,
+        };
+        Ok(self
+            .change(&subject, OperationKind::Mkdir(mkdir))
+            .await?
+            .attributes)
+    }
+
+    pub(crate) async fn attributes(
+        &self,
+        place: Place,
+        follow: bool,
+        freshness: Freshness,
+    ) -> Result<Attributes> {
+        let (location, subject) = place.resolve()?;
+        match self
+            .query_with(
+                &subject,
+                QueryKind::Stat(Stat { location, follow }),
+                freshness,
+            )
+            .await?
+        {
+            QueryResult::Attributes(attributes) => Ok(attributes),
+            _ => Err(Error::unexpected(&subject)),
+        }
+    }
+
+    pub(crate) async fn located_extents(
+        &self,
+        subject: &Subject,
+        extents: Extents,
+    ) -> Result<LocatedExtents> {
+        match self.query(subject, QueryKind::Extents(extents)).await? {
+            QueryResult::LocatedExtents(located) => Ok(located),
+            _ => Err(Error::unexpected(subject)),
+        }
+    }
+
+    pub(crate) async fn query(&self, subject: &Subject, kind: QueryKind) -> Result<QueryResult> {
+        self.query_with(subject, kind, Freshness::Linearizable)
+            .await
+    }
+
+    pub(crate) async fn query_with(
+        &self,
+        subject: &Subject,
+        kind: QueryKind,
+        freshness: Freshness,
+    ) -> Result<QueryResult> {
+        self.core()
+            .namenode
+            .query(subject, kind, self.asker(), freshness)
+            .await
+    }
+
+    pub(crate) async fn change(
+        &self,
+        subject: &Subject,
+        operation: OperationKind,
+    ) -> Result<InodeOutcome> {
+        let sessions = &self.core().sessions;
+        match sessions
+            .mutate_as(subject, operation, self.caller())
+            .await?
+        {
+            OutcomeKind::Inode(outcome) => Ok(outcome),
+            _ => Err(Error::unexpected(subject)),
+        }
+    }
+
+    /// Repeats an operation that needs several log entries until it is done.
+    async fn change_until_done(
+        &self,
+        subject: &Subject,
+        operation: OperationKind,
+    ) -> Result<InodeOutcome> {
+        loop {
+            let outcome = self.change(subject, operation.clone()).await?;
+            if outcome.done {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Syncs a file, and returns the version of which all bytes are on disk; 0 if the namenode does
+    /// not report one. It is idempotent, so it may wait for slow disks and be retried at another
+    /// leader.
+    pub(crate) async fn sync_inode(&self, subject: &Subject, inode: InodeId) -> Result<u64> {
+        let namenode = &self.core().namenode;
+        let patience = namenode.timeouts().patience;
+        let request = SyncRequest {
+            inode: inode.0,
+            caller: self.asker(),
+        };
+        let reply: std::result::Result<SyncReply, _> = namenode
+            .call_within(Method::Sync, &request, patience / 2, patience)
+            .await;
+        reply
+            .map(|reply| reply.version)
+            .map_err(|error| error.into_error(subject, patience))
+    }
+}

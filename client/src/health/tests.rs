@@ -1,0 +1,243 @@
+use cairn_protocol::messages::admin::{
+    DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
+};
+use cairn_protocol::messages::datanode::VolumeReport;
+
+use super::{Safety, has_quorum, verdict};
+
+fn status() -> StatusReply {
+    let mut status = StatusReply::default();
+    status.counts.chunks = 10;
+    status.namenodes = (1..=3)
+        .map(|namenode| NamenodeStatus {
+            namenode,
+            reachable: true,
+            ..NamenodeStatus::default()
+        })
+        .collect();
+    status.datanodes.push(DatanodeStatus {
+        alive: true,
+        heartbeat_age_ms: 5,
+        replica_count: 10,
+        ..DatanodeStatus::default()
+    });
+    status
+}
+
+#[track_caller]
+fn says(status: &StatusReply, safety: Safety, beginning: &str) {
+    let verdict = verdict(status);
+    assert!(verdict.text.starts_with(beginning), "{}", verdict.text);
+    assert_eq!(verdict.safety, safety, "{}", verdict.text);
+}
+
+#[test]
+fn the_most_serious_thing_is_said() {
+    let mut status = status();
+    says(&status, Safety::Safe, "All data is safe");
+    assert!(verdict(&status).all_replicas);
+    status.namenodes[0].reachable = false;
+    says(&status, Safety::Warned, "All data is safe");
+    assert!(
+        verdict(&status)
+            .text
+            .contains("1 of 3 namenodes does not answer.")
+    );
+    let mut dead = status.datanodes[0].clone();
+    dead.alive = false;
+    status.datanodes.push(dead);
+    says(
+        &status,
+        Safety::Warned,
+        "No chunk is known to lack a replica, but 1 of 2",
+    );
+    assert!(!verdict(&status).all_replicas);
+    status.counts.chunks_under_replicated = 4;
+    says(
+        &status,
+        Safety::Warned,
+        "All data can be read; 4 of 10 chunks",
+    );
+    status.counts.chunks_lossy = 3;
+    says(
+        &status,
+        Safety::Bad,
+        "DATA LOST: the ends of 3 of 10 chunks",
+    );
+    status.counts.chunks_unavailable = 2;
+    says(&status, Safety::Bad, "DATA UNAVAILABLE: 2 of 10 chunks");
+    status.namenodes[1].reachable = false;
+    says(
+        &status,
+        Safety::Bad,
+        "NO QUORUM: 1 of 3 namenodes answers, and 2 are needed",
+    );
+    assert!(!has_quorum(&status));
+    status.local = true;
+    says(&status, Safety::Bad, "NO QUORUM: 1 of 3");
+    status.namenodes[1].reachable = true;
+    says(&status, Safety::Bad, "NO LEADER: 2 of 3 namenodes answer");
+}
+
+#[test]
+fn who_is_dead_and_not_missed_is_to_be_started_or_forgotten() {
+    let mut status = status();
+    let mut gone = status.datanodes[0].clone();
+    (gone.alive, gone.replica_count) = (false, 0);
+    status.datanodes.push(gone);
+    says(
+        &status,
+        Safety::Warned,
+        "All data is safe: every chunk has all its replicas. 1 of 2 datanodes is dead, and nothing is missed",
+    );
+    let mut let_go = status.clone();
+    let_go.datanodes[1].set_state(DatanodeAdminState::Decommissioned);
+    says(&let_go, Safety::Safe, "All data is safe");
+    // It has none of what is unavailable.
+    status.counts.chunks_unavailable = 1;
+    let text =
+        "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; no datanode is dead that has any";
+    says(&status, Safety::Bad, text);
+    status.datanodes[1].replica_count = 1;
+    let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; start the 1 dead datanode that has replicas.";
+    says(&status, Safety::Bad, text);
+}
+
+#[test]
+fn who_has_just_died_is_told_before_it_counts_as_dead() {
+    let mut status = status();
+    let mut late = status.datanodes[0].clone();
+    late.late = true;
+    status.datanodes.push(late);
+    let text = "No chunk is known to lack a replica, but 1 of 2 datanodes is not heard";
+    says(&status, Safety::Warned, text);
+    status.counts.chunks_under_replicated = 10;
+    let text = "1 of 2 datanodes has not been heard for some seconds; 10 of 10 chunks";
+    says(&status, Safety::Warned, text);
+    status.datanodes[0].alive = false;
+    says(&status, Safety::Bad, "No datanode has been heard");
+}
+
+#[test]
+fn too_few_datanodes_for_new_files_are_told_first() {
+    let mut status = status();
+    status.replication = 3;
+    status.datanodes = vec![status.datanodes[0].clone(); 3];
+    says(&status, Safety::Safe, "All data is safe");
+    status.datanodes[0].alive = false;
+    says(&status, Safety::Warned, "No chunk is known to lack");
+    status.datanodes[1].alive = false;
+    status.counts.chunks_under_replicated = 10;
+    let text = "NO NEW DATA CAN BE WRITTEN: 1 of 3 datanodes takes any, and 2 are needed; start those that are missing, make room, or \
+                add datanodes. All data can be read; 10 of 10 chunks have fewer";
+    says(&status, Safety::Bad, text);
+    // A cluster that never had enough asks for as many as it has.
+    status.datanodes.truncate(1);
+    status.datanodes[0].alive = true;
+    status.counts = Default::default();
+    says(
+        &status,
+        Safety::Bad,
+        "NO NEW DATA CAN BE WRITTEN: 1 of 1 datanode takes any, and 3 are needed",
+    );
+    status.replication = 1;
+    says(&status, Safety::Safe, "All data is safe");
+}
+
+#[test]
+fn a_time_that_is_ahead_is_told_whatever_else_is_wrong() {
+    let mut status = status();
+    status.time_ahead_ms = 3 * 3_600_000;
+    let told = |status: &StatusReply| {
+        let verdict = verdict(status);
+        assert!(
+            verdict
+                .text
+                .contains("The cluster's time is 3 hours ahead of the leader's clock"),
+            "{}",
+            verdict.text
+        );
+    };
+    says(&status, Safety::Warned, "All data is safe");
+    assert!(verdict(&status).all_replicas);
+    told(&status);
+    status.counts.chunks_lossy = 3;
+    says(&status, Safety::Bad, "DATA LOST");
+    told(&status);
+}
+
+#[test]
+fn who_cannot_leave_is_named_with_the_ways_out() {
+    let mut status = status();
+    let mut leaving = status.datanodes[0].clone();
+    leaving.address.datanode = 3;
+    leaving.set_state(DatanodeAdminState::Decommissioning);
+    status.datanodes.push(leaving);
+    says(&status, Safety::Safe, "All data is safe");
+    status.counts.chunks_staying = 2;
+    let beginning = "All data is safe: every chunk has all its replicas. Datanode 3 cannot leave yet: for 2 of 10 chunks there is \
+                     no other datanode to go to, with 1 in service";
+    says(&status, Safety::Warned, beginning);
+    assert!(verdict(&status).all_replicas);
+    assert!(
+        verdict(&status)
+            .text
+            .contains("dfs datanode recommission 3")
+    );
+    status.counts.chunks_under_replicated = 4;
+    says(&status, Safety::Warned, "All data can be read; 4 of 10");
+    assert!(verdict(&status).text.contains("Datanode 3 cannot leave"));
+    (
+        status.counts.chunks_staying,
+        status.counts.chunks_unavailable,
+    ) = (0, 1);
+    assert!(verdict(&status).text.contains("3 cannot leave while"));
+}
+
+#[test]
+fn what_is_in_trouble_is_counted_whatever_comes_first() {
+    let mut status = status();
+    let failed = VolumeReport {
+        failed: true,
+        ..VolumeReport::default()
+    };
+    status.datanodes[0].volumes = vec![failed, VolumeReport::default()];
+    says(&status, Safety::Warned, "All data is safe");
+    let has = |status: &StatusReply, text: &str| {
+        let verdict = verdict(status);
+        assert!(verdict.text.contains(text), "{}", verdict.text);
+    };
+    has(&status, ". 1 of 2 disks of datanodes has failed.");
+    status.datanodes[0].volumes.clear();
+    status.datanodes[0].full = true;
+    has(&status, ". 1 of 1 datanode is almost full");
+    status.namenodes[0].reachable = false;
+    status.counts.chunks_under_replicated = 4;
+    has(&status, "0 copies are running. 1 of 3 namenodes does not");
+    has(&status, "not answer. 1 of 1 datanode is almost full");
+}
+
+#[test]
+fn a_learner_does_not_count_towards_a_quorum() {
+    let mut status = status();
+    status.namenodes.truncate(1);
+    status.namenodes.push(NamenodeStatus {
+        role: "learner".to_owned(),
+        ..NamenodeStatus::default()
+    });
+    says(&status, Safety::Warned, "All data is safe");
+}
+
+#[test]
+fn a_new_leader_does_not_judge_before_it_has_heard_anybody() {
+    let mut status = status();
+    status.counts.chunks_unavailable = 10;
+    status.datanodes[0].alive = false;
+    status.datanodes[0].heartbeat_age_ms = u64::MAX;
+    says(&status, Safety::Warned, "The leader has just been elected");
+    status.datanodes[0].silent_ms = 60_000;
+    says(&status, Safety::Bad, "DATA UNAVAILABLE: 10 of 10");
+    status.datanodes.clear();
+    status.counts = Default::default();
+    says(&status, Safety::Bad, "No datanode is alive");
+}

@@ -1,0 +1,71 @@
+//! Lists the conditions that may become a danger to data or to availability.
+
+use cairn_protocol::messages::admin::{DatanodeAdminState, StatusReply};
+
+use super::datanodes::{is_almost_full, is_gone};
+use super::wording::{all_datanodes, counted, part};
+
+/// What may become a danger to data, or to work: a sentence for each, with a space before it.
+pub(super) fn warnings(status: &StatusReply) -> String {
+    let (namenodes, datanodes) = (&status.namenodes, &status.datanodes);
+    // One that is dead is told of by itself.
+    let live = || datanodes.iter().filter(|one| one.alive);
+    let volumes = || live().flat_map(|datanode| &datanode.volumes);
+    let silent = namenodes.iter().filter(|one| !one.reachable).count();
+    let low = namenodes.iter().filter(|one| one.disk_low).count();
+    let away = datanodes
+        .iter()
+        .filter(|one| !one.alive && one.state() == DatanodeAdminState::Maintenance)
+        .count();
+    let gone = datanodes.iter().filter(|one| is_gone(one)).count();
+    let failed = volumes().filter(|volume| volume.failed).count();
+    let hanging = volumes().filter(|volume| volume.hanging).count();
+    let full = datanodes.iter().filter(|one| is_almost_full(one)).count();
+    let all_namenodes = counted(namenodes.len(), "namenode", "namenodes");
+    let all_disks = counted(volumes().count(), "disk", "disks") + " of datanodes";
+    let all_datanodes = all_datanodes(status);
+    let all = [
+        (
+            silent,
+            part(silent, &all_namenodes, "does", "do") + " not answer",
+        ),
+        (
+            low,
+            format!("The disks of {low} of {all_namenodes} are almost full"),
+        ),
+        (
+            away,
+            part(
+                away,
+                &all_datanodes,
+                "is away for maintenance, and its",
+                "are away for maintenance, and their",
+            ) + " replicas are not made anew before that is over (dfs datanode recommission)",
+        ),
+        (
+            gone,
+            part(
+                gone,
+                &all_datanodes,
+                "is dead, and nothing is missed that was on it: start it, or have the cluster forget it",
+                "are dead, and nothing is missed that was on them: start them, or have the cluster forget them",
+            ) + " (dfs datanode forget)",
+        ),
+        (failed, part(failed, &all_disks, "has", "have") + " failed"),
+        (
+            hanging,
+            part(hanging, &all_disks, "does", "do") + " not answer",
+        ),
+        (
+            full,
+            part(
+                full,
+                &all_datanodes,
+                "is almost full, and takes",
+                "are almost full, and take",
+            ) + " no new data",
+        ),
+    ];
+    let there = all.into_iter().filter(|(count, _)| *count > 0);
+    there.map(|(_, text)| format!(" {text}.")).collect()
+}

@@ -1,0 +1,29 @@
+//! Counts in English phrases.
+
+use std::fmt::Display;
+
+use cairn_protocol::messages::admin::StatusReply;
+
+/// `1 file`, `2 files`.
+pub fn counted(count: impl Display + PartialEq + From<u8>, one: &str, many: &str) -> String {
+    let word = if count == 1_u8.into() { one } else { many };
+    format!("{count} {word}")
+}
+
+/// `1 of 3 datanodes is`, `2 of 3 datanodes are`.
+pub(super) fn part(
+    count: impl Display + PartialEq + From<u8>,
+    of: &str,
+    one: &str,
+    many: &str,
+) -> String {
+    counted(count, &format!("of {of} {one}"), &format!("of {of} {many}"))
+}
+
+pub(super) fn all_chunks(status: &StatusReply) -> String {
+    counted(status.counts.chunks, "chunk", "chunks")
+}
+
+pub(super) fn all_datanodes(status: &StatusReply) -> String {
+    counted(status.datanodes.len(), "datanode", "datanodes")
+}

@@ -1,0 +1,96 @@
+//! Budgets for the file contents that the client holds: bytes in flight, and bytes read ahead.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+use crate::config::ClusterConfig;
+
+/// Bytes of files that a [`crate::FileSystem`] holds, by its own count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryUse {
+    /// Written or on their way, and not yet committed: at most
+    /// [`ClusterConfig::in_flight_bytes_max`].
+    pub in_flight_bytes: usize,
+    /// Read ahead for open files, including bytes that callers still hold: at most
+    /// [`ClusterConfig::read_ahead_bytes_max`].
+    pub read_ahead_bytes: usize,
+}
+
+/// The budgets of one file system. The semaphores are never closed.
+pub(crate) struct Memory {
+    /// One permit per byte that is written and not yet committed, over all writers.
+    pub(crate) in_flight: Arc<Semaphore>,
+    /// Signals that a writer waits for `in_flight`.
+    pub(crate) backpressure: Backpressure,
+    /// One permit per byte that is read ahead, over all open files.
+    pub(crate) read_ahead: Arc<Semaphore>,
+}
+
+impl Memory {
+    pub(crate) fn new(config: &ClusterConfig) -> Self {
+        Self {
+            in_flight: Arc::new(Semaphore::new(config.in_flight_bytes_max)),
+            backpressure: Backpressure::default(),
+            read_ahead: Arc::new(Semaphore::new(config.read_ahead_bytes_max)),
+        }
+    }
+
+    /// Reserves memory for bytes in flight. Waits until other writers have committed enough.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        // The count is far below u32::MAX. Without a permit the bytes are merely uncounted.
+        let bytes = u32::try_from(bytes).ok()?;
+        if let Ok(permit) = self.in_flight.clone().try_acquire_many_owned(bytes) {
+            return Some(permit);
+        }
+        let _backpressure = self.backpressure.begin();
+        self.in_flight.clone().acquire_many_owned(bytes).await.ok()
+    }
+}
+
+/// Signals lingering write-back tasks that other writers wait for memory.
+#[derive(Default)]
+pub(crate) struct Backpressure {
+    waiting: AtomicUsize,
+    begun: Notify,
+    /// Signals waiters that the cluster has no space for the bytes that hold the memory.
+    full: Notify,
+}
+
+/// Counts one waiter until it is dropped.
+pub(crate) struct BackpressureGuard<'a>(&'a Backpressure);
+
+impl Backpressure {
+    pub(crate) fn begin(&self) -> BackpressureGuard<'_> {
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        self.begun.notify_waiters();
+        BackpressureGuard(self)
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.waiting.load(Ordering::SeqCst) > 0
+    }
+
+    /// Completes when the next wait begins, even if that is before the first poll.
+    pub(crate) fn begun(&self) -> Notified<'_> {
+        self.begun.notified()
+    }
+
+    /// Reports that the cluster had no space for dirty bytes, which therefore keep their memory.
+    pub(crate) fn report_full(&self) {
+        self.full.notify_waiters();
+    }
+
+    /// Completes at the next [`Backpressure::report_full`], even if that is before the first poll.
+    pub(crate) fn full(&self) -> Notified<'_> {
+        self.full.notified()
+    }
+}
+
+impl Drop for BackpressureGuard<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::SeqCst);
+    }
+}

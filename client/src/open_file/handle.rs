@@ -1,0 +1,54 @@
+//! One open of an inode. Reports each write-back error once, and starts write-back when it is the
+//! last to close.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::time::Instant;
+
+use super::inode::OpenInode;
+use super::writeback::Writeback;
+use crate::error::Result;
+use crate::mutex::lock;
+
+/// One open file, dropped with its last clone. Write-back holds the inode and finishes afterwards.
+pub(super) struct Handle {
+    pub(super) inner: Arc<OpenInode>,
+    /// Losses up to this number are reported, or predate the open.
+    loss_reported: AtomicU64,
+}
+
+impl Handle {
+    pub(super) fn new(inner: Arc<OpenInode>) -> Self {
+        let loss_reported = AtomicU64::new(lock(&inner.state).opened());
+        Self {
+            inner,
+            loss_reported,
+        }
+    }
+
+    /// The result of a flush, unless there is a loss that this open file has not reported yet.
+    pub(super) fn report_loss<T>(&self, flushed: Result<T>) -> Result<T> {
+        let reported = self.loss_reported.load(Ordering::SeqCst);
+        let Some(loss) = lock(&self.inner.state).report_loss(reported) else {
+            return flushed;
+        };
+        if self.loss_reported.fetch_max(loss.number, Ordering::SeqCst) < loss.number {
+            return Err(loss.error);
+        }
+        flushed
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let dirty = {
+            let mut state = lock(&self.inner.state);
+            state.closed(Instant::now());
+            state.is_closed() && (state.running || state.is_dirty())
+        };
+        if dirty {
+            Writeback::wake(&self.inner);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! What all open files of one inode share, and how they wait for its write-back.
+
+use std::future::Future;
+use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, Mutex};
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::messages::operation::InodeOutcome;
+use cairn_protocol::{ErrorCode, Failure};
+use tokio::sync::{Notify, RwLock, Semaphore, oneshot};
+
+use super::custody::Custodian;
+use super::readahead::Ahead;
+use super::registry::OpenFiles;
+use super::state::{Flushed, State};
+use super::writeback::Writeback;
+use crate::cancel::unless_given_up;
+use crate::context::Acting;
+use crate::error::{Error, Result, Subject};
+use crate::mutex::lock;
+use crate::read::reader::Reader;
+use crate::write::context::WriteContext;
+use crate::write::dedicated_chunk::Follower;
+
+/// Most bytes of one file that are written and not yet committed: enough for a stream that commits
+/// every 16 MiB to go on meanwhile.
+const FILE_BYTES_MAX: usize = 32 << 20;
+
+pub(super) struct OpenInode {
+    pub(super) context: WriteContext,
+    pub(super) registry: Arc<OpenFiles>,
+    pub(super) inode: InodeId,
+    pub(super) subject: Subject,
+    /// How many replicas its bytes get: as the file was when it was last asked for.
+    pub(super) replication: AtomicU32,
+    pub(super) reader: Reader,
+    pub(super) ahead: Ahead,
+    /// Held for short sections, never across a wait.
+    pub(super) state: Mutex<State>,
+    /// Read-locked by writes, write-locked by what must happen between them: append, truncate,
+    /// punch.
+    pub(super) order: RwLock<()>,
+    /// Wakes the write-back task.
+    pub(super) wake: Notify,
+    /// Signals writers that wait for room that earlier bytes could not be written.
+    pub(super) failed: Notify,
+    /// One permit per byte of this file that is not yet committed.
+    pub(super) room: Arc<Semaphore>,
+    pub(super) room_bytes: usize,
+    /// The room is too small for a stream to commit by itself before it is full.
+    pub(super) commits_for_room: bool,
+    /// Sends the file's commits in place of the write-back task.
+    pub(super) custodian: Mutex<Option<Arc<dyn Custodian>>>,
+}
+
+impl Follower for OpenInode {
+    fn version(&self) -> u64 {
+        lock(&self.state).version()
+    }
+
+    fn written_ms(&self) -> u64 {
+        lock(&self.state).written_ms()
+    }
+
+    fn mtime_ns(&self) -> u64 {
+        lock(&self.state).mtime.promised_ns().unwrap_or(0)
+    }
+
+    fn committed(&self, last: u64, outcome: &InodeOutcome) {
+        // In this order: see `read`.
+        self.forget();
+        lock(&self.state).committed(last, outcome);
+    }
+}
+
+impl Drop for OpenInode {
+    fn drop(&mut self) {
+        self.registry.forget(self.inode);
+    }
+}
+
+impl OpenInode {
+    pub(super) fn new(
+        context: &WriteContext,
+        registry: Arc<OpenFiles>,
+        attributes: &Attributes,
+    ) -> Self {
+        // Later opens may act for other callers.
+        let context = context.acting(Acting::Connected);
+        let inode = InodeId(attributes.inode);
+        let bytes_max = context.core().config.in_flight_bytes_max / 2;
+        let room = bytes_max.min(FILE_BYTES_MAX);
+        Self {
+            inode,
+            subject: Subject::Inode(inode),
+            replication: AtomicU32::new(attributes.replication),
+            reader: Reader::unfetched(&context, attributes),
+            ahead: Ahead::default(),
+            state: Mutex::new(State::new(attributes)),
+            order: RwLock::new(()),
+            wake: Notify::new(),
+            failed: Notify::new(),
+            room: Arc::new(Semaphore::new(room)),
+            room_bytes: room,
+            commits_for_room: room < FILE_BYTES_MAX,
+            custodian: Mutex::new(None),
+            context,
+            registry,
+        }
+    }
+
+    /// Waits for `future`, unless the operation is cancelled.
+    pub(super) async fn unless_cancelled<T>(&self, future: impl Future<Output = T>) -> Result<T> {
+        let waited = unless_given_up(future).await;
+        waited.map_err(|_| Error::given_up(&self.subject))
+    }
+
+    /// With `sync` bytes that are still to be sent go to disk on their way.
+    pub(super) async fn flush(self: &Arc<Self>, sync: bool) -> Result<Flushed> {
+        let answered = {
+            let mut state = lock(&self.state);
+            if !state.is_dirty() {
+                return Ok(state.report());
+            }
+            let (answer, answered) = oneshot::channel();
+            state.flushes.push(answer);
+            state.sync_wanted |= sync;
+            answered
+        };
+        Writeback::wake(self);
+        let answered = self.unless_cancelled(answered).await?;
+        answered.unwrap_or_else(|_| Err(self.interrupted()))
+    }
+
+    /// Waits until no commit is in flight, and keeps write-back paused.
+    pub(super) async fn pause_writeback(self: &Arc<Self>) -> Result<WritebackPause<'_>> {
+        let answered = {
+            let mut state = lock(&self.state);
+            state.paused = true;
+            // A size may be on its way without any bytes.
+            if state.is_settled() && !state.is_growing() {
+                return Ok(WritebackPause(self));
+            }
+            let (answer, answered) = oneshot::channel();
+            state.settles.push(answer);
+            answered
+        };
+        let held = WritebackPause(self);
+        Writeback::wake(self);
+        match self.unless_cancelled(answered).await? {
+            Ok(settled) => settled.map(|_| held),
+            Err(_) => Err(self.interrupted()),
+        }
+    }
+
+    /// Records a change that this client made.
+    pub(super) fn changed(&self, attributes: &Attributes) {
+        self.forget();
+        lock(&self.state).changed(attributes);
+    }
+
+    pub(super) fn learn(&self, attributes: &Attributes) {
+        lock(&self.state).learn(attributes);
+    }
+
+    pub(super) fn forget(&self) {
+        self.reader.forget();
+        self.ahead.clear();
+    }
+
+    pub(super) fn interrupted(&self) -> Error {
+        let failure = Failure::new(ErrorCode::Unavailable, "the file system is closed");
+        Error::refused(&self.subject, failure)
+    }
+}
+
+/// Write-back takes no bytes until this is dropped.
+pub(super) struct WritebackPause<'a>(&'a Arc<OpenInode>);
+
+impl Drop for WritebackPause<'_> {
+    fn drop(&mut self) {
+        let running = {
+            let mut state = lock(&self.0.state);
+            state.paused = false;
+            state.running
+        };
+        if running {
+            self.0.wake.notify_one();
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Methods of [`OpenFile`] that only the mount calls. They are hidden from the documentation.
+
+use bytes::Bytes;
+use cairn_protocol::ErrorCode;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::OpenFile;
+use super::writeback::Writeback;
+use crate::cancel::unless_given_up;
+use crate::error::{Error, Result};
+use crate::mutex::lock;
+
+impl OpenFile {
+    /// Like [`OpenFile::read`], by a short-circuit read that sends no message. Blocks for the disk,
+    /// and needs a runtime. After `None`, use [`OpenFile::read`].
+    #[doc(hidden)]
+    pub fn read_here(&self, offset: u64, length: usize) -> Option<Bytes> {
+        self.inner().read_here(offset, length)
+    }
+
+    /// True if a crash could leave the file with the size that it has here, and without some of the
+    /// bytes that were written to it.
+    #[doc(hidden)]
+    pub fn has_size_before_bytes(&self) -> bool {
+        lock(&self.inner().state).has_size_before_bytes()
+    }
+
+    /// Discards uncommitted writes of a file that is removed and closed.
+    #[doc(hidden)]
+    pub fn discard(&self) {
+        lock(&self.inner().state).discard();
+    }
+
+    /// How many bytes are written and not committed yet, about.
+    #[doc(hidden)]
+    pub fn dirty_bytes(&self) -> u64 {
+        let inner = self.inner();
+        let free = inner.room.available_permits();
+        inner.room_bytes.saturating_sub(free) as u64
+    }
+
+    /// How often dirty bytes of this inode were discarded. After that, cached content may hold
+    /// bytes that were never committed.
+    #[doc(hidden)]
+    pub fn losses(&self) -> u64 {
+        lock(&self.inner().state).losses()
+    }
+
+    /// Tries to commit all earlier writes, as [`OpenFile::flush`] does, but leaves errors for the
+    /// next flush to report. Cancel-safe.
+    #[doc(hidden)]
+    pub async fn try_commit(&self) {
+        let inner = self.inner();
+        let answered = {
+            let mut state = lock(&inner.state);
+            if !state.is_dirty() {
+                return;
+            }
+            let (answer, answered) = oneshot::channel();
+            state.attempts.push(answer);
+            answered
+        };
+        Writeback::wake(inner);
+        // A write-back task that ended has made its attempt.
+        let _ = unless_given_up(answered).await;
+    }
+
+    /// Begins to commit all that was written before, as [`OpenFile::try_commit`] does, and returns
+    /// at once.
+    #[doc(hidden)]
+    pub fn commit_soon(&self) {
+        let inner = self.inner();
+        {
+            let mut state = lock(&inner.state);
+            if !state.is_dirty() {
+                return;
+            }
+            // The receiver is dropped: this call does not wait.
+            state.attempts.push(oneshot::channel().0);
+        }
+        Writeback::wake(inner);
+    }
+
+    /// Fixes the times of earlier writes before attributes are read: by [`OpenFile::try_commit`]
+    /// or, if that happens repeatedly, by promising the modification time that the commit will
+    /// carry ([`OpenFile::pending_mtime_ns`]). Cancel-safe.
+    #[doc(hidden)]
+    pub async fn decide_times(&self) {
+        let is_decided = lock(&self.inner().state).ask_times(Instant::now());
+        if !is_decided {
+            self.try_commit().await;
+        }
+    }
+
+    /// The modification time that was promised last for bytes that are not committed, in ns since
+    /// 1970; `None` if the cluster's counts.
+    #[doc(hidden)]
+    pub fn pending_mtime_ns(&self) -> Option<u64> {
+        lock(&self.inner().state).mtime.shown_ns()
+    }
+
+    /// True if the file will have this modification time after its commit, unless it is changed
+    /// again.
+    #[doc(hidden)]
+    pub fn has_promised(&self, mtime_ns: u64) -> bool {
+        lock(&self.inner().state).mtime.promised_ns() == Some(mtime_ns)
+    }
+
+    /// Grows the file as a write of zeros would: visible here at once, and committed later, after
+    /// the bytes written until then. If another client truncates the file meanwhile, it grows
+    /// again. Cancel-safe.
+    ///
+    /// # Errors
+    /// `FileTooLarge` beyond 2^63 - 1 bytes.
+    #[doc(hidden)]
+    pub async fn grow_later(&self, size: u64) -> Result<()> {
+        let inner = self.inner();
+        if size > i64::MAX as u64 {
+            return Err(Error::refused(&inner.subject, ErrorCode::FileTooLarge));
+        }
+        let _order = inner.unless_cancelled(inner.order.read()).await?;
+        let heard_ms = inner.context.core().sessions.last_heard_ms();
+        {
+            let mut state = lock(&inner.state);
+            if size <= state.size() {
+                return Ok(());
+            }
+            if !state.has_gathered() {
+                state.begin(heard_ms);
+            }
+            state.grow(size);
+        }
+        Writeback::wake(inner);
+        Ok(())
+    }
+}

@@ -1,0 +1,217 @@
+//! Sends a mutation exactly once: every attempt carries the same session and sequence number.
+//!
+//! A mutation is sent in a second session only if the namenode answered that the first did not
+//! apply it. Otherwise the expiry of its session makes it `OutcomeUnknown`.
+
+use std::sync::atomic::Ordering;
+
+use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::operation::{
+    Commit, CommitExtent, InodeOutcome, OperationKind, OutcomeKind,
+};
+use cairn_protocol::messages::session::{MutateReply, MutateRequest};
+use cairn_protocol::{ErrorCode, Failure, Method};
+
+use super::fence::Fence;
+use super::lease::Ticket;
+use super::{MUTATIONS_MAX, OPENINGS_MAX, Sessions, is_expired};
+use crate::cancel::unless_given_up;
+use crate::error::{Error, Result, Subject};
+use crate::rpc::namenode::CallError;
+
+/// A mutation whose outcome is unknown. While this is kept, it can be resent under its sequence
+/// number.
+#[derive(Debug)]
+pub(crate) struct Unanswered {
+    request: MutateRequest,
+    ticket: Ticket,
+}
+
+impl Unanswered {
+    /// In which session it was sent.
+    pub(crate) fn session(&self) -> u64 {
+        self.request.session
+    }
+
+    /// The extents that it commits.
+    pub(crate) fn extents(&self) -> &[CommitExtent] {
+        let operation = self.request.operation.as_ref();
+        match operation.and_then(|operation| operation.kind.as_ref()) {
+            Some(OperationKind::Commit(commit)) => &commit.extents,
+            _ => &[],
+        }
+    }
+}
+
+/// The result of resending a mutation.
+pub(crate) enum Answer {
+    /// It was applied, or certainly was not.
+    Known(Result<OutcomeKind>),
+    /// Its session has ended. If it was not applied before, it never will be.
+    SessionOver,
+    /// The outcome is still unknown.
+    None(Error),
+}
+
+/// Why a mutation failed. It can be resent if its outcome is unknown.
+#[derive(Debug)]
+pub(crate) struct MutateError {
+    pub(crate) error: Error,
+    pub(crate) unanswered: Option<Box<Unanswered>>,
+}
+
+impl From<Error> for MutateError {
+    fn from(error: Error) -> Self {
+        let unanswered = None;
+        Self { error, unanswered }
+    }
+}
+
+impl Sessions {
+    /// Carries one mutation out, exactly once. Not cancel-safe: if the future is dropped, the
+    /// mutation may happen or not.
+    pub(crate) async fn mutate(
+        &self,
+        subject: &Subject,
+        operation: OperationKind,
+    ) -> Result<OutcomeKind> {
+        self.mutate_as(subject, operation, self.namenode.caller())
+            .await
+    }
+
+    /// Like [`Sessions::mutate`], in the name of `caller`.
+    pub(crate) async fn mutate_as(
+        &self,
+        subject: &Subject,
+        operation: OperationKind,
+        caller: Caller,
+    ) -> Result<OutcomeKind> {
+        let fence = self.fence(subject, &operation, &caller).await?;
+        let mutated = self.mutate_within(subject, operation, caller, fence);
+        mutated.await.map(|(_, outcome)| outcome)
+    }
+
+    /// Like [`Sessions::mutate_as`], in a session that `fence` allows. Also returns that session.
+    pub(crate) async fn mutate_within(
+        &self,
+        subject: &Subject,
+        operation: OperationKind,
+        caller: Caller,
+        fence: Fence,
+    ) -> Result<(u64, OutcomeKind)> {
+        let mutated = self.mutate_or_keep(subject, operation, caller, fence);
+        mutated.await.map_err(|failed| failed.error)
+    }
+
+    /// Commits in the name of `caller`. The commit can be resent if its outcome is unknown.
+    pub(crate) async fn commit(
+        &self,
+        subject: &Subject,
+        commit: Commit,
+        caller: Caller,
+    ) -> std::result::Result<InodeOutcome, MutateError> {
+        let operation = OperationKind::Commit(commit);
+        let fence = self.fence(subject, &operation, &caller).await?;
+        let committed = self.mutate_or_keep(subject, operation, caller, fence);
+        match committed.await? {
+            (_, OutcomeKind::Inode(outcome)) => Ok(outcome),
+            _ => Err(Error::unexpected(subject).into()),
+        }
+    }
+
+    pub(crate) async fn mutate_or_keep(
+        &self,
+        subject: &Subject,
+        operation: OperationKind,
+        caller: Caller,
+        fence: Fence,
+    ) -> std::result::Result<(u64, OutcomeKind), MutateError> {
+        let turn = unless_given_up(self.turns.acquire()).await;
+        let _turn = turn.map_err(|_| Error::given_up(subject))?;
+        self.turns_taken.fetch_add(1, Ordering::SeqCst);
+        let handles = self.namenode.handles.of(&caller, &operation);
+        let mut operation = Some(operation.into());
+        for _ in 0..OPENINGS_MAX {
+            let ticket = self.ticket_within(subject, fence).await?;
+            let request = MutateRequest {
+                session: ticket.session.id,
+                sequence: ticket.sequence,
+                lowest_unanswered: ticket.lowest_unanswered,
+                caller: caller.clone(),
+                operation: operation.take(),
+                handles: handles.clone(),
+            };
+            let error = match self.send(&request).await {
+                Ok(outcome) => return Ok((request.session, outcome)),
+                Err(error) => error,
+            };
+            let expired = is_expired(&error);
+            if expired {
+                ticket.session.expire();
+            }
+            if error.maybe_done && (expired || !error.is_outcome()) {
+                let error = Error::OutcomeUnknown {
+                    subject: subject.clone(),
+                    failure: error.failure,
+                };
+                let unanswered = Some(Box::new(Unanswered { request, ticket }));
+                return Err(MutateError { error, unanswered });
+            }
+            if !expired {
+                return Err(self.definite(subject, error).into());
+            }
+            // Nothing happened, and nothing will in that session.
+            operation = request.operation;
+        }
+        Err(self.no_session(subject).into())
+    }
+
+    /// Resends a mutation under its sequence number, to learn its outcome.
+    pub(crate) async fn ask_again(&self, subject: &Subject, unanswered: &Unanswered) -> Answer {
+        let _turn = self.turns.acquire().await;
+        self.turns_taken.fetch_add(1, Ordering::SeqCst);
+        match self.send(&unanswered.request).await {
+            Ok(outcome) => Answer::Known(Ok(outcome)),
+            Err(error) if is_expired(&error) || error.failure.code == ErrorCode::OutcomeUnknown => {
+                unanswered.ticket.session.expire();
+                Answer::SessionOver
+            }
+            Err(error) => {
+                let decided = error.is_outcome();
+                let error = self.definite(subject, error);
+                if decided {
+                    Answer::Known(Err(error))
+                } else {
+                    Answer::None(error)
+                }
+            }
+        }
+    }
+
+    /// How many mutations were sent; `None` while one is on its way.
+    pub(crate) fn mutations_sent(&self) -> Option<u64> {
+        // In this order, a mutation that begins in between makes the count stale rather than too
+        // new.
+        let taken = self.turns_taken.load(Ordering::SeqCst);
+        (self.turns.available_permits() == MUTATIONS_MAX).then_some(taken)
+    }
+
+    pub(super) async fn send(
+        &self,
+        request: &MutateRequest,
+    ) -> std::result::Result<OutcomeKind, CallError> {
+        let namenode = &self.namenode;
+        let patience = namenode.timeouts().patience;
+        let reply: MutateReply = namenode.call(Method::Mutate, request, patience).await?;
+        namenode
+            .feed
+            .answered(reply.changed_index, reply.applied_index);
+        let mut kind = reply.outcome.and_then(|outcome| outcome.kind);
+        namenode.handles.learn(&request.caller, &mut kind);
+        kind.ok_or_else(|| CallError {
+            failure: Failure::new(ErrorCode::Malformed, "an answer without an outcome"),
+            answered: true,
+            maybe_done: true,
+        })
+    }
+}

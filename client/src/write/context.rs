@@ -1,0 +1,69 @@
+//! The context of a write: a [`Context`], and the state that only writers share.
+
+use std::sync::Arc;
+
+use cairn_protocol::messages::common::Attributes;
+
+use super::replication::ReplicationCache;
+use super::shared_chunk::SharedChunks;
+use crate::context::{Acting, Context};
+use crate::error::Result;
+use crate::path::Place;
+
+/// Cheap to clone. Dropping the last clone ends the streams of the shared chunks.
+#[derive(Clone)]
+pub(crate) struct WriteContext {
+    context: Context,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    chunks: SharedChunks,
+    replication: ReplicationCache,
+}
+
+impl WriteContext {
+    pub(crate) fn new(context: Context) -> Self {
+        let shared = Arc::new(Shared {
+            chunks: SharedChunks::new(context.core().clone()),
+            replication: ReplicationCache::default(),
+        });
+        Self { context, shared }
+    }
+
+    /// The same shared state for another caller.
+    pub(crate) fn acting(&self, acting: Acting) -> Self {
+        Self {
+            context: self.context.acting(acting),
+            shared: self.shared.clone(),
+        }
+    }
+
+    pub(crate) fn shared_chunks(&self) -> &SharedChunks {
+        &self.shared.chunks
+    }
+
+    /// The replication of the file at `place`, or of new files in that directory; 0 for the
+    /// cluster's default. Cancel-safe.
+    pub(crate) async fn wanted_replication(&self, place: &Place) -> Result<u32> {
+        if let Some(known) = self.shared.replication.get(place) {
+            return Ok(known);
+        }
+        let Attributes { replication, .. } = self.stat(place).await?;
+        self.shared.replication.learn(place, replication);
+        Ok(replication)
+    }
+
+    /// Records the replication that a reply reported for `place`.
+    pub(crate) fn learn_replication(&self, place: &Place, replication: u32) {
+        self.shared.replication.learn(place, replication);
+    }
+}
+
+impl std::ops::Deref for WriteContext {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        &self.context
+    }
+}
