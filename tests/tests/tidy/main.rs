@@ -1,5 +1,6 @@
 //! The arrows between crates, as `docs/design/architecture.md` draws them: they never point up or sideways.
 
+mod layers;
 mod links;
 mod systemd;
 
