@@ -5,6 +5,7 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `shared_delegations` | a mount's shared delegations and their lease |
 //! | `fs` | the facade: every method of [`FileSystem`] |
 //! | `health` | summarises the cluster's status in a sentence |
 //! | `open_file` | [`OpenFile`]: reads and writes at any offset, with write-back |
@@ -39,6 +40,7 @@ mod path;
 mod read;
 mod rpc;
 mod session;
+mod shared_delegations;
 mod write;
 
 pub use attribute_change::AttributeChange;
@@ -65,6 +67,8 @@ pub use read::reader::{READ_AT_BYTES_MAX, Reader};
 pub use read::sequential::ReadStream;
 pub use rpc::namenode::Waiting;
 pub use session::Tenure;
+#[doc(hidden)]
+pub use shared_delegations::SharedDelegations;
 pub use write::commit::RECORD_BYTES_MAX;
 pub use write::options::WriteOptions;
 pub use write::writer::Writer;

@@ -336,6 +336,7 @@ mod tests {
         let set = ChangeSet {
             index: 1,
             session: 9,
+            recalled: Vec::new(),
             changes,
         };
         let changed = Changed::of([set].iter());
@@ -354,6 +355,7 @@ mod tests {
         let set = ChangeSet {
             index: 1,
             session: 9,
+            recalled: Vec::new(),
             changes: vec![strange],
         };
         let changed = Changed::of([set].iter());

@@ -41,6 +41,7 @@ impl ToldName {
             inode: self.inode,
             kind: self.kind,
             attributes: None,
+            covered: false,
         }
     }
 }

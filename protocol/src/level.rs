@@ -10,7 +10,7 @@ pub const BACKUP: u32 = 2;
 pub const DELEGATIONS: u32 = 3;
 
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = BACKUP;
+pub const SUPPORTED: u32 = DELEGATIONS;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

@@ -28,3 +28,16 @@ pub const SYMLINKS_MAX: usize = 40;
 
 /// How long the two ends of a new connection may take to introduce themselves.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Directories in each list of one `Share` operation.
+pub const SHARE_DIRECTORIES_MAX: usize = 1024;
+
+/// How long a client may rely on its shared delegations after it sent a poll that found no recall.
+pub const SHARED_LEASE: Duration = Duration::from_millis(1500);
+
+/// How long the leader waits after it committed a recall before it revokes the shared holders. The
+/// margin over [`SHARED_LEASE`] allows for clocks that run at different rates.
+pub const SHARED_REVOKE_DELAY: Duration = Duration::from_millis(1800);
+
+/// How long a directory is not shared again after a recall.
+pub const SHARED_COOLDOWN: Duration = Duration::from_secs(30);

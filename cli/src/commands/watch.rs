@@ -228,6 +228,7 @@ mod tests {
         let set = ChangeSet {
             index: 1,
             session: 1,
+            recalled: Vec::new(),
             changes: vec![old.clone(), replaced.clone(), new.clone(), gone],
         };
         let expected = [Event::Removed(replaced), Event::Renamed(old, new)];
@@ -247,6 +248,7 @@ mod tests {
         let set = ChangeSet {
             index: 1,
             session: 1,
+            recalled: Vec::new(),
             changes: vec![
                 a_goes.clone(),
                 b_takes_it.clone(),

@@ -138,6 +138,11 @@ impl FileSystem {
         self.context.settings()
     }
 
+    /// The cluster's feature level as last heard; 1 if its namenodes are too old to report it.
+    pub fn feature_level(&self) -> u32 {
+        self.core().namenode.feature_level()
+    }
+
     /// The cluster's id: 16 bytes.
     pub fn cluster_id(&self) -> [u8; 16] {
         self.core().namenode.cluster_id().unwrap_or_default()

@@ -209,6 +209,7 @@ impl Watch {
             below,
             wait_ms: WAIT.as_millis() as u32,
             paths: self.paths,
+            recalls_of: 0,
         }
     }
 }

@@ -81,6 +81,7 @@ impl Behind {
                 .own
                 .get(&named.inode)
                 .map(|own| own.attributes.clone()),
+            covered: false,
         };
         let entries = names.iter().map(|(name, named)| entry(name, named));
         Some(entries.collect())

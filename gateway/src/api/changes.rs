@@ -333,6 +333,7 @@ mod tests {
         let set = ChangeSet {
             index: 7,
             session: 1,
+            recalled: Vec::new(),
             changes: vec![Change {
                 inode: 2,
                 inode_kind: InodeKind::File as i32,

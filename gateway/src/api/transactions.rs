@@ -191,6 +191,7 @@ async fn carry_out(asker: &Asker, wish: Transaction) -> Answer<Done> {
         | OutcomeKind::Done(_)
         | OutcomeKind::Transaction(_)
         | OutcomeKind::Lock(_)
+        | OutcomeKind::Shared(_)
         | OutcomeKind::Inodes(_) => Outcome::default(),
     });
     Ok(Done {

@@ -192,6 +192,7 @@ mod tests {
             index,
             session: SessionId(session),
             changes: vec![change],
+            recalled: Vec::new(),
         }
     }
 

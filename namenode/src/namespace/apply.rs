@@ -3,12 +3,13 @@
 
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::operation::OperationKind;
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::command::{Batch, ClientCommand, Command, CommandKind, Outcome};
 use super::context::{Context, Stamp};
 use super::error::OpError;
-use super::{internal, ops, retry};
+use super::{internal, ops, retry, shared};
 use crate::store::{StoreError, Txn};
 
 /// Applies one log entry: a pure function of the state and the batch (I7). One outcome for each command, in
@@ -120,8 +121,23 @@ fn apply_operation(
             "an operation of an unknown kind",
         ));
     };
-    super::check_reach(txn, &ctx.caller, &command.unproved)?;
-    let value = ops::apply(txn, kind, command.placement.as_ref(), ctx)?;
+    let value = match (
+        super::check_reach(txn, &ctx.caller, &command.unproved),
+        kind,
+    ) {
+        (Ok(()), _) => ops::apply(txn, kind, command.placement.as_ref(), ctx)?,
+        // A request for shared delegations neither fails nor recalls: it gets only those for which
+        // it has a handle.
+        (Err(OpError::Failure(_) | OpError::Delegated(_)), OperationKind::Share(share)) => {
+            let mut proved = share.clone();
+            proved.take.retain(|id| !command.unproved.contains(id));
+            ops::apply(txn, &OperationKind::Share(proved), None, ctx)?
+        }
+        (Err(error), _) => return Err(error),
+    };
+    if !matches!(kind, OperationKind::NoteReads(_)) {
+        shared::check_changes(txn, ctx.session)?;
+    }
     Ok(Outcome {
         value: Some(value),
         ..Outcome::default()

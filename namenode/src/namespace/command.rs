@@ -5,7 +5,7 @@
 
 use cairn_protocol::level;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
-use cairn_protocol::messages::operation::Operation;
+use cairn_protocol::messages::operation::{Operation, OperationKind};
 
 /// One Raft entry: concurrent commands packed together by the leader (group commit).
 #[derive(Clone, PartialEq, prost::Message)]
@@ -27,7 +27,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -108,6 +108,8 @@ pub enum CommandKind {
     AdoptDatanode(RegisterDatanode),
     #[prost(message, tag = "33")]
     AdoptReplica(AdoptReplica),
+    #[prost(message, tag = "34")]
+    RevokeShared(RevokeShared),
 }
 
 impl CommandKind {
@@ -122,9 +124,25 @@ impl CommandKind {
             | Self::EndRecovery(_)
             | Self::AdoptDatanode(_)
             | Self::AdoptReplica(_) => level::BACKUP,
+            Self::RevokeShared(_) => level::DELEGATIONS,
+            Self::Client(client) => operation_level(&client.operation),
             _ => level::FIRST,
         }
     }
+}
+
+/// Nested operations count even where apply rejects them, because older software cannot decode them.
+fn operation_level(operation: &Operation) -> u32 {
+    let level = match &operation.kind {
+        Some(OperationKind::Share(_)) => Some(level::DELEGATIONS),
+        Some(OperationKind::Transaction(it)) => it.operations.iter().map(operation_level).max(),
+        Some(OperationKind::WriteBehind(it)) => {
+            let operations = it.steps.iter().map(|step| &step.operation);
+            operations.map(operation_level).max()
+        }
+        _ => None,
+    };
+    level.unwrap_or(level::FIRST)
 }
 
 /// A client's mutation, exactly once under (session, sequence).
@@ -455,6 +473,17 @@ pub struct RecallDelegation {
     pub directory: u64,
 }
 
+/// Revokes all shared delegations of the sessions that have ignored a recall of this directory.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct RevokeShared {
+    /// The directory.
+    #[prost(uint64, tag = "1")]
+    pub directory: u64,
+    /// Holders that were granted the directory at or after this log index are spared.
+    #[prost(uint64, tag = "2")]
+    pub granted_before: u64,
+}
+
 /// A session is silent: its delegations bind nobody any more.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct EndDelegations {
@@ -626,6 +655,7 @@ pub struct Outcome {
     #[prost(message, optional, tag = "3")]
     pub value: Option<cairn_protocol::messages::operation::OutcomeValue>,
     /// Id that an internal command gave out (session, datanode, incarnation, chunk); of `Delegated` the directory.
+    /// Of `RecallDelegation`, the `granted_before` that revokes the recalled shared holders, or 0.
     #[prost(uint64, tag = "4")]
     pub id: u64,
     /// Sweep, Repoint: whether anything is left to do.

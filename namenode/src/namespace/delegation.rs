@@ -3,7 +3,8 @@
 //!
 //! A delegation is a session's number in the record of the directory. It stands as long as that session lives and needs no clearing away
 //! when it ends. Who meets another's delegation is refused ([`OpError::Delegated`]); the service has it given back
-//! (`service/recall.rs`) and asks again. What names mean is protected, inodes are not: who has a file open goes on.
+//! (`service/recall.rs`) and asks again. From level 3 on, a delegation also protects the directory's covered
+//! files from sessions that name them by inode ([`check_covered`]).
 //!
 //! The delegations of a client that falls silent bind nobody any more, while its session lives on: it may only sleep, or be cut off, and what
 //! it has not told yet is still to come. It comes as if it were done then. The number stays in the record until somebody else
@@ -11,15 +12,15 @@
 //! for: elsewhere it may add names, and takes none away ([`check_late`]).
 
 use bytes::Bytes;
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::operation::OperationKind;
+use cairn_protocol::{ErrorCode, level};
 
 use super::context::Context;
 use super::error::OpError;
 use super::inode;
-use super::path::Node;
+use super::path::{self, Node};
 use crate::store::records::{Delegation, InodeRecord, SessionRecord};
 use crate::store::{self, Change, Read, StoreError, Txn, What};
 
@@ -167,6 +168,27 @@ pub(super) fn check_names(
         return Ok(());
     }
     Err(OpError::Delegated(directory))
+}
+
+/// Whether delegations of the directory `parent` cover this inode. Only a file with one name is
+/// known to be in that directory and in no other.
+pub(super) fn is_covered(record: &InodeRecord) -> bool {
+    !inode::is_directory(record) && record.nlink == 1 && !record.has_lost_name
+}
+
+/// Fails with `Delegated` if another session's exclusive delegation covers the file.
+pub fn check_covered(read: &impl Read, caller: &Caller, file: &InodeRecord) -> Result<(), OpError> {
+    if !is_covered(file) {
+        return Ok(());
+    }
+    let Some((id, directory)) = path::known_start(read, InodeId(file.parent))? else {
+        return Ok(());
+    };
+    match check_names(read, caller, id, directory.delegation) {
+        // The level is read last, because that costs a snapshot another lookup.
+        Err(OpError::Delegated(_)) if read.feature_level()? < level::DELEGATIONS => Ok(()),
+        checked => checked,
+    }
 }
 
 /// Notes that a session has a directory for itself now: whoever has cached names in it, or that they are missing, is not told of

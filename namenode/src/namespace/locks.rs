@@ -2,12 +2,12 @@
 //!
 //! As in Linux, an owner never conflicts with itself: what it asks for replaces what it held there, byte by byte, in one step.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::lock::{
-    LockHolder, LockMode, LockOutcome, LockPiece, LockSpace, SetLock,
+    DELEGATION_LOCK_OWNER, LockHolder, LockMode, LockOutcome, LockPiece, LockSpace, SetLock,
 };
+use cairn_protocol::{ErrorCode, level};
 
 use super::error::OpError;
 use super::permission::{READ, WRITE};
@@ -63,8 +63,14 @@ impl Wish {
     /// Whether two wishes cannot both come true.
     pub fn conflicts(&self, other: &Self) -> bool {
         let meet = (self.inode, self.space) == (other.inode, other.space);
-        meet && self.owner != other.owner && self.range.conflicts(&other.range)
+        let are_rivals = self.owner != other.owner && !is_delegated_pair(self.owner, other.owner);
+        meet && are_rivals && self.range.conflicts(&other.range)
     }
+}
+
+/// Whether one owner is the delegation lock owner of the other's session.
+fn is_delegated_pair(a: LockOwner, b: LockOwner) -> bool {
+    a.session == b.session && [a.owner, b.owner].contains(&DELEGATION_LOCK_OWNER)
 }
 
 /// Takes a message apart.
@@ -97,7 +103,11 @@ pub fn wish(session: SessionId, message: &SetLock) -> Result<Wish, OpError> {
 
 /// All locks in one space of a file, in order of their first bytes.
 #[derive(Debug, Default)]
-pub struct Locks(Vec<(LockKey, Range)>);
+pub struct Locks {
+    held: Vec<(LockKey, Range)>,
+    /// Whether the feature level gives [`DELEGATION_LOCK_OWNER`] its meaning.
+    has_delegation_owner: bool,
+}
 
 impl Locks {
     /// Reads them.
@@ -111,14 +121,18 @@ impl Locks {
             locks.push((key, range(&key, &record)));
             Ok(true)
         })?;
-        Ok(Self(locks))
+        Ok(Self {
+            has_delegation_owner: !locks.is_empty() && read.feature_level()? >= level::DELEGATIONS,
+            held: locks,
+        })
     }
 
     /// Those that forbid a wish, in order.
     pub fn conflicts<'a>(&'a self, wish: &'a Wish) -> impl Iterator<Item = &'a (LockKey, Range)> {
-        self.0.iter().filter(move |(key, range)| {
+        self.held.iter().filter(move |(key, range)| {
             wish.range.mode != LockMode::Unlocked
                 && key.owner != wish.owner
+                && !(self.has_delegation_owner && is_delegated_pair(key.owner, wish.owner))
                 && range.conflicts(&wish.range)
         })
     }
@@ -130,17 +144,17 @@ impl Locks {
 
     /// All of them, for people.
     pub(super) fn holders(&self) -> impl Iterator<Item = LockHolder> {
-        self.0.iter().map(holder)
+        self.held.iter().map(holder)
     }
 
     /// Whether the owner of a lock holds another one that overlaps it.
     pub(super) fn overlaps_itself(&self, lock: &Wish) -> bool {
-        let own = self.0.iter().filter(|(key, _)| key.owner == lock.owner);
+        let own = self.held.iter().filter(|(key, _)| key.owner == lock.owner);
         own.filter(|(_, range)| range.overlaps(&lock.range)).count() > 1
     }
 
     fn of(&self, owner: LockOwner) -> Vec<Range> {
-        let own = self.0.iter().filter(|(key, _)| key.owner == owner);
+        let own = self.held.iter().filter(|(key, _)| key.owner == owner);
         own.map(|(_, range)| *range).collect()
     }
 }
@@ -252,11 +266,12 @@ pub(super) fn set(txn: &mut Txn, wish: &Wish) -> Result<LockOutcome, OpError> {
         return Ok(outcome);
     }
     let after = replace(&held, &wish.range);
-    if after.len() > held.len() && locks.0.len() - held.len() + after.len() > LOCKS_PER_FILE_MAX {
+    if after.len() > held.len() && locks.held.len() - held.len() + after.len() > LOCKS_PER_FILE_MAX
+    {
         let message = format!(
             "inode {} has {} locks, at most {LOCKS_PER_FILE_MAX} are possible",
             wish.inode,
-            locks.0.len()
+            locks.held.len()
         );
         return Err(OpError::new(ErrorCode::NoLocks, message));
     }

@@ -12,6 +12,7 @@
 //! tree       names come and go: entry counts, link counts, orphans (I2)
 //! extents    which bytes of a file are where (I3);  chunks: who uses a chunk (I4, I5)
 //! delegation directories whose names are one session's alone for a while
+//! shared     directories that sessions cache, and that change only after a recall
 //! locks      advisory locks on ranges (I10)
 //! replication a file's wish for replicas reaches its chunks
 //! ops        what clients ask for; internal: what only the leader proposes; read: queries
@@ -36,12 +37,13 @@ mod reach;
 mod read;
 mod replication;
 mod retry;
+mod shared;
 mod tree;
 mod xattr;
 
 pub use apply::apply_batch;
 pub use context::{Context, Stamp};
-pub use delegation::kept_by;
+pub use delegation::{check_covered, kept_by};
 pub use error::OpError;
 pub(crate) use internal::adopt_replica::adopted;
 pub(crate) use internal::begin_recovery::succeeds;
@@ -50,6 +52,7 @@ pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
 pub use reach::check_reach;
 pub use read::{Interest, Onlooker, check_remove_tree, query};
+pub use shared::is_shared_by_others;
 
 #[cfg(test)]
 mod tests;

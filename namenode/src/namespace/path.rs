@@ -120,7 +120,10 @@ fn shortcut(
 }
 
 /// Where a shortcut begins; `None` unless it is a directory.
-fn known_start(read: &impl Read, id: InodeId) -> Result<Option<(InodeId, Directory)>, StoreError> {
+pub(super) fn known_start(
+    read: &impl Read,
+    id: InodeId,
+) -> Result<Option<(InodeId, Directory)>, StoreError> {
     if let Found::Known(id, directory) = read.known_directory(id) {
         return Ok(Some((id, directory)));
     }
@@ -340,6 +343,8 @@ impl<'a> Walk<'a> {
                 }
             }
         }
+        // A file that is named by inode was reached without a check of its directory.
+        delegation::check_covered(read, self.caller, &self.node.inode)?;
         Ok(Stop::Here(self.node.clone()))
     }
 

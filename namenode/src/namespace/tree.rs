@@ -10,7 +10,7 @@ use super::context::Context;
 use super::error::OpError;
 use super::path::{self, Entry, Node, Stop, Walk};
 use super::permission::{self, EXECUTE, WRITE};
-use super::{delegation, inode};
+use super::{delegation, inode, shared};
 use crate::store::records::{DirentRecord, InodeRecord, OrphanRecord};
 use crate::store::{self, Change, Txn, What};
 
@@ -236,7 +236,11 @@ pub(super) fn keep_until_ns(txn: &Txn, ctx: &Context) -> u64 {
 
 /// Lets go of an empty directory whose name has been taken away. Its attributes, if it has any, are left to
 /// the sweeper.
-pub(super) fn drop_directory(txn: &mut Txn, ctx: &Context, node: &mut Node) {
+pub(super) fn drop_directory(txn: &mut Txn, ctx: &Context, node: &mut Node) -> Result<(), OpError> {
+    // The list of holders is deleted with the record, before apply looks at the noted changes.
+    if shared::has_other_holder(txn, ctx.session, &node.inode)? {
+        return Err(OpError::Delegated(node.id));
+    }
     if node.inode.xattr_count == 0 {
         store::inode::delete(txn, node.id, &node.inode);
         uncount(txn, &node.inode);
@@ -245,6 +249,7 @@ pub(super) fn drop_directory(txn: &mut Txn, ctx: &Context, node: &mut Node) {
     } else {
         detach(txn, ctx, node);
     }
+    Ok(())
 }
 
 /// Cuts a directory off, with all below it: it accepts nothing any more and is swept in the background.

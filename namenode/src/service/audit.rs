@@ -217,6 +217,7 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
         | OperationKind::CloseSession(_)
         | OperationKind::SetLock(_)
         | OperationKind::Delegate(_)
+        | OperationKind::Share(_)
         | OperationKind::ReserveInodes(_)
         | OperationKind::NoteReads(_) => return,
     });

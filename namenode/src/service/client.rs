@@ -81,6 +81,7 @@ impl NamenodeService {
             time_ms,
             members_index,
             term: leadership.term,
+            level: cluster.feature_level,
         }))
     }
 
@@ -481,7 +482,7 @@ impl NamenodeService {
     fn chunks_to_sync(&self, inode: u64) -> Result<(u64, Vec<(ChunkId, u64)>), RpcError> {
         let store = self.group.state().store();
         let snapshot = store.snapshot();
-        let superuser = Caller::default();
+        let mut superuser = Caller::default();
         let mut needed: BTreeMap<ChunkId, u64> = BTreeMap::new();
         let mut offset = 0;
         let version = loop {
@@ -495,9 +496,14 @@ impl NamenodeService {
                 limit: SYNC_PAGE,
                 without_locations: true,
             });
-            let QueryResult::LocatedExtents(page) =
-                namespace::query(&snapshot, &superuser, &query).map_err(op_error)?
-            else {
+            let mut result = namespace::query(&snapshot, &superuser, &query);
+            if let Err(OpError::Delegated(directory)) = result {
+                // A sync concerns committed data only, so it reads as the holder and recalls nothing.
+                let holder = namespace::kept_by(&snapshot, SessionId(0), directory);
+                superuser.session = holder.map_err(internal)?.map_or(0, |holder| holder.0);
+                result = namespace::query(&snapshot, &superuser, &query);
+            }
+            let QueryResult::LocatedExtents(page) = result.map_err(op_error)? else {
                 return Err(internal("extents answered something else"));
             };
             for one in &page.extents {

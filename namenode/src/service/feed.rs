@@ -62,6 +62,9 @@ impl NamenodeService {
         let interest = interest_of(&request);
         let wait = Duration::from_millis(request.wait_ms.into()).min(WAIT_MAX);
         let deadline = Instant::now() + wait;
+        // An empty reply renews the lease of shared delegations, so it must not end before a recall
+        // that was committed when the request arrived.
+        let reach_min = interest.recalls_of.map_or(0, |_| self.applied_index());
         let mut applied = self.group.state().watch_applied();
         loop {
             applied.borrow_and_update();
@@ -72,7 +75,8 @@ impl NamenodeService {
             let found = self.look(&caller, &interest, &page)?;
             let seen_any = !page.sets.is_empty();
             after = page.reached;
-            if !found.is_empty() || self.stopping.is_cancelled() || Instant::now() >= deadline {
+            let is_due = self.stopping.is_cancelled() || Instant::now() >= deadline;
+            if !found.is_empty() || (is_due && after >= reach_min) {
                 return Ok(reply(after, found));
             }
             if after < upto {
@@ -120,6 +124,7 @@ fn interest_of(request: &ChangesRequest) -> Interest {
         below: (request.below != 0).then_some(InodeId(request.below)),
         without_session: SessionId(request.without_session),
         paths: request.paths,
+        recalls_of: (request.recalls_of != 0).then_some(SessionId(request.recalls_of)),
     }
 }
 
@@ -179,6 +184,7 @@ mod tests {
             index,
             session: 1,
             changes: vec![change],
+            recalled: Vec::new(),
         }
     }
 

@@ -11,7 +11,7 @@ use super::client::op_error;
 use super::principal::Principal;
 use super::{NamenodeService, internal, recall};
 use crate::namespace::locks::Wish;
-use crate::namespace::{OpError, check_reach, locks};
+use crate::namespace::{OpError, check_covered, check_reach, locks};
 use crate::store::inode;
 
 impl NamenodeService {
@@ -47,14 +47,24 @@ impl NamenodeService {
         unproved: &[u64],
     ) -> Result<Result<(), OpError>, RpcError> {
         let (store, until) = (self.group.state().store(), recall::patience());
-        let reached = loop {
-            let reached = check_reach(&store.snapshot(), caller, unproved);
+        let (reached, record) = loop {
+            let (reached, record) = {
+                let snapshot = store.snapshot();
+                let record = inode::get(&snapshot, wish.inode).map_err(internal)?;
+                let reached =
+                    check_reach(&snapshot, caller, unproved).and_then(|()| match &record {
+                        Some(file) if wish.range.mode != LockMode::Unlocked => {
+                            check_covered(&snapshot, caller, file)
+                        }
+                        _ => Ok(()),
+                    });
+                (reached, record)
+            };
             let Err(OpError::Delegated(directory)) = reached else {
-                break reached;
+                break (reached, record);
             };
             self.recall(directory, caller.session.into(), until).await?;
         };
-        let record = inode::get(&store.snapshot(), wish.inode).map_err(internal)?;
         Ok(reached.and_then(|()| locks::check_may_lock(caller, wish, record.as_ref())))
     }
 }

@@ -160,6 +160,7 @@ impl NamenodeService {
                     | OperationKind::ReleaseInode(_)
                     | OperationKind::SetLock(_)
                     | OperationKind::NoteReads(_)
+                    | OperationKind::Share(_)
             )
         );
         if is_for_readers || !self.group.state().store().is_recovering() {

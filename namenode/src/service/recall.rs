@@ -2,21 +2,24 @@
 //!
 //! Those who wait for one directory stand in line. The first of them tells the holder and watches for the end; the others then look
 //! once each. So the log and the state are asked as often for a thousand as for one.
+//!
+//! A shared holder that ignores the recall is revoked once its lease has certainly expired.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
+use cairn_protocol::limits::SHARED_REVOKE_DELAY;
 use cairn_protocol::rpc::RpcError;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{NamenodeService, internal, outcome_failure};
 use crate::consensus::Proposed;
-use crate::namespace::command::{ClientCommand, CommandKind, RecallDelegation};
-use crate::namespace::kept_by;
+use crate::namespace::command::{ClientCommand, CommandKind, RecallDelegation, RevokeShared};
+use crate::namespace::{is_shared_by_others, kept_by};
 
 /// After this a holder is told again: it may have connected anew meanwhile.
 const REMINDER: Duration = Duration::from_millis(500);
@@ -30,6 +33,26 @@ const WAITING_MAX: usize = 512;
 /// Between two looks at a directory, so that a busy log does not make us look for each entry.
 const REST: Duration = Duration::from_millis(1);
 
+/// How long a revocation stays scheduled after it is due if no request waits for it.
+const REVOCATION_KEPT: Duration = Duration::from_secs(60);
+
+/// What a waiting request does in the directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// Waits for an exclusive holder.
+    Read,
+    /// Waits for shared holders too.
+    Write,
+}
+
+/// The revocation that follows a recall of shared delegations. It is safe at any time after `due`,
+/// in any term, because it affects only holders that the recall named.
+#[derive(Clone, Copy)]
+struct Revocation {
+    due: Instant,
+    granted_before: u64,
+}
+
 /// When a request that begins now has waited long enough.
 pub(super) fn patience() -> Instant {
     Instant::now() + PATIENCE
@@ -41,6 +64,9 @@ pub(super) struct Recalls {
     waiting: Semaphore,
     /// Each lives as long as somebody waits for it. Held for a look-up, never across an await.
     directories: Mutex<BTreeMap<InodeId, Weak<Recall>>>,
+    /// These outlive the requests, so that a retry does not restart the delay. Never held across an
+    /// await.
+    revocations: Mutex<BTreeMap<InodeId, Revocation>>,
 }
 
 /// Held by the one who tells the holder of a directory: when it was last told.
@@ -51,7 +77,23 @@ impl Recalls {
         Self {
             waiting: Semaphore::new(WAITING_MAX),
             directories: Mutex::default(),
+            revocations: Mutex::default(),
         }
+    }
+
+    fn revocations(&self) -> MutexGuard<'_, BTreeMap<InodeId, Revocation>> {
+        let revocations = self.revocations.lock();
+        revocations.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the delay for a recall that was just committed, unless an earlier recall has.
+    fn schedule_revocation(&self, directory: InodeId, granted_before: u64) {
+        let (mut revocations, now) = (self.revocations(), Instant::now());
+        revocations.retain(|_, revocation| now < revocation.due + REVOCATION_KEPT);
+        revocations.entry(directory).or_insert(Revocation {
+            due: now + SHARED_REVOKE_DELAY,
+            granted_before,
+        });
     }
 
     fn of(&self, directory: InodeId) -> Arc<Recall> {
@@ -83,7 +125,8 @@ impl NamenodeService {
                 return Ok(proposed);
             }
             let directory = InodeId(proposed.outcome.id);
-            self.recall(directory, session, until).await?;
+            self.recall_for(Access::Write, directory, session, until)
+                .await?;
         }
     }
 
@@ -91,6 +134,17 @@ impl NamenodeService {
     /// asks to it. Cancel-safe.
     pub(super) async fn recall(
         &self,
+        directory: InodeId,
+        session: SessionId,
+        until: Instant,
+    ) -> Result<(), RpcError> {
+        self.recall_for(Access::Read, directory, session, until)
+            .await
+    }
+
+    async fn recall_for(
+        &self,
+        access: Access,
         directory: InodeId,
         session: SessionId,
         until: Instant,
@@ -103,7 +157,8 @@ impl NamenodeService {
         let recall = self.recalls.of(directory);
         let given_back = async {
             let mut told_at = recall.lock().await;
-            self.have_given_back(directory, session, &mut told_at).await
+            self.have_given_back(access, directory, session, &mut told_at)
+                .await
         };
         tokio::select! {
             biased;
@@ -121,6 +176,7 @@ impl NamenodeService {
 
     async fn have_given_back(
         &self,
+        access: Access,
         directory: InodeId,
         session: SessionId,
         told_at: &mut Option<Instant>,
@@ -133,13 +189,37 @@ impl NamenodeService {
         loop {
             // Before the look: what is applied after it wakes us.
             applied.borrow_and_update();
-            let holder = kept_by(&store.snapshot(), session, directory).map_err(internal)?;
-            if holder.is_none() {
+            let (is_exclusive, is_shared) = {
+                let snapshot = store.snapshot();
+                let holder = kept_by(&snapshot, session, directory).map_err(internal)?;
+                let is_shared = access == Access::Write
+                    && is_shared_by_others(&snapshot, session, directory).map_err(internal)?;
+                (holder.is_some(), is_shared)
+            };
+            if !is_exclusive && !is_shared {
+                if access == Access::Write {
+                    self.recalls.revocations().remove(&directory);
+                }
                 *told_at = None;
                 return Ok(());
             }
             let now = Instant::now();
-            let due = told_at.map_or(now, |at| at + REMINDER);
+            let mut due = told_at.map_or(now, |at| at + REMINDER);
+            let revocation = self.recalls.revocations().get(&directory).copied();
+            if let Some(revocation) = revocation.filter(|_| is_shared) {
+                if revocation.due <= now {
+                    let revoke = RevokeShared {
+                        directory: directory.0,
+                        granted_before: revocation.granted_before,
+                    };
+                    self.propose_for_recall(CommandKind::RevokeShared(revoke))
+                        .await?;
+                    self.recalls.revocations().remove(&directory);
+                    *told_at = None;
+                    continue;
+                }
+                due = due.min(revocation.due);
+            }
             if due > now {
                 let more = async {
                     sleep(REST).await;
@@ -152,10 +232,18 @@ impl NamenodeService {
             }
             *told_at = Some(now);
             let asked = CommandKind::RecallDelegation(command);
-            let proposed = self.group.propose(asked).await?;
-            if let Some(failure) = outcome_failure(&proposed.outcome) {
-                return Err(failure.into());
+            let granted_before = self.propose_for_recall(asked).await?.outcome.id;
+            if granted_before != 0 {
+                self.recalls.schedule_revocation(directory, granted_before);
             }
+        }
+    }
+
+    async fn propose_for_recall(&self, command: CommandKind) -> Result<Proposed, RpcError> {
+        let proposed = self.group.propose(command).await?;
+        match outcome_failure(&proposed.outcome) {
+            Some(failure) => Err(failure.into()),
+            None => Ok(proposed),
         }
     }
 }

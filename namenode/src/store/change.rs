@@ -55,6 +55,8 @@ pub struct ChangeSet {
     pub session: SessionId,
     /// In the order in which it happened; what follows from another change is left out.
     pub changes: Vec<Change>,
+    /// The sessions that must return their delegation of the changed directory.
+    pub recalled: Vec<SessionId>,
 }
 
 impl ChangeSet {
@@ -64,7 +66,8 @@ impl ChangeSet {
         // Each has three numbers in the feed's index, whose nodes may be half empty.
         let departures = self.changes.iter().filter(|change| change.is_departure());
         let indexed = departures.count() * 2 * size_of::<[u64; 3]>();
-        size_of::<Self>() + self.changes.len() * size_of::<Change>() + names + indexed
+        let recalled = self.recalled.len() * size_of::<SessionId>();
+        size_of::<Self>() + self.changes.len() * size_of::<Change>() + names + indexed + recalled
     }
 }
 

@@ -53,6 +53,11 @@ pub trait Read {
     fn cluster_record(&self) -> Result<ClusterRecord, StoreError> {
         cluster::get(self)
     }
+
+    /// The cluster's feature level.
+    fn feature_level(&self) -> Result<u32, StoreError> {
+        Ok(self.cluster_record()?.feature_level)
+    }
 }
 
 /// The state as it was when the snapshot was taken.

@@ -118,6 +118,26 @@ pub struct InodeRecord {
     /// The version of a file since which nothing but appends changed its content; 0 if the last change was none.
     #[prost(uint64, tag = "30")]
     pub appended_since: u64,
+    /// The sessions that were granted a shared delegation of this directory. Level 3.
+    #[prost(message, repeated, tag = "31")]
+    pub shared_holders: Vec<SharedHolder>,
+    /// When its shared delegations were last recalled, in ms since 1970; 0 if never. Level 3.
+    #[prost(uint64, tag = "32")]
+    pub recalled_ms: u64,
+}
+
+/// One grant of a shared delegation.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct SharedHolder {
+    /// Session id.
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// The session's `shared_round` at the grant.
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+    /// Log index of the grant.
+    #[prost(uint64, tag = "3")]
+    pub granted_index: u64,
 }
 
 /// To whom a directory is delegated.
@@ -300,6 +320,9 @@ pub struct SessionRecord {
     /// comes late. 0 if neither has happened.
     #[prost(uint64, tag = "16")]
     pub silenced_ms: u64,
+    /// Shared delegations that were granted in an earlier round are void. Level 3.
+    #[prost(uint64, tag = "17")]
+    pub shared_round: u64,
 }
 
 /// A datanode.

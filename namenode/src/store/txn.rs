@@ -60,6 +60,8 @@ pub struct Txn<'a> {
     extents_counted: u64,
     /// What the command that runs has changed so far.
     changes: Vec<Change>,
+    /// The sessions from which that command recalls a delegation.
+    recalled: Vec<SessionId>,
     /// What those before it changed.
     change_sets: Vec<ChangeSet>,
 }
@@ -78,6 +80,7 @@ impl<'a> Txn<'a> {
             unlocked: Vec::new(),
             extents_counted: 0,
             changes: Vec::new(),
+            recalled: Vec::new(),
             change_sets: Vec::new(),
         }
     }
@@ -204,6 +207,17 @@ impl<'a> Txn<'a> {
         self.changes.push(change);
     }
 
+    /// The changes that the running command has noted so far.
+    pub fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
+    /// Names the sessions that the running command's change recalls. A rollback does not undo this,
+    /// so it is the command's last step.
+    pub fn note_recalled(&mut self, sessions: Vec<SessionId>) {
+        self.recalled = sessions;
+    }
+
     /// Ends the changes of one command. Outside of savepoints.
     pub fn finish_changes(&mut self, index: u64, session: SessionId) {
         debug_assert!(self.savepoints.is_empty());
@@ -216,6 +230,7 @@ impl<'a> Txn<'a> {
             index,
             session,
             changes,
+            recalled: std::mem::take(&mut self.recalled),
         });
     }
 
@@ -317,6 +332,10 @@ impl Read for Txn<'_> {
 
     fn cluster_record(&self) -> Result<ClusterRecord, StoreError> {
         Ok(self.cluster.clone())
+    }
+
+    fn feature_level(&self) -> Result<u32, StoreError> {
+        Ok(self.cluster.feature_level)
     }
 }
 

@@ -97,6 +97,7 @@ impl NamesInodes for OperationKind {
             Self::WriteBehind(it) => add_all(it.steps.iter().map(|step| &step.operation), inodes),
             Self::ClaimInode(it) => inodes.extend([it.inode]),
             Self::Delegate(it) => inodes.extend(&it.take),
+            Self::Share(it) => inodes.extend(&it.take),
             Self::NoteReads(it) => inodes.extend(it.reads.iter().map(|read| read.inode)),
             Self::SetLock(it) if it.mode != LockMode::Unlocked as i32 => it.add_inodes(inodes),
             Self::SetLock(_)
@@ -163,7 +164,7 @@ impl TellsInodes for OutcomeKind {
                     outcome.kind.visit_handles(visit);
                 }
             }
-            Self::Chunk(_) | Self::Done(_) | Self::Lock(_) => {}
+            Self::Chunk(_) | Self::Done(_) | Self::Lock(_) | Self::Shared(_) => {}
         }
     }
 }

@@ -29,6 +29,10 @@ pub struct ChangesRequest {
     /// With paths, for people: see [`Change::path`].
     #[prost(bool, tag = "7")]
     pub paths: bool,
+    /// If not 0, selects the sets that recall a delegation from this session, and replaces all other
+    /// filters. A reply without sets then covers every entry committed before the request. Level 3.
+    #[prost(uint64, tag = "8")]
+    pub recalls_of: u64,
 }
 
 /// Changes in the order in which they happened.
@@ -60,6 +64,9 @@ pub struct ChangeSet {
     /// What changed. What follows from another change of the set is left out.
     #[prost(message, repeated, tag = "3")]
     pub changes: Vec<Change>,
+    /// The sessions that must return their delegation of the directory in `changes`. Level 3.
+    #[prost(uint64, repeated, tag = "4")]
+    pub recalled: Vec<u64>,
 }
 
 /// What happened to an inode.
@@ -137,6 +144,7 @@ mod tests {
             below: 7,
             wait_ms: 8,
             paths: true,
+            recalls_of: 0,
         };
         let golden = [
             0x0A, 4, 8, 1, 16, 2, 0x10, 3, 0x18, 4, 0x22, 2, 5, 6, 0x28, 7, 0x30, 8, 0x38, 1,
@@ -157,6 +165,7 @@ mod tests {
                 index: 3,
                 session: 4,
                 changes: vec![change],
+                recalled: Vec::new(),
             }],
             known_from: 10,
         };

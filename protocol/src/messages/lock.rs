@@ -5,6 +5,10 @@
 
 use super::common::{Caller, Location};
 
+/// The owner of a lock that a client holds on behalf of all its local owners. From feature level 3
+/// on, such a lock conflicts only with locks of other sessions.
+pub const DELEGATION_LOCK_OWNER: u64 = u64::MAX - 1;
+
 /// Locks of one space never meet those of the other, as in Linux.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]

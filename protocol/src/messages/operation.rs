@@ -488,6 +488,32 @@ pub struct Delegate {
     pub give_back: Vec<u64>,
 }
 
+/// Requests and returns shared delegations. While a session holds one, another session's change to
+/// the directory or to its covered files waits for a recall. Feature level 3.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Share {
+    /// Directories to request, at most 1,024. One that cannot be granted is skipped.
+    #[prost(uint64, repeated, tag = "1")]
+    pub take: Vec<u64>,
+    /// Directories to return before any is granted, at most 1,024.
+    #[prost(uint64, repeated, tag = "2")]
+    pub give_back: Vec<u64>,
+    /// Returns all of the session's shared delegations first, by starting a new round.
+    #[prost(bool, tag = "3")]
+    pub give_back_all: bool,
+}
+
+/// The outcome of [`Share`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Shared {
+    /// The requested directories that the session now holds.
+    #[prost(uint64, repeated, tag = "1")]
+    pub granted: Vec<u64>,
+    /// The session's shared round. Grants of earlier rounds are void.
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+}
+
 /// Asks for inode numbers that nobody else gets. Those that the session has left are forgotten.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct ReserveInodes {
@@ -539,7 +565,7 @@ pub struct Operation {
     /// Which.
     #[prost(
         oneof = "OperationKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub kind: Option<OperationKind>,
 }
@@ -604,6 +630,8 @@ pub enum OperationKind {
     ReserveInodes(ReserveInodes),
     #[prost(message, tag = "28")]
     NoteReads(NoteReads),
+    #[prost(message, tag = "29")]
+    Share(Share),
 }
 
 impl From<OperationKind> for Operation {
@@ -676,7 +704,7 @@ pub struct TransactionOutcome {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OutcomeValue {
     /// Which.
-    #[prost(oneof = "OutcomeKind", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "OutcomeKind", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub kind: Option<OutcomeKind>,
 }
 
@@ -696,6 +724,8 @@ pub enum OutcomeKind {
     Lock(LockOutcome),
     #[prost(message, tag = "6")]
     Inodes(InodeRange),
+    #[prost(message, tag = "7")]
+    Shared(Shared),
 }
 
 impl From<OutcomeKind> for OutcomeValue {

@@ -151,6 +151,9 @@ pub struct ListingEntry {
     /// Attributes, if asked for.
     #[prost(message, optional, tag = "4")]
     pub attributes: Option<Attributes>,
+    /// Whether a delegation of the directory covers this file. Set only with `attributes`.
+    #[prost(bool, tag = "5")]
+    pub covered: bool,
 }
 
 /// One page of a directory.

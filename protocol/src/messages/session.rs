@@ -42,6 +42,9 @@ pub struct ClusterInfo {
     /// The term that `leader` is of; 0 from older software, which does not tell.
     #[prost(uint64, tag = "7")]
     pub term: u64,
+    /// The cluster's feature level; see [`crate::level::reported`].
+    #[prost(uint32, tag = "8")]
+    pub level: u32,
 }
 
 /// Registers a session.

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::FileSystem;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind, Location};
 use cairn_protocol::messages::feed::{ChangeKind, ChangesReply, ChangesRequest};
 use cairn_protocol::messages::operation::{
     Create, Delegate, IfExists, InodeRange, OperationKind, OutcomeKind, ReserveInodes, Step,
-    WriteBehind,
+    Truncate, WriteBehind,
 };
 use cairn_protocol::messages::query::{QueryKind, QueryReply, QueryRequest, Stat};
 use cairn_protocol::messages::session::{
@@ -228,6 +229,25 @@ async fn others_wait_until_a_directory_is_given_back_and_see_what_its_holder_did
     a.delegate(&[], &[directory]).await;
     let (_, created) = made.done().await.unwrap();
     assert!(created);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn naming_a_covered_file_by_inode_recalls_its_directory_but_a_sync_does_not() {
+    let (_cluster, mut a, b, directory) = held(patient(1)).await;
+    let file = InodeId(a.make(directory, "file").await);
+    b.sync(file).await.unwrap();
+
+    let fs = b.clone();
+    let size = Waiting::start(async move { fs.stat(file).await.unwrap().size });
+    a.recalled(directory).await;
+    let truncate = Truncate {
+        location: Location::inode(file),
+        size: 7,
+        written_ms: 0,
+    };
+    a.mutate(OperationKind::Truncate(truncate)).await;
+    a.delegate(&[], &[directory]).await;
+    assert_eq!(size.done().await, 7);
 }
 
 /// For the console.

@@ -12,7 +12,7 @@ use cairn_protocol::messages::operation::{
     AllocateChunk, ChunkGrant, ClaimInode, CloneRange, CloseSession, Commit, CommitExtent, Concat,
     Create, Delegate, Link, Mkdir, NoteReads, Operation, OperationKind, OutcomeKind, Precondition,
     PunchHole, ReadNote, ReleaseInode, RemoveTree, RemoveXattr, Rename, ReserveInodes, ReturnChunk,
-    Rmdir, SealChunk, SetAttributes, SetXattr, Step, Symlink, Transaction, Truncate, Unlink,
+    Rmdir, SealChunk, SetAttributes, SetXattr, Share, Step, Symlink, Transaction, Truncate, Unlink,
     WriteBehind,
 };
 use cairn_protocol::messages::session::{
@@ -335,6 +335,11 @@ impl Imagination {
                 take: self.some(Self::inode),
                 give_back: self.some(Self::inode),
             }),
+            Kind::Share(_) => Kind::Share(Share {
+                take: self.some(Self::inode),
+                give_back: self.some(Self::inode),
+                give_back_all: self.chance(0.2),
+            }),
             Kind::ReserveInodes(_) => Kind::ReserveInodes(ReserveInodes {
                 count: self.small(),
             }),
@@ -366,7 +371,10 @@ impl Imagination {
             OutcomeKind::Inode(outcome) => self.inodes.push(outcome.attributes.inode),
             OutcomeKind::Inodes(range) => self.inodes.push(range.first),
             OutcomeKind::Chunk(grant) => self.grants.push(grant),
-            OutcomeKind::Done(_) | OutcomeKind::Transaction(_) | OutcomeKind::Lock(_) => {}
+            OutcomeKind::Done(_)
+            | OutcomeKind::Transaction(_)
+            | OutcomeKind::Lock(_)
+            | OutcomeKind::Shared(_) => {}
         }
         if self.inodes.len() > KNOWN_MAX {
             self.inodes.remove(0);

@@ -26,6 +26,7 @@ mod mount_locks;
 mod open_file;
 mod permissions;
 mod restart;
+mod shared_delegations;
 mod sharing;
 mod space;
 mod stopping;

@@ -66,7 +66,7 @@ fn a_pause_stops_deletion_and_repair_but_not_writes() {
 #[test]
 fn releasing_a_hold_frees_its_chunks() {
     let nodes = Nodes::up(1, 3);
-    assert_eq!(nodes.status()["level"], 2);
+    assert_eq!(nodes.status()["level"], cairn_protocol::level::SUPPORTED);
     nodes.put_tree("tree", 30);
     let backup = ["namenode", "backup", &nodes.path("backups")];
     let by_user = nodes.dfs(&[&["--user", "7"][..], &backup].concat());

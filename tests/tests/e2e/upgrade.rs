@@ -117,7 +117,7 @@ fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
     roll(&mut nodes, &load, &all);
     eventually("the status offers the upgrade", || {
         let status = nodes.dfs(&["status"]);
-        String::from_utf8_lossy(&status.out).contains("all nodes support 2")
+        String::from_utf8_lossy(&status.out).contains("all nodes support 3")
     });
     nodes.dfs(&["admin", "upgrade"]).ok();
     nodes

@@ -20,7 +20,8 @@ struct Crate {
 const CRATES: &[Crate] = &[Crate {
     folder: "client",
     layers: &[
-        &["fs"],
+        &["shared_delegations"],
+&["fs"],
         &["health"],
         &["open_file"],
         &["write"],

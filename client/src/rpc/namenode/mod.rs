@@ -141,6 +141,12 @@ impl Namenode {
             .and_then(|(info, _)| info.cluster_id.as_slice().try_into().ok())
     }
 
+    /// The cluster's feature level as last heard.
+    pub(crate) fn feature_level(&self) -> u32 {
+        let level = lock(&self.info).as_ref().map_or(0, |(info, _)| info.level);
+        cairn_protocol::level::reported(level)
+    }
+
     /// The cluster's settings as last fetched.
     pub(crate) fn settings(&self) -> ClusterSettings {
         lock(&self.info)

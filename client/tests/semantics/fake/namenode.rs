@@ -130,6 +130,7 @@ fn cluster_info(state: &State) -> ClusterInfo {
     };
     ClusterInfo {
         members_index: 1,
+        level: 0,
         cluster_id: CLUSTER.to_vec(),
         namenodes: namenodes.map(address).collect(),
         leader: match state.faults.silent_followers {

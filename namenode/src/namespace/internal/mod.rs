@@ -31,6 +31,7 @@ pub(super) mod recount;
 mod register_datanode;
 mod remove_replica;
 mod repoint;
+mod revoke_shared;
 mod rotate_keys;
 mod seal_open_chunk;
 mod set_datanode_state;
@@ -75,7 +76,8 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::DeclareLost(cmd) => declare_lost::apply(txn, cmd),
         CommandKind::IssueUserToken(cmd) => issue_user_token::apply(txn, cmd, ctx),
         CommandKind::ChangeUserToken(cmd) => change_user_token::apply(txn, cmd, ctx),
-        CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd),
+        CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd, ctx),
+        CommandKind::RevokeShared(cmd) => revoke_shared::apply(txn, *cmd),
         CommandKind::EndDelegations(cmd) => end_delegations::apply(txn, *cmd, ctx),
         CommandKind::Recount(cmd) => recount::apply(txn, *cmd, ctx),
         CommandKind::SettleReplication(cmd) => settle_replication::apply(txn, *cmd),

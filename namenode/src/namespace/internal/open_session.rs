@@ -72,6 +72,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &OpenSession, ctx: &Context) -> Result<O
         owner: cmd.owner.clone(),
         lock_count: 0,
         delegation_round: 0,
+        shared_round: 0,
         has_delegations: false,
         silenced_ms: if cmd.resumes { ctx.stamp.time_ms() } else { 0 },
         host: cmd.host.clone(),

@@ -1,11 +1,13 @@
 //! Checks of single records of the tables of files: inode, dirent, extent, xattr, map owner, orphan, claim, detached, dead map.
 
+use std::collections::BTreeSet;
+
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
 use prost::Message;
 
 use super::Page;
 use crate::namespace::extents::{self, INLINE_EXTENTS_MAX};
-use crate::namespace::{acl, inode};
+use crate::namespace::{acl, delegation, inode, shared};
 use crate::store::chunk_use::UseOwner;
 use crate::store::records::{ExtentRecord, InodeRecord};
 use crate::store::{self, KeyKind, Read, StoreError};
@@ -102,6 +104,9 @@ fn check_inode(
             record.delegated_to
         );
         page.problem("I11", message);
+    }
+    if let Some(problem) = shared_holders_problem(read, record)? {
+        page.problem("I11", format!("inode {id} {problem}"));
     }
     if !acl::agrees(record) {
         page.problem(
@@ -268,4 +273,29 @@ fn check_orphan(read: &impl Read, id: InodeId, page: &mut Page) -> Result<(), St
         }
     }
     Ok(())
+}
+
+/// What is wrong with an inode's list of shared holders, if anything.
+fn shared_holders_problem(
+    read: &impl Read,
+    record: &InodeRecord,
+) -> Result<Option<&'static str>, StoreError> {
+    let holders = &record.shared_holders;
+    if holders.is_empty() {
+        return Ok(None);
+    }
+    let sessions: BTreeSet<u64> = holders.iter().map(|holder| holder.session).collect();
+    Ok(if !inode::is_directory(record) {
+        Some("has shared holders and is not a directory")
+    } else if holders.len() > shared::HOLDERS_MAX {
+        Some("has too many shared holders")
+    } else if sessions.len() < holders.len() {
+        Some("lists a shared holder twice")
+    } else if delegation::stands(read, record.delegation())?
+        && shared::has_other_holder(read, record.delegated_to.into(), record)?
+    {
+        Some("is delegated exclusively to one session and shared with another")
+    } else {
+        None
+    })
 }

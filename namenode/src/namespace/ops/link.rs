@@ -2,12 +2,13 @@
 //! the same step.
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::{IfExists, Link, OutcomeValue};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
-use crate::namespace::{inode, permission, tree};
+use crate::namespace::{delegation, inode, permission, shared, tree};
 use crate::store::{self, Txn};
 
 /// A directory has exactly one name (I2): `NotPermitted`, as link(2) has it.
@@ -83,6 +84,10 @@ fn add_link(txn: &mut Txn, cmd: &Link, ctx: &Context, node: &mut Node) -> Result
             tree::HARD_LINKS_MAX
         );
         return Err(OpError::new(ErrorCode::LinkLimit, message));
+    }
+    if delegation::is_covered(&node.inode) {
+        // The link overwrites `parent`, so the noted changes do not name this directory.
+        shared::check_directory(txn, ctx.session, InodeId(node.inode.parent))?;
     }
     node.inode.nlink += 1;
     inode::touch(&mut node.inode, ctx.stamp);

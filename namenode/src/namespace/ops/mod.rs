@@ -32,6 +32,7 @@ mod seal_chunk;
 mod set_attributes;
 mod set_lock;
 mod set_xattr;
+mod share;
 mod symlink;
 mod transaction;
 mod truncate;
@@ -71,6 +72,7 @@ fn needs_room(kind: &OperationKind) -> bool {
         | OperationKind::Transaction(_)
         | OperationKind::WriteBehind(_)
         | OperationKind::Delegate(_)
+        | OperationKind::Share(_)
         | OperationKind::ReserveInodes(_)
         | OperationKind::NoteReads(_) => false,
     }
@@ -113,6 +115,7 @@ pub(super) fn apply(
         OperationKind::SetLock(cmd) => set_lock::apply(txn, cmd, ctx),
         OperationKind::WriteBehind(cmd) => write_behind::apply(txn, cmd, ctx),
         OperationKind::Delegate(cmd) => delegate::apply(txn, cmd, ctx),
+        OperationKind::Share(cmd) => share::apply(txn, cmd, ctx),
         OperationKind::ReserveInodes(cmd) => reserve_inodes::apply(txn, *cmd, ctx),
         OperationKind::NoteReads(cmd) => note_reads::apply(txn, cmd, ctx),
     }

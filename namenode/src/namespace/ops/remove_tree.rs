@@ -30,7 +30,7 @@ pub(super) fn apply(
     if !directory {
         tree::drop_link(txn, ctx, &mut node);
     } else if tree::is_empty(&node.inode) {
-        tree::drop_directory(txn, ctx, &mut node);
+        tree::drop_directory(txn, ctx, &mut node)?;
     } else if ctx.checked_inode.is_some_and(|checked| checked != node.id) {
         let path = path::show(&cmd.location);
         let message = format!("{path} was replaced while it was checked: nothing is removed");

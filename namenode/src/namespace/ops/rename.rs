@@ -226,7 +226,7 @@ fn replace(
         (&target.node, &source.node),
     );
     if inode::is_directory(&target.node.inode) {
-        tree::drop_directory(txn, ctx, &mut target.node);
+        tree::drop_directory(txn, ctx, &mut target.node)?;
     } else {
         tree::drop_link(txn, ctx, &mut target.node);
     }

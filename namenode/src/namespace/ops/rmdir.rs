@@ -22,6 +22,6 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Rmdir, ctx: &Context) -> Result<Outcome
         return Err(path::failure(ErrorCode::NotEmpty, &cmd.location));
     }
     tree::remove_name(txn, ctx, &mut entry.parent, &entry.name, &node);
-    tree::drop_directory(txn, ctx, &mut node);
+    tree::drop_directory(txn, ctx, &mut node)?;
     Ok(inode::answer(&node))
 }

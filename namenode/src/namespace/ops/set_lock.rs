@@ -5,7 +5,7 @@ use cairn_protocol::messages::operation::{OutcomeKind, OutcomeValue};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::locks;
+use crate::namespace::{delegation, locks};
 use crate::store::{self, Txn};
 
 /// Unlocking needs no permission, and finds nothing to do where the file is gone: its locks went with it.
@@ -13,6 +13,9 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetLock, ctx: &Context) -> Result<Outco
     let wish = locks::wish(ctx.session, cmd)?;
     if wish.range.mode != LockMode::Unlocked {
         let record = store::inode::get(txn, wish.inode)?;
+        if let Some(file) = &record {
+            delegation::check_covered(txn, &ctx.caller, file)?;
+        }
         locks::check_may_lock(&ctx.caller, &wish, record.as_ref())?;
     }
     Ok(OutcomeKind::Lock(locks::set(txn, &wish)?).into())

@@ -175,6 +175,7 @@ fn may_be_inside(kind: &OperationKind) -> bool {
         | OperationKind::SetLock(_)
         | OperationKind::WriteBehind(_)
         | OperationKind::Delegate(_)
+        | OperationKind::Share(_)
         | OperationKind::ReserveInodes(_)
         | OperationKind::NoteReads(_)
         | OperationKind::Transaction(_) => false,

@@ -24,6 +24,8 @@ pub struct Interest {
     pub without_session: SessionId,
     /// With the paths of the last changes, for people.
     pub paths: bool,
+    /// Only the recalls that name this session, regardless of the other fields.
+    pub recalls_of: Option<SessionId>,
 }
 
 /// Changes of one answer whose paths are looked for, the last ones.
@@ -74,6 +76,10 @@ impl<'a, R: Read> Onlooker<'a, R> {
         &mut self,
         sets: impl Iterator<Item = &'s ChangeSet> + Clone,
     ) -> Result<Vec<feed::ChangeSet>, StoreError> {
+        if let Some(session) = self.interest.recalls_of {
+            let recalls = sets.filter(|set| set.recalled.contains(&session));
+            return recalls.map(|set| self.whole(set)).collect();
+        }
         let changes = sets.clone().flat_map(|set| &set.changes);
         for left in changes.filter(|change| change.is_departure()) {
             self.former.insert(left.inode, left.parent);
@@ -136,11 +142,12 @@ impl<'a, R: Read> Onlooker<'a, R> {
                 }
             }
         }
-        Ok((!changes.is_empty()).then_some(feed::ChangeSet {
-            index: set.index,
-            session: set.session.0,
-            changes,
-        }))
+        Ok((!changes.is_empty()).then(|| message(set, changes)))
+    }
+
+    fn whole(&mut self, set: &ChangeSet) -> Result<feed::ChangeSet, StoreError> {
+        let changes = set.changes.iter().map(|change| self.tell(change));
+        Ok(message(set, changes.collect::<Result<_, _>>()?))
     }
 
     fn is_wanted(&mut self, change: &Change) -> Result<bool, StoreError> {
@@ -264,5 +271,14 @@ impl<'a, R: Read> Onlooker<'a, R> {
         self.searchable
             .extend(passed.into_iter().map(|id| (id, answer)));
         Ok(answer)
+    }
+}
+
+fn message(set: &ChangeSet, changes: Vec<feed::Change>) -> feed::ChangeSet {
+    feed::ChangeSet {
+        index: set.index,
+        session: set.session.0,
+        changes,
+        recalled: set.recalled.iter().map(|session| session.0).collect(),
     }
 }

@@ -45,6 +45,7 @@ pub(super) fn query(read: &impl Read, caller: &Caller, query: &List) -> Result<L
             inode: dirent.inode,
             kind: dirent.kind,
             attributes: None,
+            covered: false,
         };
         listing.entries.push(entry);
         Ok(true)
@@ -77,6 +78,7 @@ fn list_itself(query: &List, node: &Node) -> Listing {
         attributes: query
             .attributes
             .then(|| inode::attributes(node.id, &node.inode)),
+        covered: query.attributes && delegation::is_covered(&node.inode),
     };
     // A second page of one entry is empty.
     let entries = if query.start_after.is_empty() {
@@ -97,6 +99,7 @@ fn add_attributes(read: &impl Read, listing: &mut Listing) -> Result<(), StoreEr
             StoreError::Inconsistent(format!("an entry names inode {id}, which is gone"))
         })?;
         entry.attributes = Some(inode::attributes(id, &record));
+        entry.covered = delegation::is_covered(&record);
     }
     Ok(())
 }

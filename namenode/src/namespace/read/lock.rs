@@ -7,7 +7,7 @@ use cairn_protocol::messages::lock::{
 
 use crate::namespace::error::OpError;
 use crate::namespace::locks::{self, Locks};
-use crate::namespace::path;
+use crate::namespace::{delegation, path};
 use crate::store::{self, Read};
 
 /// Locks that one listing holds.
@@ -24,6 +24,9 @@ pub(super) fn test(
     // Whoever may use the file in some way may ask.
     asked.range.mode = LockMode::Unlocked;
     let record = store::inode::get(read, wish.inode)?;
+    if let Some(file) = &record {
+        delegation::check_covered(read, caller, file)?;
+    }
     locks::check_may_lock(caller, &asked, record.as_ref())?;
     let conflict = Locks::load(read, wish.inode, wish.space)?.first_conflict(&wish);
     Ok(LockTest { conflict })

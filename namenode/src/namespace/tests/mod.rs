@@ -13,6 +13,7 @@ mod determinism;
 mod files;
 mod formats;
 mod level_2;
+mod level_3;
 mod locks;
 mod model;
 mod queries;

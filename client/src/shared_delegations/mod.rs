@@ -1,0 +1,210 @@
+//! The client's side of shared delegations: requests directories, returns them when they are
+//! recalled, and keeps the lease under which they may be relied on.
+//!
+//! This file does the requests and `table` makes the decisions. `docs/design/delegations.md`
+//! explains why the lease is safe.
+
+mod aged_map;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::feed::{ChangesReply, ChangesRequest};
+use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, Share, Shared};
+use cairn_protocol::{Method, level};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+use self::table::{Poll, Table};
+use crate::error::{Error, Result, Subject};
+use crate::fs::FileSystem;
+use crate::session::Fence;
+use crate::mutex::lock;
+use crate::session::Answer;
+
+/// Pause after a failed request.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// How often the client asks a cluster below level 3 whether it has been upgraded.
+const LEVEL_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long [`SharedDelegations::release_all`] tries. The leader revokes what is left.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The shared delegations of a [`FileSystem`]'s session. A file system and its clones may have only
+/// one of these, because it assumes that it sends all of the session's `Share` operations.
+#[derive(Debug)]
+pub struct SharedDelegations {
+    fs: FileSystem,
+    /// Never held across an await.
+    table: Mutex<Table>,
+    /// Held during a `Share`, so that they take effect in the order of their replies.
+    sharing: tokio::sync::Mutex<()>,
+    /// Wakes `share_loop`.
+    share_due: Notify,
+    /// Wakes `poll_loop`.
+    poll_due: Notify,
+}
+
+impl SharedDelegations {
+    /// Creates an empty table. Nothing is requested before [`Self::run`] is polled.
+    pub fn new(fs: FileSystem) -> Self {
+        Self {
+            fs,
+            table: Mutex::default(),
+            sharing: tokio::sync::Mutex::default(),
+            share_due: Notify::new(),
+            poll_due: Notify::new(),
+        }
+    }
+
+    /// Sends all requests, and never returns. Call it once; if it is dropped, the lease expires.
+    pub async fn run(&self) {
+        let namenode = &self.fs.core().namenode;
+        while self.fs.feature_level() < level::DELEGATIONS {
+            // A client without a session has no keep-alive that would refresh the level.
+            if timeout(LEVEL_INTERVAL, self.share_due.notified())
+                .await
+                .is_err()
+                && let Err(error) = namenode.refresh(namenode.timeouts().request).await
+            {
+                debug!(error = %error.failure, "cannot refresh the feature level");
+            }
+        }
+        tokio::join!(self.share_loop(), self.poll_loop());
+    }
+
+    /// Queues a request for the directory, unless it is held or queued, was refused or recalled in
+    /// the last 30 s, or the cluster is below level 3. Does not block.
+    pub fn request(&self, directory: InodeId) {
+        if self.fs.feature_level() >= level::DELEGATIONS && lock(&self.table).request(directory) {
+            self.share_due.notify_one();
+        }
+    }
+
+    /// Returns a log index after which no other session has changed the directory or its covered
+    /// files, if none can do so before a recall. A cache that follows the change feed is current
+    /// for the directory once it has processed that index.
+    pub fn held(&self, directory: InodeId) -> Option<u64> {
+        let (session, index) = lock(&self.table).held(directory)?;
+        self.fs.core().sessions.is_alive(session).then_some(index)
+    }
+
+    /// Returns all delegations and ignores further requests. For shutdown; gives up after 3 s.
+    pub async fn release_all(&self) {
+        let Some(session) = lock(&self.table).close() else {
+            return;
+        };
+        let release = async {
+            let _sharing = self.sharing.lock().await;
+            let share = Share {
+                give_back_all: true,
+                ..Share::default()
+            };
+            self.share(Fence::Only(session), share).await
+        };
+        if !matches!(timeout(RELEASE_TIMEOUT, release).await, Ok(Ok(_))) {
+            debug!("cannot return the shared delegations");
+        }
+    }
+
+    async fn share_loop(&self) {
+        loop {
+            let sharing = self.sharing.lock().await;
+            let next = lock(&self.table).next_share(self.fs.applied_index());
+            let Some((fence, share)) = next else {
+                drop(sharing);
+                self.share_due.notified().await;
+                continue;
+            };
+            self.poll_due.notify_one();
+            let result = self.share(fence, share).await;
+            drop(sharing);
+            match result {
+                Ok((session, shared)) => {
+                    let index = self.fs.changed_index();
+                    lock(&self.table).share_succeeded(session, &shared, index);
+                }
+                Err(error) => {
+                    debug!(%error, "cannot request or return shared delegations");
+                    lock(&self.table).share_failed();
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+            self.poll_due.notify_one();
+        }
+    }
+
+    /// Asks until the outcome is known or the session is over. An abandoned `Share` could take
+    /// effect after a later one and return a directory that the table lists as held.
+    async fn share(&self, fence: Fence, share: Share) -> Result<(u64, Shared)> {
+        let (sessions, subject) = (&self.fs.core().sessions, Subject::Cluster);
+        let operation = OperationKind::Share(share);
+        let sent = sessions.mutate_or_keep(&subject, operation, self.fs.caller(), fence);
+        let (session, outcome) = match sent.await {
+            Ok(answered) => answered,
+            Err(failed) => {
+                let Some(unanswered) = failed.unanswered else {
+                    return Err(failed.error);
+                };
+                loop {
+                    match sessions.ask_again(&subject, &unanswered).await {
+                        Answer::Known(outcome) => break (unanswered.session(), outcome?),
+                        Answer::SessionOver => return Err(failed.error),
+                        Answer::None(_) => sleep(RETRY_PAUSE).await,
+                    }
+                }
+            }
+        };
+        match outcome {
+            OutcomeKind::Shared(shared) => Ok((session, shared)),
+            _ => Err(Error::unexpected(&subject)),
+        }
+    }
+
+    async fn poll_loop(&self) {
+        loop {
+            let next = lock(&self.table).next_poll();
+            let Some(poll) = next else {
+                // The table may have found itself idle, and have delegations to return.
+                self.share_due.notify_one();
+                self.poll_due.notified().await;
+                continue;
+            };
+            if !self.fs.session_may_live(poll.session) {
+                lock(&self.table).session_ended(poll.session);
+                continue;
+            }
+            match self.poll(&poll).await {
+                Some(reply) => {
+                    lock(&self.table).poll_succeeded(&poll, &reply);
+                    self.share_due.notify_one();
+                }
+                None => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    async fn poll(&self, poll: &Poll) -> Option<ChangesReply> {
+        let namenode = &self.fs.core().namenode;
+        let request = ChangesRequest {
+            caller: self.fs.caller(),
+            after_index: poll.after_index,
+            wait_ms: poll.wait.as_millis() as u32,
+            recalls_of: poll.session,
+            ..ChangesRequest::default()
+        };
+        let timeouts = namenode.timeouts();
+        let limit = poll.wait + timeouts.request;
+        let reply = namenode.call_within(Method::Changes, &request, limit, timeouts.patience);
+        let reply = reply.await;
+        reply
+            .inspect_err(|error| debug!(error = %error.failure, "cannot poll for recalls"))
+            .ok()
+    }
+}

@@ -1,0 +1,295 @@
+//! What the client holds, has requested and must return, and until when its lease lasts. No I/O.
+//!
+//! The leader revokes all of a session's directories when the session keeps one that was recalled.
+//! The lease is therefore renewed only when every recall so far has been seen and answered. After
+//! any doubt about that, the table forgets everything and starts a new round.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::limits::{SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN, SHARED_LEASE};
+use cairn_protocol::messages::feed::ChangesReply;
+use cairn_protocol::messages::operation::{Share, Shared};
+use tokio::time::Instant;
+
+use super::aged_map::AgedMap;
+use crate::session::Fence;
+use crate::boot_time::Moment;
+
+/// Most directories in each table.
+const DIRECTORIES_MAX: usize = 65_536;
+
+/// How long a poll waits for a recall.
+const POLL_WAIT: Duration = Duration::from_millis(500);
+
+/// A lease of this age is renewed by a poll that does not wait.
+const RENEW_AT_ONCE: Duration = Duration::from_millis(750);
+
+/// All delegations are returned when none was used or requested for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    /// `None` until a `Share` with `give_back_all` has established that the session holds nothing.
+    round: Option<Round>,
+    /// The session in which a round was abandoned, until its delegations have been returned.
+    abandoned_session: Option<u64>,
+    /// Requests that have not been sent.
+    queued: BTreeSet<InodeId>,
+    /// The `Share` whose outcome is not known yet.
+    in_flight: Option<InFlight>,
+    /// When each directory was last refused or recalled.
+    cooldowns: AgedMap<Instant>,
+    last_used: Option<Instant>,
+    is_closed: bool,
+}
+
+/// The delegations of one shared round of one session.
+#[derive(Debug)]
+struct Round {
+    session: u64,
+    number: u64,
+    /// Each directory with the changed index as of its grant.
+    held: AgedMap<u64>,
+    /// Recalled and evicted directories whose return has not been sent. It holds at most one poll's
+    /// recalls, and shrinks with each `Share` by as many as that can evict.
+    returns: BTreeSet<InodeId>,
+    /// Every recall up to this log index has been processed.
+    cursor: u64,
+    /// When the poll that last renewed the lease was sent.
+    renewed_at: Option<Moment>,
+}
+
+#[derive(Debug, Default)]
+struct InFlight {
+    take: BTreeSet<InodeId>,
+    has_returns: bool,
+    starts_round: bool,
+}
+
+/// One request for recalls.
+#[derive(Debug)]
+pub(super) struct Poll {
+    pub(super) session: u64,
+    pub(super) after_index: u64,
+    pub(super) wait: Duration,
+    round: u64,
+    sent_at: Moment,
+}
+
+impl Round {
+    fn is_renewed_within(&self, limit: Duration, now: Moment) -> bool {
+        self.renewed_at.is_some_and(|at| at.is_within(limit, now))
+    }
+
+    /// Whether the namenodes list the session for no directory, apart from a `Share` in flight.
+    fn is_empty(&self) -> bool {
+        self.held.is_empty() && self.returns.is_empty()
+    }
+}
+
+impl Table {
+    /// Returns whether the request was queued by this call.
+    pub(super) fn request(&mut self, directory: InodeId) -> bool {
+        let now = Instant::now();
+        self.last_used = Some(now);
+        let is_held = |round: &Round| round.held.get(directory).is_some();
+        let is_sent = |share: &InFlight| share.take.contains(&directory);
+        let cooldown = self.cooldowns.get(directory);
+        let is_skipped = self.is_closed
+            || self.round.as_ref().is_some_and(is_held)
+            || self.in_flight.as_ref().is_some_and(is_sent)
+            || cooldown.is_some_and(|&since| now < since + SHARED_COOLDOWN)
+            || self.queued.len() >= DIRECTORIES_MAX;
+        !is_skipped && self.queued.insert(directory)
+    }
+
+    /// The session and the changed index of a directory that is held under a valid lease.
+    pub(super) fn held(&mut self, directory: InodeId) -> Option<(u64, u64)> {
+        let round = self.round.as_ref()?;
+        let index = *round.held.get(directory)?;
+        let now = Moment::now();
+        self.last_used = Some(now.at);
+        let is_valid = round.is_renewed_within(SHARED_LEASE, now);
+        is_valid.then_some((round.session, index))
+    }
+
+    /// Forgets everything for good. Returns the session that may still hold delegations.
+    pub(super) fn close(&mut self) -> Option<u64> {
+        self.is_closed = true;
+        self.abandon_round();
+        self.abandoned_session.take()
+    }
+
+    pub(super) fn session_ended(&mut self, session: u64) {
+        self.round.take_if(|round| round.session == session);
+    }
+
+    fn abandon_round(&mut self) {
+        if let Some(round) = self.round.take() {
+            self.abandoned_session = Some(round.session);
+        }
+    }
+
+    fn start_cooldown(&mut self, directory: InodeId) {
+        self.cooldowns
+            .insert(directory, Instant::now(), DIRECTORIES_MAX);
+        self.queued.remove(&directory);
+    }
+
+    /// The next `Share` to send, if any. The caller reports its outcome before it asks again.
+    /// `applied_index` is any log index that is known to be committed.
+    pub(super) fn next_share(&mut self, applied_index: u64) -> Option<(Fence, Share)> {
+        if self.is_closed {
+            return None;
+        }
+        let Some(round) = &mut self.round else {
+            // This requests nothing, because polls must know the session before its first grant.
+            let fence = match self.abandoned_session {
+                _ if !self.queued.is_empty() => Fence::Any,
+                session => Fence::Only(session?),
+            };
+            self.in_flight = Some(InFlight {
+                starts_round: true,
+                ..InFlight::default()
+            });
+            let share = Share {
+                give_back_all: true,
+                ..Share::default()
+            };
+            return Some((fence, share));
+        };
+        if round.is_empty() {
+            // Polls were paused, and no recall since can matter.
+            round.cursor = round.cursor.max(applied_index);
+        }
+        let (take, give_back) = (
+            drain_batch(&mut self.queued),
+            drain_batch(&mut round.returns),
+        );
+        if take.is_empty() && give_back.is_empty() {
+            return None;
+        }
+        let share = Share {
+            take: take.iter().map(|directory| directory.0).collect(),
+            give_back: give_back.iter().map(|directory| directory.0).collect(),
+            give_back_all: false,
+        };
+        self.in_flight = Some(InFlight {
+            take,
+            has_returns: !give_back.is_empty(),
+            starts_round: false,
+        });
+        Some((Fence::Only(round.session), share))
+    }
+
+    pub(super) fn share_succeeded(&mut self, session: u64, shared: &Shared, changed_index: u64) {
+        let Some(mut sent) = self.in_flight.take().filter(|_| !self.is_closed) else {
+            return;
+        };
+        if sent.starts_round {
+            self.abandoned_session = None;
+            self.round = Some(Round {
+                session,
+                number: shared.round,
+                held: AgedMap::default(),
+                returns: BTreeSet::new(),
+                cursor: 0,
+                renewed_at: None,
+            });
+            return;
+        }
+        // Without a round, the next `Share` returns these grants with all others.
+        let Some(round) = &mut self.round else { return };
+        if round.number != shared.round {
+            round.number = shared.round;
+            round.held = AgedMap::default();
+        }
+        for directory in shared.granted.iter().copied().map(InodeId) {
+            // A recall can overtake the reply with the grant.
+            if sent.take.remove(&directory) && !round.returns.contains(&directory) {
+                let evicted = round.held.insert(directory, changed_index, DIRECTORIES_MAX);
+                round.returns.extend(evicted);
+            }
+        }
+        for refused in sent.take {
+            self.start_cooldown(refused);
+        }
+    }
+
+    /// The `Share` has not taken effect and never will, or its session is over.
+    pub(super) fn share_failed(&mut self) {
+        let sent = self.in_flight.take().unwrap_or_default();
+        let mut refused = sent.take;
+        if sent.starts_round {
+            // The leader revokes what the session still holds.
+            self.abandoned_session = None;
+            refused = std::mem::take(&mut self.queued);
+        } else {
+            self.abandon_round();
+        }
+        for directory in refused {
+            self.start_cooldown(directory);
+        }
+    }
+
+    /// The next poll to send; `None` while no directory is held or requested, and while a pending
+    /// return would keep the reply from renewing the lease.
+    pub(super) fn next_poll(&mut self) -> Option<Poll> {
+        let now = Moment::now();
+        let round = self.round.as_ref()?;
+        if (round.is_empty() && self.in_flight.is_none()) || self.has_returns() {
+            return None;
+        }
+        if self.last_used.is_some_and(|at| now.at >= at + IDLE_TIMEOUT) {
+            self.abandon_round();
+            return None;
+        }
+        let is_urgent = !round.is_renewed_within(RENEW_AT_ONCE, now);
+        Some(Poll {
+            session: round.session,
+            after_index: round.cursor,
+            wait: if is_urgent { Duration::ZERO } else { POLL_WAIT },
+            round: round.number,
+            sent_at: now,
+        })
+    }
+
+    /// Whether a return is waiting to be sent or to be confirmed.
+    fn has_returns(&self) -> bool {
+        self.in_flight.as_ref().is_some_and(|it| it.has_returns)
+            || self.round.as_ref().is_some_and(|it| !it.returns.is_empty())
+    }
+
+    pub(super) fn poll_succeeded(&mut self, poll: &Poll, reply: &ChangesReply) {
+        // A reply with recalls may end before later ones, so only an empty reply renews the lease.
+        let renews = reply.sets.is_empty() && !self.has_returns();
+        let is_current = |it: &&mut Round| (it.session, it.number) == (poll.session, poll.round);
+        let Some(round) = self.round.as_mut().filter(is_current) else {
+            return;
+        };
+        if reply.lost {
+            return self.abandon_round();
+        }
+        round.cursor = round.cursor.max(reply.upto_index);
+        if renews {
+            round.renewed_at = Some(poll.sent_at);
+        }
+        let changes = reply.sets.iter().flat_map(|set| &set.changes);
+        let recalled = changes.map(|change| InodeId(change.inode));
+        for directory in recalled.clone() {
+            round.held.remove(directory);
+            round.returns.insert(directory);
+        }
+        for directory in recalled {
+            self.start_cooldown(directory);
+        }
+    }
+}
+
+/// Removes as many directories as fit into one `Share`.
+fn drain_batch(directories: &mut BTreeSet<InodeId>) -> BTreeSet<InodeId> {
+    let all = std::iter::from_fn(|| directories.pop_first());
+    all.take(SHARE_DIRECTORIES_MAX).collect()
+}
