@@ -53,6 +53,8 @@ pub use fs::admin::note_answers;
 pub use fs::founding::{belong_to_no_cluster, found_cluster};
 pub use fs::locks::LockRequest;
 pub use fs::query::Directory;
+#[doc(hidden)]
+pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
 pub use fs::tokens::{TokenName, TokenWish};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 pub use health::{

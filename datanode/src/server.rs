@@ -425,6 +425,12 @@ impl Service for DatanodeService {
                 peer.standing.prove();
                 Ok(read)
             }
+            Some(Method::ReadRanges) => {
+                let read = transfer::read_ranges(&self.transfer, &request).await;
+                let read = read.inspect_err(|failure| transfer::audit(peer, "read", failure))?;
+                peer.standing.prove();
+                Ok(read)
+            }
             Some(Method::LocateReplica) => {
                 let located = transfer::locate(&self.transfer, &request).await;
                 let located = located.inspect_err(|error| transfer::audit(peer, "read", error))?;

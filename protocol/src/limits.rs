@@ -17,6 +17,18 @@ pub const BULK_BYTES_MIN: usize = 32 << 10;
 /// The standard size of a bulk buffer, and of a packet in a pipeline.
 pub const BUFFER_BYTES: usize = 1 << 20;
 
+/// Most ranges of one `ReadRanges`. Together they have at most [`BUFFER_BYTES`].
+pub const READ_RANGES_MAX: usize = 1024;
+
+/// Most files of one `SmallFiles` query.
+pub const SMALL_FILES_MAX: usize = 256;
+
+/// Largest file that a `SmallFiles` query locates.
+pub const SMALL_FILE_BYTES_MAX: u64 = 128 << 10;
+
+/// Most bytes of all files that one `SmallFiles` query locates.
+pub const SMALL_FILES_BYTES_MAX: u64 = 4 << 20;
+
 /// Longest component of a path.
 pub const NAME_BYTES_MAX: usize = 255;
 

@@ -70,6 +70,8 @@ methods! {
     ReadReplica = 53;
     /// Tells a reader on the same machine which file a replica's bytes are in, and their checksums.
     LocateReplica = 54;
+    /// Reads many ranges of a replica.
+    ReadRanges = 55;
 
     // Operator to namenode.
     /// Adds a namenode to the group (learner first, then voter).

@@ -25,6 +25,7 @@ use crate::rpc::datanodes::Datanodes;
 use crate::rpc::hedging::Hedging;
 use crate::rpc::local_replicas::LocalReplicas;
 use crate::rpc::namenode::Namenode;
+use crate::rpc::selection::ReplicaSelector;
 use crate::session::Sessions;
 
 /// Most lock requests that wait at the namenode at once. Further ones poll.
@@ -57,6 +58,7 @@ pub(crate) struct Core {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) datanodes: Datanodes,
     pub(crate) hedging: Hedging,
+    pub(crate) selector: ReplicaSelector,
     pub(crate) local: Arc<LocalReplicas>,
     pub(crate) memory: Memory,
     /// Cancelled when the file system closes. Open files then write back at once.
@@ -90,7 +92,8 @@ impl Context {
         let tasks = Arc::new(Mutex::new(JoinSet::new()));
         let core = Arc::new(Core {
             datanodes: Datanodes::new(hello, options, config.host.clone()),
-            hedging: Hedging::new(config.timeouts.hedge),
+            selector: ReplicaSelector::default(),
+hedging: Hedging::new(config.timeouts.hedge),
             local: Arc::default(),
             has_written: AtomicBool::new(false),
             memory: Memory::new(&config),

@@ -12,6 +12,8 @@
 pub(crate) mod acl;
 pub(crate) mod admin;
 mod data;
+mod defragment;
+pub(crate) mod small_files;
 pub(crate) mod founding;
 pub(crate) mod locks;
 mod maintenance;

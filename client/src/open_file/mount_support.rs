@@ -12,6 +12,12 @@ use crate::error::{Error, Result};
 use crate::mutex::lock;
 
 impl OpenFile {
+    /// Whether reads have seen extents that are worth rewriting. Sends no request.
+    #[doc(hidden)]
+    pub fn is_fragmented(&self) -> bool {
+        self.inner().reader.is_fragmented()
+    }
+
     /// Like [`OpenFile::read`], by a short-circuit read that sends no message. Blocks for the disk,
     /// and needs a runtime. After `None`, use [`OpenFile::read`].
     #[doc(hidden)]

@@ -406,6 +406,7 @@ impl Writeback {
                 written_ms: file.written_ms(),
                 mtime_ns: file.mtime_ns(),
                 size_at_least,
+                if_version: 0,
             };
             file.send_commit(commit, last)
         };

@@ -9,6 +9,7 @@ use cairn_protocol::messages::common::{Attributes, DatanodeAddress, Extent};
 use cairn_protocol::messages::query::{Extents, LocatedExtents};
 
 use crate::context::Context;
+use crate::rpc::selection::ReplicaSet;
 use crate::error::{Error, Result, Subject};
 use crate::path::Place;
 
@@ -17,6 +18,12 @@ const EXPIRY_MARGIN_MS: u64 = 5_000;
 
 /// Largest file, as off_t has it.
 const OFFSET_MAX: u64 = i64::MAX as u64;
+
+/// Extents of a page that is fetched for a read at an arbitrary offset.
+pub(crate) const PAGE_EXTENTS: u32 = 256;
+
+/// Extents of the largest page that a namenode serves.
+pub(crate) const PAGE_EXTENTS_MAX: u32 = 4096;
 
 /// A page of a file's extents.
 #[derive(Debug)]
@@ -37,8 +44,7 @@ pub(crate) struct ExtentPage {
 pub(crate) struct PageExtent {
     pub(crate) extent: Extent,
     pub(crate) token: Bytes,
-    /// Believed good ones first.
-    pub(crate) replicas: Arc<[DatanodeAddress]>,
+    pub(crate) replicas: Arc<ReplicaSet>,
 }
 
 /// What a file has at some offset.
@@ -55,15 +61,20 @@ pub(crate) enum Piece<'a> {
 }
 
 impl ExtentPage {
-    /// Fetches the page that begins at `offset`.
-    pub(crate) async fn fetch(fs: &Context, place: &Place, offset: u64) -> Result<(Self, Subject)> {
+    /// Fetches the page that begins at `offset`, with at most `limit` extents.
+    pub(crate) async fn fetch(
+        fs: &Context,
+        place: &Place,
+        offset: u64,
+        limit: u32,
+    ) -> Result<(Self, Subject)> {
         let (location, subject) = place.resolve()?;
         let length = OFFSET_MAX.saturating_sub(offset);
         let query = Extents {
             location,
             offset,
             length,
-            limit: 0,
+            limit,
             without_locations: false,
         };
         let located = fs.located_extents(&subject, query).await?;
@@ -83,19 +94,16 @@ impl ExtentPage {
     }
 
     /// `None` if the reply contradicts itself.
-    fn new(offset: u64, located: LocatedExtents) -> Option<Self> {
+    pub(crate) fn new(offset: u64, located: LocatedExtents) -> Option<Self> {
         let datanodes: BTreeMap<u64, &DatanodeAddress> = located
             .datanodes
             .iter()
             .map(|datanode| (datanode.datanode, datanode))
             .collect();
-        let replicas: Vec<Arc<[DatanodeAddress]>> = located
+        let replicas: Vec<Arc<ReplicaSet>> = located
             .chunks
             .iter()
-            .map(|chunk| {
-                let known = chunk.datanodes.iter().filter_map(|id| datanodes.get(id));
-                known.map(|&datanode| datanode.clone()).collect()
-            })
+            .map(|chunk| Arc::new(ReplicaSet::new(chunk, &datanodes)))
             .collect();
         let mut extents: Vec<PageExtent> = Vec::with_capacity(located.extents.len());
         let mut end = 0;
@@ -132,6 +140,11 @@ impl ExtentPage {
         let own = self.attributes.version;
         version == own
             || (self.appended_since != 0 && (self.appended_since..own).contains(&version))
+    }
+
+    /// In order of their offset in the file.
+    pub(crate) fn extents(&self) -> &[PageExtent] {
+        &self.extents
     }
 
     /// True while its tokens are good.

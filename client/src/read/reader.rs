@@ -1,17 +1,22 @@
 //! Positional reads of a file.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::future::pending;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::limits::READ_RANGES_MAX;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::{ErrorCode, Failure};
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{BoxFuture, WeakShared};
 use tokio::task::coop::consume_budget;
 
-use super::extents::{ExtentPage, PageExtent, Piece};
+use super::extents::{ExtentPage, PAGE_EXTENTS, PAGE_EXTENTS_MAX, PageExtent, Piece};
+use super::fragments::is_fragmented;
+use super::ranges::{self, ExtentRange, REQUESTS_MAX};
 use super::replica::{self, READ_BYTES};
 use super::sequential::ReadStream;
 use crate::context::Context;
@@ -20,6 +25,7 @@ use crate::mutex::lock;
 use crate::path::Place;
 use crate::rpc::local_replicas::{Found, LocalReplicas};
 use crate::rpc::retry::Backoff;
+use crate::cancel::{unless_given_up, until};
 
 /// What part of its patience an operation waits for datanodes that do not serve now: they start again within seconds, or stay dead.
 const RETURN_PATIENCE_DIVISOR: u32 = 6;
@@ -30,14 +36,14 @@ pub const READ_AT_BYTES_MAX: usize = 64 << 20;
 /// Most pages of extents that an open file keeps.
 const PAGES_MAX: usize = 32;
 
+/// Most extents in those pages together.
+const CACHED_EXTENTS_MAX: usize = 32_768;
+
+/// Each page of a sequential read has this many times the extents of the one before.
+const PAGE_GROWTH: u32 = 4;
+
 /// How often pages of one version are looked for without a pause.
 const PINS_AT_ONCE: u32 = 3;
-
-/// A piece of less than this costs its round trip rather than its bytes: a log that several write to has one for each line.
-const SMALL_PIECE_BYTES: u64 = 32 << 10;
-
-/// Small pieces that one read asks for at the same time.
-const SMALL_PIECES_AT_ONCE: usize = 64;
 
 /// Zeros for holes, shared by all.
 static ZEROS: [u8; READ_BYTES as usize] = [0; READ_BYTES as usize];
@@ -90,14 +96,20 @@ struct Pages {
     others: VecDeque<Arc<ExtentPage>>,
     /// Grows whenever all is forgotten: what was asked before that is not kept.
     generation: u64,
+    /// Whether any page so far was fragmented, even one that has been forgotten.
+    is_fragmented: bool,
+    /// The fetch of a large page that is in flight. Any task that waits for it drives it.
+    next: Option<WeakShared<BoxFuture<'static, Result<Arc<ExtentPage>>>>>,
 }
 
 impl Pages {
     fn new(page: ExtentPage) -> Self {
         Self {
+            is_fragmented: is_fragmented(&page),
             latest: Arc::new(page),
             others: VecDeque::new(),
             generation: 0,
+            next: None,
         }
     }
 
@@ -108,7 +120,21 @@ impl Pages {
             .cloned()
     }
 
+    /// The size of the page at `offset`, if that continues a known page, as a sequential read does.
+    fn grown_limit(&self, offset: u64) -> Option<u32> {
+        let continues = |page: &&Arc<ExtentPage>| {
+            let gap = offset.checked_sub(page.range.end);
+            page.extents().len() >= PAGE_EXTENTS as usize
+                && offset < page.attributes.size
+                && gap.is_some_and(|gap| gap <= READ_BYTES)
+        };
+        let mut pages = std::iter::once(&self.latest).chain(&self.others);
+        let count = pages.find(continues)?.extents().len() as u32;
+        Some(count.saturating_mul(PAGE_GROWTH).min(PAGE_EXTENTS_MAX))
+    }
+
     fn keep(&mut self, page: Arc<ExtentPage>) {
+        self.is_fragmented = self.is_fragmented || is_fragmented(&page);
         let before = std::mem::replace(&mut self.latest, page);
         let latest = &self.latest;
         self.others.push_front(before);
@@ -120,10 +146,16 @@ impl Pages {
                 && !overlaps
         });
         self.others.truncate(PAGES_MAX - 1);
+        let mut count = latest.extents().len();
+        self.others.retain(|other| {
+            count += other.extents().len();
+            count <= CACHED_EXTENTS_MAX
+        });
     }
 
     fn forget(&mut self) {
         self.generation += 1;
+        self.next = None;
         self.others.clear();
         self.latest = Arc::new(ExtentPage::unknown(self.latest.attributes.clone()));
     }
@@ -132,7 +164,7 @@ impl Pages {
 impl Reader {
     /// Opens a regular file with one request to the namenode.
     pub(crate) async fn open(fs: &Context, place: &Place) -> Result<Self> {
-        let (page, subject) = ExtentPage::fetch(fs, place, 0).await?;
+        let (page, subject) = ExtentPage::fetch(fs, place, 0, PAGE_EXTENTS).await?;
         if page.attributes.kind == InodeKind::Directory as i32 {
             return Err(Error::refused(&subject, ErrorCode::IsADirectory));
         }
@@ -163,6 +195,11 @@ impl Reader {
                 pages,
             }),
         }
+    }
+
+    /// Whether the extents that reads have seen so far are worth defragmenting.
+    pub(crate) fn is_fragmented(&self) -> bool {
+        lock(&self.inner.pages).is_fragmented
     }
 
     /// Forgets the extents: the next read fetches them again.
@@ -391,7 +428,7 @@ impl Reader {
         }
     }
 
-    /// Bytes of one hole, one extent or several small ones from `offset`, at most `length` and at most 1 MiB; none only at the end of the file.
+    /// Bytes of one hole, or of one or more extents, from `offset`, at most `length` and at most 1 MiB; none only at the end of the file.
     pub(crate) async fn read_piece(
         &self,
         offset: u64,
@@ -446,8 +483,8 @@ impl Reader {
                 offset_in_extent,
                 length: first,
             } => {
-                let read = if first < length.min(SMALL_PIECE_BYTES) {
-                    Box::pin(self.read_small_pieces(page, offset..offset + length)).await
+                let read = if first < length {
+                    Box::pin(self.read_pieces(page, offset..offset + length, sequential)).await
                 } else {
                     self.read_extent(extent, offset_in_extent, first, sequential)
                         .await
@@ -491,39 +528,49 @@ impl Reader {
         }
     }
 
-    /// The small pieces with which a range of a page begins, all asked for at once; as many of them as came whole, one after the other.
-    /// Fails if the first one does.
-    async fn read_small_pieces(
+    /// Reads the extents with which a range of a page begins all at once, with the holes between
+    /// them, up to the first that fails. The range begins in an extent; fails if that one does.
+    async fn read_pieces(
         &self,
         page: &ExtentPage,
         range: Range<u64>,
+        sequential: bool,
     ) -> std::result::Result<Bytes, Failure> {
-        let (mut reads, mut at) = (Vec::new(), range.start);
-        while reads.len() < SMALL_PIECES_AT_ONCE
-            && let Piece::Bytes {
-                extent,
-                offset_in_extent,
-                length: length @ 1..SMALL_PIECE_BYTES,
-            } = page.piece(at, range.end - at)
-        {
-            reads.push(async move {
-                let read = self.read_extent(extent, offset_in_extent, length, false);
-                (read.await, length)
-            });
-            at += length;
-        }
-        let mut all = BytesMut::with_capacity((at - range.start) as usize);
-        for (read, length) in join_all(reads).await {
-            match read {
-                Ok(bytes) => {
-                    all.extend_from_slice(&bytes);
-                    if (bytes.len() as u64) < length {
-                        break;
-                    }
+        let (mut pieces, mut chunks) = (Vec::new(), BTreeSet::new());
+        let (mut at, end) = (range.start, range.end.min(page.range.end));
+        while at < end && pieces.len() < READ_RANGES_MAX && chunks.len() < REQUESTS_MAX {
+            at += match page.piece(at, end - at) {
+                Piece::Hole { length } => length,
+                Piece::Bytes {
+                    extent,
+                    offset_in_extent,
+                    length,
+                } => {
+                    let range = offset_in_extent..offset_in_extent + length;
+                    chunks.insert(extent.extent.chunk);
+                    pieces.push(ExtentRange { extent, range });
+                    length
                 }
+            };
+        }
+        let core = self.inner.fs.core();
+        if let [only] = pieces.as_slice() {
+            return replica::read(core, only.extent, only.range.clone(), sequential).await;
+        }
+        let results = ranges::read(core, &pieces).await;
+        let mut all = BytesMut::with_capacity((at - range.start) as usize);
+        for (piece, result) in pieces.iter().zip(results) {
+            let bytes = match result {
+                Ok(bytes) => bytes,
                 Err(failure) if all.is_empty() => return Err(failure),
                 // The next read begins with it.
                 Err(_) => break,
+            };
+            let start = piece.extent.extent.offset_in_file + piece.range.start;
+            all.resize((start - range.start) as usize, 0);
+            all.extend_from_slice(&bytes);
+            if (bytes.len() as u64) < piece.len() {
+                break;
             }
         }
         Ok(all.freeze())
@@ -551,15 +598,56 @@ impl Reader {
         let known = lock(&self.inner.pages).find(offset, now_ms);
         match known {
             Some(page) => Ok(page),
-            None => self.fetch(offset).await,
+            None => Box::pin(self.fetch_missing(offset)).await,
         }
+    }
+
+    /// Fetches larger and larger pages for a sequential read. The blocks that are read ahead wait
+    /// for such a page instead of each fetching its own.
+    async fn fetch_missing(&self, offset: u64) -> Result<Arc<ExtentPage>> {
+        let namenode = &self.inner.fs.core().namenode;
+        let mut has_waited = false;
+        loop {
+            let (fetch, is_own) = {
+                let mut pages = lock(&self.inner.pages);
+                if let Some(page) = pages.find(offset, namenode.cluster_time_ms()) {
+                    return Ok(page);
+                }
+                let in_flight = pages.next.as_ref().and_then(WeakShared::upgrade);
+                match (in_flight, pages.grown_limit(offset)) {
+                    (Some(fetch), _) if !has_waited => (fetch, false),
+                    (_, Some(limit)) => {
+                        let reader = self.clone();
+                        // In a cancellation scope of its own, whichever task polls it.
+                        let fetch = async move { reader.fetch_page(offset, limit).await };
+                        let fetch = until(pending(), fetch);
+                        let fetch = fetch.boxed().shared();
+                        pages.next = fetch.downgrade();
+                        (fetch, true)
+                    }
+                    (_, None) => break,
+                }
+            };
+            // Another task's fetch may be for another offset, so only what it caches counts.
+            let fetched = unless_given_up(fetch).await;
+            let fetched = fetched.map_err(|_| Error::given_up(&self.inner.subject))?;
+            if is_own {
+                return fetched;
+            }
+            has_waited = true;
+        }
+        self.fetch(offset).await
     }
 
     /// The page that begins at `offset`, as the file is now.
     pub(crate) async fn fetch(&self, offset: u64) -> Result<Arc<ExtentPage>> {
+        self.fetch_page(offset, PAGE_EXTENTS).await
+    }
+
+    pub(crate) async fn fetch_page(&self, offset: u64, limit: u32) -> Result<Arc<ExtentPage>> {
         let generation = lock(&self.inner.pages).generation;
         let place = Place::Inode(self.inner.inode);
-        let fetched = ExtentPage::fetch(&self.inner.fs, &place, offset).await;
+        let fetched = ExtentPage::fetch(&self.inner.fs, &place, offset, limit).await;
         let (page, _) = fetched.map_err(|error| match error {
             Error::Refused { failure, .. } => Error::refused(&self.inner.subject, failure),
             other => other,

@@ -14,6 +14,7 @@ use cairn_protocol::messages::transfer::{ReadReplica, ReadReply};
 use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use prost::Message;
 use tokio::time::Instant;
 
 use super::extents::PageExtent;
@@ -38,10 +39,9 @@ pub(crate) async fn read(
     sequential: bool,
 ) -> Result<Bytes, Failure> {
     let length = range.end - range.start;
-    let kind = match length {
-        _ if sequential => ReadKind::Sequential,
-        ..BULK_BYTES => ReadKind::Small,
-        BULK_BYTES.. => ReadKind::Bulk,
+    let kind = match sequential {
+        true => ReadKind::Sequential,
+        false => kind_of(length),
     };
     let extent = &page_extent.extent;
     let mut request = ReadReplica {
@@ -51,13 +51,10 @@ pub(crate) async fn read(
         token: page_extent.token.to_vec(),
         sequential,
     };
-    let mut replicas = by_distance(core, &page_extent.replicas);
+    let mut replicas = core.selector.order(&core.datanodes, &page_extent.replicas);
     let mut refused = None;
     loop {
-        let (answer, failed) = {
-            let mut asked = Asked::new(core, &replicas, &request, kind);
-            (asked.first_good().await, asked.failed)
-        };
+        let (answer, failed) = HedgedRead::run(core, &replicas, &request, kind).await;
         let mismatch = ErrorCode::ChecksumMismatch as u32;
         let bad = failed.iter().filter(|one| one.code == mismatch);
         let bad: Vec<u64> = bad.map(|one| one.datanode).collect();
@@ -75,14 +72,35 @@ pub(crate) async fn read(
     }
 }
 
+/// The kind of a read of `bytes` that is not part of a sequential one.
+pub(super) fn kind_of(bytes: u64) -> ReadKind {
+    match bytes {
+        ..BULK_BYTES => ReadKind::Small,
+        BULK_BYTES.. => ReadKind::Bulk,
+    }
+}
+
+/// A read that any replica of a chunk can serve.
+pub(super) trait ReplicaRequest: Sync {
+    fn chunk(&self) -> u64;
+
+    /// Sends it to one datanode and returns the verified bytes.
+    fn send(
+        &self,
+        core: &Core,
+        datanode: &DatanodeAddress,
+        kind: ReadKind,
+    ) -> impl Future<Output = Result<Bytes, Failure>> + Send;
+}
+
 /// Which replica answered, after how long, and what.
 type Answer = (usize, Duration, Result<Bytes, Failure>);
 
 /// One read at the replicas of its chunk: the first is asked, the next ones when one fails or is late.
-struct Asked<'a> {
+pub(super) struct HedgedRead<'a, R> {
     core: &'a Core,
     replicas: &'a [&'a DatanodeAddress],
-    request: &'a ReadReplica,
+    request: &'a R,
     kind: ReadKind,
     /// How many of `replicas` were asked.
     count: usize,
@@ -92,14 +110,15 @@ struct Asked<'a> {
     failed: Vec<FailedReplica>,
 }
 
-impl<'a> Asked<'a> {
-    fn new(
+impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
+    /// Returns the first good answer, and the replicas that failed.
+    pub(super) async fn run(
         core: &'a Core,
         replicas: &'a [&'a DatanodeAddress],
-        request: &'a ReadReplica,
+        request: &'a R,
         kind: ReadKind,
-    ) -> Self {
-        Self {
+    ) -> (Result<Bytes, Failure>, Vec<FailedReplica>) {
+        let mut read = Self {
             core,
             replicas,
             request,
@@ -108,7 +127,8 @@ impl<'a> Asked<'a> {
             waiting: FuturesUnordered::new(),
             silent: BTreeSet::new(),
             failed: Vec::new(),
-        }
+        };
+        (read.first_good().await, read.failed)
     }
 
     fn ask_next(&mut self) {
@@ -117,9 +137,11 @@ impl<'a> Asked<'a> {
         let (core, request, kind) = (self.core, self.request, self.kind);
         self.count += 1;
         self.silent.insert(index);
+        let in_flight = core.selector.begin_request(datanode.datanode);
         self.waiting.push(Box::pin(async move {
+            let _in_flight = in_flight;
             let begun = Instant::now();
-            let answer = ask(core, datanode, request, kind).await;
+            let answer = request.send(core, datanode, kind).await;
             (index, begun.elapsed(), answer)
         }));
     }
@@ -171,15 +193,15 @@ impl<'a> Asked<'a> {
     }
 
     fn note_failure(&mut self, index: usize, failure: &Failure) {
-        let (chunk, datanode) = (self.request.chunk, self.replicas[index]);
+        let (chunk, datanode) = (self.request.chunk(), self.replicas[index]);
         self.silent.remove(&index);
         tracing::debug!(
             chunk, datanode = datanode.datanode, error = %failure,
             "replica did not serve"
         );
         self.core.datanodes.avoid(&datanode.address, failure.code);
-        // An expired token says nothing about the replica.
-        if failure.code != ErrorCode::BadToken {
+        // An expired token or an unknown method says nothing about the replica.
+        if !matches!(failure.code, ErrorCode::BadToken | ErrorCode::NotSupported) {
             self.failed.push(FailedReplica {
                 chunk,
                 datanode: datanode.datanode,
@@ -189,47 +211,61 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Same machine first, then as the namenode ordered them; those that just failed us at the end.
-fn by_distance<'a>(core: &Core, replicas: &'a [DatanodeAddress]) -> Vec<&'a DatanodeAddress> {
-    let host = core.datanodes.host();
-    let mut ordered: Vec<&DatanodeAddress> = replicas.iter().collect();
-    ordered.sort_by_cached_key(|datanode| {
-        let elsewhere = host.is_empty() || datanode.host != host;
-        (core.datanodes.is_avoided(&datanode.address), elsewhere)
-    });
-    ordered
+impl ReplicaRequest for ReadReplica {
+    fn chunk(&self) -> u64 {
+        self.chunk
+    }
+
+    async fn send(
+        &self,
+        core: &Core,
+        datanode: &DatanodeAddress,
+        kind: ReadKind,
+    ) -> Result<Bytes, Failure> {
+        let (header, payload) = call(core, datanode, kind, Method::ReadReplica, self).await?;
+        verify(self, &header, &payload)
+    }
 }
 
-async fn ask(
+/// Returns the header of the reply, and its payload, which is not verified yet.
+pub(super) async fn call<H: Message + Default>(
     core: &Core,
     datanode: &DatanodeAddress,
-    request: &ReadReplica,
     kind: ReadKind,
-) -> Result<Bytes, Failure> {
+    method: Method,
+    request: &impl Message,
+) -> Result<(H, Bytes), Failure> {
     let connection = core.datanodes.connection(&datanode.address, kind).await?;
     let limit = core.config.timeouts.read;
     let reply = connection
-        .call(Method::ReadReplica as u16, request, Bytes::new(), limit)
+        .call(method.into(), request, Bytes::new(), limit)
         .await
         .map_err(|error| error.failure)?;
-    let header: ReadReply = reply.decode()?;
-    verify(request, &header, &reply.payload)
+    Ok((reply.decode()?, reply.payload))
 }
 
-/// The bytes that were asked for, cut out of the checksum blocks that cover them, all of which are right.
-fn verify(request: &ReadReplica, header: &ReadReply, payload: &Bytes) -> Result<Bytes, Failure> {
-    let malformed = |message: &str| Failure::new(ErrorCode::Malformed, message);
-    if header.block_lengths.len() != header.block_crcs.len() {
+fn malformed(message: &str) -> Failure {
+    Failure::new(ErrorCode::Malformed, message)
+}
+
+/// Checks that the blocks make up the payload and match their CRCs. `describe` names a bad block
+/// by its position in the payload.
+pub(super) fn verify_blocks(
+    lengths: &[u32],
+    crcs: &[u32],
+    payload: &[u8],
+    describe: impl Fn(u64) -> String,
+) -> Result<(), Failure> {
+    if lengths.len() != crcs.len() {
         return Err(malformed("as many lengths as CRCs"));
     }
     let mut start = 0;
-    for (&length, &crc) in header.block_lengths.iter().zip(&header.block_crcs) {
+    for (&length, &crc) in lengths.iter().zip(crcs) {
         let block = payload
             .get(start..start + length as usize)
             .ok_or_else(|| malformed("blocks longer than the payload"))?;
         if crc32c(block) != crc {
-            let at = header.offset.saturating_add(start as u64);
-            let message = format!("checksum block at {at} of chunk {:016x}", request.chunk);
+            let message = describe(start as u64);
             return Err(Failure::new(ErrorCode::ChecksumMismatch, message));
         }
         start += length as usize;
@@ -237,6 +273,20 @@ fn verify(request: &ReadReplica, header: &ReadReply, payload: &Bytes) -> Result<
     if start != payload.len() {
         return Err(malformed("payload longer than its blocks"));
     }
+    Ok(())
+}
+
+/// The bytes that were asked for, cut out of the checksum blocks that cover them, all of which are right.
+fn verify(request: &ReadReplica, header: &ReadReply, payload: &Bytes) -> Result<Bytes, Failure> {
+    verify_blocks(
+        &header.block_lengths,
+        &header.block_crcs,
+        payload,
+        |start| {
+            let at = header.offset.saturating_add(start);
+            format!("checksum block at {at} of chunk {:016x}", request.chunk)
+        },
+    )?;
     let skip = request
         .offset
         .checked_sub(header.offset)

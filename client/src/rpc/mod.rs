@@ -5,6 +5,7 @@
 //! | `namenode` | finds the leader and retries requests to it |
 //! | `datanodes` | pools connections, and avoids datanodes that failed |
 //! | `retry` | backoff with jitter |
+//! | `selection` | which replica a read asks first |
 //! | `hedging` | decides when a read goes to a second replica |
 //! | `inode_handles` | caches the handles that requests by inode number must carry |
 //! | `feed_position` | tracks the log index that replies reflect |
@@ -17,3 +18,4 @@ pub(crate) mod inode_handles;
 pub(crate) mod local_replicas;
 pub(crate) mod namenode;
 pub(crate) mod retry;
+pub(crate) mod selection;

@@ -446,7 +446,7 @@ impl Stream {
     fn commit_extents(&self) -> (Vec<CommitExtent>, usize) {
         let first = self.acked.front().and_then(|unit| unit.pieces.first());
         let base = match self.target.place {
-            CommitPlace::At => 0,
+            CommitPlace::At | CommitPlace::Rewrite => 0,
             CommitPlace::Append => first.map_or(0, |piece| piece.offset_in_file),
         };
         let mut extents: Vec<CommitExtent> = Vec::new();

@@ -2,6 +2,7 @@
 //! sockets and the real wire format.
 
 mod fake;
+mod fragmented;
 mod lost_bytes;
 mod open_files;
 mod reading;

@@ -250,6 +250,20 @@ impl DiskFile for RealFile {
         self.file.sync_data().map_err(context("sync", &self.path))
     }
 
+    fn sync_data_with(&self, other: &dyn DiskFile) -> io::Result<()> {
+        std::thread::scope(|scope| {
+            let spawned = std::thread::Builder::new().spawn_scoped(scope, || other.sync_data());
+            let own = self.sync_data();
+            let theirs = match spawned.map(|thread| thread.join()) {
+                Ok(Ok(result)) => result,
+                Ok(Err(panic)) => std::panic::resume_unwind(panic),
+                // No thread could be started, so this is the first attempt.
+                Err(_) => other.sync_data(),
+            };
+            own.and(theirs)
+        })
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.file
             .set_len(len)

@@ -128,6 +128,11 @@ impl DataFile {
         self.buffered.sync_data()
     }
 
+    /// Syncs this file and `other` side by side.
+    pub(super) fn sync_with(&self, other: &dyn DiskFile) -> io::Result<()> {
+        self.buffered.sync_data_with(other)
+    }
+
     /// From here on reads show what is on the disk, whatever the process before has left.
     pub(super) fn settle(&self) -> io::Result<()> {
         self.buffered.settle()

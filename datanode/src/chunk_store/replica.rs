@@ -10,6 +10,12 @@
 //! block records before it; start-up then reports a bad range although nothing was acknowledged: a false alarm, never a
 //! false "fine".
 //!
+//! **A small sync** syncs data and block records side by side, then writes the synced record and
+//! does not wait for it. Either file may reach the disk first, as with any append. If power loss
+//! takes the synced record, start-up verifies the blocks and keeps them. The price: should one of
+//! those blocks also be damaged, start-up cuts the replica there instead of reporting a bad range.
+//! So only a sync of at most [`SMALL_SYNC_BYTES_MAX`] goes this way.
+//!
 //! **Epochs.** A higher epoch is synced before its first append is taken: otherwise power loss could bring back the
 //! epoch before, and with it a writer whose time is over.
 //!
@@ -44,6 +50,9 @@ use super::index::BlockIndex;
 use super::record::{self, Origin, Record, SLOT, Seal};
 use super::sum_file::SUM_BYTES_MAX;
 use super::{Append, BlockChecksum, CHECKSUM_BLOCK_MAX, SealOutcome};
+
+/// Most new bytes of a sync that does not wait for its synced record.
+pub(super) const SMALL_SYNC_BYTES_MAX: u64 = 1 << 20;
 
 /// Appends smaller than this that come together are copied into one write.
 const COALESCE_BELOW: usize = 32 << 10;
@@ -415,16 +424,27 @@ impl OpenReplica {
         self.parts.health.expect_working()?;
         // Appends go on meanwhile: only what was there before is vouched for.
         let target = now.length;
-        self.sync_data()?;
+        let is_small = target - now.synced_length <= SMALL_SYNC_BYTES_MAX;
+        self.sync_blocks(is_small)?;
         {
             let mut writer = lock(&self.writer);
             self.expect_open(&writer)?;
             self.sync_names(&mut writer)?;
             self.write_records(&mut writer, &[Record::Synced(target)])?;
         }
-        self.sync_sum()?;
+        if !is_small {
+            self.sync_sum()?;
+        }
         lock(&self.view).synced_length = target;
         Ok(target)
+    }
+
+    fn sync_blocks(&self, with_records: bool) -> Result<(), StoreError> {
+        if !with_records {
+            return self.sync_data();
+        }
+        let synced = self.parts.data.sync_with(self.parts.sum.as_ref());
+        synced.map_err(|source| self.parts.health.fatal("sync data and records", source))
     }
 
     fn sync_data(&self) -> Result<(), StoreError> {

@@ -365,6 +365,24 @@ fn a_torn_tail_is_cut_only_above_the_synced_length() {
 }
 
 #[test]
+fn power_loss_takes_the_synced_record_of_a_small_sync_only_and_never_its_bytes() {
+    let small = super::replica::SMALL_SYNC_BYTES_MAX;
+    for (length, recorded) in [(small, 0), (small + 1, small + 1)] {
+        let disk = SimDisk::new();
+        let volume = open(&disk);
+        let data = bytes(1, length as usize);
+        append(&create(&volume), &data, 10_000).unwrap();
+        volume.sync(CHUNK, length).unwrap();
+        disk.crash_losing_everything_unsynced();
+        let volume = open(&disk);
+        let info = volume.find(CHUNK).unwrap();
+        assert_eq!((info.length, info.synced_length), (length, recorded));
+        let tail = read(&volume, CHUNK, length - 10, 10).unwrap();
+        assert_eq!(tail, &data[data.len() - 10..]);
+    }
+}
+
+#[test]
 fn missing_bytes_below_the_synced_length_are_a_bad_range_not_a_short_replica() {
     let disk = SimDisk::new();
     let volume = open(&disk);

@@ -4,6 +4,7 @@ mod harness;
 mod instructions;
 mod namenode;
 mod pipeline;
+mod ranges;
 mod reads;
 mod restart;
 mod throughput;

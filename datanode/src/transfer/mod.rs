@@ -5,6 +5,7 @@
 //! packet       decoded and verified             progress    what may be acknowledged
 //! budget       the memory of streams           locate      for readers on the same machine
 //! sender       reads                            read_queue  their way to the disks       copy        replicas made from other datanodes' replicas
+//! ranges       reads of many ranges at once
 //! ```
 
 mod budget;
@@ -14,6 +15,7 @@ mod locate;
 mod open_write;
 mod packet;
 mod progress;
+mod ranges;
 mod read_queue;
 mod receiver;
 mod sender;
@@ -35,6 +37,7 @@ pub(crate) use downstream::downstream_options;
 pub(crate) use locate::locate;
 pub(crate) use open_write::serve as serve_write;
 pub(crate) use packet::Packet;
+pub(crate) use ranges::read_ranges;
 pub(crate) use read_queue::ReadQueue;
 pub(crate) use sender::read;
 

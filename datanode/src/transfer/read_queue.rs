@@ -8,6 +8,7 @@
 //! Bounded: in threads, and in reads that wait; more are refused.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -70,17 +71,34 @@ struct Queue {
     workers: u64,
 }
 
-#[derive(Debug)]
 struct Job {
-    chunk: ChunkId,
-    range: Range<u64>,
-    /// Closed if the reader went away.
-    answer: oneshot::Sender<Result<Blocks, Failure>>,
+    weight: u64,
+    /// Reads and sends the answer. Blocks.
+    work: Box<dyn FnOnce(&Replicas) + Send>,
 }
 
 impl Job {
-    fn weight(&self) -> u64 {
-        1 + (self.range.end - self.range.start) / WEIGHT_BYTES
+    /// Returns the job, and where its answer arrives. It does nothing if that receiver is gone.
+    fn new<T: Send + 'static>(
+        range_count: usize,
+        bytes: u64,
+        read: impl FnOnce(&Replicas) -> T + Send + 'static,
+    ) -> (Self, oneshot::Receiver<T>) {
+        let (answer, answered) = oneshot::channel();
+        let work = Box::new(move |replicas: &Replicas| {
+            if !answer.is_closed() {
+                // The reader may have gone meanwhile.
+                let _ = answer.send(read(replicas));
+            }
+        });
+        let weight = range_count as u64 + bytes / WEIGHT_BYTES;
+        (Self { weight, work }, answered)
+    }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Job of weight {}", self.weight)
     }
 }
 
@@ -123,14 +141,22 @@ impl ReadQueue {
 
     /// Reads the checksum blocks that cover a range. Does not wait for a disk that hangs.
     pub(crate) async fn read(&self, chunk: ChunkId, range: Range<u64>) -> Result<Blocks, Failure> {
+        let bytes = range.end - range.start;
+        let read = move |replicas: &Replicas| replicas.read_blocking(chunk, range);
+        self.run(chunk, 1, bytes, read).await
+    }
+
+    /// Runs `read` on a thread of the chunk's volume. Does not wait for a disk that hangs.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        chunk: ChunkId,
+        range_count: usize,
+        bytes: u64,
+        read: impl FnOnce(&Replicas) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
         let (number, volume) = self.shared.replicas.volume_of(chunk)?;
         volume.expect_answering()?;
-        let (answer, mut answered) = oneshot::channel();
-        let job = Job {
-            chunk,
-            range,
-            answer,
-        };
+        let (job, mut answered) = Job::new(range_count, bytes, read);
         let mut works = self.shared.push(number, job)?;
         let worker = OptionFuture::from(works.then(|| {
             let shared = Arc::clone(&self.shared);
@@ -166,7 +192,7 @@ impl Shared {
                 "too many reads wait for the disk",
             ));
         }
-        queue.weight += job.weight();
+        queue.weight += job.weight;
         queue.jobs.push_back(job);
         let hire = queue.weight > queue.workers * WEIGHT_PER_WORKER
             && (queue.workers < self.limits.share || self.has_more(&queues));
@@ -193,7 +219,7 @@ impl Shared {
             queue.workers -= 1;
             return None;
         };
-        queue.weight -= job.weight();
+        queue.weight -= job.weight;
         Some(job)
     }
 
@@ -221,11 +247,7 @@ impl<'a> Worker<'a> {
 
     fn run(mut self) {
         while let Some(job) = self.shared.next(self.number) {
-            if !job.answer.is_closed() {
-                let result = self.shared.replicas.read_blocking(job.chunk, job.range);
-                // The reader may have gone meanwhile.
-                let _ = job.answer.send(result);
-            }
+            (job.work)(&self.shared.replicas);
         }
         self.left = true;
     }
@@ -242,8 +264,6 @@ impl Drop for Worker<'_> {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-
-    use tokio::sync::oneshot;
 
     use super::{Job, Limits, ReadQueue, WAITING_MAX};
     use crate::changes::Changes;
@@ -282,11 +302,7 @@ mod tests {
     }
 
     fn job(length: u64) -> Job {
-        Job {
-            chunk: ChunkId(1),
-            range: 0..length,
-            answer: oneshot::channel().0,
-        }
+        Job::new(1, length, |_| ()).0
     }
 
     #[test]

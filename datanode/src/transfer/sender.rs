@@ -17,6 +17,7 @@ use cairn_protocol::{ErrorCode, Failure};
 
 use super::Transfer;
 use crate::chunk_store::BlockChecksum;
+use crate::cluster::Known;
 use crate::replicas::Blocks;
 
 /// Answers `ReadReplica`.
@@ -36,14 +37,14 @@ async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure>
         return Err(Failure::new(ErrorCode::InvalidArgument, text));
     }
     let chunk = ChunkId(request.chunk);
-    let grant = transfer.cluster.known()?.verify(&request.token)?;
-    if !grant.covers_read(chunk, request.offset, request.length.into()) {
-        let text = format!(
-            "token does not cover {} bytes at {} of chunk {chunk}",
-            request.length, request.offset
-        );
-        return Err(Failure::new(ErrorCode::BadToken, text));
-    }
+    let known = transfer.cluster.known()?;
+    let grant = authorize(
+        &known,
+        &request.token,
+        chunk,
+        request.offset,
+        request.length,
+    )?;
     // Cannot overflow: the grant covers it.
     let range = request.offset..request.offset + u64::from(request.length);
     let found = transfer.reads.read(chunk, range).await?;
@@ -55,14 +56,7 @@ async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure>
         recomputed,
     } = match cut {
         Ok(cut) => cut,
-        Err(block) => {
-            transfer.replicas.suspect(chunk, block.offset).await;
-            let text = format!(
-                "chunk {chunk}: the block at {} does not match its checksum",
-                block.offset
-            );
-            return Err(Failure::new(ErrorCode::ChecksumMismatch, text));
-        }
+        Err(block) => return Err(mismatch(transfer, chunk, block).await),
     };
     let reply = ReadReply {
         offset,
@@ -71,6 +65,32 @@ async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure>
         recomputed,
     };
     Ok(Reply::new(&reply).with_payload(bytes))
+}
+
+/// Verifies that a token allows a read.
+pub(super) fn authorize(
+    known: &Known,
+    token: &[u8],
+    chunk: ChunkId,
+    offset: u64,
+    length: u32,
+) -> Result<Grant, Failure> {
+    let grant = known.verify(token)?;
+    if !grant.covers_read(chunk, offset, length.into()) {
+        let text = format!("token does not cover {length} bytes at {offset} of chunk {chunk}");
+        return Err(Failure::new(ErrorCode::BadToken, text));
+    }
+    Ok(grant)
+}
+
+/// Has a block that failed its CRC checked and reported, and returns the failure for the reader.
+pub(super) async fn mismatch(transfer: &Transfer, chunk: ChunkId, block: BlockChecksum) -> Failure {
+    transfer.replicas.suspect(chunk, block.offset).await;
+    let text = format!(
+        "chunk {chunk}: the block at {} does not match its checksum",
+        block.offset
+    );
+    Failure::new(ErrorCode::ChecksumMismatch, text)
 }
 
 fn granted(grant: &Grant) -> Range<u64> {
@@ -82,16 +102,16 @@ fn granted(grant: &Grant) -> Range<u64> {
 
 /// What is sent.
 #[derive(Debug, PartialEq, Eq)]
-struct Cut {
+pub(super) struct Cut {
     offset: u64,
-    bytes: Bytes,
-    blocks: Vec<BlockChecksum>,
+    pub(super) bytes: Bytes,
+    pub(super) blocks: Vec<BlockChecksum>,
     recomputed: bool,
 }
 
 /// Cuts away what lies outside `granted`. Fails with the block that had to be cut and does not match its CRC. Copies
 /// nothing: the CRC of a part is computed, and the bytes outside it are left out of the slice.
-fn cut(found: Blocks, granted: Range<u64>) -> Result<Cut, BlockChecksum> {
+pub(super) fn cut(found: Blocks, granted: Range<u64>) -> Result<Cut, BlockChecksum> {
     let Blocks {
         offset: found_offset,
         bytes,

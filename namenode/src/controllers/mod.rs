@@ -63,6 +63,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use options::ControllerOptions;
+pub use reads::ReplicaOrder;
 
 use crate::consensus::group::Group;
 use crate::namespace::command::Placement;
@@ -243,7 +244,7 @@ impl Controllers {
         &self,
         reader: &impl Read,
         chunk: ChunkId,
-    ) -> Result<Option<Vec<(DatanodeId, bool)>>, StoreError> {
+    ) -> Result<Option<ReplicaOrder>, StoreError> {
         reads::order_replicas(self, reader, chunk)
     }
 

@@ -25,11 +25,22 @@ const BAD: u8 = 3;
 /// What waits to be swept is counted up to this; a display needs no more.
 const SWEEPING_MAX: u64 = 10_000;
 
+/// The replicas of a chunk in the order in which readers should try them.
+#[derive(Debug)]
+pub struct ReplicaOrder {
+    /// Best first, and shuffled among equals for clients that do not choose by themselves.
+    pub datanodes: Vec<DatanodeId>,
+    /// So many at the start are equally good.
+    pub preferred_count: usize,
+    /// All after so many are known to be bad.
+    pub usable_count: usize,
+}
+
 pub(super) fn order_replicas(
     controllers: &Controllers,
     reader: &impl Read,
     id: ChunkId,
-) -> Result<Option<Vec<(DatanodeId, bool)>>, StoreError> {
+) -> Result<Option<ReplicaOrder>, StoreError> {
     if controllers.leading_term().is_none() {
         return Ok(None);
     }
@@ -40,7 +51,7 @@ pub(super) fn order_replicas(
 }
 
 impl Soft {
-    fn order_replicas(&mut self, replicas: &[ReplicaRecord]) -> Vec<(DatanodeId, bool)> {
+    fn order_replicas(&mut self, replicas: &[ReplicaRecord]) -> ReplicaOrder {
         let mut ranked: Vec<((u8, u32), DatanodeId)> = Vec::with_capacity(replicas.len());
         for replica in replicas {
             let id = DatanodeId(replica.datanode);
@@ -58,8 +69,12 @@ impl Soft {
             ranked.push(((doubt, self.rng.random()), id));
         }
         ranked.sort_unstable();
-        let ordered = ranked.into_iter();
-        ordered.map(|((doubt, _), id)| (id, doubt == BAD)).collect()
+        let least = ranked.first().map(|((doubt, _), _)| *doubt);
+        ReplicaOrder {
+            preferred_count: ranked.partition_point(|((doubt, _), _)| Some(*doubt) == least),
+            usable_count: ranked.partition_point(|((doubt, _), _)| *doubt != BAD),
+            datanodes: ranked.into_iter().map(|(_, id)| id).collect(),
+        }
     }
 }
 

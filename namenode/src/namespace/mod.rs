@@ -51,7 +51,7 @@ pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
 pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
 pub use reach::check_reach;
-pub use read::{Interest, Onlooker, check_remove_tree, query};
+pub use read::{Interest, Onlooker, check_remove_tree, query, retain_reachable};
 pub use shared::is_shared_by_others;
 
 #[cfg(test)]

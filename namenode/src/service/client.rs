@@ -8,7 +8,7 @@ use cairn_protocol::ids::{ChunkId, InodeId, Sequence, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::lock::SetLock;
 use cairn_protocol::messages::operation::{
-    AllocateChunk, OperationKind, OutcomeKind, OutcomeValue,
+    AllocateChunk, CommitPlace, OperationKind, OutcomeKind, OutcomeValue,
 };
 use cairn_protocol::messages::query::{
     Extents, Freshness, QueryKind, QueryReply, QueryRequest, QueryResult,
@@ -254,6 +254,10 @@ impl NamenodeService {
                     .await?;
                 None
             }
+            Some(OperationKind::Commit(commit)) if commit.place() == CommitPlace::Rewrite => {
+                self.prepare_rewrite(request.session, commit).await?;
+                None
+            }
             Some(_) => None,
             None => {
                 let message = "this version does not know the operation";
@@ -384,7 +388,7 @@ impl NamenodeService {
         if matches!(principal, Principal::Believed) {
             caller.session = request.session;
         }
-        let Some(kind) = request.kind else {
+        let Some(mut kind) = request.kind else {
             let message = "a query without a kind, or one that this version does not know";
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         };
@@ -393,6 +397,13 @@ impl NamenodeService {
             self.group.require_leader()?;
         }
         let unproved = handles.unproved(&kind, &request.handles);
+        // This query skips delegated files instead of failing, so the session is proved up front.
+        if matches!(kind, QueryKind::SmallFiles(_))
+            && caller.session != request.session
+            && self.check_session(principal, request.session)?
+        {
+            caller.session = request.session;
+        }
         if let QueryKind::TestLock(test) = &kind {
             self.clear_locks(&caller, test.session, &test.lock, &unproved)
                 .await?;
@@ -409,7 +420,12 @@ impl NamenodeService {
             let snapshot = store.snapshot();
             // After the snapshot: whatever is in it has been noted.
             let changed_index = self.changed_by_others(request.session);
-            let reached = namespace::check_reach(&snapshot, &caller, &unproved);
+            let reached = match &mut kind {
+                QueryKind::SmallFiles(files) => {
+                    namespace::retain_reachable(&snapshot, &caller, files, &unproved)
+                }
+                _ => namespace::check_reach(&snapshot, &caller, &unproved),
+            };
             match reached.and_then(|()| namespace::query(&snapshot, &caller, &kind)) {
                 Ok(result) => break (applied_index, snapshot, changed_index, result),
                 Err(OpError::Delegated(directory)) => {
@@ -437,6 +453,10 @@ impl NamenodeService {
                     let order = |id| self.controllers.order_replicas(&snapshot, id);
                     grants::complete_extents(&snapshot, self.group.clock(), located, order)?;
                 }
+            }
+            QueryResult::LocatedFiles(located) => {
+                let order = |id| self.controllers.order_replicas(&snapshot, id);
+                grants::complete_files(&snapshot, self.group.clock(), located, order)?;
             }
             QueryResult::Space(space) => {
                 let all = self.controllers.space()?;

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch};
+use cairn_protocol::limits::HEADER_BYTES_MAX;
 use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::datanode::{ClusterDirections, TokenKeyMessage};
 use cairn_protocol::messages::operation::ChunkGrant;
-use cairn_protocol::messages::query::LocatedExtents;
+use cairn_protocol::messages::query::{LocatedExtents, LocatedFiles};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::token::{self, Grant, GrantKind};
+use prost::Message;
 
 use super::internal;
 use crate::consensus::clock::ClusterClock;
+use crate::controllers::ReplicaOrder;
 use crate::keys::key_ring;
 use crate::store::records::{ClusterRecord, DatanodeRecord};
 use crate::store::{Read, StoreError, datanode};
@@ -116,7 +119,7 @@ pub(super) fn complete_extents(
     read: &impl Read,
     clock: &ClusterClock,
     located: &mut LocatedExtents,
-    order: impl Fn(ChunkId) -> Result<Option<Vec<(DatanodeId, bool)>>, StoreError>,
+    order: impl Fn(ChunkId) -> Result<Option<ReplicaOrder>, StoreError>,
 ) -> Result<(), RpcError> {
     let cluster = read.cluster_record().map_err(internal)?;
     let now_ms = cluster_time_ms(clock, &cluster);
@@ -140,10 +143,12 @@ pub(super) fn complete_extents(
     }
     let mut addresses = BTreeMap::new();
     for chunk in &mut located.chunks {
-        if let Some(ordered) = order(ChunkId(chunk.chunk)).map_err(internal)? {
-            let bad = ordered.iter().filter(|(_, is_bad)| *is_bad);
-            chunk.bad = bad.map(|(id, _)| id.0).collect();
-            chunk.datanodes = ordered.into_iter().map(|(id, _)| id.0).collect();
+        // A follower knows nothing against any replica.
+        chunk.preferred_count = chunk.datanodes.len() as u32;
+        if let Some(order) = order(ChunkId(chunk.chunk)).map_err(internal)? {
+            chunk.datanodes = order.datanodes.iter().map(|id| id.0).collect();
+            chunk.bad = chunk.datanodes[order.usable_count..].to_vec();
+            chunk.preferred_count = order.preferred_count as u32;
         }
         for id in &chunk.datanodes {
             if !addresses.contains_key(id)
@@ -154,5 +159,26 @@ pub(super) fn complete_extents(
         }
     }
     located.datanodes = addresses.into_values().collect();
+    Ok(())
+}
+
+/// Completes each file as [`complete_extents`] does, and drops those that do not fit a reply.
+pub(super) fn complete_files(
+    read: &impl Read,
+    clock: &ClusterClock,
+    located: &mut LocatedFiles,
+    order: impl Fn(ChunkId) -> Result<Option<ReplicaOrder>, StoreError>,
+) -> Result<(), RpcError> {
+    let (mut count, mut bytes) = (0, 0);
+    for file in &mut located.files {
+        complete_extents(read, clock, file, &order)?;
+        bytes += file.encoded_len();
+        // The other half leaves ample room for inode handles.
+        if bytes > HEADER_BYTES_MAX / 2 {
+            break;
+        }
+        count += 1;
+    }
+    located.files.truncate(count);
     Ok(())
 }

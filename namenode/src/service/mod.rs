@@ -16,6 +16,7 @@ mod locks;
 mod maintenance;
 pub(crate) mod principal;
 mod recall;
+mod rewrite;
 mod slow;
 mod status;
 mod tokens;
@@ -223,6 +224,7 @@ impl NamenodeService {
             | Method::Packet
             | Method::PacketAck
             | Method::ReadReplica
+            | Method::ReadRanges
             | Method::LocateReplica => {
                 let message = format!("{} is not for a namenode", method.name());
                 Err(RpcError::new(ErrorCode::NotSupported, message))

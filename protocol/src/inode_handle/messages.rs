@@ -57,6 +57,7 @@ impl NamesInodes for QueryKind {
             Self::Access(it) => it.location.add_inodes(inodes),
             Self::ListLocks(it) => it.location.add_inodes(inodes),
             Self::TestLock(it) => it.lock.add_inodes(inodes),
+            Self::SmallFiles(it) => inodes.extend(&it.inodes),
             Self::Statfs(_) => {}
         }
     }
@@ -139,6 +140,11 @@ impl TellsInodes for QueryResult {
         match self {
             Self::Attributes(it) => it.visit_handles(visit),
             Self::LocatedExtents(it) => it.attributes.visit_handles(visit),
+            Self::LocatedFiles(it) => {
+                for file in &mut it.files {
+                    file.attributes.visit_handles(visit);
+                }
+            }
             // Entries have attributes only for those who may search their directory.
             Self::Listing(it) => {
                 for entry in &mut it.entries {

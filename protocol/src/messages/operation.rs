@@ -294,6 +294,9 @@ pub enum CommitPlace {
     At = 0,
     /// At the end of the file as the commit finds it (record append, O_APPEND).
     Append = 1,
+    /// At the offsets given, as a synced copy of the bytes that are there in [`Commit::if_version`].
+    /// The file's attributes and version stay. Needs feature level 3.
+    Rewrite = 2,
 }
 
 /// Makes acknowledged bytes part of a file: the instant of visibility.
@@ -318,6 +321,9 @@ pub struct Commit {
     /// the file, it fails with `PreconditionFailed`. 0: it does not matter.
     #[prost(uint64, tag = "6")]
     pub written_ms: u64,
+    /// For [`CommitPlace::Rewrite`]: the version that the file must still have.
+    #[prost(uint64, tag = "7")]
+    pub if_version: u64,
 }
 
 /// Asks for a chunk to append to.
@@ -810,6 +816,11 @@ mod tests {
             written_ms: 5,
             ..Commit::default()
         };
+        let rewrite = Commit {
+            place: super::CommitPlace::Rewrite as i32,
+            if_version: 9,
+            ..Commit::default()
+        };
         let reserve = ReserveInodes { count: 1 };
         let range = InodeRange {
             first: 1,
@@ -824,6 +835,7 @@ mod tests {
             (hex(&step), "0a0432020a0010021903000000000000 00"),
             (hex(&delegate), "0a020102 120103"),
             (hex(&commit), "0a00 3005"),
+            (hex(&rewrite), "0a00 1802 3809"),
             (hex(&reserve), "0801"),
             (hex(&range), "08011002"),
             (hex(&caller), "3001"),

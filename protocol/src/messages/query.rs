@@ -26,7 +26,7 @@ pub struct QueryRequest {
     #[prost(uint64, tag = "3")]
     pub session: u64,
     /// What.
-    #[prost(oneof = "QueryKind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
+    #[prost(oneof = "QueryKind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19")]
     pub kind: Option<QueryKind>,
     /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
     #[prost(bytes = "bytes", repeated, tag = "4")]
@@ -55,6 +55,8 @@ pub enum QueryKind {
     TestLock(TestLock),
     #[prost(message, tag = "18")]
     ListLocks(ListLocks),
+    #[prost(message, tag = "19")]
+    SmallFiles(SmallFiles),
 }
 
 /// The answer to a read, of the same kind (Stat and Access answer `attributes`).
@@ -71,7 +73,7 @@ pub struct QueryReply {
     #[prost(uint64, tag = "3")]
     pub members_index: u64,
     /// What.
-    #[prost(oneof = "QueryResult", tags = "10, 11, 12, 13, 14, 15, 16, 17")]
+    #[prost(oneof = "QueryResult", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
     pub result: Option<QueryResult>,
 }
 
@@ -95,6 +97,8 @@ pub enum QueryResult {
     LockTest(LockTest),
     #[prost(message, tag = "17")]
     LockListing(LockListing),
+    #[prost(message, tag = "18")]
+    LocatedFiles(LocatedFiles),
 }
 
 /// Attributes of one inode.
@@ -219,6 +223,21 @@ pub struct ChunkLocation {
     /// Those of `datanodes` whose replicas are known bad: only the leader knows.
     #[prost(uint64, repeated, tag = "5")]
     pub bad: Vec<u64>,
+    /// So many at the start of `datanodes` are equally good, and a reader may choose among them.
+    /// 0 if the namenode does not say.
+    #[prost(uint32, tag = "6")]
+    pub preferred_count: u32,
+}
+
+/// Among equally good replicas of a chunk, every reader prefers the datanode with the highest
+/// weight. The hash is the finalizer of SplitMix64, and must not change between versions.
+pub fn rendezvous_weight(chunk: u64, datanode: u64) -> u64 {
+    let mix = |mut x: u64| {
+        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        x ^ (x >> 31)
+    };
+    mix(mix(chunk) ^ datanode)
 }
 
 /// Extents of a range; gaps are holes that read as zeros.
@@ -249,6 +268,23 @@ pub struct LocatedExtents {
     /// The session that changed the file's content last; 0 if none has, or the namenode does not say.
     #[prost(uint64, tag = "8")]
     pub changed_by: u64,
+}
+
+/// [`Extents`] of many whole small files. See [`crate::limits`] for how many and how small.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SmallFiles {
+    /// Which files.
+    #[prost(uint64, repeated, tag = "1")]
+    pub inodes: Vec<u64>,
+}
+
+/// Answer to [`SmallFiles`]. It leaves out a file that is gone, unreadable, too large, fragmented
+/// or delegated to another session, and those that would make the answer too large.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct LocatedFiles {
+    /// In the order of the query, each with all its extents.
+    #[prost(message, repeated, tag = "1")]
+    pub files: Vec<LocatedExtents>,
 }
 
 /// One extended attribute.
@@ -323,4 +359,27 @@ pub struct FilesystemSpace {
     /// The namenodes' disks are so full that they refuse new names.
     #[prost(bool, tag = "8")]
     pub namenodes_full: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::{ChunkLocation, LocatedExtents, LocatedFiles, QueryKind, QueryResult, SmallFiles};
+
+    #[test]
+    fn bytes_of_small_files_and_preferred_replicas_are_golden() {
+        let mut bytes = Vec::new();
+        QueryKind::SmallFiles(SmallFiles { inodes: vec![2, 3] }).encode(&mut bytes);
+        assert_eq!(bytes, [0x9a, 1, 4, 10, 2, 2, 3]);
+        bytes.clear();
+        let files = vec![LocatedExtents::default()];
+        QueryResult::LocatedFiles(LocatedFiles { files }).encode(&mut bytes);
+        assert_eq!(bytes, [0x92, 1, 4, 10, 2, 10, 0]);
+        let location = ChunkLocation {
+            preferred_count: 2,
+            ..ChunkLocation::default()
+        };
+        assert_eq!(location.encode_to_vec(), [48, 2]);
+    }
 }

@@ -124,6 +124,45 @@ pub struct ReadReply {
     pub recomputed: bool,
 }
 
+/// Reads 1 to 1,024 ranges of a replica, at most 1 MiB in all. They may overlap and come in any
+/// order. If one range fails, the request fails.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ReadRanges {
+    /// Chunk id.
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
+    /// What to read.
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: Vec<ChunkRange>,
+}
+
+/// One range of a [`ReadRanges`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ChunkRange {
+    /// First byte.
+    #[prost(uint64, tag = "1")]
+    pub offset: u64,
+    /// Bytes, at least 1.
+    #[prost(uint32, tag = "2")]
+    pub length: u32,
+    /// Read token that covers the range.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub token: bytes::Bytes,
+}
+
+/// The checksum blocks of a payload that holds exactly the requested ranges, in the order of the
+/// request. The datanode verifies a block that reaches beyond its range, cuts it, and sends the CRC
+/// of the part. All other blocks carry the CRC that their writer computed.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ReadRangesReply {
+    /// Length of each checksum block.
+    #[prost(uint32, repeated, tag = "1")]
+    pub block_lengths: Vec<u32>,
+    /// CRC32C of each.
+    #[prost(fixed32, repeated, tag = "2")]
+    pub block_crcs: Vec<u32>,
+}
+
 /// Asks in which file of the datanode's machine a sealed replica's bytes are. Who can open that file reads it there, and has to verify what
 /// it reads.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -163,7 +202,30 @@ pub struct LocateReply {
 mod tests {
     use prost::Message;
 
-    use super::{LocateReplica, LocateReply};
+    use super::{ChunkRange, LocateReplica, LocateReply, ReadRanges, ReadRangesReply};
+
+    #[test]
+    fn bytes_of_a_read_of_many_ranges_are_golden() {
+        assert_eq!(u16::from(crate::Method::ReadRanges), 55);
+        let range = ChunkRange {
+            offset: 2,
+            length: 3,
+            token: vec![4].into(),
+        };
+        let request = ReadRanges {
+            chunk: 1,
+            ranges: vec![range],
+        };
+        assert_eq!(
+            request.encode_to_vec(),
+            [8, 1, 18, 7, 8, 2, 16, 3, 26, 1, 4]
+        );
+        let reply = ReadRangesReply {
+            block_lengths: vec![3],
+            block_crcs: vec![5],
+        };
+        assert_eq!(reply.encode_to_vec(), [10, 1, 3, 18, 4, 5, 0, 0, 0]);
+    }
 
     #[test]
     fn bytes_are_golden() {

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use cairn_client::{FileSystem, WriteOptions};
+use cairn_client::{ClusterConfig, FileSystem, WriteOptions};
 use cairn_daemon::config::ByteSize;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
+use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::IfExists;
 use cairn_protocol::messages::session::{
     FailedReplica, ReportReplicasReply, ReportReplicasRequest,
@@ -71,10 +72,12 @@ async fn wait_repaired(cluster: &MiniCluster, chunk: ChunkId, good: &[u8]) {
         .unwrap();
 }
 
-/// Reads with clients that choose replicas differently.
+/// Reads with clients on the machine of each datanode in turn, which ask that datanode first.
 async fn read_often(cluster: &mut MiniCluster, path: &str, expected: &Bytes) {
-    for _ in 0..12 {
-        let fs = cluster.client().await.unwrap();
+    for round in 0..12 {
+        let mut config = ClusterConfig::new(cluster.addresses().to_vec(), Caller::default());
+        config.host = format!("host-{}", round % 4);
+        let fs = FileSystem::connect(config).await.unwrap();
         assert!(
             fs.read_file(path).await.unwrap() == *expected,
             "{path} differs"

@@ -260,6 +260,7 @@ impl Imagination {
                 mtime_ns: self.number(),
                 size_at_least: self.bytes(),
                 written_ms: self.number(),
+                if_version: 0,
             }),
             Kind::AllocateChunk(_) => Kind::AllocateChunk(AllocateChunk {
                 replication: self.small(),

@@ -12,6 +12,7 @@ mod datanode_loss;
 mod delegations;
 mod files;
 mod forged_raft;
+mod fragmented;
 mod fuzz;
 mod fuzz_operations;
 mod leader;

@@ -2,7 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
+use cairn_daemon::disk::RealDisk;
+use cairn_daemon::identity::Identity;
+use cairn_protocol::messages::query::rendezvous_weight;
 use tempfile::tempdir;
 
 use super::program::{Cluster, Running, content, eventually};
@@ -88,6 +92,15 @@ fn everything_acknowledged_is_there_after_all_processes_were_killed() {
     assert_eq!(fsck.status, Some(0), "{}", fsck.out.escape_ascii());
 }
 
+/// How much readers prefer the replica in `VOLUME/chunks/XX/CHUNK.data`.
+fn weight(replica: &Path) -> u64 {
+    let name = replica.file_stem().unwrap().to_str().unwrap();
+    let volume = replica.ancestors().nth(3).unwrap();
+    let identity = Identity::read(&RealDisk, volume).unwrap().unwrap();
+    let chunk = u64::from_str_radix(name, 16).unwrap();
+    rendezvous_weight(chunk, identity.node.unwrap())
+}
+
 #[test]
 fn no_reader_gets_bytes_that_were_changed_on_a_disk() {
     let work = tempdir().unwrap();
@@ -102,7 +115,7 @@ fn no_reader_gets_bytes_that_were_changed_on_a_disk() {
         .filter(|path| fs::metadata(path).unwrap().len() >= bytes.len() as u64)
         .collect();
     assert_eq!(replicas.len(), 3, "{replicas:?}");
-    let damaged = &replicas[1];
+    let damaged = replicas.iter().max_by_key(|path| weight(path)).unwrap();
     let file = fs::File::options()
         .read(true)
         .write(true)
@@ -111,7 +124,7 @@ fn no_reader_gets_bytes_that_were_changed_on_a_disk() {
     let mut byte = [0];
     file.read_exact_at(&mut byte, 1_500_000).unwrap();
     file.write_all_at(&[byte[0] ^ 0xff], 1_500_000).unwrap();
-    // Replicas are tried in random order, so the damaged one has its turn.
+    // Readers prefer the damaged replica, so they find the damage.
     eventually("the damaged replica is replaced by a good one", || {
         assert!(cluster.run(["cat", "/file"]).ok() == bytes);
         let files = cluster.replica_files(".data");

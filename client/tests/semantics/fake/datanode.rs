@@ -6,7 +6,8 @@ use bytes::Bytes;
 use cairn_protocol::checksum::crc32c;
 use cairn_protocol::frame::{Flags, Frame};
 use cairn_protocol::messages::transfer::{
-    OpenWrite, OpenWriteReply, PacketAck, PacketHeader, ReadReplica, ReadReply,
+    OpenWrite, OpenWriteReply, PacketAck, PacketHeader, ReadRanges, ReadRangesReply, ReadReplica,
+    ReadReply,
 };
 use cairn_protocol::rpc::{
     FrameReceiver, FrameSender, FramedStream, Hello, Peer, Reply, Request, RpcError, Service,
@@ -28,15 +29,15 @@ impl Service for FakeDatanode {
     }
 
     async fn call(&self, _peer: &Peer, request: Request) -> Result<Reply, RpcError> {
-        if request.method != Method::ReadReplica as u16 {
-            return Err(ErrorCode::NotSupported.into());
-        }
-        let request: ReadReplica = request.decode()?;
         let is_silent = self.shared.state().faults.silent.contains(&self.id);
         if is_silent {
             std::future::pending::<()>().await;
         }
-        let mut reply = self.read(&request)?;
+        let mut reply = match Method::from_number(request.method) {
+            Some(Method::ReadReplica) => self.read(&request.decode()?)?,
+            Some(Method::ReadRanges) => self.read_ranges(&request.decode()?)?,
+            _ => return Err(ErrorCode::NotSupported.into()),
+        };
         reply.header = self.shared.tampered(reply.header);
         Ok(reply)
     }
@@ -79,6 +80,37 @@ impl FakeDatanode {
             && let Some(byte) = payload.last_mut()
         {
             *byte ^= 1;
+        }
+        Ok(Reply::new(&header).with_payload(payload.into()))
+    }
+
+    fn read_ranges(&self, request: &ReadRanges) -> Result<Reply, Failure> {
+        let mut state = self.shared.state();
+        state.range_reads += 1;
+        if state.faults.old_datanodes {
+            return Err(ErrorCode::NotSupported.into());
+        }
+        let chunk = state.chunks.get(&request.chunk);
+        let chunk = chunk.ok_or(ErrorCode::NoReplica)?;
+        let mut rest = chunk.data.as_slice();
+        for &(length, crc) in &chunk.blocks {
+            if rest.split_off(..length as usize).map(crc32c) != Some(crc) {
+                return Err(ErrorCode::ChecksumMismatch.into());
+            }
+        }
+        let (mut header, mut payload) = (ReadRangesReply::default(), Vec::new());
+        for range in &request.ranges {
+            let start = range.offset as usize;
+            let bytes = chunk
+                .data
+                .get(start..start.saturating_add(range.length as usize));
+            let bytes = bytes.ok_or(ErrorCode::InvalidArgument)?;
+            header.block_lengths.push(range.length);
+            header.block_crcs.push(crc32c(bytes));
+            payload.extend_from_slice(bytes);
+        }
+        if state.faults.corrupt.contains(&self.id) {
+            payload[0] ^= 1;
         }
         Ok(Reply::new(&header).with_payload(payload.into()))
     }

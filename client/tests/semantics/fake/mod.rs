@@ -70,6 +70,10 @@ pub struct State {
     pub queries: usize,
     pub packets: usize,
     pub reads: usize,
+    /// `ReadRanges` requests, answered or not.
+    pub range_reads: usize,
+    /// Pages have as many extents as the client asks for, instead of two.
+    pub has_full_pages: bool,
     /// Calls that ask for a file to be synced.
     pub syncs: usize,
     /// Largest number of bytes that a pipeline had received and not acknowledged.
@@ -111,6 +115,10 @@ pub struct Faults {
     pub silent: BTreeSet<u64>,
     /// These datanodes serve a flipped bit.
     pub corrupt: BTreeSet<u64>,
+    /// Datanodes do not know `ReadRanges`.
+    pub old_datanodes: bool,
+    /// Namenodes do not know `SmallFiles`.
+    pub old_namenodes: bool,
     /// The namenode is older than commits that say what is synced.
     pub deaf_to_claims: bool,
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use cairn_protocol::checksum::crc32c;
 use cairn_protocol::messages::admin::AdminReply;
-use cairn_protocol::messages::common::{Attributes, ClusterSettings, Extent, InodeKind};
+use cairn_protocol::messages::common::{Attributes, ClusterSettings, Extent, InodeKind, Location};
 use cairn_protocol::messages::operation::{
     AllocateChunk, ChunkGrant, Commit, CommitExtent, CommitPlace, Create, Done, InodeOutcome,
     OperationKind, OutcomeKind,
 };
 use cairn_protocol::messages::query::{
-    ChunkLocation, Extents, LocatedExtent, LocatedExtents, QueryKind, QueryReply, QueryRequest,
-    QueryResult,
+    ChunkLocation, Extents, LocatedExtent, LocatedExtents, LocatedFiles, QueryKind, QueryReply,
+    QueryRequest, QueryResult,
 };
 use cairn_protocol::messages::session::{
     ClusterInfo, KeepAliveReply, KeepAliveRequest, MutateReply, MutateRequest, NamenodeAddress,
@@ -523,6 +523,17 @@ fn query(state: &mut State, request: QueryRequest) -> Result<QueryReply, Failure
             QueryResult::Attributes(attributes(state, find(state, &access.location)?))
         }
         QueryKind::Extents(extents) => QueryResult::LocatedExtents(located(state, extents)?),
+        QueryKind::SmallFiles(query) if !state.faults.old_namenodes => {
+            let whole = |&inode: &u64| Extents {
+                location: Location::inode(inode.into()),
+                length: u64::MAX,
+                ..Extents::default()
+            };
+            let files = query.inodes.iter().flat_map(|it| located(state, whole(it)));
+            QueryResult::LocatedFiles(LocatedFiles {
+                files: files.collect(),
+            })
+        }
         _ => return Err(ErrorCode::NotSupported.into()),
     };
     Ok(QueryReply {
@@ -550,8 +561,13 @@ fn located(state: &State, query: Extents) -> Result<LocatedExtents, Failure> {
         .iter()
         .filter(in_range)
         .collect();
-    reply.more = all.len() > 2;
-    for extent in all.into_iter().take(2) {
+    let limit = if state.has_full_pages {
+        query.limit as usize
+    } else {
+        2
+    };
+    reply.more = all.len() > limit;
+    for extent in all.into_iter().take(limit) {
         let chunk = &state.chunks[&extent.chunk];
         reply.extents.push(LocatedExtent {
             extent: *extent,
@@ -563,7 +579,7 @@ fn located(state: &State, query: Extents) -> Result<LocatedExtents, Failure> {
             datanodes: chunk.targets.clone(),
             sealed: chunk.sealed,
             epoch: chunk.epoch,
-            bad: Vec::new(),
+            ..ChunkLocation::default()
         });
     }
     reply.datanodes = (1..=state.datanodes.len() as u64)

@@ -4,12 +4,13 @@
 //! that epoch's start. So nobody claims a neighbour's bytes, and a commit after the seal changes nothing (I3, I5). What it says
 //! about their being on disk is believed within the same bounds, see `chunks::believe_synced`.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, InodeId};
 use cairn_protocol::messages::operation::{
     Commit, CommitExtent, CommitPlace, OutcomeKind, OutcomeValue,
 };
+use cairn_protocol::{ErrorCode, level};
 
+use super::rewrite;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::inode::{self, FILE_BYTES_MAX};
@@ -27,12 +28,16 @@ const SHADOWED_EXTENTS_MAX: usize = 65_536;
 /// Fails with `Sealed` or `StaleEpoch` if the session does not write to a chunk any more, `NotPermitted` for bytes below
 /// its epoch's start.
 pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<OutcomeValue, OpError> {
-    let place = CommitPlace::try_from(cmd.place).map_err(|_| {
-        OpError::new(
-            ErrorCode::InvalidArgument,
-            format!("unknown place {} of a commit", cmd.place),
-        )
-    })?;
+    // Below its level a rewrite fails exactly as it does in software that does not know it.
+    let can_rewrite = txn.cluster().feature_level >= level::DELEGATIONS;
+    let place = match CommitPlace::try_from(cmd.place) {
+        Ok(CommitPlace::Rewrite) if can_rewrite => return rewrite::apply(txn, cmd, ctx),
+        Ok(place @ (CommitPlace::At | CommitPlace::Append)) => place,
+        Ok(CommitPlace::Rewrite) | Err(_) => {
+            let message = format!("unknown place {} of a commit", cmd.place);
+            return Err(OpError::new(ErrorCode::InvalidArgument, message));
+        }
+    };
     let mut node = path::resolve_file(txn, &ctx.caller, &cmd.location)?;
     delegation::check_late_bytes(txn, ctx, cmd.written_ms, (node.id, &node.inode))?;
     let version_before = node.inode.version;
@@ -82,7 +87,7 @@ pub(super) fn attach_extents(
         return Err(OpError::new(ErrorCode::TooLarge, message));
     }
     let base = match place {
-        CommitPlace::At => 0,
+        CommitPlace::At | CommitPlace::Rewrite => 0,
         CommitPlace::Append => inode.size,
     };
     let mut budget = SHADOWED_EXTENTS_MAX;
@@ -94,7 +99,9 @@ pub(super) fn attach_extents(
         synced &= attach(txn, ctx, id, inode, piece, base, &mut budget)?;
     }
     let offset_in_file = match place {
-        CommitPlace::At => pieces.first().map_or(0, |piece| piece.offset_in_file),
+        CommitPlace::At | CommitPlace::Rewrite => {
+            pieces.first().map_or(0, |piece| piece.offset_in_file)
+        }
         CommitPlace::Append => base,
     };
     Ok(Attached {

@@ -27,6 +27,7 @@ mod remove_xattr;
 mod rename;
 mod reserve_inodes;
 mod return_chunk;
+mod rewrite;
 mod rmdir;
 mod seal_chunk;
 mod set_attributes;

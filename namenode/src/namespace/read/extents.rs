@@ -87,6 +87,7 @@ fn locate(
         sealed: chunk.state() == ChunkState::Sealed,
         epoch: chunk.epoch,
         bad: Vec::new(),
+        preferred_count: 0,
     });
     indexes.insert(id, index);
     Ok(index)

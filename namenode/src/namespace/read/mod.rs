@@ -14,12 +14,14 @@ mod list;
 mod lock;
 mod paths;
 mod remove_tree;
+mod small_files;
 mod stat;
 mod statfs;
 mod xattr;
 
 pub use changes::{Interest, Onlooker};
 pub use remove_tree::check_remove_tree;
+pub use small_files::retain_reachable;
 
 /// Answers a query. Tokens, addresses of datanodes and the space on their volumes are the service's to fill
 /// in.
@@ -30,6 +32,9 @@ pub fn query(read: &impl Read, caller: &Caller, kind: &QueryKind) -> Result<Quer
         QueryKind::List(query) => list::query(read, caller, query).map(QueryResult::Listing),
         QueryKind::Extents(query) => {
             extents::query(read, caller, query).map(QueryResult::LocatedExtents)
+        }
+        QueryKind::SmallFiles(query) => {
+            small_files::query(read, caller, query).map(QueryResult::LocatedFiles)
         }
         QueryKind::GetXattr(query) => xattr::get(read, caller, query).map(QueryResult::Value),
         QueryKind::ListXattrs(query) => xattr::list(read, caller, query).map(QueryResult::Names),

@@ -132,6 +132,7 @@ impl Cluster {
             mtime_ns: 0,
             size_at_least: 0,
             written_ms: 0,
+            if_version: 0,
         };
         self.change(session, OperationKind::Commit(commit))
     }

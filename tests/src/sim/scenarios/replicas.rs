@@ -10,6 +10,7 @@ use cairn_client::WriteOptions;
 use cairn_daemon::disk::sim::SimDisk;
 use cairn_daemon::disk::{Caching, Disk, OpenMode};
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::query::rendezvous_weight;
 
 use super::super::cluster::Stop;
 use super::super::faults::data_files;
@@ -212,12 +213,18 @@ pub(super) fn lose_the_end(
 /// One bit of an open replica changes. No reader may get it, no copy may keep it.
 pub(super) fn bit_rot_in_an_unsealed_replica(stage: &mut Stage) -> anyhow::Result<()> {
     let bytes = write(stage, "/c0/first", 1, 150_000)?;
-    let rotten = stage.holders()[0];
-    let [old] = stage.replicas_on(rotten)?[..] else {
-        bail!("one chunk was written to");
-    };
+    let mut replicas = Vec::new();
+    for holder in stage.holders() {
+        let [replica] = stage.replicas_on(holder)?[..] else {
+            bail!("one chunk was written to");
+        };
+        replicas.push((holder, replica));
+    }
+    // The bit changes in the replica that readers prefer.
+    let replicas = replicas.into_iter();
+    let preferred = replicas.max_by_key(|(_, it)| rendezvous_weight(it.chunk.0, it.datanode.0));
+    let (rotten, old) = preferred.context("the chunk has a replica")?;
     ensure!(stage.cluster.rot(rotten), "no bit was flipped");
-    // Whom a client asks is its own choice.
     for _ in 0..READERS_MAX {
         if stage.cluster.counted(BAD_BLOCKS) > 0 {
             break;

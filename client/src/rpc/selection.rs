@@ -1,0 +1,209 @@
+//! Chooses the order in which a read tries the replicas of a chunk.
+//!
+//! Among equally near replicas, all clients prefer the same one, by rendezvous hashing of the chunk
+//! id. A chunk then occupies the page cache of one datanode instead of all. A client that already
+//! has many requests in flight at that datanode spills over to the next.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use cairn_protocol::messages::common::DatanodeAddress;
+use cairn_protocol::messages::query::{ChunkLocation, rendezvous_weight};
+use tokio::time::Instant;
+
+use crate::rpc::datanodes::Datanodes;
+use crate::mutex::lock;
+
+/// Requests in flight at one datanode before the next replica takes its turn.
+const SPILL_REQUESTS: usize = 16;
+
+/// How long a datanode that does not know `ReadRanges` is spared it. It may be upgraded meanwhile.
+const UNSUPPORTED_FOR: Duration = Duration::from_secs(60);
+
+/// The replicas of a chunk: the preferred ones, then the doubtful ones, then the bad ones.
+#[derive(Debug)]
+pub(crate) struct ReplicaSet {
+    datanodes: Vec<DatanodeAddress>,
+    preferred_count: usize,
+    /// Preferred and doubtful ones together.
+    usable_count: usize,
+}
+
+impl ReplicaSet {
+    /// Leaves out replicas without an address. If the namenode does not say which replicas are
+    /// equally good, its order stays.
+    pub(crate) fn new(chunk: &ChunkLocation, addresses: &BTreeMap<u64, &DatanodeAddress>) -> Self {
+        let mut ids = chunk.datanodes.clone();
+        let equal_count = ids.len().min(chunk.preferred_count as usize);
+        ids[..equal_count].sort_by_key(|&id| Reverse(rendezvous_weight(chunk.chunk, id)));
+        let doubtful = match equal_count {
+            0 => &[][..],
+            count => &chunk.datanodes[count..],
+        };
+        ids.retain(|id| addresses.contains_key(id));
+        ids.sort_by_key(|id| chunk.bad.contains(id));
+        let usable = || ids.iter().filter(|id| !chunk.bad.contains(id));
+        Self {
+            preferred_count: usable().filter(|id| !doubtful.contains(id)).count(),
+            usable_count: usable().count(),
+            datanodes: ids.iter().map(|id| addresses[id].clone()).collect(),
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &DatanodeAddress> {
+        self.datanodes.iter()
+    }
+}
+
+/// What this client's reads know about datanodes, by id. The locks are held for one look-up.
+#[derive(Default)]
+pub(crate) struct ReplicaSelector {
+    /// Has no entry for an idle datanode.
+    in_flight: Mutex<BTreeMap<u64, usize>>,
+    /// Until when a datanode is assumed not to know `ReadRanges`.
+    without_ranges: Mutex<BTreeMap<u64, Instant>>,
+}
+
+/// Counts as a request in flight until it is dropped.
+pub(crate) struct RequestGuard<'a> {
+    selector: &'a ReplicaSelector,
+    datanode: u64,
+}
+
+impl ReplicaSelector {
+    /// Bad replicas come last, and before them those that just failed this client, then doubtful
+    /// ones. Of the others, a local replica comes first.
+    pub(crate) fn order<'a>(
+        &self,
+        datanodes: &Datanodes,
+        replicas: &'a ReplicaSet,
+    ) -> Vec<&'a DatanodeAddress> {
+        let host = datanodes.host();
+        self.order_by(replicas, host, |it| datanodes.is_avoided(&it.address))
+    }
+
+    fn order_by<'a>(
+        &self,
+        replicas: &'a ReplicaSet,
+        host: &str,
+        is_avoided: impl Fn(&DatanodeAddress) -> bool,
+    ) -> Vec<&'a DatanodeAddress> {
+        let mut ordered: Vec<_> = replicas.iter().enumerate().collect();
+        ordered.sort_by_cached_key(|&(index, datanode)| {
+            let is_bad = index >= replicas.usable_count;
+            let doubt = (index + 1).saturating_sub(replicas.preferred_count);
+            let is_remote = host.is_empty() || datanode.host != host;
+            let requests = lock(&self.in_flight).get(&datanode.datanode).copied();
+            let load = requests.unwrap_or(0) / SPILL_REQUESTS;
+            (is_bad, is_avoided(datanode), doubt, is_remote, load)
+        });
+        ordered.into_iter().map(|(_, datanode)| datanode).collect()
+    }
+
+    pub(crate) fn begin_request(&self, datanode: u64) -> RequestGuard<'_> {
+        *lock(&self.in_flight).entry(datanode).or_default() += 1;
+        RequestGuard {
+            selector: self,
+            datanode,
+        }
+    }
+
+    pub(crate) fn supports_ranges(&self, datanode: u64) -> bool {
+        let mut unsupported = lock(&self.without_ranges);
+        unsupported.retain(|_, until| Instant::now() < *until);
+        !unsupported.contains_key(&datanode)
+    }
+
+    pub(crate) fn note_ranges_unsupported(&self, datanode: u64) {
+        lock(&self.without_ranges).insert(datanode, Instant::now() + UNSUPPORTED_FOR);
+    }
+}
+
+impl Drop for RequestGuard<'_> {
+    fn drop(&mut self) {
+        let mut in_flight = lock(&self.selector.in_flight);
+        match in_flight.get_mut(&self.datanode) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(in_flight.remove(&self.datanode)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_protocol::messages::common::DatanodeAddress;
+    use cairn_protocol::messages::query::ChunkLocation;
+
+    use super::{ReplicaSelector, ReplicaSet, SPILL_REQUESTS};
+
+    fn replicas(chunk: u64, ids: &[u64], preferred_count: u32, bad: &[u64]) -> ReplicaSet {
+        let address = |&datanode: &u64| DatanodeAddress {
+            datanode,
+            host: format!("host{datanode}"),
+            ..DatanodeAddress::default()
+        };
+        let addresses: Vec<_> = ids.iter().map(address).collect();
+        let location = ChunkLocation {
+            chunk,
+            datanodes: ids.to_vec(),
+            preferred_count,
+            bad: bad.to_vec(),
+            ..ChunkLocation::default()
+        };
+        ReplicaSet::new(&location, &ids.iter().copied().zip(&addresses).collect())
+    }
+
+    fn order(selector: &ReplicaSelector, replicas: &ReplicaSet, host: &str) -> Vec<u64> {
+        let ordered = selector.order_by(replicas, host, |_| false);
+        ordered.iter().map(|it| it.datanode).collect()
+    }
+
+    #[test]
+    fn the_choice_depends_on_the_chunk_alone_and_spreads_evenly() {
+        let selector = ReplicaSelector::default();
+        let mut firsts = [0; 3];
+        for chunk in 1..=3000 {
+            let chosen = order(&selector, &replicas(chunk, &[1, 2, 3], 3, &[]), "");
+            let shuffled = replicas(chunk, &[3, 1, 2], 3, &[]);
+            assert_eq!(order(&selector, &shuffled, ""), chosen);
+            firsts[chosen[0] as usize - 1] += 1;
+        }
+        assert_eq!(firsts, [1003, 1021, 976]);
+    }
+
+    #[test]
+    fn doubtful_and_bad_replicas_stay_last_even_if_they_are_local() {
+        let selector = ReplicaSelector::default();
+        for chunk in 1..20 {
+            let set = replicas(chunk, &[1, 2, 3, 4, 5], 2, &[5]);
+            for host in ["", "host4", "host5"] {
+                assert_eq!(order(&selector, &set, host)[2..], [3, 4, 5]);
+            }
+            assert_eq!(order(&selector, &set, "host2")[0], 2);
+        }
+    }
+
+    #[test]
+    fn the_order_of_an_old_namenode_stays() {
+        let selector = ReplicaSelector::default();
+        for chunk in 1..20 {
+            let set = replicas(chunk, &[3, 1, 2], 0, &[]);
+            assert_eq!(order(&selector, &set, ""), [3, 1, 2]);
+            assert_eq!(order(&selector, &set, "host2"), [2, 3, 1]);
+        }
+    }
+
+    #[test]
+    fn reads_spill_over_under_load_and_return_afterwards() {
+        let selector = ReplicaSelector::default();
+        let set = replicas(7, &[1, 2, 3], 2, &[]);
+        let idle = order(&selector, &set, "");
+        let begin = |_| selector.begin_request(idle[0]);
+        let mut requests: Vec<_> = (0..SPILL_REQUESTS).map(begin).collect();
+        assert_eq!(order(&selector, &set, ""), [idle[1], idle[0], 3]);
+        requests.pop();
+        assert_eq!(order(&selector, &set, ""), idle);
+    }
+}

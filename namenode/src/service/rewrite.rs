@@ -1,0 +1,48 @@
+//! What the leader does before it proposes a commit that rewrites extents.
+
+use std::collections::BTreeSet;
+
+use cairn_protocol::ids::ChunkId;
+use cairn_protocol::level;
+use cairn_protocol::messages::operation::Commit;
+use cairn_protocol::rpc::RpcError;
+
+use super::{NamenodeService, internal};
+use crate::namespace::require_level;
+use crate::store::{Read, chunk};
+
+impl NamenodeService {
+    /// Refuses a rewrite below its feature level.
+    ///
+    /// Apply believes that the copy is synced only if the bytes of earlier writers in its chunk
+    /// are (ADR 8), so the leader syncs those. It trusts no length that the client sent.
+    pub(super) async fn prepare_rewrite(
+        &self,
+        session: u64,
+        commit: &Commit,
+    ) -> Result<(), RpcError> {
+        let mut unsynced = Vec::new();
+        {
+            let store = self.group.state().store();
+            let snapshot = store.snapshot();
+            let cluster = snapshot.cluster_record().map_err(internal)?;
+            require_level(&cluster, level::DELEGATIONS)?;
+            let chunks: BTreeSet<_> = commit.extents.iter().map(|it| ChunkId(it.chunk)).collect();
+            for id in chunks {
+                let record = chunk::get(&snapshot, id).map_err(internal)?;
+                let Some(record) = record.filter(|record| record.writer == session) else {
+                    continue;
+                };
+                let earlier = record.length.min(record.epoch_start);
+                if record.synced_length < earlier {
+                    unsynced.push((id, earlier));
+                }
+            }
+        }
+        // Apply decides: it refuses an unsynced copy, and answers a retry from memory.
+        if let Err(error) = self.controllers.sync_chunks(&unsynced).await {
+            tracing::debug!(error = %error.failure, "chunks of a rewrite not synced");
+        }
+        Ok(())
+    }
+}

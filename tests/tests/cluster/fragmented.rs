@@ -1,0 +1,145 @@
+//! Fragmented files and small files: reading them in batches, and rewriting them.
+
+use bytes::Bytes;
+use cairn_client::{FileSystem, SMALL_FILE_BYTES_MAX, WriteOptions};
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Caller;
+use cairn_protocol::{ErrorCode, level};
+use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
+
+const PAGE: usize = 4096;
+const PAGES: usize = 1400;
+
+async fn started() -> (MiniCluster, FileSystem) {
+    let options = ClusterOptions {
+        datanodes: 3,
+        replication: 3,
+        ..ClusterOptions::default()
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    (cluster, fs)
+}
+
+async fn raise_level(cluster: &MiniCluster, fs: &FileSystem) {
+    cluster.wait_healthy(fs).await.unwrap();
+    fs.raise_level(level::DELEGATIONS).await.unwrap();
+}
+
+/// Writes a file and overwrites every second page of it.
+async fn fragmented(fs: &FileSystem, path: &str) -> (InodeId, Vec<u8>) {
+    let base = content(1, PAGES * PAGE);
+    let mut model = base.to_vec();
+    let written = fs.write_file(path, base, &WriteOptions::default()).await;
+    let inode = InodeId(written.unwrap().inode);
+    let file = fs.open_file(inode).await.unwrap();
+    for offset in (0..model.len()).step_by(2 * PAGE) {
+        let page = content(offset as u64 + 2, PAGE);
+        model[offset..][..PAGE].copy_from_slice(&page);
+        file.write(offset as u64, page).await.unwrap();
+    }
+    file.flush().await.unwrap();
+    (inode, model)
+}
+
+async fn is_fragmented(fs: &FileSystem, inode: InodeId) -> bool {
+    let file = fs.open_file(inode).await.unwrap();
+    file.read(0, PAGES * PAGE).await.unwrap();
+    file.is_fragmented()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fragmented_file_reads_the_same_without_any_one_datanode() {
+    let (mut cluster, fs) = started().await;
+    let (_, model) = fragmented(&fs, "/file").await;
+    assert!(fs.read_file("/file").await.unwrap() == model);
+    cluster.kill_datanode(0).await;
+    let mut stream = fs.open("/file").await.unwrap().stream(0);
+    let mut all = Vec::new();
+    while let Some(piece) = stream.next().await.unwrap() {
+        all.extend_from_slice(&piece);
+    }
+    assert!(all == model);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_files_arrive_whole_and_only_if_they_are_readable() {
+    let (mut cluster, fs) = started().await;
+    let most = SMALL_FILE_BYTES_MAX as usize;
+    let (mut inodes, mut expected) = (Vec::new(), Vec::new());
+    let files = [
+        (0, 0o644),
+        (5000, 0o644),
+        (9, 0o600),
+        (most + 1, 0o644),
+        (most, 0o644),
+    ];
+    for (size, mode) in files {
+        let options = WriteOptions {
+            mode,
+            ..WriteOptions::default()
+        };
+        let (path, bytes) = (format!("/{size}"), content(size as u64, size));
+        fs.write_file(&path, bytes.clone(), &options).await.unwrap();
+        let file = fs.stat(&path).await.unwrap();
+        inodes.push(InodeId(file.inode));
+        if mode == 0o644 && size <= most {
+            expected.push((file, bytes));
+        }
+    }
+    let caller = Caller {
+        uid: 7,
+        gid: 7,
+        ..Caller::default()
+    };
+    let user = cluster.client_as(caller).await.unwrap();
+    assert!(user.read_small_files(&inodes).await.unwrap() == expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn defragmenting_needs_its_level_and_changes_only_the_extents() {
+    let (cluster, fs) = started().await;
+    let (inode, mut model) = fragmented(&fs, "/file").await;
+    let hole = 100 * PAGE;
+    let punched = fs.punch_hole(inode, hole as u64, PAGE as u64, false).await;
+    punched.unwrap();
+    model[hole..][..PAGE].fill(0);
+    let refused = fs.defragment(inode).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::NotSupported);
+    assert!(is_fragmented(&fs, inode).await);
+
+    raise_level(&cluster, &fs).await;
+    let before = fs.stat(inode).await.unwrap();
+    let earlier = fs.open(inode).await.unwrap();
+    assert!(fs.defragment(inode).await.unwrap());
+    assert!(!fs.defragment(inode).await.unwrap());
+    assert!(!is_fragmented(&fs, inode).await);
+    assert_eq!(fs.stat(inode).await.unwrap(), before);
+    assert!(fs.read_file(inode).await.unwrap() == model);
+    assert!(earlier.read_at(0, model.len()).await.unwrap() == model);
+    cluster.check(&fs).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn defragmenting_never_loses_a_concurrent_write() {
+    let (mut cluster, fs) = started().await;
+    raise_level(&cluster, &fs).await;
+    let writer = cluster.client().await.unwrap();
+    let (inode, mut model) = fragmented(&fs, "/file").await;
+    for round in 0..8 {
+        let write = async {
+            // Each round's write meets the rewrite at a later stage.
+            for _ in 0..round * round {
+                writer.stat(inode).await.unwrap();
+            }
+            let offset = round * 100 + 1;
+            model[offset] ^= 0xff;
+            let byte = Bytes::copy_from_slice(&model[offset..=offset]);
+            writer.write_at(inode, offset as u64, byte).await.unwrap();
+        };
+        let (defragmented, ()) = tokio::join!(fs.defragment(inode), write);
+        defragmented.unwrap();
+        assert!(fs.read_file(inode).await.unwrap() == model, "round {round}");
+    }
+    cluster.check(&fs).await.unwrap();
+}
