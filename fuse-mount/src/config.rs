@@ -3,7 +3,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::reads::AccessTimes;
+/// Which reads are noted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AccessTimes {
+    /// None.
+    Off,
+    /// Of anything but directories.
+    NotOfDirectories,
+    /// All.
+    #[default]
+    On,
+}
 
 /// Settings of one mount.
 #[derive(Clone, Debug)]

@@ -1,32 +1,54 @@
 //! What programs are told: every failure of the client as the kernel's number.
 
-use cairn_client::Error;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use cairn_client::{Error, is_given_up};
 use cairn_protocol::ErrorCode;
+use tokio::time::Instant;
+
+/// An error number, as the kernel hands it to programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Errno(pub i32);
+
+macro_rules! numbers {
+    ($($name:ident)*) => {
+        impl Errno {
+            $(#[doc = concat!("`", stringify!($name), "` of errno(3).")]
+            pub const $name: Self = Self(libc::$name);)*
+        }
+    };
+}
+
+numbers!(
+    E2BIG EACCES EAGAIN EBADF EDEADLK EDQUOT EEXIST EFBIG EINTR EINVAL EIO EISDIR ELOOP EMLINK
+    ENAMETOOLONG ENODATA ENOENT ENOLCK ENOSPC ENOTDIR ENOTEMPTY ENXIO EOPNOTSUPP EPERM ESTALE
+);
 
 /// The number for a failed operation. What a local file system has no word for is an input/output error.
-pub(crate) fn errno(error: &Error) -> i32 {
+fn errno(error: &Error) -> Errno {
     match error.code() {
-        ErrorCode::NotFound => libc::ENOENT,
-        ErrorCode::AlreadyExists => libc::EEXIST,
-        ErrorCode::NotADirectory => libc::ENOTDIR,
-        ErrorCode::IsADirectory => libc::EISDIR,
-        ErrorCode::NotEmpty => libc::ENOTEMPTY,
-        ErrorCode::PermissionDenied => libc::EACCES,
-        ErrorCode::Unauthenticated => libc::EACCES,
-        ErrorCode::NotPermitted => libc::EPERM,
-        ErrorCode::InvalidArgument => libc::EINVAL,
-        ErrorCode::NameTooLong => libc::ENAMETOOLONG,
-        ErrorCode::TooManyLinks => libc::ELOOP,
-        ErrorCode::LinkLimit => libc::EMLINK,
-        ErrorCode::NoSpace | ErrorCode::NotEnoughDatanodes => libc::ENOSPC,
-        ErrorCode::FileTooLarge => libc::EFBIG,
-        ErrorCode::NoAttribute => libc::ENODATA,
-        ErrorCode::TooLarge => libc::E2BIG,
-        ErrorCode::NotSupported => libc::EOPNOTSUPP,
-        ErrorCode::WouldBlock => libc::EAGAIN,
-        ErrorCode::QuotaExceeded => libc::EDQUOT,
-        ErrorCode::NoLocks => libc::ENOLCK,
-        ErrorCode::Deadlock => libc::EDEADLK,
+        ErrorCode::NotFound => Errno::ENOENT,
+        ErrorCode::AlreadyExists => Errno::EEXIST,
+        ErrorCode::NotADirectory => Errno::ENOTDIR,
+        ErrorCode::IsADirectory => Errno::EISDIR,
+        ErrorCode::NotEmpty => Errno::ENOTEMPTY,
+        ErrorCode::PermissionDenied => Errno::EACCES,
+        ErrorCode::Unauthenticated => Errno::EACCES,
+        ErrorCode::NotPermitted => Errno::EPERM,
+        ErrorCode::InvalidArgument => Errno::EINVAL,
+        ErrorCode::NameTooLong => Errno::ENAMETOOLONG,
+        ErrorCode::TooManyLinks => Errno::ELOOP,
+        ErrorCode::LinkLimit => Errno::EMLINK,
+        ErrorCode::NoSpace | ErrorCode::NotEnoughDatanodes => Errno::ENOSPC,
+        ErrorCode::FileTooLarge => Errno::EFBIG,
+        ErrorCode::NoAttribute => Errno::ENODATA,
+        ErrorCode::TooLarge => Errno::E2BIG,
+        ErrorCode::NotSupported => Errno::EOPNOTSUPP,
+        ErrorCode::WouldBlock => Errno::EAGAIN,
+        ErrorCode::QuotaExceeded => Errno::EDQUOT,
+        ErrorCode::NoLocks => Errno::ENOLCK,
+        ErrorCode::Deadlock => Errno::EDEADLK,
         ErrorCode::DataLost
         | ErrorCode::ChecksumMismatch
         | ErrorCode::PreconditionFailed
@@ -49,6 +71,40 @@ pub(crate) fn errno(error: &Error) -> i32 {
         | ErrorCode::VersionMismatch
         | ErrorCode::WrongCluster
         | ErrorCode::StaleTerm
-        | ErrorCode::Internal => libc::EIO,
+        | ErrorCode::Internal => Errno::EIO,
     }
+}
+
+/// After which the log has the same failure again.
+const LOG_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// A result whose error is the kernel's number.
+pub type Outcome<T> = Result<T, Errno>;
+
+/// False of what was told within the last seconds: a program may try again hundreds of times a second.
+fn is_news(error: &Error) -> bool {
+    static TOLD: Mutex<Option<(Instant, String)>> = Mutex::new(None);
+    let text = error.to_string();
+    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_told = told
+        .as_ref()
+        .is_some_and(|(at, last)| *last == text && at.elapsed() < LOG_AGAIN_AFTER);
+    if !is_told {
+        *told = Some((Instant::now(), text));
+    }
+    !is_told
+}
+
+pub(crate) fn to_errno(error: Error) -> Errno {
+    let number = errno(&error);
+    let may_have_happened = matches!(error, Error::OutcomeUnknown { .. });
+    if number == Errno::EIO && is_given_up() && !may_have_happened {
+        return Errno::EINTR;
+    }
+    // Programs hear of these what they hear of a full disk.
+    let is_mistakable = error.code() == ErrorCode::NotEnoughDatanodes;
+    if (number == Errno::EIO || is_mistakable) && is_news(&error) {
+        tracing::warn!(%error, "operation failed");
+    }
+    number
 }

@@ -1,44 +1,45 @@
-//! A mount: a folder of this machine over the cluster.
+//! Mounts the cluster as a directory of this machine, through FUSE.
 //!
-//! | module | what |
+//! ```text
+//! program ─▶ kernel ─▶ fuse ─▶ fs ─▶ cairn_client ─▶ cluster
+//!              ▲                │                       │
+//!              └─ invalidations ┴───── change feed ◀────┘
+//! ```
+//!
+//! Each module imports only from those below it in this table.
+//!
+//! | module | job |
 //! |---|---|
-//! | `fuse` | the kernel's requests and replies; only here: fuser |
-//! | `fs` | what they mean, over `cairn_client::FileSystem`; knows no kernel |
-//! | `inodes`, `handles` | files and directories that are open |
-//! | `known`, `mount::moved` | inodes that the kernel has not forgotten; working directories that are removed or renamed |
-//! | `caches` | what the kernel keeps and must drop |
-//! | `feed`, `told`, `sizes` | what others change; how long the kernel may keep an answer; which sizes it must be told |
-//! | `identity` | in whose name things are made |
-//! | `process` | what only `/proc` tells of the thread behind a request |
-//! | `errno` | failures as the kernel's numbers |
-//! | `farewell` | what whoever unmounts waits for |
-//! | `mount`, `mount::attach`, `config` | the life of a mount, mount(2), its settings |
+//! | `mount` | the life cycle of a mount and its mount point |
+//! | `fuse` | the kernel's requests, replies and notifications; the only user of fuser |
+//! | `fs` | POSIX operations and background work, as methods of [`MountedFs`]; needs no kernel |
+//! | `write_behind` | exclusive delegations and the log of pending operations |
+//! | `locks` | the state behind the locks of programs |
+//! | `coherence` | what the kernel and the mount cache, and its invalidation |
+//! | `inode` | the inode table, open files and open directories |
+//! | `caller` | the process behind a request |
+//! | `errno`, `config` | error numbers; settings |
 
-mod behind;
-mod caches;
+mod caller;
+mod coherence;
 mod config;
 mod errno;
-mod farewell;
-mod feed;
 mod fs;
 mod fuse;
-mod handles;
-mod identity;
-mod inodes;
-mod known;
+mod inode;
+mod locks;
 mod mount;
-mod process;
-mod reads;
-mod recent;
-mod sizes;
-mod told;
+mod write_behind;
 
-pub use caches::{Forget, Forgets, Forgotten, KernelCaches};
-pub use config::MountConfig;
-pub use farewell::Unmounting;
-pub use fs::{LockCall, MountedFs, NewAttributes, Outcome, Requester};
-pub use mount::{
-    Mount, check_mountpoint, is_mount, look_up_if_asked, mounted_before, release_killed, remount,
+pub use caller::{Requester, Thread};
+pub use coherence::invalidate::{
+    Invalidation, InvalidationQueue, InvalidationRequest, Invalidator,
 };
-pub use process::Thread;
-pub use reads::AccessTimes;
+pub use config::{AccessTimes, MountConfig};
+pub use errno::{Errno, Outcome};
+pub use fs::{MountedFs, NewAttributes};
+pub use locks::owners::LockCall;
+pub use mount::{
+    Mount, Unmounting, check_mountpoint, is_mount, look_up_if_asked, mounted_before,
+    release_killed, remount,
+};

@@ -93,7 +93,7 @@ impl Context {
         let core = Arc::new(Core {
             datanodes: Datanodes::new(hello, options, config.host.clone()),
             selector: ReplicaSelector::default(),
-hedging: Hedging::new(config.timeouts.hedge),
+            hedging: Hedging::new(config.timeouts.hedge),
             local: Arc::default(),
             has_written: AtomicBool::new(false),
             memory: Memory::new(&config),

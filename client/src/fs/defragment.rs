@@ -10,11 +10,11 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::operation::{Commit, CommitPlace, OperationKind};
 
-use crate::read::fragments::{RUN_BYTES_MAX, extents, runs};
-use crate::read::extents::{ExtentPage, PAGE_EXTENTS_MAX};
-use crate::read::reader::Reader;
-use crate::error::Result;
 use super::FileSystem;
+use crate::error::Result;
+use crate::read::extents::{ExtentPage, PAGE_EXTENTS_MAX};
+use crate::read::fragments::{RUN_BYTES_MAX, extents, runs};
+use crate::read::reader::Reader;
 
 impl FileSystem {
     /// Rewrites the fragmented ranges of a file, and returns whether it rewrote any. Content,
@@ -63,7 +63,9 @@ impl FileSystem {
             })
         };
         let synced = (run.start, &bytes, true);
-        let committed = self.context.append_and_commit(reader.subject(), file.replication, synced, commit);
+        let committed =
+            self.context
+                .append_and_commit(reader.subject(), file.replication, synced, commit);
         match committed.await {
             Ok(_) => Ok(true),
             Err(error) if error.code() == ErrorCode::PreconditionFailed => Ok(false),

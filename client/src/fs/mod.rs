@@ -13,13 +13,13 @@ pub(crate) mod acl;
 pub(crate) mod admin;
 mod data;
 mod defragment;
-pub(crate) mod small_files;
 pub(crate) mod founding;
 pub(crate) mod locks;
 mod maintenance;
 mod mount_support;
 mod namespace;
 pub(crate) mod query;
+pub(crate) mod small_files;
 pub(crate) mod tokens;
 pub(crate) mod watch;
 

@@ -7,10 +7,10 @@ use cairn_protocol::limits;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::query::{LocatedExtents, QueryKind, QueryResult, SmallFiles};
 
+use super::FileSystem;
+use crate::error::{Error, Result, Subject};
 use crate::read::extents::ExtentPage;
 use crate::read::ranges::{self, ExtentRange};
-use crate::error::{Error, Result, Subject};
-use super::FileSystem;
 
 /// The largest file that [`FileSystem::read_small_files`] reads.
 #[doc(hidden)]

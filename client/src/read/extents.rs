@@ -9,9 +9,9 @@ use cairn_protocol::messages::common::{Attributes, DatanodeAddress, Extent};
 use cairn_protocol::messages::query::{Extents, LocatedExtents};
 
 use crate::context::Context;
-use crate::rpc::selection::ReplicaSet;
 use crate::error::{Error, Result, Subject};
 use crate::path::Place;
+use crate::rpc::selection::ReplicaSet;
 
 /// Tokens are renewed this long before they expire.
 const EXPIRY_MARGIN_MS: u64 = 5_000;

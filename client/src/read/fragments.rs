@@ -28,7 +28,10 @@ pub(crate) fn extents(page: &ExtentPage) -> impl Iterator<Item = &Extent> {
 }
 
 /// The ranges of the file that consist of many small extents without a hole between them.
-pub(crate) fn runs<'a>(extents: impl Iterator<Item = &'a Extent>, bytes_max: u64) -> Vec<Range<u64>> {
+pub(crate) fn runs<'a>(
+    extents: impl Iterator<Item = &'a Extent>,
+    bytes_max: u64,
+) -> Vec<Range<u64>> {
     let mut runs: Vec<(Range<u64>, usize)> = Vec::new();
     for extent in extents.filter(|extent| extent.length < LARGE_EXTENT_BYTES) {
         let end = extent.offset_in_file + extent.length;

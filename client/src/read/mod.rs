@@ -12,8 +12,8 @@
 //! | `checksum` | CRC32C of a whole file, mostly without reading it |
 
 pub(crate) mod checksum;
-pub(crate) mod fragments;
 pub(crate) mod extents;
+pub(crate) mod fragments;
 pub(crate) mod local;
 pub(crate) mod ranges;
 pub(crate) mod reader;

@@ -15,8 +15,8 @@ use futures::future::join_all;
 
 use super::extents::PageExtent;
 use super::replica::{self, HedgedRead, READ_BYTES, ReplicaRequest};
-use crate::rpc::datanodes::ReadKind;
 use crate::context::Core;
+use crate::rpc::datanodes::ReadKind;
 
 /// Most requests that one call has in flight.
 pub(crate) const REQUESTS_MAX: usize = 64;

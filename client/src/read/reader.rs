@@ -19,13 +19,13 @@ use super::fragments::is_fragmented;
 use super::ranges::{self, ExtentRange, REQUESTS_MAX};
 use super::replica::{self, READ_BYTES};
 use super::sequential::ReadStream;
+use crate::cancel::{unless_given_up, until};
 use crate::context::Context;
 use crate::error::{Error, Result, Subject};
 use crate::mutex::lock;
 use crate::path::Place;
 use crate::rpc::local_replicas::{Found, LocalReplicas};
 use crate::rpc::retry::Backoff;
-use crate::cancel::{unless_given_up, until};
 
 /// What part of its patience an operation waits for datanodes that do not serve now: they start again within seconds, or stay dead.
 const RETURN_PATIENCE_DIVISOR: u32 = 6;

@@ -13,8 +13,8 @@ use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::query::{ChunkLocation, rendezvous_weight};
 use tokio::time::Instant;
 
-use crate::rpc::datanodes::Datanodes;
 use crate::mutex::lock;
+use crate::rpc::datanodes::Datanodes;
 
 /// Requests in flight at one datanode before the next replica takes its turn.
 const SPILL_REQUESTS: usize = 16;

@@ -23,9 +23,9 @@ use tracing::debug;
 use self::table::{Poll, Table};
 use crate::error::{Error, Result, Subject};
 use crate::fs::FileSystem;
-use crate::session::Fence;
 use crate::mutex::lock;
 use crate::session::Answer;
+use crate::session::Fence;
 
 /// Pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -14,8 +14,8 @@ use cairn_protocol::messages::operation::{Share, Shared};
 use tokio::time::Instant;
 
 use super::aged_map::AgedMap;
-use crate::session::Fence;
 use crate::boot_time::Moment;
+use crate::session::Fence;
 
 /// Most directories in each table.
 const DIRECTORIES_MAX: usize = 65_536;

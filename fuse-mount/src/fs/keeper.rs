@@ -9,8 +9,8 @@ use futures::StreamExt;
 use futures::stream;
 
 use super::MountedFs;
-use crate::caches::Forgotten;
-use crate::inodes::{Kept, Looked};
+use crate::coherence::invalidate::Invalidation;
+use crate::inode::{OpenSummary, Sweep};
 
 /// Looks of the keeper in the time for which the cluster keeps what nobody names.
 const LOOKS: u32 = 4;
@@ -23,7 +23,7 @@ const QUESTIONS_MAX: usize = 16;
 impl MountedFs {
     /// Time between two calls of [`MountedFs::look_after_open_files`].
     pub fn keeper_pause(&self) -> Duration {
-        let grace = Duration::from_millis(self.fs.settings().reclaim_grace_ms);
+        let grace = Duration::from_millis(self.client.settings().reclaim_grace_ms);
         (grace / LOOKS).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
@@ -31,9 +31,9 @@ impl MountedFs {
     /// session, and a mount that was cut off for long has a new one. Also learns what others have written, and has the kernel
     /// forget what was written and is lost.
     pub async fn look_after_open_files(&self) {
-        self.give_idle_back();
+        self.return_idle();
         self.stat_ahead.clear();
-        let Looked {
+        let Sweep {
             kept,
             claimed,
             lost,
@@ -41,27 +41,28 @@ impl MountedFs {
         self.look_after_closed(&lost);
         for inode in lost {
             // Nobody waits for it: what holds up the kernel must not hold up the keeper.
-            self.caches.forget_soon(Forgotten::Pages { inode, from: 0 });
+            self.invalidator
+                .invalidate_soon(Invalidation::Pages { inode, from: 0 });
         }
-        let claimed =
-            stream::iter(claimed).for_each_concurrent(QUESTIONS_MAX, |inode| self.let_go(inode));
+        let claimed = stream::iter(claimed)
+            .for_each_concurrent(QUESTIONS_MAX, |inode| self.release_claim(inode));
         claimed.await;
         let kept =
             stream::iter(kept).for_each_concurrent(QUESTIONS_MAX, |kept| self.look_after(kept));
         kept.await;
     }
 
-    async fn look_after(&self, kept: Kept) {
-        let Kept {
+    async fn look_after(&self, kept: OpenSummary) {
+        let OpenSummary {
             inode,
             claimed,
             closed,
         } = kept;
-        if self.behind.attributes(inode).is_some() {
+        if self.write_behind.attributes(inode).is_some() {
             // Nobody else knows it, and it may not exist yet elsewhere.
             return;
         }
-        let unlinked = match self.fs.stat_link(InodeId(inode)).await {
+        let unlinked = match self.client.stat_link(inode).await {
             Ok(attributes) => {
                 let unlinked = attributes.nlink == 0;
                 self.inodes.see(attributes);
@@ -84,12 +85,12 @@ impl MountedFs {
     }
 
     /// Claims an inode that can have no name any more, if it is open here, and forgets it otherwise.
-    pub(super) async fn keep_unlinked(&self, inode: u64) {
+    pub(super) async fn keep_unlinked(&self, inode: InodeId) {
         // Of one that nobody has open nothing needs to arrive any more, and the space that it takes is wanted back.
         if let Some(claimed) = self.inodes.drop_closed(inode) {
-            self.behind.closed(inode, None);
+            self.write_behind.closed(inode, None);
             if claimed {
-                self.let_go(inode).await;
+                self.release_claim(inode).await;
             }
             return;
         }
@@ -97,31 +98,31 @@ impl MountedFs {
     }
 
     /// Whoever has it open hears of a failure when it is gone.
-    async fn claim_unlinked(&self, inode: u64) {
+    async fn claim_unlinked(&self, inode: InodeId) {
         if !self.inodes.claim(inode) {
             return;
         }
-        match self.fs.claim(InodeId(inode)).await {
+        match self.client.claim(inode).await {
             // Closed meanwhile, and its release may have overtaken this.
-            Ok(()) if self.inodes.file(inode).is_none() => self.let_go(inode).await,
+            Ok(()) if self.inodes.file(inode).is_none() => self.release_claim(inode).await,
             Ok(()) => {}
             // It may have been closed and removed here since the look.
             Err(_) if !self.inodes.is_open(inode) => {}
             Err(error) if error.code() == ErrorCode::NotFound => {
                 tracing::warn!(
-                    inode,
+                    %inode,
                     "a file that is open was removed elsewhere, and is gone"
                 );
             }
-            Err(error) => tracing::warn!(inode, %error, "an unlinked file is not claimed yet"),
+            Err(error) => tracing::warn!(%inode, %error, "an unlinked file is not claimed yet"),
         }
     }
 
     /// Nobody here has it open any more.
-    pub(super) async fn let_go(&self, inode: u64) {
-        if let Err(error) = self.fs.release(InodeId(inode)).await {
+    pub(super) async fn release_claim(&self, inode: InodeId) {
+        if let Err(error) = self.client.release(inode).await {
             // It goes with the session.
-            tracing::debug!(inode, %error, "claim not released");
+            tracing::debug!(%inode, %error, "claim not released");
         }
     }
 }

@@ -11,16 +11,18 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 
-use super::xattrs::ACCESS_LIST;
-use super::{MountedFs, Outcome, Requester, number};
-use crate::caches::Forgotten;
+use super::MountedFs;
+use super::xattr::ACCESS_LIST;
+use crate::caller::Requester;
+use crate::coherence::invalidate::Invalidation;
+use crate::errno::{Outcome, to_errno};
 
 pub(super) const SET_IDS: u32 = libc::S_ISUID | libc::S_ISGID;
 
 impl MountedFs {
     /// The process with these supplementary groups, or the mount itself if it may not act for others.
     pub(super) fn maker(&self, who: Requester, groups: Vec<u32>) -> Caller {
-        let mount = self.fs.asker();
+        let mount = self.client.asker();
         if mount.uid != 0 && mount.token.is_empty() {
             let umask = who.umask;
             return Caller { umask, ..mount };
@@ -35,7 +37,7 @@ impl MountedFs {
     pub(super) async fn on_behalf<T, F>(
         &self,
         who: Requester,
-        directory: u64,
+        directory: InodeId,
         mode: u32,
         make: impl Fn(FileSystem) -> F,
     ) -> Outcome<T>
@@ -47,21 +49,23 @@ impl MountedFs {
             0 => Vec::new(),
             _ => who.visible_groups(),
         };
-        match make(self.fs.with_caller(self.maker(who, groups))).await {
+        match make(self.client.with_caller(self.maker(who, groups))).await {
             Err(error) if error.code() == ErrorCode::PermissionDenied => {}
-            result => return result.map_err(number),
+            result => return result.map_err(to_errno),
         }
-        let groups = Box::pin(self.groups_of(InodeId(directory))).await;
-        let caller = self.maker(who, groups.map_err(number)?);
-        make(self.fs.with_caller(caller)).await.map_err(number)
+        let groups = Box::pin(self.groups_of(directory)).await;
+        let caller = self.maker(who, groups.map_err(to_errno)?);
+        make(self.client.with_caller(caller))
+            .await
+            .map_err(to_errno)
     }
 
     /// The groups that a directory's mode and ACL name.
     async fn groups_of(&self, directory: InodeId) -> Result<Vec<u32>, Error> {
-        let attributes = self.fs.stat_link(directory).await?;
+        let attributes = self.client.stat_link(directory).await?;
         let mut groups = vec![attributes.gid];
         if attributes.has_acl {
-            let list = match self.fs.get_xattr(directory, ACCESS_LIST, false).await {
+            let list = match self.client.get_xattr(directory, ACCESS_LIST, false).await {
                 Err(error) if error.code() == ErrorCode::NoAttribute => None,
                 found => List::decode(&found?),
             };
@@ -75,9 +79,9 @@ impl MountedFs {
     }
 
     /// Clears the set-ID bits of an open file before a process without `CAP_FSETID` changes its content.
-    pub async fn drop_set_ids(&self, who: Requester, inode: u64) -> Outcome<()> {
+    pub async fn drop_set_ids(&self, who: Requester, inode: InodeId) -> Outcome<()> {
         // The kernel does not fetch the mode before a write, and another mount may have set such a bit.
-        let is_doubted = self.inodes.take_mode_doubt(inode);
+        let is_doubted = self.inodes.take_stale_mode(inode);
         if !is_doubted
             && self
                 .inodes
@@ -86,11 +90,11 @@ impl MountedFs {
         {
             return Ok(());
         }
-        let attributes = match self.behind.attributes(inode) {
+        let attributes = match self.write_behind.attributes(inode) {
             Some(own) => own,
             None => {
-                let asked = Box::pin(self.ask(InodeId(inode).into())).await;
-                asked.inspect_err(|_| self.inodes.doubt_mode(inode))?
+                let asked = Box::pin(self.ask(inode.into())).await;
+                asked.inspect_err(|_| self.inodes.mark_mode_stale(inode))?
             }
         };
         match without_set_ids(attributes.mode, || is_in_group(who, attributes.gid)) {
@@ -100,18 +104,19 @@ impl MountedFs {
     }
 
     /// Changes a mode without a request from the kernel.
-    async fn set_mode(&self, inode: u64, mode: u32) -> Outcome<()> {
-        self.let_common(inode).await?;
+    async fn set_mode(&self, inode: InodeId, mode: u32) -> Outcome<()> {
+        self.downgrade(inode).await?;
         let change = AttributeChange {
             mode: Some(mode),
             ..AttributeChange::default()
         };
         let change = async {
-            let changed = self.fs.set_attributes(InodeId(inode), change).await;
-            changed.map_err(number)
+            let changed = self.client.set_attributes(inode, change).await;
+            changed.map_err(to_errno)
         };
         self.inodes.see(self.change_inode(inode, change).await?);
-        self.caches.forget_soon(Forgotten::Attributes { inode });
+        self.invalidator
+            .invalidate_soon(Invalidation::Attributes { inode });
         Ok(())
     }
 }

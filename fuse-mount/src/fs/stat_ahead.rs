@@ -14,7 +14,7 @@ use cairn_protocol::messages::query::Listing;
 use tokio::time::timeout;
 
 use super::MountedFs;
-use crate::told::Asked;
+use crate::coherence::tracker::FeedSeq;
 
 /// One question costs about as much as so many entries of a listing: a page is asked for when questions have cost as much as it will.
 const ENTRIES_PER_QUESTION: u32 = 32;
@@ -34,7 +34,7 @@ pub(super) struct StatAhead(Mutex<State>);
 struct State {
     /// How many changes this mount had made when all of this was asked for.
     changes: u64,
-    directories: HashMap<u64, Directory>,
+    directories: HashMap<InodeId, Directory>,
     /// Since all was forgotten last.
     entries_taken: usize,
 }
@@ -42,7 +42,7 @@ struct State {
 #[derive(Debug, Default)]
 struct Directory {
     /// Each is answered once: then the kernel has it.
-    entries: HashMap<Vec<u8>, (Attributes, Asked)>,
+    entries: HashMap<Vec<u8>, (Attributes, FeedSeq)>,
     /// Look-ups that went to the cluster since the last page came.
     questions: u32,
     /// The last name that was listed.
@@ -54,7 +54,7 @@ struct Directory {
 /// What to do about a look-up.
 #[derive(Debug)]
 enum Step {
-    Answer(Box<Attributes>, Asked),
+    Hit(Box<Attributes>, FeedSeq),
     List { after: Vec<u8>, limit: u32 },
     Ask,
 }
@@ -69,7 +69,7 @@ impl StatAhead {
         let _forgotten = std::mem::take(&mut *self.lock());
     }
 
-    fn step(&self, changes: u64, parent: u64, name: &[u8]) -> Step {
+    fn step(&self, changes: u64, parent: InodeId, name: &[u8]) -> Step {
         let mut state = self.lock();
         if state.changes != changes || state.entries_taken + state.directories.len() > KEPT_MAX {
             *state = State {
@@ -79,7 +79,7 @@ impl StatAhead {
         }
         let directory = state.directories.entry(parent).or_default();
         if let Some((attributes, asked)) = directory.entries.remove(name) {
-            return Step::Answer(Box::new(attributes), asked);
+            return Step::Hit(Box::new(attributes), asked);
         }
         directory.questions = directory.questions.saturating_add(1);
         let limit = match directory.after.is_empty() {
@@ -94,7 +94,7 @@ impl StatAhead {
         Step::List { after, limit }
     }
 
-    fn take_in(&self, changes: u64, parent: u64, page: Listing, asked: Asked) {
+    fn take_in(&self, changes: u64, parent: InodeId, page: Listing, asked: FeedSeq) {
         let mut state = self.lock();
         if state.changes != changes {
             return;
@@ -115,23 +115,25 @@ impl StatAhead {
 
 impl MountedFs {
     /// What a name means, as the cluster would say it; `None` if the cluster is to be asked.
-    pub(super) async fn look_ahead(&self, parent: u64, name: &[u8]) -> Option<Attributes> {
+    pub(super) async fn look_ahead(&self, parent: InodeId, name: &[u8]) -> Option<Attributes> {
         // The kernel asks for a name again when it doubts it, perhaps before the change is heard of here.
-        if !self.told.hears() || self.told.has_name(parent, name) {
+        if !self.tracker.is_subscribed() || self.tracker.has_name(parent, name) {
             return None;
         }
-        let changes = self.fs.changes_made()?;
+        let changes = self.client.changes_made()?;
         match self.stat_ahead.step(changes, parent, name) {
-            Step::Answer(attributes, asked) => {
-                let is_so = self
-                    .told
-                    .is_still_so(asked, (parent, name), attributes.inode);
+            Step::Hit(attributes, asked) => {
+                let is_so = self.tracker.is_entry_unchanged(
+                    asked,
+                    (parent, name),
+                    InodeId(attributes.inode),
+                );
                 self.inodes.see(is_so.then_some(*attributes)?)
             }
             Step::List { after, limit } => {
-                let asked = self.told.asked();
+                let asked = self.tracker.seq();
                 // Whoever may not list it goes on asking.
-                let page = Box::pin(self.fs.list_page(InodeId(parent), after, limit, true));
+                let page = Box::pin(self.client.list_page(parent, after, limit, true));
                 let page = timeout(PAGE_WITHIN, page).await.ok()?.ok()?;
                 self.stat_ahead.take_in(changes, parent, page, asked);
                 None

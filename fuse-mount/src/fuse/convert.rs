@@ -4,10 +4,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockMode;
-use fuser::{Errno, FileAttr, FileHandle, FileType, FopenFlags, INodeNo, ReplyXattr};
+use fuser::{FileAttr, FileHandle, FileType, FopenFlags, INodeNo, ReplyXattr};
 
 use super::BLOCK_BYTES;
+use crate::caller::Requester;
+use crate::errno::{Errno, Outcome};
 use crate::fs::MountedFs;
+use crate::locks::owners::LockCall;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::lock::LockSpace;
+use fuser::{LockOwner, Request};
 
 /// Nanoseconds since 1970.
 fn time(ns: u64) -> SystemTime {
@@ -119,8 +125,58 @@ pub(super) fn reply_xattr(reply: ReplyXattr, value: &[u8], room: u32) {
     match u32::try_from(value.len()) {
         Ok(length) if room == 0 => reply.size(length),
         Ok(length) if length <= room => reply.data(value),
-        Ok(_) | Err(_) => reply.error(Errno::ERANGE),
+        Ok(_) | Err(_) => reply.error(fuser::Errno::ERANGE),
     }
+}
+
+/// Who asks, if that is not said.
+pub(super) const NOBODY: u32 = 65_534;
+
+/// Offsets 1 and 2 are behind the two entries that the cluster does not list.
+pub(super) fn entry_index(offset: u64) -> usize {
+    usize::try_from(offset.saturating_sub(2)).unwrap_or(usize::MAX)
+}
+
+/// The offset behind the entry of this index.
+pub(super) fn cookie(index: usize) -> u64 {
+    index as u64 + 3
+}
+
+pub(super) fn requester(request: &Request) -> Requester {
+    Requester {
+        // The kernel leaves them out for mounts with mapped ids, which this one does not offer.
+        uid: request.uid().unwrap_or(NOBODY),
+        gid: request.gid().unwrap_or(NOBODY),
+        pid: request.pid(),
+        umask: 0,
+    }
+}
+
+/// The same for one that makes something.
+pub(super) fn maker(request: &Request, umask: u32) -> Requester {
+    Requester {
+        umask: umask & 0o777,
+        ..requester(request)
+    }
+}
+
+pub(super) fn lock_call(
+    (inode, handle): (INodeNo, FileHandle),
+    (space, owner): (LockSpace, LockOwner),
+    (start, end): (u64, u64),
+    kind: i32,
+    pid: u32,
+) -> Outcome<LockCall> {
+    Ok(LockCall {
+        inode: InodeId(inode.0),
+        handle: handle.0,
+        owner: owner.0,
+        space,
+        mode: lock_mode(kind).ok_or(Errno::EINVAL)?,
+        start,
+        end,
+        pid,
+    })
 }
 
 #[cfg(test)]

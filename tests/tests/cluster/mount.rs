@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::{ClusterConfig, FileSystem};
+use cairn_fuse_mount::Errno;
 use cairn_fuse_mount::{
-    Forget, Forgets, Forgotten, KernelCaches, MountedFs, NewAttributes, Requester,
+    InvalidationRequest, InvalidationQueue, Invalidation, Invalidator, MountedFs, NewAttributes, Requester,
 };
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 use tokio::task::JoinSet;
 
-const ROOT: u64 = 1;
+const ROOT: InodeId = InodeId::ROOT;
 /// How long the kernel may keep what is watched over.
 const KEEP: Duration = Duration::from_secs(3600);
 const SUPERUSER: Requester = Requester {
@@ -31,8 +32,8 @@ const SOMEBODY: Requester = Requester {
 };
 
 /// A mount without a kernel, and what its kernel would be told to forget.
-fn mount(fs: FileSystem) -> (Arc<MountedFs>, Forgets) {
-    let (caches, forgets) = KernelCaches::new();
+fn mount(fs: FileSystem) -> (Arc<MountedFs>, InvalidationQueue) {
+    let (caches, forgets) = Invalidator::new();
     (Arc::new(MountedFs::new(fs, caches, KEEP)), forgets)
 }
 
@@ -55,12 +56,12 @@ async fn impatient(cluster: &MiniCluster) -> FileSystem {
     FileSystem::connect(config).await.unwrap()
 }
 
-async fn make(mount: &MountedFs, name: &str) -> u64 {
+async fn make(mount: &MountedFs, name: &str) -> InodeId {
     let made = mount.create(SUPERUSER, ROOT, name.as_bytes(), 0o644, true);
     made.await.unwrap().inode
 }
 
-async fn put(mount: &MountedFs, name: &str, bytes: impl Into<Bytes>) -> u64 {
+async fn put(mount: &MountedFs, name: &str, bytes: impl Into<Bytes>) -> InodeId {
     let inode = make(mount, name).await;
     mount.write(inode, 0, bytes.into()).await.unwrap();
     mount.flush(inode).await.unwrap();
@@ -68,9 +69,9 @@ async fn put(mount: &MountedFs, name: &str, bytes: impl Into<Bytes>) -> u64 {
 }
 
 /// The cluster has let an inode go.
-async fn wait_gone(fs: &FileSystem, inode: u64) {
+async fn wait_gone(fs: &FileSystem, inode: InodeId) {
     let gone = async {
-        while fs.stat(cairn_protocol::ids::InodeId(inode)).await.is_ok() {
+        while fs.stat(cairn_protocol::ids::inode).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -101,7 +102,7 @@ async fn a_file_that_loses_its_name_here_stays_while_it_is_open() {
     assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "abcdef");
     assert_eq!(mount.attributes(inode).await.unwrap().nlink, 0);
     // It goes with its last handle. The kernel first looks whether the name by which it opens it means another one by now.
-    assert_eq!(mount.open(inode).await, Err(libc::ESTALE));
+    assert_eq!(mount.open(inode).await, Err(Errno::ESTALE));
     mount.open(inode).await.unwrap();
     mount.release(inode).await.unwrap();
     sweep(&fs, &mount).await;
@@ -145,7 +146,7 @@ async fn a_file_that_loses_its_name_elsewhere_stays_while_it_is_open() {
     fs.mkdir("/tree", 0o755).await.unwrap();
     let unlinked = put(&mount, "unlinked", "1").await;
     let replaced = put(&mount, "replaced", "2").await;
-    let tree = mount.lookup(ROOT, b"tree").await.unwrap().inode;
+    let tree = InodeId(mount.lookup(ROOT, b"tree").await.unwrap().inode);
     let below = mount.create(SUPERUSER, tree, b"below", 0o644, true).await;
     let below = below.unwrap().inode;
     mount.write(below, 0, "3".into()).await.unwrap();
@@ -191,7 +192,7 @@ async fn an_unlink_between_look_up_and_open_takes_nothing_away() {
     let inode = put(&mount, "file", "abc").await;
     mount.release(inode).await.unwrap();
     mount.unlink(ROOT, b"file").await.unwrap();
-    assert_eq!(mount.open(inode).await, Err(libc::ESTALE));
+    assert_eq!(mount.open(inode).await, Err(Errno::ESTALE));
     mount.open(inode).await.unwrap();
     mount.look_after_open_files().await;
     sweep(&fs, &mount).await;
@@ -213,8 +214,8 @@ async fn an_append_makes_the_kernel_forget_from_where_it_expected_it() {
         tasks.spawn(async move { mount.append(inode, 10, "here".into()).await });
         tasks
     };
-    let forget: Forget = forgets.next().await.unwrap();
-    assert_eq!(forget.what, Forgotten::Pages { inode, from: 10 });
+    let forget: InvalidationRequest = forgets.next().await.unwrap();
+    assert_eq!(forget.what, Invalidation::Pages { inode, from: 10 });
     forget.done();
     assert_eq!(appending.join_all().await, [Ok(20)]);
     assert_eq!(mount.attributes(inode).await.unwrap().size, 24);
@@ -301,8 +302,8 @@ async fn a_name_that_somebody_else_made_since_is_looked_up_again() {
     .await
     .unwrap();
     let create = |exclusive| mount.create(SOMEBODY, ROOT, b"file", 0o644, exclusive);
-    assert_eq!(create(false).await.unwrap_err(), libc::ESTALE);
-    assert_eq!(create(true).await.unwrap_err(), libc::EEXIST);
+    assert_eq!(create(false).await.unwrap_err(), Errno::ESTALE);
+    assert_eq!(create(true).await.unwrap_err(), Errno::EEXIST);
     assert_eq!(fs.read_file("/file").await.unwrap(), "abc");
 }
 
@@ -392,7 +393,7 @@ async fn a_directory_that_changes_while_it_is_read_tells_each_other_name_once() 
                 taken += 1;
             }
             index += taken;
-            mount.told_directory(handle, index, room < 0).await;
+            mount.advance_directory(handle, index, room < 0).await;
             requests += 1;
             // Before and behind the reader.
             if requests % 2 == 0 {
@@ -483,14 +484,14 @@ async fn access_control_lists_are_kept_and_remembered() {
     assert_eq!(set(b"user.name", b"value").await, Ok(()));
     assert_eq!(
         set(b"security.capability", b"value").await,
-        Err(libc::EOPNOTSUPP)
+        Err(Errno::EOPNOTSUPP)
     );
     let at_once = |mount: &MountedFs, name: &[u8]| mount.get_xattr_at_once(inode, name);
     assert_eq!(at_once(&here, b"user.name"), None);
-    assert_eq!(at_once(&here, b"security.capability"), Some(libc::ENODATA));
+    assert_eq!(at_once(&here, b"security.capability"), Some(Errno::ENODATA));
     for mount in [&here, &there] {
         mount.lookup(ROOT, b"file").await.unwrap();
-        assert_eq!(at_once(mount, acl), Some(libc::ENODATA));
+        assert_eq!(at_once(mount, acl), Some(Errno::ENODATA));
     }
     set(acl, LIST).await.unwrap();
     assert_eq!(at_once(&here, acl), None);
@@ -506,7 +507,7 @@ async fn access_control_lists_are_kept_and_remembered() {
         there.remove_xattr(inode, acl).await.unwrap();
     }
     there.attributes(inode).await.unwrap();
-    assert_eq!(at_once(&there, acl), Some(libc::ENODATA));
+    assert_eq!(at_once(&there, acl), Some(Errno::ENODATA));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -514,7 +515,7 @@ async fn what_is_made_in_the_mount_of_a_user_is_that_users() {
     let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
     let root = cluster.client().await.unwrap();
     root.mkdir("/home", 0o777).await.unwrap();
-    let home = root.stat("/home").await.unwrap().inode;
+    let home = InodeId(root.stat("/home").await.unwrap().inode);
     let bob = Caller {
         uid: 1000,
         gid: 100,
@@ -556,11 +557,11 @@ async fn a_default_list_counts_instead_of_the_umask() {
 }
 
 /// Until the kernel is told to forget the pages of a file, which it has not done yet.
-async fn to_forget(forgets: &mut Forgets, inode: u64) -> Forget {
+async fn to_forget(forgets: &mut InvalidationQueue, inode: InodeId) -> InvalidationRequest {
     let told = async {
         loop {
             let forget = forgets.next().await.unwrap();
-            if forget.what == (Forgotten::Pages { inode, from: 0 }) {
+            if forget.what == (Invalidation::Pages { inode, from: 0 }) {
                 return forget;
             }
             forget.done();
@@ -571,12 +572,12 @@ async fn to_forget(forgets: &mut Forgets, inode: u64) -> Forget {
 }
 
 /// Until the kernel has forgotten the pages of a file.
-async fn forgotten(forgets: &mut Forgets, inode: u64) {
+async fn forgotten(forgets: &mut InvalidationQueue, inode: InodeId) {
     to_forget(forgets, inode).await.done();
 }
 
 /// Until the mount hears of changes. Leaves one more handle or more of a file that is open.
-async fn hears_changes(mount: &MountedFs, inode: u64) {
+async fn hears_changes(mount: &MountedFs, inode: InodeId) {
     loop {
         // Its own changes are known, once it listens.
         mount.write(inode, 0, "x".into()).await.unwrap();
@@ -606,7 +607,7 @@ async fn the_kernel_keeps_pages_over_an_open_and_forgets_what_others_write() {
     hears_changes(&mount, inode).await;
     assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "xbc");
     let other = fs
-        .open_file(cairn_protocol::ids::InodeId(inode))
+        .open_file(cairn_protocol::ids::inode)
         .await
         .unwrap();
     // Files that are open are forgotten once when it begins to listen.
@@ -707,7 +708,7 @@ async fn directories_that_change_places_know_what_is_above_them() {
     let file = put(&mount, "file", "abc").await;
     follow(&mount, &mut tasks);
     hears_changes(&mount, file).await;
-    let make = async |parent: u64, name: &[u8]| {
+    let make = async |parent: InodeId, name: &[u8]| {
         let made = mount.mkdir(SUPERUSER, parent, name, 0o755).await;
         made.unwrap().inode
     };
@@ -750,10 +751,10 @@ async fn a_change_of_content_of_unknown_outcome_is_doubted() {
         grown.allocate(SUPERUSER, inode, (0, 9), 0),
         copied.copy_range(SUPERUSER, (inode, 0), (inode, 3), 3),
     );
-    assert_eq!(outcomes.0.map(drop), Err(libc::EIO));
-    assert_eq!(outcomes.1.map(drop), Err(libc::EIO));
-    assert_eq!(outcomes.2, Err(libc::EIO));
-    assert_eq!(outcomes.3.map(drop), Err(libc::EIO));
+    assert_eq!(outcomes.0.map(drop), Err(Errno::EIO));
+    assert_eq!(outcomes.1.map(drop), Err(Errno::EIO));
+    assert_eq!(outcomes.2, Err(Errno::EIO));
+    assert_eq!(outcomes.3.map(drop), Err(Errno::EIO));
     let doubts = mounts.each_ref().map(|mount| mount.is_in_doubt());
     assert_eq!(doubts, [true; 4]);
 }
@@ -783,14 +784,14 @@ async fn a_change_by_path_does_not_go_to_a_file_that_another_one_has_replaced() 
     for (name, new) in [("cut", cut), ("private", private)] {
         let inode = replaced(name).await;
         let changed = mount.set_attributes(SUPERUSER, inode, new).await;
-        assert_eq!(changed, Err(libc::ESTALE));
+        assert_eq!(changed, Err(Errno::ESTALE));
     }
     let inode = replaced("marked").await;
     let set = mount.set_xattr(SUPERUSER, inode, b"user.x", b"y", XattrMode::Set);
-    assert_eq!(set.await, Err(libc::ESTALE));
+    assert_eq!(set.await, Err(Errno::ESTALE));
     let inode = replaced("linked").await;
-    assert_eq!(mount.link(inode, ROOT, b"b").await, Err(libc::ESTALE));
-    assert_eq!(mount.link(inode, ROOT, b"b").await, Err(libc::ENOENT));
+    assert_eq!(mount.link(inode, ROOT, b"b").await, Err(Errno::ESTALE));
+    assert_eq!(mount.link(inode, ROOT, b"b").await, Err(Errno::ENOENT));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -815,7 +816,7 @@ async fn what_the_kernel_could_not_write_back_is_no_hole() {
             part.done();
         };
         let (found, ()) = tokio::join!(mount.seek(inode, 0, true), kernel);
-        assert_eq!(found, if refused { Err(libc::EIO) } else { Ok(4096) });
+        assert_eq!(found, if refused { Err(Errno::EIO) } else { Ok(4096) });
     }
 }
 
@@ -880,8 +881,8 @@ async fn what_was_listed_ahead_is_not_answered_once_it_has_changed() {
     follow(&mount, &mut tasks);
     let other = make(&mount, "other").await;
     hears_changes(&mount, other).await;
-    let listed_ahead = async |path: &str| {
-        let directory = fs.mkdir(path, 0o755).await.unwrap().inode;
+    let listed_ahead = InodeId(async |path: &str| {
+        let directory = fs.mkdir(path, 0o755).await.unwrap().inode);
         let options = cairn_client::WriteOptions::default();
         for name in ["a", "b", "c", "d", "cut", "gone", "moved", "replaced"] {
             let path = format!("{path}/{name}");
@@ -898,8 +899,8 @@ async fn what_was_listed_ahead_is_not_answered_once_it_has_changed() {
     let is_as_changed = async |directory| {
         let size = async |name: &[u8]| Ok(mount.lookup(directory, name).await?.size);
         assert_eq!(size(b"cut").await, Ok(1));
-        assert_eq!(size(b"gone").await, Err(libc::ENOENT));
-        assert_eq!(size(b"moved").await, Err(libc::ENOENT));
+        assert_eq!(size(b"gone").await, Err(Errno::ENOENT));
+        assert_eq!(size(b"moved").await, Err(Errno::ENOENT));
         assert_eq!(size(b"replaced").await, Ok("moved".len() as u64));
     };
 
@@ -916,7 +917,7 @@ async fn what_was_listed_ahead_is_not_answered_once_it_has_changed() {
         size: Some(1),
         ..NewAttributes::default()
     };
-    let inode = fs.stat("/ours/cut").await.unwrap().inode;
+    let inode = InodeId(fs.stat("/ours/cut").await.unwrap().inode);
     mount.set_attributes(SUPERUSER, inode, cut).await.unwrap();
     mount.unlink(ours, b"gone").await.unwrap();
     let renamed = mount.rename((ours, b"moved"), (ours, b"replaced"), RenameMode::Replace);
@@ -934,7 +935,7 @@ async fn the_kernel_drops_the_old_end_of_a_file_before_it_learns_that_others_hav
     assert_eq!(mount.read_pages(inode, 0, 4096).await.unwrap(), "one\n");
     let mut forgotten_before_telling = async || {
         let attributes = mount.attributes(inode).await.unwrap();
-        let mut told = Box::pin(mount.before_telling(&attributes));
+        let mut told = Box::pin(mount.before_reply(&attributes));
         let mut forgotten = Vec::new();
         loop {
             tokio::select! {
@@ -950,8 +951,8 @@ async fn the_kernel_drops_the_old_end_of_a_file_before_it_learns_that_others_hav
     other.record_append("/log", "two\n".into()).await.unwrap();
     let (from, to, size) = (0, 8, 8);
     let expected = [
-        Forgotten::PagesOf { inode, from, to },
-        Forgotten::SmallerSize { inode, size },
+        Invalidation::PagesOf { inode, from, to },
+        Invalidation::SmallerSize { inode, size },
     ];
     assert_eq!(forgotten_before_telling().await, expected);
     assert_eq!(forgotten_before_telling().await, [], "once");
@@ -973,7 +974,7 @@ async fn the_kernel_drops_the_old_end_of_a_file_before_it_learns_that_others_hav
     mount.read_pages(inode, 4096, 4096).await.unwrap();
     other.record_append("/log", "four\n".into()).await.unwrap();
     let (end, to) = (14 + 4096, 19 + 4096);
-    let expected = [end, 0].map(|from| Forgotten::PagesOf { inode, from, to });
+    let expected = [end, 0].map(|from| Invalidation::PagesOf { inode, from, to });
     let forgotten = forgotten_before_telling().await;
     assert_eq!(forgotten[..2], expected, "no page before holds up the last");
 }

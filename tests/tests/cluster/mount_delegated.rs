@@ -9,7 +9,8 @@ use cairn_client::{
     AttributeChange, ClusterConfig, FileSystem, LockRequest, Place, WatchEvent, WatchOptions,
     WriteOptions,
 };
-use cairn_fuse_mount::{Forgotten, KernelCaches, MountedFs, NewAttributes, Requester};
+use cairn_fuse_mount::Errno;
+use cairn_fuse_mount::{Invalidation, Invalidator, MountedFs, NewAttributes, Requester};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind};
@@ -18,7 +19,7 @@ use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, Sleeper};
 use tokio::task::JoinSet;
 
-const ROOT: u64 = 1;
+const ROOT: InodeId = InodeId::ROOT;
 const KEEP: Duration = Duration::from_secs(3600);
 const SUPERUSER: Requester = Requester {
     uid: 0,
@@ -39,13 +40,13 @@ impl Delegate {
         let tells = started.mount.clone();
         started
             .tasks
-            .spawn(async move { tells.tell_changes().await });
+            .spawn(async move { tells.run_write_behind().await });
         started
     }
 
     /// One that tells nothing by itself.
     fn listen(fs: FileSystem) -> Self {
-        let (caches, mut forgets) = KernelCaches::new();
+        let (caches, mut forgets) = Invalidator::new();
         let mount = Arc::new(MountedFs::new(fs, caches, KEEP));
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
@@ -59,7 +60,7 @@ impl Delegate {
     }
 
     /// Makes a directory that is delegated to it.
-    async fn directory(&self, name: &str) -> u64 {
+    async fn directory(&self, name: &str) -> InodeId {
         for attempt in 0.. {
             let name = if attempt == 0 {
                 name.to_owned()
@@ -69,7 +70,7 @@ impl Delegate {
                 name.to_owned()
             };
             let made = self.mount.mkdir(SUPERUSER, ROOT, name.as_bytes(), 0o755);
-            let made = made.await.unwrap().inode;
+            let made = InodeId(made.await.unwrap().inode);
             if self.mount.is_delegated(made) {
                 return made;
             }
@@ -79,11 +80,11 @@ impl Delegate {
     }
 
     /// Makes a file with this content, and closes it.
-    async fn put(&self, parent: u64, name: &str, bytes: &str) -> u64 {
+    async fn put(&self, parent: InodeId, name: &str, bytes: &str) -> InodeId {
         let made = self
             .mount
             .create(SUPERUSER, parent, name.as_bytes(), 0o644, true);
-        let inode = made.await.unwrap().inode;
+        let inode = InodeId(made.await.unwrap().inode);
         let handle = self.mount.new_handle();
         self.mount.opened_as(inode, handle);
         let bytes = Bytes::copy_from_slice(bytes.as_bytes());
@@ -95,7 +96,7 @@ impl Delegate {
 }
 
 /// Returns when a mount has heard that a directory is given back: others may list it before that.
-async fn given_back(mount: &MountedFs, directory: u64) {
+async fn given_back(mount: &MountedFs, directory: InodeId) {
     let given_back = async {
         while mount.is_delegated(directory) {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -224,7 +225,7 @@ async fn things_that_are_not_done_here_are_done_after_what_was() {
     let file = a.put(top, "file", "abc").await;
     let linked = mount.link(file, top, b"second").await.unwrap();
     assert_eq!((linked.inode, linked.nlink), (file, 2));
-    let common = fs.mkdir("/common", 0o755).await.unwrap().inode;
+    let common = InodeId(fs.mkdir("/common", 0o755).await.unwrap().inode);
     let linked = mount.link(file, common, b"third").await.unwrap();
     assert_eq!((linked.inode, linked.nlink), (file, 3));
     assert_eq!(fs.read_file("/common/third").await.unwrap(), "abc");
@@ -263,12 +264,12 @@ async fn things_that_are_not_done_here_are_done_after_what_was() {
     a.put(sub.inode, "in", "it").await;
     let (from, to) = ((top, &b"sub"[..]), (top, &b"named"[..]));
     mount.rename(from, to, RenameMode::Replace).await.unwrap();
-    assert_eq!(mount.rmdir(top, b"named").await, Err(libc::ENOTEMPTY));
+    assert_eq!(mount.rmdir(top, b"named").await, Err(Errno::ENOTEMPTY));
     mount.unlink(sub.inode, b"in").await.unwrap();
     mount.rmdir(top, b"named").await.unwrap();
     assert_eq!(
         mount.lookup(top, b"named").await.map(drop),
-        Err(libc::ENOENT)
+        Err(Errno::ENOENT)
     );
     mount.unlink(top, b"second").await.unwrap();
     let seen = tree(&fs, "/top").await;
@@ -323,7 +324,7 @@ async fn tree_names(fs: &FileSystem, path: &str) -> Vec<String> {
 }
 
 /// A cluster whose sessions do not live long without a word, a client, and a mount to which `/top` is delegated.
-async fn short_lived() -> (MiniCluster, FileSystem, Delegate, u64) {
+async fn short_lived() -> (MiniCluster, FileSystem, Delegate, InodeId) {
     let options = ClusterOptions {
         session_ttl: Duration::from_secs(2),
         ..ClusterOptions::default()
@@ -419,7 +420,7 @@ async fn a_mount_that_slept_loses_nothing_though_others_were_there() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mount_that_dies_leaves_nothing_later_without_what_came_before() {
     let (cluster, fs, mut a, top) = short_lived().await;
-    let common = fs.mkdir("/common", 0o755).await.unwrap().inode;
+    let common = InodeId(fs.mkdir("/common", 0o755).await.unwrap().inode);
     let exclusive = IfExists::Fail;
     let file = fs.create("/common/file", 0o644, exclusive).await.unwrap();
     let made = a.mount.create(SUPERUSER, top, b"first", 0o644, true);
@@ -483,7 +484,7 @@ async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
     let file = a.put(top, "tmp", "object").await;
     let linked = mount.link(file, top, b"final").await.unwrap();
     assert_eq!((linked.inode, linked.nlink, linked.size), (file, 2, 6));
-    assert_eq!(mount.link(file, top, b"one").await, Err(libc::EEXIST));
+    assert_eq!(mount.link(file, top, b"one").await, Err(Errno::EEXIST));
     mount.unlink(top, b"tmp").await.unwrap();
     let here = mount.lookup(top, b"final").await.unwrap();
     assert_eq!((here.nlink, here.size), (1, 6));
@@ -496,7 +497,7 @@ async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
     }
     let renamed = mount.rename((top, b"one"), (top, b"ref"), RenameMode::Replace);
     renamed.await.unwrap();
-    assert_eq!(fs.stat(InodeId(file)).await.unwrap().size, 6);
+    assert_eq!(fs.stat(file).await.unwrap().size, 6);
     assert_eq!(tree_names(&fs, "/top").await, ["final", "ref", "two"]);
     assert_eq!(fs.read_file("/top/final").await.unwrap(), "object");
     let there = fs.stat("/top/final").await.unwrap();
@@ -534,7 +535,7 @@ async fn a_file_keeps_its_old_name_if_its_new_one_was_taken_while_the_mount_slep
     a.mount.unlink(from, b"file").await.unwrap();
     fs.create("/to/file", 0o644, IfExists::Fail).await.unwrap();
     drop(asleep);
-    assert_eq!(a.mount.sync_names().await, Err(libc::EIO));
+    assert_eq!(a.mount.sync_names().await, Err(Errno::EIO));
     assert_eq!(fs.read_file("/from/file").await.unwrap(), "mine");
     assert_eq!(fs.read_file("/to/file").await.unwrap(), "");
     cluster.check(&fs).await.unwrap();
@@ -578,7 +579,7 @@ async fn a_directory_in_which_a_mount_works_becomes_its_own() {
         .await
         .unwrap();
     }
-    let theirs = fs.stat("/theirs").await.unwrap().inode;
+    let theirs = InodeId(fs.stat("/theirs").await.unwrap().inode);
     for index in 0..10 {
         let name = format!("{index:02}");
         a.mount.unlink(theirs, name.as_bytes()).await.unwrap();
@@ -613,7 +614,7 @@ async fn a_name_is_made_by_one_alone_while_directories_go_to_and_fro() {
                 let created = a.mount.create(SUPERUSER, top, name.as_bytes(), 0o644, true);
                 match created.await {
                     Ok(attributes) => made.push((name.clone(), attributes.inode)),
-                    Err(errno) => assert_eq!(errno, libc::EEXIST),
+                    Err(errno) => assert_eq!(errno, Errno::EEXIST),
                 }
             }
             made
@@ -633,7 +634,7 @@ async fn a_name_is_made_by_one_alone_while_directories_go_to_and_fro() {
             made
         };
         let (here, there) = tokio::join!(here, there);
-        let mut made: BTreeMap<String, u64> = here.iter().cloned().collect();
+        let mut made: BTreeMap<String, InodeId> = here.iter().cloned().collect();
         made.extend(there.iter().cloned());
         assert_eq!(made.len(), here.len() + there.len(), "one alone");
         assert_eq!(made.len(), names.len());
@@ -662,7 +663,7 @@ async fn times_that_were_set_stay_whatever_is_stored_later() {
         ("large", 6 << 20, false),
     ] {
         let made = mount.create(SUPERUSER, top, name.as_bytes(), 0o644, true);
-        let inode = made.await.unwrap().inode;
+        let inode = InodeId(made.await.unwrap().inode);
         let handle = mount.new_handle();
         mount.opened_as(inode, handle);
         let bytes = Bytes::from(vec![7; length]);
@@ -699,7 +700,7 @@ async fn no_file_takes_the_place_of_another_without_its_bytes() {
     let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
     let fs = cluster.client().await.unwrap();
     fs.mkdir("/common", 0o755).await.unwrap();
-    let common = fs.stat("/common").await.unwrap().inode;
+    let common = InodeId(fs.stat("/common").await.unwrap().inode);
     let patience = Duration::from_secs(3);
     let a = Delegate::start(impatient(&cluster, patience).await).await;
     let mount = &a.mount;
@@ -905,7 +906,7 @@ async fn what_is_changed_elsewhere_comes_after_what_was_done_here_before() {
                 drop(made.await.unwrap());
             }
             _ => {
-                let old = mount.lookup(directory, b"old").await.unwrap().inode;
+                let old = InodeId(mount.lookup(directory, b"old").await.unwrap().inode);
                 drop(mount.link(old, directory, name).await.unwrap());
             }
         }
@@ -939,7 +940,7 @@ async fn a_file_that_lost_its_name_is_not_opened_any_more() {
             let renamed = a.mount.rename(from, to, RenameMode::Replace);
             renamed.await.unwrap();
         }
-        assert_eq!(a.mount.open(inode).await, Err(libc::ESTALE), "{name}");
+        assert_eq!(a.mount.open(inode).await, Err(Errno::ESTALE), "{name}");
     }
 }
 
@@ -948,7 +949,7 @@ async fn a_directory_that_is_moved_elsewhere_knows_what_is_above_it() {
     let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
     let fs = cluster.client().await.unwrap();
     fs.mkdir("/above", 0o755).await.unwrap();
-    let above = fs.stat("/above").await.unwrap().inode;
+    let above = InodeId(fs.stat("/above").await.unwrap().inode);
     let a = Delegate::start(cluster.client().await.unwrap()).await;
     let top = a.directory("top").await;
     let before = a.mount.attributes(top).await.unwrap();
@@ -971,19 +972,19 @@ async fn a_kernel_that_is_held_up_keeps_nobody_out_of_a_directory() {
     fs.mkdir("/x", 0o755).await.unwrap();
     let options = WriteOptions::default();
     fs.write_file("/x/f", "old".into(), &options).await.unwrap();
-    let (caches, mut forgets) = KernelCaches::new();
+    let (caches, mut forgets) = Invalidator::new();
     let mount = MountedFs::new(cluster.client().await.unwrap(), caches, KEEP);
     let mut a = Delegate {
         mount: Arc::new(mount),
         tasks: JoinSet::new(),
     };
     let (held, is_held) = tokio::sync::oneshot::channel();
-    let inode = fs.stat("/x/f").await.unwrap().inode;
+    let inode = InodeId(fs.stat("/x/f").await.unwrap().inode);
     a.tasks.spawn(async move {
         let mut held = Some(held);
         let mut kept = Vec::new();
         while let Some(forget) = forgets.next().await {
-            if forget.what == (Forgotten::Pages { inode, from: 0 }) {
+            if forget.what == (Invalidation::Pages { inode, from: 0 }) {
                 held.take().map(|held| held.send(()));
                 kept.push(forget);
             } else {
@@ -993,7 +994,7 @@ async fn a_kernel_that_is_held_up_keeps_nobody_out_of_a_directory() {
     });
     let (listens, tells) = (a.mount.clone(), a.mount.clone());
     a.tasks.spawn(async move { listens.follow_changes().await });
-    a.tasks.spawn(async move { tells.tell_changes().await });
+    a.tasks.spawn(async move { tells.run_write_behind().await });
     let top = a.directory("top").await;
     a.put(top, "mine", "abc").await;
     a.mount.open(inode).await.unwrap();
@@ -1023,7 +1024,7 @@ async fn what_this_mount_does_takes_no_directory_away_after_a_change_of_unknown_
     mount.open(file).await.unwrap();
     cluster.kill_namenode(0).await;
     let unknown = mount.allocate(SUPERUSER, file, (0, 9), 0).await;
-    assert_eq!(unknown, Err(libc::EIO));
+    assert_eq!(unknown, Err(Errno::EIO));
     cluster.start_namenode(0).await.unwrap();
     // From then on it also hears what it does itself.
     while mount.is_in_doubt() {
@@ -1067,7 +1068,7 @@ async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_witho
     let mut files = Vec::new();
     for (name, size) in [("filled", 6), ("sparse", 9)] {
         let made = mount.create(SUPERUSER, top, name.as_bytes(), 0o644, true);
-        let inode = made.await.unwrap().inode;
+        let inode = InodeId(made.await.unwrap().inode);
         mount.write(inode, 0, "abc".into()).await.unwrap();
         mount.allocate(SUPERUSER, inode, (0, 5), 0).await.unwrap();
         assert_eq!(mount.read(inode, 0, 99).await.unwrap(), "abc\0\0");
@@ -1084,7 +1085,7 @@ async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_witho
     for &inode in &files {
         let told = async {
             loop {
-                match fs.stat(InodeId(inode)).await {
+                match fs.stat(inode).await {
                     Ok(told) if told.mtime_ns == 7 => break told,
                     _ => tokio::time::sleep(Duration::from_millis(5)).await,
                 }
@@ -1116,12 +1117,12 @@ async fn a_file_whose_size_is_told_gets_its_time_after_its_bytes() {
     let inode = made.unwrap().inode;
     mount.allocate(SUPERUSER, inode, (0, 3), 0).await.unwrap();
     mount.flush(inode).await.unwrap();
-    assert_eq!(fs.stat(InodeId(inode)).await.unwrap().size, 3);
+    assert_eq!(fs.stat(inode).await.unwrap().size, 3);
     kill_datanodes(&mut cluster).await;
     mount.write(inode, 0, "abc".into()).await.unwrap();
     let set = mount.set_attributes(SUPERUSER, inode, modified_at(7)).await;
     set.unwrap_err();
-    assert_ne!(fs.stat(InodeId(inode)).await.unwrap().mtime_ns, 7);
+    assert_ne!(fs.stat(inode).await.unwrap().mtime_ns, 7);
 }
 
 /// As `tar` does with an archive that is to be the same whenever it is made.
@@ -1151,9 +1152,9 @@ async fn a_file_that_was_written_may_be_from_the_first_second() {
 }
 
 /// Makes a file of so many extents of one byte, with holes between them, and leaves it open.
-async fn scatter(mount: &MountedFs, parent: u64, name: &[u8], extents: u64) -> u64 {
+async fn scatter(mount: &MountedFs, parent: InodeId, name: &[u8], extents: u64) -> InodeId {
     let made = mount.create(SUPERUSER, parent, name, 0o644, true);
-    let inode = made.await.unwrap().inode;
+    let inode = InodeId(made.await.unwrap().inode);
     for index in 0..extents {
         let byte = Bytes::from_static(b"o");
         mount.write(inode, 2 * index, byte).await.unwrap();
@@ -1175,7 +1176,7 @@ async fn writes_that_replace_too_many_extents_together_are_all_stored_in_parts()
     let fs = cluster.client().await.unwrap();
     let a = Delegate::listen(cluster.client().await.unwrap());
     let mount = &a.mount;
-    let mut tells = Box::pin(mount.tell_changes());
+    let mut tells = Box::pin(mount.run_write_behind());
     let prepare = Box::pin(async {
         let top = a.directory("top").await;
         let first = scatter(mount, top, b"first", EXTENTS).await;

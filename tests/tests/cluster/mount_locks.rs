@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use cairn_client::{ClusterConfig, FileSystem};
-use cairn_fuse_mount::{KernelCaches, LockCall, MountedFs, Requester, Thread};
+use cairn_fuse_mount::Errno;
+use cairn_fuse_mount::{Invalidator, LockCall, MountedFs, Requester, Thread};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::lock::{LockMode, LockSpace};
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-const ROOT: u64 = 1;
+const ROOT: InodeId = InodeId::ROOT;
 const SESSION_TTL: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A thread that cannot be seen.
@@ -25,7 +26,7 @@ static UNINTERRUPTED: LazyLock<CancellationToken> = LazyLock::new(CancellationTo
 
 /// A mount whose kernel forgets whatever it is told to.
 fn mount(fs: FileSystem, kernels: &mut JoinSet<()>) -> Arc<MountedFs> {
-    let (caches, mut forgets) = KernelCaches::new();
+    let (caches, mut forgets) = Invalidator::new();
     kernels.spawn(async move {
         while let Some(forget) = forgets.next().await {
             forget.done();
@@ -40,7 +41,7 @@ struct Setting {
     /// What `here` is over.
     fs: FileSystem,
     there: Arc<MountedFs>,
-    inode: u64,
+    inode: InodeId,
     _kernels: JoinSet<()>,
 }
 
@@ -74,7 +75,7 @@ async fn setting() -> Setting {
     }
 }
 
-fn call(inode: u64, owner: u64, mode: LockMode, (start, end): (u64, u64)) -> LockCall {
+fn call(inode: InodeId, owner: u64, mode: LockMode, (start, end): (u64, u64)) -> LockCall {
     LockCall {
         inode,
         handle: owner + 100,
@@ -87,7 +88,7 @@ fn call(inode: u64, owner: u64, mode: LockMode, (start, end): (u64, u64)) -> Loc
     }
 }
 
-async fn try_lock(mount: &MountedFs, call: LockCall) -> Result<(), i32> {
+async fn try_lock(mount: &MountedFs, call: LockCall) -> Result<(), Errno> {
     mount.set_lock(call, NOBODY, None).await
 }
 
@@ -102,15 +103,15 @@ async fn ended<T: 'static>(mut set: JoinSet<T>) -> T {
     set.join_next().await.unwrap().unwrap()
 }
 
-fn wait(mount: &Arc<MountedFs>, call: LockCall) -> JoinSet<Result<(), i32>> {
+fn wait(mount: &Arc<MountedFs>, call: LockCall) -> JoinSet<Result<(), Errno>> {
     let mount = mount.clone();
     start(async move { mount.set_lock(call, NOBODY, Some(&UNINTERRUPTED)).await })
 }
 
 /// Until the session is over by the client's own clock.
-async fn wait_doubtful(fs: &FileSystem, inode: u64) {
+async fn wait_doubtful(fs: &FileSystem, inode: InodeId) {
     let doubtful = async {
-        while fs.has_certain_locks(InodeId(inode)) {
+        while fs.has_certain_locks(inode) {
             sleep(Duration::from_millis(20)).await;
         }
     };
@@ -133,7 +134,7 @@ async fn what_is_locked_here_is_locked_there_until_it_is_closed() {
     // Another process of the same mount, and another mount.
     for mount in [&here, &there] {
         let refused = try_lock(mount, range(2, write, 5, end)).await;
-        assert_eq!(refused, Err(libc::EAGAIN));
+        assert_eq!(refused, Err(Errno::EAGAIN));
         let found = mount.get_lock(range(2, write, 5, end)).await.unwrap();
         let found = found.unwrap();
         assert_eq!((found.start, found.end, found.mode()), (0, 9, write));
@@ -158,9 +159,9 @@ async fn what_is_locked_here_is_locked_there_until_it_is_closed() {
     // Nobody waits at a mount that ends.
     let waiting = wait(&there, range(2, write, 0, end));
     there.stop_waiting();
-    assert_eq!(ended(waiting).await, Err(libc::EINTR));
+    assert_eq!(ended(waiting).await, Err(Errno::EINTR));
     let fs = cluster.client().await.unwrap();
-    let locks = fs.list_locks(InodeId(inode)).await.unwrap();
+    let locks = fs.list_locks(inode).await.unwrap();
     assert_eq!(locks.len(), 1, "{locks:?}");
     cluster.check(&fs).await.unwrap();
 }
@@ -194,12 +195,12 @@ async fn under_a_lost_lock_nothing_is_read_or_written_until_the_file_is_closed()
     ended(wait(&there, all(2, LockMode::Write))).await.unwrap();
     drop(asleep);
     let late = here.write(inode, 0, "late".into()).await;
-    assert_eq!(late, Err(libc::EIO));
+    assert_eq!(late, Err(Errno::EIO));
     assert_eq!(there.read(inode, 0, 6).await.unwrap(), "before");
     there.write(inode, 0, "theirs".into()).await.unwrap();
     there.sync(inode).await.unwrap();
     // Who held it closes the file.
-    assert_eq!(here.read(inode, 0, 6).await, Err(libc::EIO));
+    assert_eq!(here.read(inode, 0, 6).await, Err(Errno::EIO));
     here.flush_for(inode, 0, 1).await.unwrap();
     assert_eq!(here.read(inode, 0, 6).await.unwrap(), "theirs");
     there.flush_for(inode, 0, 2).await.unwrap();
@@ -210,7 +211,7 @@ async fn under_a_lost_lock_nothing_is_read_or_written_until_the_file_is_closed()
     let fs = cluster.client().await.unwrap();
     assert_eq!(fs.read_file("/file").await.unwrap(), "ours..");
     assert!(
-        fs.list_locks(InodeId(inode)).await.unwrap().is_empty(),
+        fs.list_locks(inode).await.unwrap().is_empty(),
         "closing lets go"
     );
     cluster.check(&fs).await.unwrap();
@@ -229,7 +230,7 @@ async fn who_holds_a_lock_while_the_cluster_is_away_waits_for_it_and_goes_on() {
     at.cluster.start_namenode(0).await.unwrap();
     write.await.unwrap();
     assert_eq!(at.fs.session(), session);
-    assert_eq!(try_lock(&at.there, all(2)).await, Err(libc::EAGAIN));
+    assert_eq!(try_lock(&at.there, all(2)).await, Err(Errno::EAGAIN));
     at.here.flush_for(at.inode, 0, 1).await.unwrap();
     try_lock(&at.there, all(2)).await.unwrap();
     assert_eq!(at.there.read(at.inode, 0, 9).await.unwrap(), "meanwhile");
@@ -384,7 +385,7 @@ async fn a_lock_for_which_its_owner_waits_while_it_closes_the_file_goes_with_the
         .unwrap();
     ended(waiting).await.unwrap();
     let fs = cluster.client().await.unwrap();
-    let held = async || fs.list_locks(InodeId(inode)).await.unwrap().len();
+    let held = async || fs.list_locks(inode).await.unwrap().len();
     assert_eq!(held().await, 1);
     here.flush_for(inode, 0, 1).await.unwrap();
     assert_eq!(held().await, 0);
@@ -403,10 +404,10 @@ async fn a_lock_that_is_granted_is_held_whatever_fails_after_it() {
     let mut locking = Box::pin(here.set_lock(locked, NOBODY, None));
     assert!(poll!(&mut locking).is_pending());
     let granted_and_gone = async {
-        while fs.list_locks(InodeId(inode)).await.unwrap().is_empty() {}
+        while fs.list_locks(inode).await.unwrap().is_empty() {}
         fs.unlink("/file").await.unwrap();
         // Nobody looks after it, so it goes, and cannot be asked about.
-        while fs.stat(InodeId(inode)).await.is_ok() {
+        while fs.stat(inode).await.is_ok() {
             sleep(Duration::from_millis(20)).await;
         }
     };
@@ -415,7 +416,7 @@ async fn a_lock_that_is_granted_is_held_whatever_fails_after_it() {
 }
 
 /// As the first user of a database with a write-ahead log does with its shared memory.
-async fn open_as_sqlite(mount: &MountedFs, inode: u64, owner: u64) -> Result<(), i32> {
+async fn open_as_sqlite(mount: &MountedFs, inode: InodeId, owner: u64) -> Result<(), Errno> {
     try_lock(mount, call(inode, owner, LockMode::Write, (128, 128))).await?;
     mount.write(inode, 0, "\0\0\0".into()).await?;
     try_lock(mount, call(inode, owner, LockMode::Read, (128, 128))).await
@@ -427,7 +428,7 @@ async fn the_slots_of_shared_memory_are_granted_by_the_mount_that_has_it() {
     let (here, there, inode) = (&at.here, &at.there, at.inode);
     let slots = |owner, mode, first, last| call(inode, owner, mode, (first, last));
     let (read, write, unlocked) = (LockMode::Read, LockMode::Write, LockMode::Unlocked);
-    let (busy, end) = (Err(libc::EAGAIN), i64::MAX as u64);
+    let (busy, end) = (Err(Errno::EAGAIN), i64::MAX as u64);
     open_as_sqlite(here, inode, 1).await.unwrap();
     let asked = at.fs.changes_made();
     try_lock(here, slots(1, read, 123, 124)).await.unwrap();
@@ -511,7 +512,7 @@ async fn shared_memory_that_was_lost_grants_no_slot_and_can_be_had_anew() {
     let asleep = sleeper.sleep().await.unwrap();
     ended(wait(&at.there, slot(2))).await.unwrap();
     drop(asleep);
-    assert_eq!(try_lock(&here, slot(1)).await, Err(libc::EIO));
+    assert_eq!(try_lock(&here, slot(1)).await, Err(Errno::EIO));
     here.flush_for(inode, 0, 1).await.unwrap();
     at.there.flush_for(inode, 0, 2).await.unwrap();
     open_as_sqlite(&here, inode, 1).await.unwrap();
@@ -526,11 +527,11 @@ async fn shared_memory_is_one_mounts_also_for_those_who_come_while_it_grows() {
     open_as_sqlite(here, inode, 1).await.unwrap();
     here.write(inode, 12_287, "\0".into()).await.unwrap();
     here.flush(inode).await.unwrap();
-    assert_eq!(try_lock(there, switch(3)).await, Err(libc::EAGAIN));
+    assert_eq!(try_lock(there, switch(3)).await, Err(Errno::EAGAIN));
     try_lock(here, switch(2)).await.unwrap();
     here.write(inode, 32_767, "\0".into()).await.unwrap();
     here.flush_for(inode, 0, 1).await.unwrap();
-    assert_eq!(try_lock(there, switch(3)).await, Err(libc::EAGAIN));
+    assert_eq!(try_lock(there, switch(3)).await, Err(Errno::EAGAIN));
     here.flush_for(inode, 0, 2).await.unwrap();
     try_lock(there, switch(3)).await.unwrap();
 }

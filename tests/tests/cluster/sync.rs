@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_client::{FileSystem, WriteOptions};
-use cairn_fuse_mount::{KernelCaches, MountedFs};
+use cairn_fuse_mount::{Invalidator, MountedFs};
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::operation::IfExists;
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
@@ -248,7 +248,7 @@ async fn a_cluster_can_have_every_close_sync() {
     appending.write(b"more").await.unwrap();
     let inode = appending.close().await.unwrap().inode;
     assert_synced(&cluster, &fs, "/small").await;
-    let mount = MountedFs::new(fs.clone(), KernelCaches::new().0, Duration::ZERO);
+    let mount = MountedFs::new(fs.clone(), Invalidator::new().0, Duration::ZERO);
     mount.open(inode).await.unwrap();
     mount.write(inode, 0, "mounted".into()).await.unwrap();
     mount.sync_before_close(inode, 0).await.unwrap();

@@ -36,7 +36,7 @@ const CRATES: &[Crate] = &[Crate {
         &["boot_time", "cancel", "mutex"],
     ],
     facade: ("FileSystem", "fs"),
-}];
+}, Crate { folder: "fuse-mount", layers: &[&["mount"], &["fuse"], &["fs"], &["write_behind"], &["locks"], &["coherence"], &["inode"], &["caller"], &["config", "errno"]], facade: ("MountedFs", "fs") }];
 
 /// A file below `src`, without comments and tests.
 struct Source {

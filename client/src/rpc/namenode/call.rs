@@ -313,4 +313,3 @@ fn is_unknown_method(failure: &Failure, method: Method) -> bool {
     failure.code == ErrorCode::NotSupported
         && failure.message == format!("method {} is unknown to this version", method as u16)
 }
-

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{ClusterConfig, FileSystem, Tenure};
-use cairn_fuse_mount::{KernelCaches, MountedFs, Requester};
+use cairn_fuse_mount::{Invalidator, MountedFs, Requester};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -39,7 +39,7 @@ pub(crate) struct Mounted {
 impl Mounted {
     pub(crate) async fn start(config: &ClusterConfig) -> anyhow::Result<Self> {
         let fs = connect(config, 10).await?;
-        let (caches, mut forgets) = KernelCaches::new();
+        let (caches, mut forgets) = Invalidator::new();
         let mount = Arc::new(MountedFs::new(fs.clone(), caches, KEEP));
         let (mut keepers, mut teller) = (JoinSet::new(), JoinSet::new());
         keepers.spawn(async move {
@@ -64,7 +64,7 @@ impl Mounted {
             }
         });
         let tells = mount.clone();
-        teller.spawn(async move { tells.tell_changes().await });
+        teller.spawn(async move { tells.run_write_behind().await });
         Ok(Self {
             fs,
             mount,

@@ -1,0 +1,169 @@
+//! Translates events of the change feed into invalidations.
+
+use std::collections::BTreeSet;
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
+use futures::StreamExt;
+use tokio::time::Instant;
+
+use super::invalidate::Invalidation;
+use super::tracker::{Key, Part};
+
+/// What is to be told again.
+#[derive(Debug, Default)]
+pub(crate) struct RepeatQueue(pub(crate) Vec<(Instant, Invalidation)>);
+
+impl RepeatQueue {
+    pub(crate) fn due(&mut self, now: Instant) -> Vec<Invalidation> {
+        let count = self.0.iter().take_while(|(at, _)| *at <= now).count();
+        self.0.drain(..count).map(|(_, what)| what).collect()
+    }
+}
+
+/// What others have changed, as the kernel knows things.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct RemoteChanges {
+    pub(crate) attributes: BTreeSet<InodeId>,
+    pub(crate) pages: BTreeSet<InodeId>,
+    pub(crate) names: BTreeSet<(InodeId, Box<[u8]>)>,
+    /// Directories in which any name may have changed.
+    pub(crate) all_names: BTreeSet<InodeId>,
+}
+
+impl RemoteChanges {
+    pub(crate) fn of<'a>(sets: impl Iterator<Item = &'a ChangeSet>) -> Self {
+        let mut changed = Self::default();
+        for change in sets.flat_map(|set| &set.changes) {
+            changed.add(change);
+        }
+        changed
+    }
+
+    pub(crate) fn add(&mut self, change: &Change) {
+        match ChangeKind::try_from(change.kind) {
+            Ok(ChangeKind::Attributes) => drop(self.attributes.insert(InodeId(change.inode))),
+            Ok(ChangeKind::Named | ChangeKind::Unnamed) => {
+                self.attributes.insert(InodeId(change.inode));
+                self.attributes.insert(InodeId(change.parent));
+                if change.name.is_empty() {
+                    self.all_names.insert(InodeId(change.parent));
+                } else {
+                    self.names
+                        .insert((InodeId(change.parent), change.name[..].into()));
+                }
+            }
+            // What a newer namenode tells may be anything.
+            Ok(ChangeKind::Content | ChangeKind::Gone | ChangeKind::Unspecified) | Err(_) => {
+                self.attributes.insert(InodeId(change.inode));
+                self.pages.insert(InodeId(change.inode));
+            }
+        }
+    }
+
+    pub(crate) fn keys(&self) -> Vec<Key> {
+        let attributes = self.attributes.iter().map(|&inode| Key::attributes(inode));
+        let pages = self.pages.iter().map(|&inode| Key::pages(inode));
+        let names = self
+            .names
+            .iter()
+            .map(|(directory, name)| Key::name(*directory, name));
+        let all_names = self
+            .all_names
+            .iter()
+            .map(|&directory| Key::any_name(directory));
+        attributes
+            .chain(pages)
+            .chain(names)
+            .chain(all_names)
+            .collect()
+    }
+}
+
+/// Those of which the kernel is to forget attributes.
+pub(crate) fn inodes_of(forget: &[Invalidation]) -> impl Iterator<Item = InodeId> {
+    forget.iter().filter_map(|what| match what {
+        Invalidation::Pages { inode, .. }
+        | Invalidation::PagesOf { inode, .. }
+        | Invalidation::Attributes { inode } => Some(*inode),
+        Invalidation::Name { .. } | Invalidation::SmallerSize { .. } => None,
+    })
+}
+
+/// What the kernel must forget so that it does not have this.
+pub(crate) fn invalidation_of(key: Key) -> Invalidation {
+    let Key { inode, part } = key;
+    match part {
+        Part::Attributes => Invalidation::Attributes { inode },
+        Part::Pages => Invalidation::Pages { inode, from: 0 },
+        // It is never told that of a directory.
+        Part::AnyName => Invalidation::Attributes { inode },
+        Part::Name(name) => Invalidation::Name {
+            parent: inode,
+            name,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use cairn_protocol::ids::InodeId;
+    use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
+
+    use super::RemoteChanges;
+
+    fn change(inode: InodeId, parent: InodeId, kind: ChangeKind, name: &'static str) -> Change {
+        Change {
+            inode: inode.0,
+            inode_kind: 1,
+            parent: parent.0,
+            kind: kind as i32,
+            name: Bytes::from_static(name.as_bytes()),
+            ..Change::default()
+        }
+    }
+
+    #[test]
+    fn a_name_that_changes_takes_attributes_with_it() {
+        let changes = vec![
+            change(InodeId(5), InodeId(1), ChangeKind::Unnamed, "a"),
+            change(InodeId(5), InodeId(2), ChangeKind::Named, "b"),
+            change(InodeId(6), InodeId(3), ChangeKind::Content, ""),
+            change(InodeId(7), InodeId(3), ChangeKind::Attributes, ""),
+            // In a directory that may not be read.
+            change(InodeId(8), InodeId(4), ChangeKind::Named, ""),
+        ];
+        let set = ChangeSet {
+            index: 1,
+            session: 9,
+            changes,
+        };
+        let changed = RemoteChanges::of([set].iter());
+        assert_eq!(changed.keys().len(), 7 + 1 + 2 + 1);
+        assert_eq!(
+            Vec::from_iter(changed.attributes),
+            [1, 2, 4, 5, 6, 7, 8].map(InodeId)
+        );
+        assert_eq!(Vec::from_iter(changed.pages), [6].map(InodeId));
+        let names = [
+            (InodeId(1), Box::from(&b"a"[..])),
+            (InodeId(2), Box::from(&b"b"[..])),
+        ];
+        assert_eq!(Vec::from_iter(changed.names), names);
+        assert_eq!(Vec::from_iter(changed.all_names), [4].map(InodeId));
+    }
+
+    #[test]
+    fn what_is_not_understood_may_be_anything() {
+        let mut strange = change(InodeId(5), InodeId(1), ChangeKind::Gone, "");
+        strange.kind = 99;
+        let set = ChangeSet {
+            index: 1,
+            session: 9,
+            changes: vec![strange],
+        };
+        let changed = RemoteChanges::of([set].iter());
+        assert_eq!(Vec::from_iter(changed.pages), [5].map(InodeId));
+    }
+}

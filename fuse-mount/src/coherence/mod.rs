@@ -1,0 +1,6 @@
+//! Keeps the caches of the kernel and of the mount consistent with the cluster.
+
+pub(crate) mod changes;
+pub(crate) mod directories;
+pub(crate) mod invalidate;
+pub(crate) mod tracker;

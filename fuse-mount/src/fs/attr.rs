@@ -1,0 +1,192 @@
+//! Changes attributes and sizes.
+
+use cairn_client::AttributeChange;
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
+
+use super::MountedFs;
+use super::permissions::{SET_IDS, is_in_group, without_set_ids};
+use crate::caller::Requester;
+use crate::errno::{Errno, Outcome, to_errno};
+use crate::write_behind::LocalCreate;
+
+/// Files up to this size are stored in one piece.
+pub(super) const STREAMED_MIN: u64 = 1 << 20;
+
+/// What `setattr` changes.
+#[derive(Clone, Debug, Default)]
+pub struct NewAttributes {
+    /// Everything but the size.
+    pub change: AttributeChange,
+    /// Cut or extend to this.
+    pub size: Option<u64>,
+    /// The size is that of an open file, rather than of what a name meant.
+    pub is_open: bool,
+}
+
+impl MountedFs {
+    /// Changes attributes and size, for a process that the kernel has allowed it.
+    pub async fn set_attributes(
+        &self,
+        who: Requester,
+        inode: InodeId,
+        new: NewAttributes,
+    ) -> Outcome<Attributes> {
+        if new.change.atime_ns.is_some() || new.change.atime_now {
+            self.forget_read(inode).await;
+        }
+        self.inodes.changes(inode);
+        if self.is_local(inode, true).await? {
+            let set = match new.size {
+                None => self.set_attributes_locally(inode, &new.change).await?,
+                Some(size) if new.is_open && is_only_modified(&new.change) => {
+                    self.grow_locally(inode, size).await?
+                }
+                Some(_) => None,
+            };
+            if let Some(set) = set {
+                self.inodes.times_are(&set);
+                return Ok(set);
+            }
+            Box::pin(self.downgrade(inode)).await?;
+        }
+        Box::pin(self.set_attributes_in_cluster(who, inode, new)).await
+    }
+
+    /// The same where the cluster does it.
+    pub(super) async fn set_attributes_in_cluster(
+        &self,
+        who: Requester,
+        inode: InodeId,
+        mut new: NewAttributes,
+    ) -> Outcome<Attributes> {
+        let file = self.inodes.file(inode);
+        let mut attributes = None;
+        if let Some(size) = new.size {
+            if !new.is_open {
+                self.expect_name(inode).await?;
+            }
+            let cut = match &file {
+                Some(file) => file.truncate(size).await,
+                None => self.client.truncate(inode, size).await,
+            };
+            let cut = cut.map_err(to_errno);
+            self.doubt_if_unknown(&cut);
+            let cut = cut?;
+            // As a write does.
+            if who.uid != 0 && new.change.mode.is_none() {
+                new.change.mode = without_set_ids(cut.mode, || is_in_group(who, cut.gid));
+            }
+            attributes = Some(cut);
+        }
+        if new.change != AttributeChange::default() {
+            // Bytes that are committed later would set the times anew.
+            if let Some(file) = &file {
+                file.flush().await.map_err(to_errno)?;
+            }
+            let change = async {
+                let changed = self.client.set_attributes(inode, new.change).await;
+                changed.map_err(to_errno)
+            };
+            let changed = self.change_inode(inode, change).await;
+            // The kernel does not tell whether it is done to an open file. One without a name is none the worse for it.
+            let is_gone = match &changed {
+                // Of others the kernel tells nobody that they are open.
+                Ok(changed) => changed.nlink == 0 && changed.kind == InodeKind::File as i32,
+                Err(errno) => *errno == Errno::ENOENT,
+            };
+            if is_gone && file.is_none() && self.is_stale(inode) {
+                return Err(Errno::ESTALE);
+            }
+            attributes = Some(changed?);
+        }
+        match attributes {
+            Some(attributes) => self.seen(attributes).await,
+            None => self.attributes(inode).await,
+        }
+    }
+
+    /// The same for an own inode; `None` if that is not done here.
+    pub(super) async fn set_attributes_locally(
+        &self,
+        inode: InodeId,
+        change: &AttributeChange,
+    ) -> Outcome<Option<Attributes>> {
+        let Some(before) = self.local_attributes(inode).await? else {
+            return Ok(None);
+        };
+        // So much goes through a stream, whose commits set the times anew.
+        if before.kind == InodeKind::File as i32 && before.size > STREAMED_MIN {
+            return Ok(None);
+        }
+        if *change == AttributeChange::default() {
+            return Ok(self.own_attributes(inode));
+        }
+        // With that time a crash would leave what `rsync` takes for complete.
+        let file = self.inodes.file(inode);
+        if change.mtime_ns.is_some() && file.is_some_and(|file| file.has_size_before_bytes()) {
+            return Ok(None);
+        }
+        let set = change.of(Location {
+            inode: inode.0,
+            path: Vec::new(),
+        });
+        match self.write_behind.set_attributes(set) {
+            LocalCreate::Done(_) => {
+                self.note_local_change(inode, None);
+                Ok(self.own_attributes(inode))
+            }
+            // When all is given back, it is done as anywhere.
+            _ => Ok(None),
+        }
+    }
+
+    /// Gives an own file that is open a size that is no smaller than the one it has; `None` if that is not done here.
+    pub(super) async fn grow_locally(
+        &self,
+        inode: InodeId,
+        size: u64,
+    ) -> Outcome<Option<Attributes>> {
+        let (Some(before), Some(file)) = (self.own_attributes(inode), self.inodes.file(inode))
+        else {
+            return Ok(None);
+        };
+        if size < before.size || before.mode & SET_IDS != 0 {
+            return Ok(None);
+        }
+        if size == before.size {
+            return self.set_attributes_locally(inode, &modified_now()).await;
+        }
+        file.grow_later(size).await.map_err(to_errno)?;
+        self.write_behind.written(inode);
+        Ok(self.own_attributes(inode))
+    }
+
+    /// A file that is changed by its path has a name. If it has none another one took its place since the kernel looked the name up, and it
+    /// is made to look again (`ESTALE`). Once: what it comes back with is meant, as with `/proc/self/fd`.
+    pub(super) async fn expect_name(&self, inode: InodeId) -> Outcome<()> {
+        let found = self.client.stat_link(inode).await;
+        let is_gone = match found {
+            Ok(found) => found.nlink == 0,
+            Err(error) if error.code() == ErrorCode::NotFound => true,
+            Err(error) => return Err(to_errno(error)),
+        };
+        if is_gone && self.is_stale(inode) {
+            return Err(Errno::ESTALE);
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn modified_now() -> AttributeChange {
+    AttributeChange {
+        mtime_now: true,
+        ..AttributeChange::default()
+    }
+}
+
+/// True if this says no more than a new size does by itself.
+pub(super) fn is_only_modified(change: &AttributeChange) -> bool {
+    *change == AttributeChange::default() || *change == modified_now()
+}

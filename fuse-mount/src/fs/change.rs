@@ -1,0 +1,63 @@
+//! Sends a change to the cluster in order with pending operations, and records its effect on caches.
+
+use std::future::Future;
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Attributes;
+use futures::StreamExt;
+
+use super::MountedFs;
+use crate::coherence::directories::{Effect, attributes_after};
+use crate::errno::{Errno, Outcome};
+
+impl MountedFs {
+    /// Makes or removes a name; what that does to the directory's attributes follows from the answer.
+    pub(super) async fn change_name(
+        &self,
+        directory: InodeId,
+        effect: Effect,
+        work: impl Future<Output = Outcome<Attributes>>,
+    ) -> Outcome<Attributes> {
+        self.flush_log().await?;
+        let before = self.tracker.begin_change(directory);
+        let named = work.await;
+        self.doubt_if_unknown(&named);
+        let named_ok = named.as_ref().ok();
+        let after = before.zip(named_ok);
+        let after =
+            after.map(|((before, asked), named)| (attributes_after(before, effect, named), asked));
+        self.tracker
+            .end_change(directory, named_ok.map(|named| InodeId(named.inode)), after);
+        named
+    }
+
+    /// Changes an inode in a way that is to be asked for afterwards.
+    pub(super) async fn change_inode<T>(
+        &self,
+        inode: InodeId,
+        work: impl Future<Output = Outcome<T>>,
+    ) -> Outcome<T> {
+        self.flush_log().await?;
+        self.tracker.begin_change(inode);
+        let changed = work.await;
+        self.doubt_if_unknown(&changed);
+        self.write_behind.changed_elsewhere(inode);
+        self.tracker.end_change(inode, None, None);
+        changed
+    }
+
+    /// A change whose answer did not come may have happened, or happen yet.
+    pub(crate) fn doubt_if_unknown<T>(&self, outcome: &Outcome<T>) {
+        if matches!(outcome, Err(Errno::EIO)) {
+            self.tracker.mark_in_doubt();
+            // Nor is it known any more which names there are.
+            self.write_behind.request_return();
+        }
+    }
+
+    /// What was answered before this is not kept by the kernel.
+    pub(super) fn note_local_change(&self, directory: InodeId, other: Option<InodeId>) {
+        self.tracker.begin_change(directory);
+        self.tracker.end_change(directory, other, None);
+    }
+}

@@ -1,0 +1,334 @@
+//! Creates files, directories and links.
+
+use cairn_client::{FileSystem, Tenure};
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
+use cairn_protocol::messages::operation::{IfExists, Mkdir, OperationKind, OutcomeKind, Step};
+use futures::StreamExt;
+
+use super::MountedFs;
+use super::entry;
+use crate::caller::Requester;
+use crate::coherence::directories::Effect;
+use crate::errno::{Errno, Outcome, to_errno};
+use crate::write_behind::{Dirent, LocalCreate, NewInode};
+
+impl MountedFs {
+    /// Makes a file, fifo, socket or device node; the name must be new.
+    pub async fn make_node(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        name: &[u8],
+        kind: InodeKind,
+        mode: u32,
+        rdev: u32,
+    ) -> Outcome<Attributes> {
+        let new = NewInode {
+            mode,
+            rdev: rdev.into(),
+            ..self.new_in(parent, name, kind)
+        };
+        if let Some(made) = self.create_locally(who, &new).await? {
+            return Ok(made);
+        }
+        let make = |fs: FileSystem| async move {
+            let place = entry(parent, name);
+            fs.make_node(place, kind, mode, rdev.into()).await
+        };
+        let made = self.change_name(
+            parent,
+            Effect::Made,
+            self.on_behalf(who, parent, mode, make),
+        );
+        let made = made.await?;
+        self.note_made(parent, name, &made);
+        Ok(made)
+    }
+
+    pub(super) fn new_in<'a>(
+        &self,
+        parent: InodeId,
+        name: &'a [u8],
+        kind: InodeKind,
+    ) -> NewInode<'a> {
+        NewInode {
+            parent,
+            name,
+            kind,
+            mode: 0,
+            rdev: 0,
+            target: b"",
+            replication: self.client.settings().replication,
+        }
+    }
+
+    /// The cluster has made something, perhaps in a directory that is delegated.
+    pub(super) fn note_made(&self, parent: InodeId, name: &[u8], made: &Attributes) {
+        let named = Dirent {
+            inode: InodeId(made.inode),
+            kind: made.kind,
+        };
+        self.write_behind.note_name(parent, name, Some(named));
+    }
+
+    /// Makes a directory.
+    pub async fn mkdir(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        name: &[u8],
+        mode: u32,
+    ) -> Outcome<Attributes> {
+        let asked = self.tracker.seq();
+        let new = NewInode {
+            mode,
+            ..self.new_in(parent, name, InodeKind::Directory)
+        };
+        if let Some(made) = self.create_locally(who, &new).await? {
+            self.tracker.change_guard(asked).remember(&made);
+            return Ok(made);
+        }
+        let made = async {
+            if let Some(made) = self.mkdir_delegated(who, parent, name, mode).await? {
+                return Ok(made);
+            }
+            let make = |fs: FileSystem| async move { fs.mkdir(entry(parent, name), mode).await };
+            self.on_behalf(who, parent, mode, make).await
+        };
+        let made = self.change_name(parent, Effect::Made, made).await?;
+        self.note_made(parent, name, &made);
+        self.tracker.change_guard(asked).remember(&made);
+        Ok(made)
+    }
+
+    /// Makes a symbolic link.
+    pub async fn symlink(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        name: &[u8],
+        target: &[u8],
+    ) -> Outcome<Attributes> {
+        let new = NewInode {
+            mode: 0o777,
+            target,
+            ..self.new_in(parent, name, InodeKind::Symlink)
+        };
+        if (1..=4095).contains(&target.len())
+            && let Some(made) = self
+                .create_locally(Requester { umask: 0, ..who }, &new)
+                .await?
+        {
+            return Ok(made);
+        }
+        let make = |fs: FileSystem| async move { fs.symlink(target, entry(parent, name)).await };
+        let made = self.change_name(
+            parent,
+            Effect::Made,
+            self.on_behalf(who, parent, 0o777, make),
+        );
+        let made = made.await?;
+        self.note_made(parent, name, &made);
+        Ok(made)
+    }
+
+    /// Another name for an inode.
+    pub async fn link(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
+        if let Some(linked) = self.link_locally(inode, parent, name).await? {
+            return Ok(linked);
+        }
+        self.flush_log().await?;
+        self.store_and_downgrade(inode).await?;
+        self.expect_name(inode).await?;
+        let link = async {
+            let linked = self.client.link(inode, entry(parent, name)).await;
+            linked.map_err(to_errno)
+        };
+        let linked = self.change_name(parent, Effect::Made, link).await?;
+        self.inodes.set_temporary(inode, false);
+        self.note_made(parent, name, &linked);
+        self.seen(linked).await
+    }
+
+    /// Makes a file and opens it. The kernel has looked for the name before; if somebody else has made it since, it looks
+    /// again (`ESTALE`), opens what is there, and checks who may do so. With `exclusive` that is an error.
+    pub async fn create(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        name: &[u8],
+        mode: u32,
+        exclusive: bool,
+    ) -> Outcome<Attributes> {
+        let new = NewInode {
+            mode,
+            ..self.new_in(parent, name, InodeKind::File)
+        };
+        let stale = |errno| match errno {
+            Errno::EEXIST if !exclusive => Errno::ESTALE,
+            errno => errno,
+        };
+        if let Some(made) = self.create_locally(who, &new).await.map_err(stale)? {
+            self.inodes.open(&self.client, &made);
+            self.attach_custodian(InodeId(made.inode));
+            self.small_files.begin(InodeId(made.inode));
+            return Ok(made);
+        }
+        let make = |fs: FileSystem| async move {
+            let place = entry(parent, name);
+            let made = fs.create(place, mode, IfExists::Fail).await;
+            made.map(|(attributes, _)| attributes)
+        };
+        let made = Box::pin(self.on_behalf(who, parent, mode, make));
+        let made = Box::pin(self.change_name(parent, Effect::Made, made)).await;
+        let attributes = made.map_err(stale)?;
+        self.note_made(parent, name, &attributes);
+        // New, so nothing newer is known of it.
+        self.inodes.open(&self.client, &attributes);
+        Ok(attributes)
+    }
+
+    /// Makes a file without a name and opens it: it goes when it is closed, unless [`MountedFs::link`] names it before. The directory is
+    /// the one whose policy it gets.
+    pub async fn create_unnamed(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        mode: u32,
+    ) -> Outcome<Attributes> {
+        // The cluster may not know the directory yet.
+        self.flush_log().await?;
+        let make = |fs: FileSystem| async move { fs.create_unnamed(parent, mode).await };
+        let made = self.on_behalf(who, parent, mode, make).await?;
+        self.inodes.open(&self.client, &made);
+        self.inodes.claim(InodeId(made.inode));
+        self.inodes.set_temporary(InodeId(made.inode), true);
+        Ok(made)
+    }
+
+    /// Makes something in a delegated directory; `None` if that is not done here: then all is told that was done before.
+    pub(super) async fn create_locally(
+        &self,
+        who: Requester,
+        new: &NewInode<'_>,
+    ) -> Outcome<Option<Attributes>> {
+        let new = NewInode {
+            mode: new.mode & !who.umask,
+            ..new.clone()
+        };
+        loop {
+            // In this order: a refresh may take long, and the delegation is checked after it.
+            if !self.expects_names_to_fit().await || !self.can_change(new.parent).await? {
+                self.flush_log().await?;
+                return Ok(None);
+            }
+            let directory = self.local_attributes(new.parent).await?;
+            // The kernel may have admitted the caller as a member of the directory's group.
+            let group = directory.filter(|it| who.uid != 0 && it.mode & 0o030 == 0o030);
+            let caller = self.maker(who, group.map(|it| it.gid).into_iter().collect());
+            match self.write_behind.make(&caller, &new) {
+                LocalCreate::Done(attributes) => {
+                    self.note_local_change(new.parent, Some(InodeId(attributes.inode)));
+                    return Ok(Some(attributes));
+                }
+                LocalCreate::Exists => return Err(Errno::EEXIST),
+                LocalCreate::NoNumber => Box::pin(self.reserve_numbers()).await?,
+                LocalCreate::Busy => {}
+                LocalCreate::NotLocal => {
+                    self.flush_log().await?;
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    /// Gives an own inode another name in a delegated directory; `None` if that is not done here.
+    pub(super) async fn link_locally(
+        &self,
+        inode: InodeId,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Outcome<Option<Attributes>> {
+        while self.is_local(parent, true).await? {
+            self.local_attributes(parent).await?;
+            match self
+                .write_behind
+                .link(&self.client.asker(), inode, parent, name)
+            {
+                LocalCreate::Done(linked) => {
+                    self.note_local_change(parent, Some(inode));
+                    return Ok(Some(self.own_attributes(inode).unwrap_or(linked)));
+                }
+                LocalCreate::Exists => return Err(Errno::EEXIST),
+                LocalCreate::Busy => {}
+                LocalCreate::NoNumber | LocalCreate::NotLocal => break,
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn reserve_numbers(&self) -> Outcome<()> {
+        let _turn = self.with_timeout(self.numbers.lock()).await?;
+        let Some(session) = self.write_behind.needs_numbers() else {
+            return Ok(());
+        };
+        // Numbers that are left are given up with the next ones.
+        self.flush_log().await?;
+        let range = self.client.reserve_inodes(session, NUMBERS).await;
+        self.write_behind.reserve(session, range.map_err(to_errno)?);
+        Ok(())
+    }
+
+    /// Makes a directory that is delegated to this mount, if that can be; `None` if it cannot.
+    pub(super) async fn mkdir_delegated(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        name: &[u8],
+        mode: u32,
+    ) -> Outcome<Option<Attributes>> {
+        let set_ids = mode & (libc::S_ISGID | libc::S_ISUID) != 0;
+        // Who waits for it is heard of as a change.
+        if set_ids || !self.write_behind.accepts_delegations() || !self.tracker.is_subscribed() {
+            return Ok(None);
+        }
+        let make = |fs: FileSystem| async move {
+            let location = Location {
+                inode: parent.0,
+                path: name.to_vec(),
+            };
+            let mkdir = Mkdir {
+                location,
+                mode,
+                parents: false,
+            };
+            let step = Step {
+                operation: OperationKind::Mkdir(mkdir).into(),
+                ..Step::default()
+            };
+            fs.write_through(step).await
+        };
+        let before = self.client.tenure();
+        let made = self.on_behalf(who, parent, mode, make).await;
+        if matches!(made, Err(Errno::EIO)) {
+            self.write_behind.stray(None);
+        }
+        let (session, outcome) = made?;
+        let OutcomeKind::Inode(made) = outcome else {
+            return Err(Errno::EIO);
+        };
+        let made = made.attributes;
+        self.lose_former(session);
+        let is_same = before.session == session;
+        let round = if is_same { before.round } else { 0 };
+        let tenure = Tenure { session, round };
+        if !made.has_acl && !self.write_behind.begin(tenure, &made) {
+            self.write_behind.stray(Some(made.inode));
+        }
+        Ok(Some(made))
+    }
+}
+
+/// Inode numbers that are reserved at once.
+pub(super) const NUMBERS: u32 = 65_536;

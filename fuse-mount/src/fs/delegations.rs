@@ -1,0 +1,290 @@
+//! Requests, checks and returns exclusive delegations.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_client::{Error, OpenFile, Subject, Tenure};
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::{ErrorCode, Failure};
+use futures::{StreamExt, stream};
+use tokio::time::{sleep, timeout};
+
+use super::MountedFs;
+use super::PAUSE;
+use super::closed_files::FILES_MAX;
+use crate::errno::Outcome;
+use crate::write_behind::{Authority, Dirent};
+
+/// Directories that are given back in one message.
+pub(super) const DIRECTORIES_MAX: usize = 1024;
+
+/// Most names of a directory that is asked for.
+pub(super) const NAMES_MAX: u64 = 20_000;
+
+/// Names that are listed at once.
+pub(super) const PAGE: u32 = 10_000;
+
+/// So long directories are kept in which nothing is done.
+pub(super) const IDLE: Duration = Duration::from_secs(600);
+
+pub(super) fn session_over(inode: InodeId) -> Error {
+    let message = "the session that directories were delegated to has ended";
+    Error::Refused {
+        subject: Subject::Inode(inode),
+        failure: Failure::new(ErrorCode::SessionExpired, message),
+    }
+}
+
+impl MountedFs {
+    /// The session is over, and with it all delegations.
+    pub(super) fn lose(&self, session: u64, error: &Error) {
+        if let Some((lost, names)) = self.write_behind.end(session) {
+            if lost > 0 {
+                tracing::error!(%error, lost, names, "the session ended: changes that were made here are lost");
+            }
+            // The kernel forgets what it was told.
+            self.tracker.request_reset();
+        }
+    }
+
+    /// There is a new session: the one before is over.
+    pub(super) fn lose_former(&self, session: u64) {
+        let former = self.write_behind.session();
+        if former != 0 && former < session {
+            self.lose(former, &session_over(InodeId::ROOT));
+        }
+    }
+
+    pub(super) async fn run_returns(&self) {
+        loop {
+            let was_silent = self.was_silent();
+            if was_silent {
+                self.write_behind.request_return();
+            }
+            if let Some(session) = self.write_behind.begin_return() {
+                self.give_back(session).await;
+            }
+            if was_silent {
+                // The kernel was told what may be old by now.
+                self.tracker.request_reset();
+            }
+            self.return_strays().await;
+            let _ = timeout(
+                Duration::from_secs(1),
+                self.write_behind.wanted_back.notified(),
+            )
+            .await;
+        }
+    }
+
+    pub(super) async fn give_back(&self, session: u64) {
+        tracing::debug!("directories are given back");
+        // What is closed is to be seen by whoever waits. If it cannot be stored now, they do not wait until it can.
+        let _ = timeout(self.client.patience(), self.store_closed()).await;
+        // What was written to open ones keeps the times that it has here.
+        let open = self.inodes.files().into_iter().filter(OpenFile::is_dirty);
+        let own = open.filter(|file| self.write_behind.attributes(file.inode()).is_some());
+        let hurry = self.write_behind.flush_now();
+        let stored = stream::iter(own).for_each_concurrent(FILES_MAX, |file| async move {
+            file.try_commit().await;
+        });
+        let _ = timeout(self.client.patience(), stored).await;
+        drop(hurry);
+        self.write_behind.wait_all_flushed().await;
+        let directories = self.write_behind.directories(session);
+        for some in directories.chunks(DIRECTORIES_MAX) {
+            let some = some.to_vec();
+            while let Err(error) = self
+                .client
+                .delegate(session, Vec::new(), some.clone())
+                .await
+            {
+                if !self.client.session_may_live(session) {
+                    return self.lose(session, &error);
+                }
+                tracing::debug!(%error, "directories not given back yet");
+                sleep(PAUSE).await;
+            }
+        }
+        while !self.write_behind.finish_return(session) {
+            self.write_behind.wait_all_flushed().await;
+        }
+        self.small_files.clear();
+    }
+
+    /// Gives directories back before all is told that was done in them: what is told later takes no name away there.
+    pub(super) async fn return_early(&self, session: u64, directories: Vec<InodeId>) {
+        if directories.is_empty() {
+            return;
+        }
+        let give_back = || {
+            self.client
+                .delegate(session, Vec::new(), directories.clone())
+        };
+        while let Err(error) = give_back().await
+            && self.client.session_may_live(session)
+        {
+            tracing::debug!(%error, "directories not given back yet");
+            sleep(PAUSE).await;
+        }
+    }
+
+    pub(super) async fn return_strays(&self) {
+        let (strays, session) = (self.write_behind.strays(), self.client.session());
+        if strays.is_empty() || session == 0 {
+            return;
+        }
+        let some = strays.clone();
+        match self.client.delegate(session, Vec::new(), some).await {
+            Ok(()) => self.write_behind.strays_returned(&strays),
+            Err(error) => tracing::debug!(%error, "directories not given back yet"),
+        }
+    }
+
+    /// Gives everything back, and waits until that is done.
+    pub(super) async fn return_all(&self) -> Outcome<()> {
+        let given_back = async {
+            while self.write_behind.request_return() {
+                let settled = self.write_behind.settled.notified();
+                let _ = timeout(PAUSE, settled).await;
+            }
+        };
+        self.with_timeout(given_back).await
+    }
+
+    /// Gives back what nobody works in any more.
+    pub(super) fn return_idle(&self) {
+        let idle = self.write_behind.idle_since();
+        if idle.is_some_and(|since| since.elapsed() > IDLE) {
+            self.write_behind.request_return();
+        }
+    }
+
+    /// Whether an inode, or what is in a directory, is this mount's alone, now that something is asked or (`changes`) done about it.
+    pub(super) async fn is_local(&self, inode: InodeId, changes: bool) -> Outcome<bool> {
+        match self.write_behind.authority(inode, changes) {
+            Authority::Cluster => Ok(false),
+            Authority::Local(tenure) if self.client.tenure() == tenure => Ok(true),
+            Authority::Local(_) | Authority::Busy => {
+                Box::pin(self.wait_for_authority(inode, changes)).await
+            }
+        }
+    }
+
+    /// The same when that is not certain just now.
+    pub(super) async fn wait_for_authority(&self, inode: InodeId, changes: bool) -> Outcome<bool> {
+        let decide = async {
+            loop {
+                match self.write_behind.authority(inode, changes) {
+                    Authority::Cluster => return false,
+                    Authority::Local(tenure) if self.client.tenure() == tenure => return true,
+                    Authority::Local(_) if self.was_silent() => {
+                        self.write_behind.request_return();
+                        let _ = timeout(PAUSE, self.write_behind.settled.notified()).await;
+                    }
+                    Authority::Local(tenure) if self.client.session_may_live(tenure.session) => {
+                        // A machine that slept asks at once.
+                        if self.client.confirm_session(tenure.session).await.is_err() {
+                            sleep(PAUSE).await;
+                        }
+                    }
+                    Authority::Local(tenure) => {
+                        self.lose(tenure.session, &session_over(inode));
+                        return false;
+                    }
+                    Authority::Busy => {
+                        let _ = timeout(PAUSE, self.write_behind.settled.notified()).await;
+                    }
+                }
+            }
+        };
+        self.with_timeout(decide).await
+    }
+
+    /// Whether the cluster has ended the delegations that this mount works with, because it was silent: others may have been there since, so all
+    /// is told, given back and begun anew.
+    pub(super) fn was_silent(&self) -> bool {
+        let (known, now) = (self.write_behind.tenure(), self.client.tenure());
+        known.session != 0 && known.session == now.session && known != now
+    }
+
+    /// Whether names in a directory are changed here: it is asked for if this mount works in it.
+    pub(super) async fn can_change(&self, directory: InodeId) -> Outcome<bool> {
+        Ok(self.is_local(directory, true).await?
+            || Box::pin(self.request_exclusive(directory)).await)
+    }
+
+    /// True if the names in a directory are this mount's alone now.
+    pub fn is_delegated(&self, directory: InodeId) -> bool {
+        self.write_behind.is_delegated(directory)
+    }
+
+    /// Makes an inode one like any other: before something is done to it that is not done here.
+    pub(super) async fn downgrade(&self, inode: InodeId) -> Outcome<()> {
+        let told = async {
+            // What is committed later sets the times anew, whatever they were set to since it was written.
+            if self.write_behind.attributes(inode).is_some()
+                && let Some(file) = self.client.opened_file(inode)
+            {
+                let _hurry = self.write_behind.flush_now();
+                file.try_commit().await;
+            }
+            self.write_behind.release_inode(inode).await;
+            self.small_files.evict(inode);
+            self.write_behind.wait_pending(inode).await;
+        };
+        self.with_timeout(told).await
+    }
+
+    /// A name is about to change in a directory that is not delegated: if this mount works there, it asks for it. True if it has
+    /// got it.
+    pub(super) async fn request_exclusive(&self, directory: InodeId) -> bool {
+        if !self.tracker.is_subscribed() || !self.write_behind.note_change_in(directory) {
+            return false;
+        }
+        let tenure = self.client.tenure();
+        if tenure.session == 0 {
+            return false;
+        }
+        let id = directory;
+        let taken = self.client.delegate(tenure.session, vec![id], Vec::new());
+        let kept = match taken.await {
+            Ok(()) => self.adopt(tenure, id).await.unwrap_or(false),
+            Err(_) => false,
+        };
+        if !kept {
+            // It may be delegated nevertheless: an answer can be lost.
+            self.write_behind.stray(Some(directory.0));
+            self.write_behind.contend(directory);
+        }
+        kept
+    }
+
+    /// Learns all names of a directory that is delegated by now.
+    pub(super) async fn adopt(&self, tenure: Tenure, id: InodeId) -> Result<bool, Error> {
+        let attributes = self.client.stat_link(id).await?;
+        if attributes.size > NAMES_MAX || attributes.has_acl {
+            return Ok(false);
+        }
+        let mut names = BTreeMap::new();
+        let mut after = Vec::new();
+        loop {
+            let page = self.client.list_page(id, after, PAGE, false).await?;
+            let last = page.entries.last();
+            after = last.map(|it| it.name.clone()).unwrap_or_default();
+            let entries = page.entries.into_iter();
+            names.extend(entries.map(|entry| {
+                let named = Dirent {
+                    inode: InodeId(entry.inode),
+                    kind: entry.kind,
+                };
+                (entry.name.into_boxed_slice(), named)
+            }));
+            if !page.more || after.is_empty() {
+                break;
+            }
+        }
+        self.lose_former(tenure.session);
+        Ok(self.write_behind.adopt(tenure, &attributes, names))
+    }
+}

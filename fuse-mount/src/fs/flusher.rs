@@ -1,0 +1,204 @@
+//! Sends pending operations to the cluster in batches.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_client::{Custodian, Error, InCustody};
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::operation::Commit;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use tokio::time::{sleep, timeout};
+
+use super::MountedFs;
+use super::PAUSE;
+use super::delegations::session_over;
+use crate::errno::{Errno, Outcome};
+use crate::write_behind::{Actor, Batch, FlushError, WriteBehind, describe, size_after};
+
+/// How long what is done waits for more to be told with it, while nobody waits for it.
+pub(super) const LINGER: Duration = Duration::from_millis(20);
+
+/// Sees to the commits of one file.
+#[derive(Debug)]
+pub(super) struct LogCustodian {
+    write_behind: Arc<WriteBehind>,
+    inode: InodeId,
+}
+
+impl Custodian for LogCustodian {
+    fn commit(&self, commit: Commit) -> BoxFuture<'_, Option<InCustody>> {
+        Box::pin(async move {
+            let size = size_after(&commit);
+            if let Some((told, attributes)) = self.write_behind.commit(commit) {
+                return Some(match told.await {
+                    Ok(Ok(())) => InCustody::Committed(attributes),
+                    Ok(Err(FlushError::Refused(error))) => InCustody::Failed(error),
+                    Ok(Err(FlushError::NotSent)) => InCustody::Failed(session_over(self.inode)),
+                    Ok(Err(FlushError::Unknown { after })) => InCustody::Unknown {
+                        version_before: after,
+                    },
+                    Err(_) => InCustody::Unknown { version_before: 0 },
+                });
+            }
+            if let Some(attributes) = self.write_behind.commit_to_gone(self.inode, size) {
+                return Some(InCustody::Committed(attributes));
+            }
+            // It is made before it is committed.
+            self.write_behind.wait_all_flushed().await;
+            None
+        })
+    }
+
+    fn release(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.write_behind.release_inode(self.inode).await;
+            Ok(())
+        })
+    }
+}
+
+/// While this lives there is somebody who tells.
+pub(super) struct FlusherGuard<'a>(&'a WriteBehind);
+
+impl Drop for FlusherGuard<'_> {
+    fn drop(&mut self) {
+        self.0.set_actor(None);
+    }
+}
+
+impl MountedFs {
+    /// Tells the cluster what is done in delegated directories, for as long as it runs. Directories are delegated only meanwhile.
+    pub async fn run_write_behind(&self) {
+        let actor = loop {
+            match self.actor().await {
+                Ok(Some(actor)) => break actor,
+                Ok(None) => return,
+                Err(error) => {
+                    tracing::debug!(%error, "not told yet as whom the cluster sees this mount");
+                }
+            }
+            sleep(PAUSE).await;
+        };
+        self.write_behind.set_actor(Some(actor));
+        let _working = FlusherGuard(&self.write_behind);
+        tokio::join!(self.run_flusher(), self.run_returns());
+    }
+
+    /// In whose name this mount tells things; `None` where the cluster does not believe it who made them.
+    pub(super) async fn actor(&self) -> Result<Option<Actor>, Error> {
+        let (uid, gid) = self.client.identity();
+        let (caller, token) = self.client.who_am_i().await?;
+        let believed = token.is_none() && (caller.uid, caller.gid) == (uid, gid);
+        Ok(believed.then_some(Actor { uid, gid }))
+    }
+
+    pub(super) async fn run_flusher(&self) {
+        loop {
+            self.write_behind.work.notified().await;
+            self.linger().await;
+            let closed = self.write_behind.take_closed();
+            for &inode in &closed {
+                if let Some(file) = self.client.opened_file(inode) {
+                    file.commit_soon();
+                }
+            }
+            // Their commits then leave together with their creates.
+            if !closed.is_empty() {
+                self.linger().await;
+            }
+            if let Some(batch) = self.write_behind.take_batch() {
+                self.send_batch(batch).await;
+                self.write_behind.set_in_flight(false);
+                // There may be more by now.
+                self.write_behind.work.notify_one();
+            }
+        }
+    }
+
+    /// One entry of the log for many things, and one packet for many files: an entry costs the namenodes as much as dozens of steps.
+    pub(super) async fn linger(&self) {
+        if !self.write_behind.is_flush_due() {
+            let _ = timeout(LINGER, self.write_behind.hurry.notified()).await;
+        }
+    }
+
+    pub(super) async fn send_batch(&self, mut batch: Batch) {
+        // Anew for each part: a cluster that answers part by part is not given up on.
+        self.write_behind.set_in_flight(true);
+        loop {
+            let steps = batch.steps.clone();
+            let sent_after = self.client.applied_index();
+            let told = self.client.write_behind(batch.session, steps).await;
+            let error = match told {
+                Ok(()) => return self.write_behind.flushed(batch),
+                Err(error) => error,
+            };
+            let code = error.code();
+            let unknown = code == ErrorCode::OutcomeUnknown;
+            if unknown || !self.client.session_may_live(batch.session) {
+                let names = describe::of_all(batch.steps.iter());
+                tracing::error!(%error, names, "the session ended: these changes were on their way");
+                self.lose(batch.session, &error);
+                return self.write_behind.lost(batch, unknown.then_some(sent_after));
+            }
+            if code.is_retryable() || code == ErrorCode::SessionExpired {
+                tracing::debug!(%error, "changes not told yet");
+                sleep(PAUSE).await;
+                continue;
+            }
+            if batch.steps.len() == 1 {
+                let change = describe::of_all(batch.steps.iter());
+                if batch.has_waiter() {
+                    tracing::debug!(%error, change, "refused");
+                } else {
+                    tracing::error!(%error, change, "a change that was made here was refused, and is lost");
+                }
+                self.tracker.request_reset();
+                // Whatever was to leave a directory is still there, and nothing that was done after it may take it for gone.
+                // What is known here of it is wrong.
+                self.write_behind.request_return();
+                let sources = batch.sources(code).into_iter().collect();
+                self.return_early(batch.session, sources).await;
+                self.write_behind.failed(batch, &error);
+                return;
+            }
+            // All or nothing: one step is at fault, or they are too much together. In halves, for each refusal may cost the
+            // namenodes as much as the largest command.
+            let rest = batch.split_off_rest();
+            Box::pin(self.send_batch(batch)).await;
+            return Box::pin(self.send_batch(rest)).await;
+        }
+    }
+
+    /// Commits of this file happen in order with all else.
+    pub(super) fn attach_custodian(&self, inode: InodeId) {
+        if let Some(file) = self.inodes.file(inode) {
+            let write_behind = self.write_behind.clone();
+            file.entrust(Arc::new(LogCustodian {
+                write_behind,
+                inode,
+            }));
+        }
+    }
+
+    /// Waits until all is told that was done here: before anything but bytes is changed elsewhere, for the cluster never has the later of two changes
+    /// without the earlier. Costs nothing if all is told.
+    pub(super) async fn flush_log(&self) -> Outcome<()> {
+        self.with_timeout(self.write_behind.wait_all_flushed())
+            .await
+    }
+
+    /// Waits until all is told that was done here, for one who wants it on disks.
+    pub async fn sync_names(&self) -> Outcome<()> {
+        let told = async {
+            let stored = self.store_closed().await;
+            (stored, self.write_behind.wait_flushed().await)
+        };
+        match self.with_timeout(told).await? {
+            (stored, true) => stored,
+            (_, false) => Err(Errno::EIO),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Reads, writes and appends.
+
+use bytes::Bytes;
+use cairn_protocol::ids::InodeId;
+use futures::StreamExt;
+
+use super::MountedFs;
+use crate::coherence::invalidate::Invalidation;
+use crate::errno::{Outcome, to_errno};
+
+impl MountedFs {
+    /// Bytes, fewer only at the end.
+    pub async fn read(&self, inode: InodeId, offset: u64, length: usize) -> Outcome<Bytes> {
+        self.check_locks(inode).await?;
+        if self.write_behind.is_committed(inode) {
+            if let Some(recent) = self.read_recent(inode, offset, length) {
+                self.note_read(inode);
+                return Ok(recent);
+            }
+            self.downgrade(inode).await?;
+        }
+        let read = self.file(inode)?.read(offset, length).await;
+        let read = read.map_err(to_errno)?;
+        // It may have taken long, and who has the lock by now may have written this.
+        self.check_locks(inode).await?;
+        self.note_read(inode);
+        Ok(read)
+    }
+
+    /// The same for the kernel's cache, which fills the rest of the last page with zeros. It may have been told a larger size meanwhile, so
+    /// what the file has grown by is read, too. Whoever tells it one later finds the end noted: see [`MountedFs::before_reply`].
+    pub async fn read_pages(&self, inode: InodeId, offset: u64, length: usize) -> Outcome<Bytes> {
+        let mut all = self.read(inode, offset, length).await?;
+        while all.len() < length {
+            let end = offset.saturating_add(all.len() as u64);
+            self.inodes.ends_at(inode, end);
+            if self.file(inode)?.size() <= end {
+                break;
+            }
+            let more = Box::pin(self.read(inode, end, length - all.len())).await?;
+            if more.is_empty() {
+                break;
+            }
+            all = [all, more].concat().into();
+        }
+        Ok(all)
+    }
+
+    /// Bytes without a message to anybody, if that can be. Blocks for the disk.
+    pub fn read_here(&self, inode: InodeId, offset: u64, length: usize) -> Option<Bytes> {
+        if !self.client.has_certain_locks(inode) {
+            return None;
+        }
+        let read = self.file(inode).ok()?.read_here(offset, length)?;
+        self.note_read(inode);
+        Some(read)
+    }
+
+    /// Bytes of an own file that are still in memory.
+    pub(super) fn read_recent(&self, inode: InodeId, offset: u64, length: usize) -> Option<Bytes> {
+        let size = self.own_attributes(inode)?.size;
+        if self.file(inode).ok()?.losses() > 0 {
+            return None;
+        }
+        self.small_files.read(inode, size, offset, length)
+    }
+
+    /// Takes bytes over.
+    pub async fn write(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
+        let taken = self.take_over(inode, offset, bytes).await;
+        if taken.is_err() {
+            self.inodes.note_refused(inode);
+        }
+        taken
+    }
+
+    /// The same through a handle that bypasses the kernel's cache, whose `O_APPEND` was cleared: other handles may have the old bytes there.
+    pub(crate) async fn write_uncached(
+        &self,
+        inode: InodeId,
+        offset: u64,
+        bytes: Bytes,
+    ) -> Outcome<()> {
+        self.write(inode, offset, bytes).await?;
+        self.invalidator.invalidate_pages(inode, offset).await;
+        Ok(())
+    }
+
+    pub(super) async fn take_over(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
+        self.check_locks(inode).await?;
+        let written = self.file(inode)?.write(offset, bytes.clone()).await;
+        if written.is_err() {
+            self.small_files.evict(inode);
+        }
+        written.map_err(to_errno)?;
+        let end = offset.saturating_add(bytes.len() as u64);
+        self.free_space.count_written(bytes.len());
+        self.inodes.note_written_to(inode, end);
+        self.inodes.reaches(inode, end);
+        self.inodes.changes(inode);
+        self.small_files.write(inode, offset, &bytes);
+        self.write_behind.written(inode);
+        Ok(())
+    }
+
+    /// Puts bytes at the end, wherever that is by now, in one piece. The kernel took them to be at `expected`, and forgets
+    /// what other handles of the file have cached from there on. Returns where they are.
+    pub async fn append(&self, inode: InodeId, expected: u64, bytes: Bytes) -> Outcome<u64> {
+        let end = expected.saturating_add(bytes.len() as u64);
+        let appended = self.put_at_end(inode, bytes).await?;
+        self.invalidator
+            .invalidate_pages(inode, expected.min(appended))
+            .await;
+        self.inodes.note_written_to(inode, end);
+        self.inodes.reaches(inode, end);
+        Ok(appended)
+    }
+
+    /// The same through a handle that the kernel caches: `O_APPEND` was set after it was opened. The kernel has put the bytes into its pages
+    /// at `expected`, and holds these until this is answered: nobody here may wait until it has forgotten them.
+    pub async fn append_cached(&self, inode: InodeId, expected: u64, bytes: Bytes) -> Outcome<()> {
+        let end = expected.saturating_add(bytes.len() as u64);
+        let appended = self.put_at_end(inode, bytes).await?;
+        if appended == expected {
+            self.inodes.reaches(inode, end);
+        } else {
+            let from = expected.min(appended);
+            self.invalidator
+                .invalidate_soon(Invalidation::Pages { inode, from });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn put_at_end(&self, inode: InodeId, bytes: Bytes) -> Outcome<u64> {
+        self.check_locks(inode).await?;
+        self.downgrade(inode).await?;
+        let appended = self.file(inode)?.append(bytes).await.map_err(to_errno);
+        self.doubt_if_unknown(&appended);
+        let appended = appended?;
+        self.inodes.changes(inode);
+        Ok(appended)
+    }
+}

@@ -1,0 +1,129 @@
+//! What the kernel's requests mean, over `cairn_client::FileSystem`. Knows no kernel and no fuser, so that it is tested
+//! without them.
+//!
+//! The kernel checks permissions with the identity of the process (`default_permissions`), so requests run as whoever
+//! mounted; only what makes an inode runs in the name of the process, for its owner and group.
+
+mod atime;
+mod attr;
+mod change;
+mod closed_files;
+mod create;
+mod deadline;
+mod delegations;
+mod feed;
+mod file;
+mod flusher;
+mod free_space;
+mod io;
+mod keeper;
+mod locks;
+mod lookup;
+mod maps;
+mod permissions;
+mod ranges;
+mod readdir;
+mod remove;
+mod rename;
+mod shutdown;
+mod sqlite_shm;
+mod stat_ahead;
+mod sync;
+mod xattr;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use cairn_client::{FileSystem, Place};
+use cairn_daemon::Clock;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::query::FilesystemSpace;
+
+pub use self::attr::NewAttributes;
+pub(crate) use self::readdir::GONE;
+use self::stat_ahead::StatAhead;
+use crate::coherence::invalidate::Invalidator;
+use crate::coherence::tracker::CacheTracker;
+use crate::config::AccessTimes;
+use crate::errno::{Outcome, to_errno};
+use crate::inode::InodeTable;
+use crate::inode::listing::Directories;
+use crate::locks::mmap::Openers;
+use crate::locks::owners::Locks;
+use crate::locks::sqlite_shm::SharedMemory;
+use crate::write_behind::WriteBehind;
+use crate::write_behind::free_space::FreeSpace;
+use crate::write_behind::small_files::SmallFileCache;
+
+/// Pause before what could not be told is told again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// How often attributes are asked for again that were older than what is known. A second answer is newer; only if others, or
+/// this mount, change the file all the time is it old again.
+const ASKS_MAX: u32 = 8;
+
+/// A file system as a mount sees it.
+#[derive(Debug)]
+pub struct MountedFs {
+    pub(crate) client: FileSystem,
+    pub(crate) inodes: InodeTable,
+    directories: Directories,
+    /// The listener to changes says here that a directory which the kernel knows may have another name.
+    pub(crate) directory_moved: tokio::sync::Notify,
+    locks: Locks,
+    shared_memory: SharedMemory,
+    pub(crate) openers: Openers,
+    last_handle: AtomicU64,
+    pub(crate) invalidator: Invalidator,
+    pub(crate) tracker: CacheTracker,
+    pub(crate) write_behind: Arc<WriteBehind>,
+    free_space: FreeSpace,
+    small_files: SmallFileCache,
+    stat_ahead: StatAhead,
+    /// Held by whoever gets inode numbers for all.
+    numbers: tokio::sync::Mutex<()>,
+    /// Which reads are noted, by which clock.
+    access_times: (AccessTimes, Clock),
+    /// Held by whoever tells the cluster what was read.
+    atime_flush: tokio::sync::Mutex<()>,
+}
+
+impl MountedFs {
+    /// Over a connected cluster, for a kernel that keeps what these caches hold, for so long at most. Reads are not noted.
+    pub fn new(client: FileSystem, invalidator: Invalidator, keep: Duration) -> Self {
+        Self {
+            client,
+            inodes: InodeTable::new(131_072),
+            directories: Directories::default(),
+            directory_moved: tokio::sync::Notify::new(),
+            invalidator,
+            locks: Locks::default(),
+            shared_memory: SharedMemory::default(),
+            openers: Openers::default(),
+            last_handle: AtomicU64::new(0),
+            tracker: CacheTracker::new(keep),
+            write_behind: Arc::default(),
+            free_space: FreeSpace::default(),
+            small_files: SmallFileCache::default(),
+            stat_ahead: StatAhead::default(),
+            numbers: tokio::sync::Mutex::default(),
+            access_times: (AccessTimes::Off, Clock::system()),
+            atime_flush: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// A number for one more open file, which the kernel tells us when it locks and when it closes it.
+    pub fn new_handle(&self) -> u64 {
+        self.last_handle.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Space of the cluster.
+    pub async fn space(&self) -> Outcome<FilesystemSpace> {
+        self.client.statfs().await.map_err(to_errno)
+    }
+}
+
+fn entry(parent: InodeId, name: &[u8]) -> Place {
+    Place::entry(parent, name)
+}

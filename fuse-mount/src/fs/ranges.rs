@@ -1,0 +1,144 @@
+//! Allocates, seeks in and clones ranges of files.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use tokio::time::sleep_until;
+
+use super::MountedFs;
+use crate::caller::Requester;
+use crate::errno::{Errno, Outcome, to_errno};
+
+/// Most bytes that one request copies.
+pub(super) const COPY_BYTES_MAX: u64 = 1 << 30;
+
+impl MountedFs {
+    /// As fallocate(2): space is not reserved, sizes and holes are as it says.
+    pub async fn allocate(
+        &self,
+        who: Requester,
+        inode: InodeId,
+        range: (u64, u64),
+        mode: i32,
+    ) -> Outcome<()> {
+        let file = self.file(inode)?;
+        let (offset, length) = range;
+        let end = offset.checked_add(length).ok_or(Errno::EFBIG)?;
+        if end > i64::MAX as u64 {
+            return Err(Errno::EFBIG);
+        }
+        let keep_size = mode & libc::FALLOC_FL_KEEP_SIZE != 0;
+        // First: whoever does this can be ended in the midst of it.
+        if who.uid != 0 {
+            self.drop_set_ids(who, inode).await?;
+        }
+        if mode == libc::FALLOC_FL_KEEP_SIZE {
+            // Nothing changes, so an own file stays one.
+            return Ok(());
+        }
+        if mode == 0
+            && self.is_local(inode, true).await?
+            && self
+                .grow_locally(inode, end.max(file.size()))
+                .await?
+                .is_some()
+        {
+            self.inodes.changes(inode);
+            self.inodes.reaches(inode, end);
+            return Ok(());
+        }
+        self.downgrade(inode).await?;
+        let changed = match mode & !libc::FALLOC_FL_KEEP_SIZE {
+            0 => file.grow(end).await,
+            libc::FALLOC_FL_PUNCH_HOLE if keep_size => file.punch_hole(offset, length, false).await,
+            libc::FALLOC_FL_ZERO_RANGE => file.punch_hole(offset, length, !keep_size).await,
+            _ => return Err(Errno::EOPNOTSUPP),
+        };
+        let changed = changed.map_err(to_errno);
+        self.doubt_if_unknown(&changed);
+        self.inodes.see(changed?);
+        if !keep_size {
+            self.inodes.reaches(inode, end);
+        }
+        Ok(())
+    }
+
+    /// Where data (or else a hole) begins, at or after `offset`.
+    pub async fn seek(&self, inode: InodeId, offset: u64, data: bool) -> Outcome<u64> {
+        let file = self.file(inode)?;
+        self.downgrade(inode).await?;
+        let mut told_to = 0;
+        loop {
+            let begin = if data {
+                offset
+            } else {
+                let hole = file.seek_hole(offset).await.map_err(to_errno)?;
+                hole.ok_or(Errno::ENXIO)?
+            };
+            let end = file.seek_data(begin).await.map_err(to_errno)?;
+            let hole = begin..end.unwrap_or_else(|| file.size());
+            // The kernel may have bytes there that a program has written to a map, and tells them when it is asked to forget them.
+            if hole.is_empty() || hole.end <= told_to {
+                return if data {
+                    end.ok_or(Errno::ENXIO)
+                } else {
+                    Ok(begin)
+                };
+            }
+            self.write_back(inode, hole.start, hole.end).await?;
+            told_to = hole.end;
+        }
+    }
+
+    /// Has the kernel tell what programs have written to maps between these bytes, and drop its pages there.
+    pub(super) async fn write_back(&self, inode: InodeId, from: u64, to: u64) -> Outcome<()> {
+        if let Some(free_at) = self.inodes.invalidation_time([inode].into_iter()) {
+            sleep_until(free_at).await;
+        }
+        self.inodes.mark_size_stale(inode);
+        let refused = self.inodes.refused(inode);
+        self.invalidator.write_back(inode, from, to).await;
+        if self.inodes.refused(inode) != refused {
+            // The kernel has let go of what it could not tell.
+            return Err(Errno::EIO);
+        }
+        Ok(())
+    }
+
+    /// Shares a range of one file with another; no data moves.
+    pub async fn copy_range(
+        &self,
+        who: Requester,
+        (source, source_offset): (InodeId, u64),
+        (target, target_offset): (InodeId, u64),
+        length: u64,
+    ) -> Outcome<u64> {
+        let target_file = self.file(target)?;
+        self.downgrade(source).await?;
+        self.downgrade(target).await?;
+        self.flush(source).await?;
+        target_file.flush().await.map_err(to_errno)?;
+        let length = length.min(COPY_BYTES_MAX);
+        // First: whoever does this can be ended in the midst of it.
+        if who.uid != 0 {
+            self.drop_set_ids(who, target).await?;
+        }
+        self.note_read(source);
+        let (from, to) = (source, target);
+        let shared = self
+            .client
+            .clone_range(from, source_offset, length, to, target_offset);
+        let shared = shared.await;
+        target_file.invalidate();
+        let shared = shared.map_err(|error| match error.code() {
+            // The kernel then copies by itself.
+            ErrorCode::InvalidArgument => Errno::EOPNOTSUPP,
+            _ => to_errno(error),
+        });
+        self.doubt_if_unknown(&shared);
+        if let Ok(length @ 1..) = shared {
+            self.inodes
+                .reaches(target, target_offset.saturating_add(length));
+        }
+        shared
+    }
+}

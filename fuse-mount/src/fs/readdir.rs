@@ -1,0 +1,93 @@
+//! Lists directories.
+
+use std::sync::Arc;
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::query::ListingEntry;
+use futures::StreamExt;
+
+use super::MountedFs;
+use crate::errno::{Errno, Outcome, to_errno};
+use crate::inode::listing::OpenDirectory;
+
+/// The inode of an entry whose name means nothing any more: it keeps its place in a listing, and is not told.
+pub(crate) const GONE: u64 = 0;
+
+impl MountedFs {
+    /// Opens a directory.
+    pub fn open_directory(&self, inode: InodeId) -> u64 {
+        self.directories.open(inode)
+    }
+
+    /// Entries of an open directory from this index on; none at the end. Not all of them have attributes, if `attributes` are
+    /// wanted: those that were told before have none, and those that are gone since (their inode is 0).
+    pub async fn read_directory(
+        &self,
+        handle: u64,
+        index: usize,
+        attributes: bool,
+    ) -> Outcome<Vec<ListingEntry>> {
+        let directory = self.directories.get(handle).ok_or(Errno::EBADF)?;
+        let inode = directory.inode.0;
+        if index == 0 {
+            let ours = self.is_local(InodeId(inode), false).await?;
+            let known = ours
+                .then(|| self.write_behind.list(InodeId(inode)))
+                .flatten();
+            // Attributes of many that are not own ones are asked for together.
+            let known = known.filter(|entries| {
+                !attributes || entries.iter().all(|entry| entry.attributes.is_some())
+            });
+            directory.begin(known).await;
+        }
+        directory.seek(index).await;
+        if !self.write_behind.is_delegated(InodeId(inode)) {
+            directory.forget_known().await;
+        }
+        let known = directory.is_known().await;
+        if !known && self.write_behind.is_delegated(InodeId(inode)) {
+            self.flush_log().await?;
+        }
+        let page = directory.page(&self.client, index, attributes).await;
+        let mut page = page.map_err(to_errno)?;
+        for entry in &mut page {
+            match self.write_behind.find(InodeId(inode), &entry.name) {
+                // Gone since it was listed.
+                Some(None) if attributes => {
+                    (entry.inode, entry.attributes) = (GONE, None);
+                    continue;
+                }
+                // Another one has taken its place.
+                Some(Some(now)) if now.inode != InodeId(entry.inode) => {
+                    (entry.inode, entry.kind) = (now.inode.0, now.kind);
+                    entry.attributes = None;
+                }
+                _ => {}
+            }
+            // Those of inodes that were own ones when the listing began are of any age.
+            let listed = entry.attributes.take().filter(|_| !known);
+            let own = self.own_attributes(InodeId(entry.inode));
+            entry.attributes = match own {
+                Some(own) => attributes.then_some(own),
+                None => listed.and_then(|listed| self.inodes.see(listed)),
+            };
+        }
+        Ok(page)
+    }
+
+    /// The kernel took the entries up to this index; `full` if there was no room for another one.
+    pub async fn advance_directory(&self, handle: u64, to: usize, full: bool) {
+        if let Some(directory) = self.directories.get(handle) {
+            directory.cursor().await.advance(to, full);
+        }
+    }
+
+    pub(crate) fn directory(&self, handle: u64) -> Option<Arc<OpenDirectory>> {
+        self.directories.get(handle)
+    }
+
+    /// Closes a directory.
+    pub fn close_directory(&self, handle: u64) {
+        self.directories.close(handle);
+    }
+}

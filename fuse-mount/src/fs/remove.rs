@@ -1,0 +1,75 @@
+//! Removes files and directories.
+
+use cairn_protocol::ids::InodeId;
+
+use super::MountedFs;
+use super::entry;
+use crate::coherence::directories::Effect;
+use crate::errno::{Outcome, to_errno};
+use crate::write_behind::{Dirent, LocalChange};
+
+impl MountedFs {
+    /// Removes a name of anything but a directory.
+    pub async fn unlink(&self, parent: InodeId, name: &[u8]) -> Outcome<()> {
+        while self.can_change(parent).await? {
+            self.local_attributes(parent).await?;
+            let is_open = |inode| self.inodes.is_open(inode);
+            match self.write_behind.unlink(parent, name, is_open) {
+                LocalChange::Done(inode) => {
+                    if self.write_behind.attributes(inode).is_none() {
+                        self.small_files.evict(inode);
+                    }
+                    self.note_local_change(parent, Some(inode));
+                    return Ok(());
+                }
+                LocalChange::Refused(errno) => return Err(errno),
+                LocalChange::Busy => continue,
+                LocalChange::NotLocal => break,
+            }
+        }
+        self.flush_log().await?;
+        if let Some(Some(Dirent { inode, .. })) = self.write_behind.find(parent, name) {
+            self.downgrade(inode).await?;
+        }
+        let unlink = async {
+            let removed = self.client.unlink(entry(parent, name)).await;
+            removed.map_err(to_errno)
+        };
+        let removed = self
+            .change_name(parent, Effect::Unlinked, Box::pin(unlink))
+            .await?;
+        self.write_behind.note_name(parent, name, None);
+        if removed.nlink == 0 {
+            Box::pin(self.keep_unlinked(InodeId(removed.inode))).await;
+        }
+        Ok(())
+    }
+
+    /// Removes an empty directory.
+    pub async fn rmdir(&self, parent: InodeId, name: &[u8]) -> Outcome<()> {
+        while self.can_change(parent).await? {
+            self.local_attributes(parent).await?;
+            match self.write_behind.rmdir(parent, name) {
+                LocalChange::Done(inode) => {
+                    self.inodes.note_removed(inode);
+                    self.note_local_change(parent, Some(inode));
+                    return Ok(());
+                }
+                LocalChange::Refused(errno) => return Err(errno),
+                LocalChange::Busy => {}
+                LocalChange::NotLocal => break,
+            }
+        }
+        // What is done in it may not be told yet.
+        self.flush_log().await?;
+        let remove = async {
+            let removed = self.client.rmdir(entry(parent, name)).await;
+            removed.map_err(to_errno)
+        };
+        let removed = self.change_inode(parent, remove).await?;
+        self.write_behind.note_name(parent, name, None);
+        self.write_behind.forget_directory(InodeId(removed.inode));
+        self.inodes.note_removed(InodeId(removed.inode));
+        Ok(())
+    }
+}

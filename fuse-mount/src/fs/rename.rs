@@ -1,0 +1,193 @@
+//! Renames files and directories.
+
+use std::future::Future;
+
+use cairn_client::{Error, Subject};
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
+use cairn_protocol::messages::operation::{Create, OperationKind, OutcomeKind, Rename, RenameMode};
+use cairn_protocol::{ErrorCode, Failure};
+use futures::StreamExt;
+
+use super::MountedFs;
+use super::entry;
+use crate::errno::{Outcome, to_errno};
+use crate::write_behind::{Dirent, LocalChange};
+
+impl MountedFs {
+    /// Moves a name.
+    pub async fn rename(
+        &self,
+        (parent, name): (InodeId, &[u8]),
+        (new_parent, new_name): (InodeId, &[u8]),
+        mode: RenameMode,
+    ) -> Outcome<()> {
+        self.store_linked().await?;
+        while self.can_change(parent).await? && self.can_change(new_parent).await? {
+            self.store_before_rename((parent, name), (new_parent, new_name))
+                .await?;
+            self.local_attributes(parent).await?;
+            self.local_attributes(new_parent).await?;
+            let is_open = |inode| self.inodes.is_open(inode);
+            let target = (new_parent, new_name);
+            match self
+                .write_behind
+                .rename((parent, name), target, mode, is_open)
+            {
+                LocalChange::Done(inode) => {
+                    self.note_local_change(parent, Some(inode));
+                    self.note_local_change(new_parent, None);
+                    return Ok(());
+                }
+                LocalChange::Refused(errno) => return Err(errno),
+                LocalChange::Busy => {}
+                LocalChange::NotLocal => break,
+            }
+        }
+        let (from, to) = ((parent, name), (new_parent, new_name));
+        let rename = self
+            .client
+            .rename(entry(parent, name), entry(new_parent, new_name), mode);
+        Box::pin(self.rename_in_cluster(from, to, mode, rename)).await
+    }
+
+    /// Moves a name and leaves a whiteout under the old one, atomically. overlayfs requires this of its upper layer.
+    pub async fn rename_with_whiteout(
+        &self,
+        from: (InodeId, &[u8]),
+        to: (InodeId, &[u8]),
+        mode: RenameMode,
+    ) -> Outcome<()> {
+        let location = |(inode, name): (InodeId, &[u8])| Location {
+            inode: inode.0,
+            path: name.to_vec(),
+        };
+        let rename = OperationKind::Rename(Rename {
+            source: location(from),
+            target: location(to),
+            mode: mode as i32,
+        });
+        // A character device with the number 0.
+        let whiteout = OperationKind::Create(Create {
+            location: location(from),
+            kind: InodeKind::CharDevice as i32,
+            ..Create::default()
+        });
+        let mut made = None;
+        let both = async {
+            let outcomes = self
+                .client
+                .transaction(Vec::new(), vec![rename, whiteout])
+                .await?;
+            let Ok([OutcomeKind::Inode(moved), OutcomeKind::Inode(whiteout)]) =
+                <[_; 2]>::try_from(outcomes)
+            else {
+                let failure =
+                    Failure::new(ErrorCode::OutcomeUnknown, "unexpected reply to a rename");
+                let subject = Subject::Cluster;
+                return Err(Error::Refused { subject, failure });
+            };
+            made = Some(whiteout.attributes);
+            Ok(moved.attributes)
+        };
+        self.store_linked().await?;
+        self.rename_in_cluster(from, to, mode, both).await?;
+        if let Some(whiteout) = made {
+            self.note_made(from.0, from.1, &whiteout);
+        }
+        Ok(())
+    }
+
+    /// Runs `rename`, which asks the cluster, after everything that must be committed before it.
+    pub(super) async fn rename_in_cluster(
+        &self,
+        (parent, name): (InodeId, &[u8]),
+        (new_parent, new_name): (InodeId, &[u8]),
+        mode: RenameMode,
+        rename: impl Future<Output = Result<Attributes, Error>>,
+    ) -> Outcome<()> {
+        self.flush_log().await?;
+        if let Some(Some(source)) = self.write_behind.find(parent, name) {
+            self.store_and_downgrade(source.inode).await?;
+        }
+        match self.write_behind.find(new_parent, new_name).flatten() {
+            Some(target) if mode == RenameMode::Exchange => {
+                self.store_and_downgrade(target.inode).await?;
+            }
+            Some(target) => self.downgrade(target.inode).await?,
+            None => {}
+        }
+        let (from, to) = ((parent, name), (new_parent, new_name));
+        self.store_before_cluster_rename(from, to).await?;
+        if mode == RenameMode::Exchange {
+            self.store_before_cluster_rename(to, from).await?;
+        }
+        let moved = self.write_behind.find(parent, name).flatten();
+        let replaced = self.write_behind.find(new_parent, new_name).flatten();
+        // What it replaces may be open here: the keeper finds that, well before the cluster lets it go.
+        let rename = async { rename.await.map_err(to_errno) };
+        let rename = self.change_inode(new_parent, rename);
+        let renamed = self.change_inode(parent, rename).await?;
+        let moved = moved.unwrap_or(Dirent {
+            inode: InodeId(renamed.inode),
+            kind: renamed.kind,
+        });
+        self.note_moved(
+            (parent, name),
+            (new_parent, new_name),
+            mode,
+            moved,
+            replaced,
+        );
+        self.is_moved(InodeId(renamed.inode));
+        if mode == RenameMode::Exchange {
+            match self.client.stat_link(entry(parent, name)).await {
+                Ok(exchanged) => self.is_moved(InodeId(exchanged.inode)),
+                // Somebody has moved it since, and has said so.
+                Err(error) if error.code() == ErrorCode::NotFound => {}
+                // Nobody knows what it is: nothing is answered from what was known.
+                Err(_) => self.tracker.mark_in_doubt(),
+            }
+        }
+        Ok(())
+    }
+
+    /// The cluster has moved a name; directories that are delegated know it.
+    pub(super) fn note_moved(
+        &self,
+        (parent, name): (InodeId, &[u8]),
+        (new_parent, new_name): (InodeId, &[u8]),
+        mode: RenameMode,
+        moved: Dirent,
+        replaced: Option<Dirent>,
+    ) {
+        // Two names of one inode stay as they are.
+        if mode != RenameMode::Exchange && replaced.is_some_and(|it| it.inode == moved.inode) {
+            return;
+        }
+        if mode == RenameMode::Exchange {
+            match replaced {
+                Some(replaced) => self.write_behind.note_name(parent, name, Some(replaced)),
+                // Its name was not known here: nor is what it is.
+                None if self.write_behind.is_delegated(parent) => {
+                    self.write_behind.request_return();
+                }
+                None => {}
+            }
+        } else {
+            self.write_behind.note_name(parent, name, None);
+            if let Some(replaced) = replaced {
+                self.write_behind.forget_directory(replaced.inode);
+            }
+        }
+        self.write_behind
+            .note_name(new_parent, new_name, Some(moved));
+    }
+
+    /// Another name: its time of change is another one, and of a directory the one above.
+    pub(super) fn is_moved(&self, inode: InodeId) {
+        self.write_behind.changed_elsewhere(inode);
+        self.tracker.begin_change(inode);
+        self.tracker.end_change(inode, None, None);
+    }
+}

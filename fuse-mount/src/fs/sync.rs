@@ -1,0 +1,90 @@
+//! Flushes and syncs files and directories.
+
+use cairn_client::Error;
+use cairn_protocol::ids::InodeId;
+use futures::StreamExt;
+
+use super::MountedFs;
+use crate::errno::{Errno, Outcome, to_errno};
+
+impl MountedFs {
+    /// Commits what was written: others that open the file see it.
+    pub async fn flush(&self, inode: InodeId) -> Outcome<()> {
+        let _hurry = self.write_behind.flush_now();
+        let file = self.file(inode)?;
+        let flushed = self.while_answered(inode, file.flush()).await?;
+        self.invalidate_if_lost(inode, &flushed).await;
+        flushed.map(drop).map_err(to_errno)
+    }
+
+    /// What could not be committed and was given up must not be read in the kernel's pages either.
+    pub(super) async fn invalidate_if_lost<T>(&self, inode: InodeId, flushed: &Result<T, Error>) {
+        if flushed.is_err() {
+            self.small_files.evict(inode);
+        }
+        if flushed.is_err() && self.inodes.loses(inode) {
+            self.invalidator.invalidate_pages(inode, 0).await;
+        }
+    }
+
+    /// Commits, and waits until it is on disks.
+    pub async fn sync(&self, inode: InodeId) -> Outcome<()> {
+        self.sync_names().await?;
+        let _hurry = self.write_behind.flush_now();
+        let file = self.file(inode)?;
+        let synced = self.while_answered(inode, file.sync()).await?;
+        self.invalidate_if_lost(inode, &synced).await;
+        synced.map_err(to_errno)?;
+        self.sync_names().await
+    }
+
+    /// Commits what was written, for one open file.
+    pub(super) async fn flush_as(&self, inode: InodeId, handle: u64) -> Outcome<()> {
+        let file = self.inodes.file_of(inode, handle).ok_or(Errno::EBADF)?;
+        let _hurry = self.write_behind.flush_now();
+        let flushed = self.while_answered(inode, file.flush()).await?;
+        self.invalidate_if_lost(inode, &flushed).await;
+        flushed.map(drop).map_err(to_errno)
+    }
+
+    /// Commits, and waits until it is on disks, for one open file.
+    pub async fn sync_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
+        let synced = self.sync_as(inode, handle).await;
+        synced.and(self.check_write_back_error(inode))
+    }
+
+    /// The same before a file is closed that is open for writing, if the cluster's `sync_on_close` wants it.
+    pub async fn sync_before_close(&self, inode: InodeId, handle: u64) -> Outcome<()> {
+        match self.client.settings().sync_on_close {
+            true => Box::pin(self.sync_for(inode, handle)).await,
+            false => Ok(()),
+        }
+    }
+
+    /// As fsync(2) of a directory. What the cluster has been told is on the disks of a majority.
+    pub async fn sync_directory(&self, inode: InodeId) -> Outcome<()> {
+        let synced = self.sync_names().await;
+        synced.and(self.check_write_back_error(inode))
+    }
+
+    /// Fails once if a change of this inode was lost, though another program's fsync may have heard of it first.
+    pub(super) fn check_write_back_error(&self, inode: InodeId) -> Outcome<()> {
+        match self.write_behind.take_error(inode) {
+            true => Err(Errno::EIO),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) async fn sync_as(&self, inode: InodeId, handle: u64) -> Outcome<()> {
+        let file = self.inodes.file_of(inode, handle).ok_or(Errno::EBADF)?;
+        if !file.is_dirty() {
+            // It may not exist yet elsewhere.
+            self.sync_names().await?;
+        }
+        let _hurry = self.write_behind.flush_now();
+        let synced = self.while_answered(inode, file.sync()).await?;
+        self.invalidate_if_lost(inode, &synced).await;
+        synced.map_err(to_errno)?;
+        self.sync_names().await
+    }
+}

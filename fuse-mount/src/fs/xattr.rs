@@ -1,0 +1,197 @@
+//! Extended attributes.
+//!
+//! `security.capability` is refused: the kernel asks for it before writes, and it would have to vanish with each. `security.selinux` is, too:
+//! `ls -l` asks for it for each file, and the kernel obeys none of a mount. Access control lists are asked for at every check of a permission, so it is remembered who has none.
+
+use cairn_client::AttributeChange;
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::operation::XattrMode;
+
+use super::{MountedFs, NewAttributes};
+use crate::caller::Requester;
+use crate::coherence::invalidate::Invalidation;
+use crate::errno::{Errno, Outcome, to_errno};
+
+/// Not kept by a mount.
+fn is_refused(name: &[u8]) -> bool {
+    name == b"security.capability" || name == b"security.selinux"
+}
+
+fn is_acl(name: &[u8]) -> bool {
+    name.starts_with(b"system.posix_acl_")
+}
+
+pub(super) const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
+
+/// The permissions that an access control list stands for, if it has entries for owner, group and others alone. As Linux keeps it
+/// (`linux/posix_acl_xattr.h`): version 2, then 8 bytes for each entry, all little-endian.
+fn plain_permissions(list: &[u8]) -> Option<u32> {
+    const TAGS: [u16; 3] = [0x01, 0x04, 0x20];
+    let entries = list.strip_prefix(&2u32.to_le_bytes())?;
+    let (entries, rest) = entries.as_chunks::<8>();
+    if !rest.is_empty() || entries.len() != TAGS.len() {
+        return None;
+    }
+    let mut permissions = 0;
+    for (entry, tag) in entries.iter().zip(TAGS) {
+        let [tag_low, tag_high, low, high, ..] = *entry;
+        let bits = u16::from_le_bytes([low, high]);
+        if u16::from_le_bytes([tag_low, tag_high]) != tag || bits > 7 {
+            return None;
+        }
+        permissions = permissions << 3 | u32::from(bits);
+    }
+    Some(permissions)
+}
+
+impl MountedFs {
+    /// What is known of an attribute without asking: that there is none.
+    pub fn get_xattr_at_once(&self, inode: InodeId, name: &[u8]) -> Option<Errno> {
+        let none = is_refused(name) || (is_acl(name) && self.inodes.has_no_acl(inode));
+        none.then_some(Errno::ENODATA)
+    }
+
+    /// A value.
+    pub async fn get_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<Vec<u8>> {
+        if self.write_behind.is_bare(inode) {
+            return Err(Errno::ENODATA);
+        }
+        let value = self.client.get_xattr(inode, name, false).await;
+        value.map_err(to_errno)
+    }
+
+    /// All names that a user may see, each with a NUL behind it.
+    pub async fn list_xattrs(&self, uid: u32, inode: InodeId) -> Outcome<Vec<u8>> {
+        if self.write_behind.is_bare(inode) {
+            return Ok(Vec::new());
+        }
+        let names = self.client.list_xattrs(inode, false).await;
+        let mut list = Vec::new();
+        for name in names.map_err(to_errno)? {
+            // As on a local disk, where whoever copies all that is listed must not fail.
+            let is_hidden = uid != 0 && name.starts_with(b"trusted.");
+            if is_refused(&name) || is_hidden {
+                continue;
+            }
+            list.extend_from_slice(&name);
+            list.push(0);
+        }
+        Ok(list)
+    }
+
+    /// Sets a value.
+    pub async fn set_xattr(
+        &self,
+        who: Requester,
+        inode: InodeId,
+        name: &[u8],
+        value: &[u8],
+        mode: XattrMode,
+    ) -> Outcome<()> {
+        if is_refused(name) {
+            return Err(Errno::EOPNOTSUPP);
+        }
+        if let Some(new) = self.plain_mode(who, inode, name, value) {
+            self.set_attributes(who, inode, new).await?;
+            self.invalidator
+                .invalidate_soon(Invalidation::Attributes { inode });
+            return Ok(());
+        }
+        self.prepare_xattr(inode, name).await?;
+        if !is_acl(name) {
+            let set = self.client.set_xattr(inode, name, value, mode, false);
+            let set = async { set.await.map_err(to_errno) };
+            return self.change_inode(inode, set).await;
+        }
+        // Who is not in the file's group cannot keep set-group-id.
+        let fs = self
+            .client
+            .with_caller(self.maker(who, who.visible_groups()));
+        let set = fs.set_xattr(inode, name, value, mode, false);
+        let set = async { set.await.map_err(to_errno) };
+        self.change_inode(inode, set).await?;
+        // The mode has changed with it.
+        self.ask(inode.into()).await.map(drop)
+    }
+
+    /// `cp -p` and `mv` give each file a list that says no more than its mode: for one that was made here that is a change of mode, which
+    /// needs no question to the cluster.
+    fn plain_mode(
+        &self,
+        who: Requester,
+        inode: InodeId,
+        name: &[u8],
+        value: &[u8],
+    ) -> Option<NewAttributes> {
+        let permissions = (name == ACCESS_LIST).then(|| plain_permissions(value))??;
+        let attributes = self.own_attributes(inode)?;
+        let may = who.uid == 0 || who.uid == attributes.uid;
+        let is_plain = may && self.write_behind.is_bare(inode) && attributes.mode & 0o7000 == 0;
+        is_plain.then(|| NewAttributes {
+            change: AttributeChange {
+                mode: Some(permissions),
+                ..AttributeChange::default()
+            },
+            size: None,
+            is_open: false,
+        })
+    }
+
+    /// What is made in a directory with an access control list depends on it, so such a directory is not kept.
+    async fn prepare_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<()> {
+        if is_acl(name) && self.write_behind.is_delegated(inode) {
+            self.return_all().await?;
+        }
+        self.downgrade(inode).await?;
+        if self.inodes.file(inode).is_none() {
+            self.expect_name(inode).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes a value.
+    pub async fn remove_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<()> {
+        if is_refused(name) {
+            return Err(Errno::EOPNOTSUPP);
+        }
+        if is_acl(name) && self.write_behind.is_bare(inode) {
+            return Ok(());
+        }
+        self.prepare_xattr(inode, name).await?;
+        let removed = async {
+            let removed = self.client.remove_xattr(inode, name, false).await;
+            match removed {
+                // As local file systems have it.
+                Err(error) if is_acl(name) && error.code() == ErrorCode::NoAttribute => Ok(()),
+                removed => removed.map_err(to_errno),
+            }
+        };
+        self.change_inode(inode, removed).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::plain_permissions;
+
+    #[test]
+    fn a_list_with_three_entries_is_a_mode() {
+        let list = |entries: &[(u16, u16)]| {
+            let mut list = 2u32.to_le_bytes().to_vec();
+            for (tag, bits) in entries {
+                list.extend(tag.to_le_bytes());
+                list.extend(bits.to_le_bytes());
+                list.extend(u32::MAX.to_le_bytes());
+            }
+            list
+        };
+        let plain = [(1, 6), (4, 4), (0x20, 1)];
+        assert_eq!(plain_permissions(&list(&plain)), Some(0o641));
+        let with_user = [(1, 6), (2, 7), (4, 4), (0x10, 7), (0x20, 1)];
+        assert_eq!(plain_permissions(&list(&with_user)), None);
+        assert_eq!(plain_permissions(&list(&[(1, 6), (2, 4), (0x20, 1)])), None);
+        assert_eq!(plain_permissions(&list(&plain)[..27]), None);
+        assert_eq!(plain_permissions(&[]), None);
+    }
+}

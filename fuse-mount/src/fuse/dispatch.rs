@@ -1,0 +1,135 @@
+//! Runs a request inline until it has to wait, and then as a task.
+
+use std::future::Future;
+use std::task::{Context, Waker};
+
+use super::Adapter;
+use super::convert::{is_writable, new_handle};
+use super::reply::reply_created;
+use crate::caller::Thread;
+use crate::errno::Outcome;
+use crate::locks::owners::LockCall;
+use bytes::Bytes;
+use cairn_client::until;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Attributes;
+use fuser::{
+    Filesystem, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus,
+    ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    Request,
+};
+
+/// Replies that can say no.
+pub(super) trait Refuse: Send + 'static {
+    fn refuse(self, errno: fuser::Errno);
+}
+
+macro_rules! refuse {
+    ($($reply:ty),*) => { $(impl Refuse for $reply {
+        fn refuse(self, errno: fuser::Errno) { self.error(errno); }
+    })* };
+}
+
+refuse!(
+    ReplyAttr,
+    ReplyCreate,
+    ReplyData,
+    ReplyDirectory,
+    ReplyDirectoryPlus,
+    ReplyEmpty,
+    ReplyEntry,
+    ReplyLock,
+    ReplyLseek,
+    ReplyOpen,
+    ReplyStatfs,
+    ReplyWrite,
+    ReplyXattr
+);
+
+impl Adapter {
+    /// Begins at once, in this thread: what needs no wait is answered here. The rest is a task, which does not wait for the cluster any more
+    /// once the program that asked is being ended.
+    pub(super) fn run(
+        &self,
+        request: &Request,
+        answered: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let _runtime = self.runtime.enter();
+        let mut answered = Box::pin(until(Thread(request.pid()).killed(), answered));
+        // Whoever waits is polled again as a task, which is then the one to wake.
+        let mut context = Context::from_waker(Waker::noop());
+        if answered.as_mut().poll(&mut context).is_pending() {
+            self.tasks.spawn(answered);
+        } else {
+            drop(answered);
+            self.workers.rest();
+        }
+    }
+
+    /// Bytes of a replica on this machine, read by this thread: a few may wait for the disk, the others go on.
+    pub(super) fn read_here(&self, inode: INodeNo, offset: u64, length: usize) -> Option<Bytes> {
+        let _runtime = self.runtime.enter();
+        self.workers
+            .with_disk(|| self.fs.read_here(InodeId(inode.0), offset, length))
+    }
+
+    /// Answers when `work` is done.
+    pub(super) fn answer<R: Refuse, T: Send>(
+        &self,
+        request: &Request,
+        reply: R,
+        work: impl Future<Output = Outcome<T>> + Send + 'static,
+        accept: impl FnOnce(R, T) + Send + 'static,
+    ) {
+        // Each future that it is moved into would hold it twice, and copy it.
+        let work = Box::pin(work);
+        let answered = async move {
+            match work.await {
+                Ok(value) => accept(reply, value),
+                Err(errno) => reply.refuse(fuser::Errno::from_i32(errno.0)),
+            }
+        };
+        self.run(request, answered);
+    }
+
+    /// Locks or unlocks. With `waits`, a conflict blocks the caller until it gets the lock or a signal.
+    pub(super) fn answer_lock(
+        &self,
+        request: &Request,
+        reply: ReplyEmpty,
+        call: Outcome<LockCall>,
+        waits: bool,
+    ) {
+        let (fs, thread) = (self.fs.clone(), Thread(request.pid()));
+        let registration = waits.then(|| self.interrupts.register(request.request_id()));
+        let work = async move {
+            let wait = registration.as_ref().map(|it| &it.interrupted);
+            fs.set_lock(call?, thread, wait).await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    /// Answers with a new file, open with these flags of `open(2)`.
+    pub(super) fn answer_created(
+        &self,
+        request: &Request,
+        reply: ReplyCreate,
+        flags: i32,
+        make: impl Future<Output = Outcome<CreatedFile>> + Send + 'static,
+    ) {
+        let fs = self.fs.clone();
+        let (asked, handle) = (fs.tracker.seq(), new_handle(&fs, flags, self.maps_direct));
+        let thread = Thread(request.pid());
+        self.answer(request, reply, make, move |reply, (attributes, name)| {
+            if is_writable(handle) {
+                fs.openers.note(InodeId(attributes.inode), handle.0, thread);
+            }
+            let answer = fs.tracker.change_guard(asked);
+            let name = name.as_ref().map(|(parent, name)| (*parent, &name[..]));
+            reply_created(reply, &fs, &answer, handle, &attributes, name);
+        });
+    }
+}
+
+/// A file that was made, and in which directory under which name.
+pub(super) type CreatedFile = (Attributes, Option<(InodeId, Vec<u8>)>);

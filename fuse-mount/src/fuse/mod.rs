@@ -1,0 +1,935 @@
+//! The kernel's requests and replies. Translates numbers, flags and names; everything else is in `fs.rs`.
+//!
+//! What needs no wait is answered by the thread that took the request. Any other is answered by a task of its own, counted by a tracker, so
+//! that a slow one holds nobody up. A request's future is copied before it runs, so here and in `fs` the rare ways through frequent requests are boxed.
+
+mod convert;
+mod dispatch;
+mod interrupts;
+pub(crate) mod notify;
+mod reply;
+pub(crate) mod session;
+mod size;
+mod workers;
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use self::convert::{NOBODY, cookie, entry_index, lock_call, maker, requester};
+use self::convert::{
+    bypasses_cache, file_attr, file_type, is_writable, lock_type, nanoseconds, new_handle,
+    open_flags, reply_xattr,
+};
+use self::dispatch::Refuse;
+pub(crate) use self::interrupts::Interrupts;
+use self::reply::{add_entries, reply_if_nothing, reply_lookup, with_attributes};
+pub(crate) use self::workers::Workers;
+use crate::caller::Thread;
+use crate::coherence::tracker::CacheTracker;
+use crate::errno::Outcome;
+use crate::fs::{MountedFs, NewAttributes};
+use bytes::Bytes;
+use cairn_client::AttributeChange;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::lock::LockSpace;
+use cairn_protocol::messages::operation::{RenameMode, XattrMode};
+use cairn_protocol::messages::query::ListingEntry;
+use fuser::{
+    BsdFileFlags, CopyFileRangeFlags, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents,
+    PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask,
+    TimeOrNow, WriteFlags,
+};
+use tokio::runtime::Handle;
+use tokio_util::task::TaskTracker;
+
+/// Largest request, and what the kernel can put into one.
+const REQUEST_BYTES_MAX: u32 = 1 << 20;
+
+/// Block size that programs are told.
+const BLOCK_BYTES: u32 = 4096;
+
+/// Requests that the kernel sends on its own account before it waits for answers.
+const BACKGROUND_MAX: u16 = 64;
+
+/// Inode numbers are never used again.
+const GENERATION: Generation = Generation(0);
+
+/// One mount, as fuser sees it.
+#[derive(Debug)]
+pub(crate) struct Adapter {
+    pub(crate) fs: Arc<MountedFs>,
+    pub(crate) runtime: Handle,
+    pub(crate) tasks: TaskTracker,
+    pub(crate) workers: Arc<Workers>,
+    pub(crate) interrupts: Interrupts,
+    /// The kernel can map a file that bypasses its cache. Known from `init` on.
+    pub(crate) maps_direct: bool,
+}
+
+/// Entries from an offset on, and the directory itself if its own two entries are still to come.
+async fn read_directory(
+    fs: &MountedFs,
+    inode: INodeNo,
+    handle: FileHandle,
+    offset: u64,
+    attributes: bool,
+) -> Outcome<(Option<Attributes>, Vec<ListingEntry>)> {
+    let own = match offset {
+        0 | 1 => Some(fs.attributes(InodeId(inode.0)).await?),
+        _ => None,
+    };
+    let index = entry_index(offset);
+    let entries = fs.read_directory(handle.0, index, attributes).await?;
+    if let Some(own) = &own {
+        fs.note_read_of(own.clone());
+    }
+    Ok((own, entries))
+}
+
+impl Filesystem for Adapter {
+    fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // Each is a refinement that an older kernel may lack.
+        let wanted = [
+            InitFlags::FUSE_DO_READDIRPLUS,
+            InitFlags::FUSE_READDIRPLUS_AUTO,
+            InitFlags::FUSE_PARALLEL_DIROPS,
+            InitFlags::FUSE_MAX_PAGES,
+            // Without these the kernel would grant locks by itself, to its own processes alone.
+            InitFlags::FUSE_POSIX_LOCKS,
+            InitFlags::FUSE_FLOCK_LOCKS,
+            // The kernel checks access control lists, and the cluster keeps them in step with modes; a umask counts only in
+            // directories that have no default list, and only the cluster knows which these are.
+            InitFlags::FUSE_POSIX_ACL,
+            InitFlags::FUSE_DONT_MASK,
+            // A target never changes, and inode numbers are not used again.
+            InitFlags::FUSE_CACHE_SYMLINKS,
+            // Else it asks for security.capability before each write. `fs` takes the bits away.
+            InitFlags::FUSE_HANDLE_KILLPRIV_V2,
+        ];
+        for flag in wanted {
+            let _ = config.add_capabilities(flag);
+        }
+        // For handles that append; it then also keeps their pages in step with other handles'.
+        self.maps_direct = config
+            .add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP)
+            .is_ok();
+        let _ = config.set_max_write(REQUEST_BYTES_MAX);
+        let _ = config.set_max_background(BACKGROUND_MAX);
+        Ok(())
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let asked = self.fs.tracker.seq();
+        let Some(reply) = reply_if_nothing(reply, &self.fs, asked, (parent, name)) else {
+            return self.workers.rest();
+        };
+        let (fs, name) = (self.fs.clone(), name.to_owned());
+        let answered = async move {
+            let found = fs.lookup(InodeId(parent.0), name.as_bytes()).await;
+            if let Ok(attributes) = &found {
+                fs.before_reply(attributes).await;
+            }
+            reply_lookup(reply, &fs, asked, (parent, &name), found);
+        };
+        self.run(request, answered);
+    }
+
+    fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
+        // Without a rest: one request may name thousands.
+        self.fs.inodes.forget_lookups(InodeId(inode.0), lookups);
+    }
+
+    fn getattr(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        let asked = self.fs.tracker.seq();
+        if let Some(known) = self.fs.tracker.cached_directory(InodeId(inode.0))
+            && !self.fs.inodes.is_removed(InodeId(inode.0))
+        {
+            self.fs.inodes.note_attributes(&known);
+            let answer = self.fs.tracker.guard(asked);
+            let keep = self.fs.keep_attributes(&answer, &known);
+            reply.attr(&keep, &file_attr(&known));
+            drop(answer);
+            return self.workers.rest();
+        }
+        let fs = self.fs.clone();
+        self.answer_attr(request, reply, CacheTracker::guard, async move {
+            let attributes = fs.attributes_or_remains(InodeId(inode.0)).await?;
+            fs.before_reply(&attributes).await;
+            Ok(attributes)
+        });
+    }
+
+    /// Would tell the time of creation, for which every program in Rust asks with everything else. The kernel has no cache for that, and
+    /// answers from its own once this is refused.
+    fn statx(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        _handle: Option<FileHandle>,
+        _flags: u32,
+        _mask: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        reply.error(fuser::Errno::ENOSYS);
+    }
+
+    fn setattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        mode: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        size: Option<u64>,
+        atime: Option<TimeOrNow>,
+        mtime: Option<TimeOrNow>,
+        _ctime: Option<SystemTime>,
+        handle: Option<FileHandle>,
+        _crtime: Option<SystemTime>,
+        _chgtime: Option<SystemTime>,
+        _bkuptime: Option<SystemTime>,
+        _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
+        reply: ReplyAttr,
+    ) {
+        let specific = |time: Option<TimeOrNow>| match time {
+            Some(TimeOrNow::SpecificTime(time)) => Some(nanoseconds(time)),
+            Some(TimeOrNow::Now) | None => None,
+        };
+        let change = AttributeChange {
+            mode: mode.map(|mode| mode & 0o7777),
+            uid,
+            gid,
+            atime_ns: specific(atime),
+            mtime_ns: specific(mtime),
+            atime_now: matches!(atime, Some(TimeOrNow::Now)),
+            mtime_now: matches!(mtime, Some(TimeOrNow::Now)),
+            ..AttributeChange::default()
+        };
+        let new = NewAttributes {
+            change,
+            size,
+            is_open: handle.is_some(),
+        };
+        let (fs, who) = (self.fs.clone(), requester(request));
+        self.answer_attr(request, reply, CacheTracker::change_guard, async move {
+            let attributes = fs.set_attributes(who, InodeId(inode.0), new).await?;
+            match size {
+                // It writes no page back meanwhile, so it could drop none that is dirty.
+                Some(_) => fs.note_resized(InodeId(inode.0), attributes.size),
+                None => fs.before_reply(&attributes).await,
+            }
+            Ok(attributes)
+        });
+    }
+
+    fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
+        let fs = self.fs.clone();
+        let work = async move { fs.readlink(InodeId(inode.0)).await };
+        self.answer(request, reply, work, |reply, target| reply.data(&target));
+    }
+
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        rdev: u32,
+        _owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let kind = match mode & libc::S_IFMT {
+            libc::S_IFREG | 0 => InodeKind::File,
+            libc::S_IFIFO => InodeKind::Fifo,
+            libc::S_IFSOCK => InodeKind::Socket,
+            libc::S_IFCHR => InodeKind::CharDevice,
+            libc::S_IFBLK => InodeKind::BlockDevice,
+            _ => return reply.error(fuser::Errno::EINVAL),
+        };
+        let (fs, who, bytes) = (
+            self.fs.clone(),
+            maker(request, umask),
+            name.as_bytes().to_vec(),
+        );
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.make_node(who, InodeId(parent.0), &bytes, kind, mode & 0o7777, rdev)
+                .await
+        });
+    }
+
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        _owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let (fs, who, bytes) = (
+            self.fs.clone(),
+            maker(request, umask),
+            name.as_bytes().to_vec(),
+        );
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.mkdir(who, InodeId(parent.0), &bytes, mode & 0o7777)
+                .await
+        });
+    }
+
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let work = async move { fs.unlink(InodeId(parent.0), &name).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let work = async move { fs.rmdir(InodeId(parent.0), &name).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let (fs, who, bytes) = (
+            self.fs.clone(),
+            requester(request),
+            name.as_bytes().to_vec(),
+        );
+        let target = target.as_os_str().as_bytes().to_vec();
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.symlink(who, InodeId(parent.0), &bytes, &target).await
+        });
+    }
+
+    fn rename(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        _owner: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        let whiteout = flags.contains(RenameFlags::RENAME_WHITEOUT);
+        let flags = flags - RenameFlags::RENAME_WHITEOUT;
+        let mode = if flags.is_empty() {
+            RenameMode::Replace
+        } else if flags == RenameFlags::RENAME_NOREPLACE {
+            RenameMode::NoReplace
+        } else if flags == RenameFlags::RENAME_EXCHANGE && !whiteout {
+            RenameMode::Exchange
+        } else {
+            return reply.error(fuser::Errno::EINVAL);
+        };
+        let fs = self.fs.clone();
+        let (name, new_name) = (name.as_bytes().to_vec(), new_name.as_bytes().to_vec());
+        let work = async move {
+            let (from, to) = (
+                (InodeId(parent.0), &name[..]),
+                (InodeId(new_parent.0), &new_name[..]),
+            );
+            match whiteout {
+                true => Box::pin(fs.rename_with_whiteout(from, to, mode)).await,
+                false => fs.rename(from, to, mode).await,
+            }
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn link(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        parent: INodeNo,
+        name: &OsStr,
+        reply: ReplyEntry,
+    ) {
+        let (fs, bytes) = (self.fs.clone(), name.as_bytes().to_vec());
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.link(InodeId(inode.0), InodeId(parent.0), &bytes).await
+        });
+    }
+
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (fs, name, who) = (
+            self.fs.clone(),
+            name.as_bytes().to_vec(),
+            maker(request, umask),
+        );
+        let exclusive = flags & libc::O_EXCL != 0;
+        self.answer_created(request, reply, flags, async move {
+            let made = fs.create(who, InodeId(parent.0), &name, mode & 0o7777, exclusive);
+            Ok((made.await?, Some((InodeId(parent.0), name))))
+        });
+    }
+
+    /// `O_TMPFILE`. `link` gives the file a name, with a program's `linkat(2)`.
+    fn tmpfile(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (fs, who) = (self.fs.clone(), maker(request, umask));
+        self.answer_created(request, reply, flags, async move {
+            let made = fs.create_unnamed(who, InodeId(parent.0), mode & 0o7777);
+            Ok((made.await?, None))
+        });
+    }
+
+    fn open(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        flags: OpenFlags,
+        _kill_suid_gid: bool,
+        reply: ReplyOpen,
+    ) {
+        let (fs, handle) = (
+            self.fs.clone(),
+            new_handle(&self.fs, flags.0, self.maps_direct),
+        );
+        let thread = Thread(request.pid());
+        let work = async move {
+            let unchanged = fs.open(InodeId(inode.0)).await?;
+            fs.opened_as(InodeId(inode.0), handle.0);
+            if is_writable(handle) {
+                fs.openers.note(InodeId(inode.0), handle.0, thread);
+            }
+            if unchanged && flags.0 & libc::O_ACCMODE != libc::O_WRONLY {
+                fs.note_read_in_cache(InodeId(inode.0));
+            }
+            Ok(unchanged)
+        };
+        self.answer(request, reply, work, move |reply, unchanged| {
+            reply.opened(handle, open_flags(handle, unchanged));
+        });
+    }
+
+    fn read(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        if let Some(bytes) = self.read_here(inode, offset, size as usize) {
+            return reply.data(&bytes);
+        }
+        let fs = self.fs.clone();
+        let work = async move {
+            match bypasses_cache(handle) {
+                true => Box::pin(fs.read(InodeId(inode.0), offset, size as usize)).await,
+                false => fs.read_pages(InodeId(inode.0), offset, size as usize).await,
+            }
+        };
+        self.answer(request, reply, work, |reply, bytes| reply.data(&bytes));
+    }
+
+    fn write(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        data: &[u8],
+        write_flags: WriteFlags,
+        flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let (fs, bytes) = (self.fs.clone(), Bytes::copy_from_slice(data));
+        // Never more than REQUEST_BYTES_MAX.
+        let length = data.len() as u32;
+        // Pages of a memory map go where they were, however the file was opened.
+        let from_cache = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        if from_cache {
+            fs.openers.note_mapped(InodeId(inode.0));
+        }
+        let append = flags.0 & libc::O_APPEND != 0 && !from_cache;
+        let drop_set_ids = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
+        let direct = bypasses_cache(handle);
+        // After any other write the kernel sends an fsync.
+        let sync = direct && flags.0 & libc::O_DSYNC != 0;
+        let who = requester(request);
+        let work = async move {
+            if drop_set_ids {
+                fs.drop_set_ids(who, InodeId(inode.0)).await?;
+            }
+            match (append, direct) {
+                (true, true) => {
+                    Box::pin(fs.append(InodeId(inode.0), offset, bytes)).await?;
+                }
+                (true, false) => {
+                    Box::pin(fs.append_cached(InodeId(inode.0), offset, bytes)).await?
+                }
+                (false, true) if !from_cache => {
+                    Box::pin(fs.write_uncached(InodeId(inode.0), offset, bytes)).await?;
+                }
+                (false, _) => fs.write(InodeId(inode.0), offset, bytes).await?,
+            }
+            if sync {
+                Box::pin(fs.sync_for(InodeId(inode.0), handle.0)).await?;
+            }
+            Ok(())
+        };
+        self.answer(request, reply, work, move |reply, ()| reply.written(length));
+    }
+
+    fn flush(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        let fs = self.fs.clone();
+        let work = async move {
+            let synced = match is_writable(handle) {
+                true => fs.sync_before_close(InodeId(inode.0), handle.0).await,
+                false => Ok(()),
+            };
+            // In any case: locks end with it.
+            synced.and(fs.flush_for(InodeId(inode.0), handle.0, owner.0).await)
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn release(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        _flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        _flush: bool,
+        reply: ReplyEmpty,
+    ) {
+        let fs = self.fs.clone();
+        let work = async move { fs.release_for(InodeId(inode.0), handle.0).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn getlk(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        _pid: u32,
+        reply: ReplyLock,
+    ) {
+        let pid = request.pid();
+        let owner = (LockSpace::Posix, owner);
+        let call = lock_call((inode, handle), owner, (start, end), kind, pid);
+        let fs = self.fs.clone();
+        let work = async move { fs.get_lock(call?).await };
+        self.answer(request, reply, work, move |reply, holder| match holder {
+            Some(holder) => {
+                let kind = lock_type(holder.mode());
+                reply.locked(holder.start, holder.end, kind, holder.pid);
+            }
+            None => reply.locked(start, end, libc::F_UNLCK, 0),
+        });
+    }
+
+    fn setlk(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let owner = (LockSpace::Posix, owner);
+        let call = lock_call((inode, handle), owner, (start, end), kind, pid);
+        self.answer_lock(request, reply, call, sleep);
+    }
+
+    fn flock(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        kind: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let owner = (LockSpace::Flock, owner);
+        let call = lock_call((inode, handle), owner, (0, u64::MAX), kind, pid);
+        self.answer_lock(request, reply, call, sleep);
+    }
+
+    fn interrupt(&self, _request: &Request, interrupted: RequestId) -> Result<(), fuser::Errno> {
+        self.interrupts.interrupt(interrupted);
+        Ok(())
+    }
+
+    fn fsync(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        let fs = self.fs.clone();
+        let work = async move { fs.sync_for(InodeId(inode.0), handle.0).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+        let handle = self.fs.open_directory(InodeId(inode.0));
+        reply.opened(FileHandle(handle), FopenFlags::empty());
+        self.workers.rest();
+    }
+
+    fn readdir(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        let (fs, index) = (self.fs.clone(), entry_index(offset));
+        let answered = async move {
+            let found = read_directory(&fs, inode, handle, offset, false).await;
+            let (own, entries) = match found {
+                Ok(found) => found,
+                Err(errno) => return reply.refuse(fuser::Errno::from_i32(errno.0)),
+            };
+            if let Some(own) = own {
+                let directory = FileType::Directory;
+                let parent = INodeNo(own.parent.max(1));
+                if offset == 0 && reply.add(inode, 1, directory, ".")
+                    || offset <= 1 && reply.add(parent, 2, directory, "..")
+                {
+                    return reply.ok();
+                }
+            }
+            let mut to = index;
+            for entry in &entries {
+                let next = cookie(to);
+                let name = OsStr::from_bytes(&entry.name);
+                if reply.add(INodeNo(entry.inode), next, file_type(entry.kind), name) {
+                    break;
+                }
+                to += 1;
+            }
+            fs.advance_directory(handle.0, to, false).await;
+            reply.ok();
+        };
+        self.run(request, answered);
+    }
+
+    fn readdirplus(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectoryPlus,
+    ) {
+        let (fs, mut offset) = (self.fs.clone(), offset);
+        let answered = async move {
+            loop {
+                let (index, asked) = (entry_index(offset), fs.tracker.seq());
+                let found = async {
+                    let (own, entries) = read_directory(&fs, inode, handle, offset, true).await?;
+                    Outcome::Ok((own, with_attributes(&fs, inode, entries).await?))
+                };
+                let (own, entries) = match found.await {
+                    Ok(found) => found,
+                    Err(errno) => return reply.refuse(fuser::Errno::from_i32(errno.0)),
+                };
+                let Some(directory) = fs.directory(handle.0) else {
+                    return reply.refuse(fuser::Errno::EBADF);
+                };
+                let cursor = directory.cursor().await;
+                let answer = fs.tracker.guard(asked);
+                let added = add_entries(
+                    &mut reply,
+                    &fs,
+                    &answer,
+                    own.as_ref(),
+                    (offset, &entries),
+                    inode,
+                );
+                if let Some((count, full)) = added {
+                    cursor.advance(index + count, full);
+                    let all_gone = entries.iter().all(|entry| entry.attributes.is_none());
+                    if own.is_none() && count > 0 && all_gone {
+                        // An empty answer would be the end of the directory.
+                        offset += count as u64;
+                        continue;
+                    }
+                }
+                return reply.ok();
+            }
+        };
+        self.run(request, answered);
+    }
+
+    fn releasedir(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        handle: FileHandle,
+        _flags: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
+        self.fs.close_directory(handle.0);
+        reply.ok();
+        self.workers.rest();
+    }
+
+    fn fsyncdir(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        _: FileHandle,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        let fs = self.fs.clone();
+        let work = async move { fs.sync_directory(InodeId(inode.0)).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn statfs(&self, request: &Request, _inode: INodeNo, reply: ReplyStatfs) {
+        let fs = self.fs.clone();
+        self.answer(
+            request,
+            reply,
+            async move { fs.space().await },
+            |reply, space| {
+                let unit = u64::from(BLOCK_BYTES) * u64::from(space.replication.max(1));
+                let free = space.available_bytes / unit;
+                let blocks = free + space.used_bytes / unit;
+                let inodes_max = u64::from(u32::MAX);
+                let inodes_free = inodes_max.saturating_sub(space.inode_count);
+                reply.statfs(
+                    blocks,
+                    free,
+                    free,
+                    inodes_max,
+                    inodes_free,
+                    BLOCK_BYTES,
+                    255,
+                    BLOCK_BYTES,
+                );
+            },
+        );
+    }
+
+    fn setxattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _position: u32,
+        reply: ReplyEmpty,
+    ) {
+        let mode = match flags {
+            0 => XattrMode::Set,
+            libc::XATTR_CREATE => XattrMode::Create,
+            libc::XATTR_REPLACE => XattrMode::Replace,
+            _ => return reply.error(fuser::Errno::EINVAL),
+        };
+        let (fs, name, value) = (self.fs.clone(), name.as_bytes().to_vec(), value.to_vec());
+        let who = requester(request);
+        let work = async move {
+            fs.set_xattr(who, InodeId(inode.0), &name, &value, mode)
+                .await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn getxattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        name: &OsStr,
+        size: u32,
+        reply: ReplyXattr,
+    ) {
+        if let Some(errno) = self.fs.get_xattr_at_once(InodeId(inode.0), name.as_bytes()) {
+            reply.error(fuser::Errno::from_i32(errno.0));
+            return self.workers.rest();
+        }
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let work = async move { fs.get_xattr(InodeId(inode.0), &name).await };
+        self.answer(request, reply, work, move |reply, value| {
+            reply_xattr(reply, &value, size)
+        });
+    }
+
+    fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
+        let fs = self.fs.clone();
+        let uid = request.uid().unwrap_or(NOBODY);
+        let work = async move { fs.list_xattrs(uid, InodeId(inode.0)).await };
+        self.answer(request, reply, work, move |reply, names| {
+            reply_xattr(reply, &names, size)
+        });
+    }
+
+    fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let work = async move { fs.remove_xattr(InodeId(inode.0), &name).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn fallocate(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        _handle: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        let (fs, who) = (self.fs.clone(), requester(request));
+        let work = async move {
+            fs.allocate(who, InodeId(inode.0), (offset, length), mode)
+                .await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    /// There are none for files: answered without a word, because terminals are asked for wherever something is opened.
+    fn ioctl(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        _handle: FileHandle,
+        _flags: IoctlFlags,
+        _command: u32,
+        _data: &[u8],
+        _size: u32,
+        reply: ReplyIoctl,
+    ) {
+        reply.error(fuser::Errno::ENOTTY);
+    }
+
+    /// Files are always ready; the kernel does not ask again.
+    fn poll(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        _handle: FileHandle,
+        _notifier: PollNotifier,
+        _events: PollEvents,
+        _flags: PollFlags,
+        reply: ReplyPoll,
+    ) {
+        reply.error(fuser::Errno::ENOSYS);
+    }
+
+    fn lseek(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        _handle: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
+        let data = match whence {
+            libc::SEEK_DATA => true,
+            libc::SEEK_HOLE => false,
+            _ => return reply.error(fuser::Errno::EINVAL),
+        };
+        let Ok(offset) = u64::try_from(offset) else {
+            return reply.error(fuser::Errno::ENXIO);
+        };
+        let fs = self.fs.clone();
+        let work = async move { fs.seek(InodeId(inode.0), offset, data).await };
+        self.answer(request, reply, work, |reply, found| {
+            match i64::try_from(found) {
+                Ok(found) => reply.offset(found),
+                Err(_) => reply.error(fuser::Errno::EOVERFLOW),
+            }
+        });
+    }
+
+    fn copy_file_range(
+        &self,
+        request: &Request,
+        source: INodeNo,
+        _source_handle: FileHandle,
+        source_offset: u64,
+        target: INodeNo,
+        _target_handle: FileHandle,
+        target_offset: u64,
+        length: u64,
+        _flags: CopyFileRangeFlags,
+        reply: ReplyWrite,
+    ) {
+        let (fs, who) = (self.fs.clone(), requester(request));
+        let (from, to) = (
+            (InodeId(source.0), source_offset),
+            (InodeId(target.0), target_offset),
+        );
+        let work = async move { fs.copy_range(who, from, to, length).await };
+        self.answer(request, reply, work, |reply, copied| {
+            // At most COPY_BYTES_MAX.
+            reply.written(u32::try_from(copied).unwrap_or(u32::MAX));
+        });
+    }
+}

@@ -1,0 +1,151 @@
+//! Threads that write invalidations to the kernel.
+
+use std::ffi::OsStr;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::mpsc;
+use std::thread;
+
+use super::size::raise_size;
+use crate::coherence::invalidate::{Invalidation, InvalidationQueue, InvalidationRequest};
+use fuser::{INodeNo, Notifier};
+
+/// Passes on what the kernel must forget, until nobody can ask any more. Names and sizes go their own ways, and so does each part of a file:
+/// `tell` may wait with one until it is done with what was asked for later, or until a page has been read.
+pub(crate) fn pass_on(mut forgets: InvalidationQueue, notify: impl Fn(InvalidationRequest) + Sync) {
+    let (names, of_names) = mpsc::channel::<InvalidationRequest>();
+    let (sizes, of_sizes) = mpsc::channel::<InvalidationRequest>();
+    let (notify, mut parts) = (&notify, forgets.parts());
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            while let Some(forget) = parts.blocking_recv() {
+                scope.spawn(move || notify(forget));
+            }
+        });
+        scope.spawn(move || of_names.iter().for_each(notify));
+        scope.spawn(move || of_sizes.iter().for_each(notify));
+        while let Some(forget) = forgets.next_blocking() {
+            // They end after these senders.
+            match forget.what {
+                Invalidation::Name { .. } => drop(names.send(forget)),
+                Invalidation::SmallerSize { .. } => drop(sizes.send(forget)),
+                Invalidation::Pages { .. }
+                | Invalidation::PagesOf { .. }
+                | Invalidation::Attributes { .. } => notify(forget),
+            }
+        }
+        drop((names, sizes));
+    });
+}
+
+pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &OwnedFd) {
+    let told = match &forget.what {
+        Invalidation::Pages { inode, from } => {
+            let from = i64::try_from(*from).unwrap_or(i64::MAX);
+            notifier.inval_inode(INodeNo((*inode).0), from, 0)
+        }
+        Invalidation::PagesOf { inode, from, to } => {
+            let length = to.saturating_sub(*from);
+            match (i64::try_from(*from), i64::try_from(length)) {
+                // A length of 0 would mean all.
+                (Ok(from), Ok(length @ 1..)) => {
+                    notifier.inval_inode(INodeNo((*inode).0), from, length)
+                }
+                _ => Ok(()),
+            }
+        }
+        // No pages lie before the first.
+        Invalidation::Attributes { inode } => notifier.inval_inode(INodeNo((*inode).0), -1, 0),
+        // Looked up again when it is used next. To drop it would take the path from a program that works in that directory, also if the
+        // name means the same as before. Kernels before 6.2 know nothing else.
+        Invalidation::Name { parent, name } => {
+            let (parent, name) = (INodeNo((*parent).0), OsStr::from_bytes(name));
+            match notifier.expire_entry(parent, name) {
+                Err(error) if error.raw_os_error() == Some(libc::ENOTSUP) => {
+                    notifier.inval_entry(parent, name)
+                }
+                told => told,
+            }
+        }
+        // By now the file may have been cut here.
+        Invalidation::SmallerSize { .. } if !forget.is_wanted() => Ok(()),
+        Invalidation::SmallerSize { inode, size } => raise_size(device, (*inode).0, *size),
+    };
+    if let Err(error) = told {
+        // The mount is gone, and all caches with it.
+        tracing::debug!(what = ?forget.what, %error, "kernel not told");
+    }
+    forget.done();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use cairn_protocol::ids::InodeId;
+
+    use super::pass_on;
+    use crate::coherence::invalidate::{Invalidation, Invalidator};
+
+    #[tokio::test]
+    async fn who_looks_for_data_does_not_wait_for_pages_of_other_files() {
+        let (caches, forgets) = Invalidator::new();
+        let (told, is_told) = mpsc::channel();
+        let is_told = std::sync::Mutex::new(is_told);
+        let kernel = tokio::task::spawn_blocking(move || {
+            pass_on(forgets, |forget| {
+                if let Invalidation::Pages { .. } = forget.what {
+                    // Somebody reads one who waits for a datanode.
+                    let waited = is_told.lock().unwrap();
+                    let waited = waited.recv_timeout(Duration::from_secs(60));
+                    waited.expect("the part is told meanwhile");
+                } else {
+                    told.send(()).unwrap();
+                }
+                forget.done();
+            });
+        });
+        caches.invalidate_soon(Invalidation::Pages {
+            inode: InodeId(2),
+            from: 0,
+        });
+        caches.write_back(InodeId(3), 0, 4096).await;
+        drop(caches);
+        kernel.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn pages_do_not_wait_for_a_name() {
+        let (caches, forgets) = Invalidator::new();
+        let (pages_gone, are_gone) = mpsc::sync_channel(1);
+        let are_gone = std::sync::Mutex::new(are_gone);
+        let kernel = tokio::task::spawn_blocking(move || {
+            pass_on(forgets, |forget| {
+                match forget.what {
+                    // Somebody works in the directory who waits for the pages.
+                    Invalidation::Name { .. } => {
+                        let waited = are_gone.lock().unwrap();
+                        let waited = waited.recv_timeout(Duration::from_secs(60));
+                        waited.expect("the pages are forgotten meanwhile");
+                    }
+                    _ => {
+                        pages_gone.send(()).unwrap();
+                    }
+                }
+                forget.done();
+            });
+        });
+        let name = Invalidation::Name {
+            parent: InodeId(1),
+            name: b"name"[..].into(),
+        };
+        let pages = Invalidation::Pages {
+            inode: InodeId(2),
+            from: 0,
+        };
+        caches.invalidate(vec![name, pages]).await;
+        drop(caches);
+        kernel.await.unwrap();
+    }
+}

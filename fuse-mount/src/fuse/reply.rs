@@ -1,0 +1,236 @@
+//! Answers that the kernel may keep: each says for how long.
+
+use std::ffi::OsStr;
+use std::future::Future;
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, UNIX_EPOCH};
+
+use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::messages::query::ListingEntry;
+use fuser::{
+    FileAttr, FileHandle, FileType, INodeNo, ReplyAttr, ReplyCreate, ReplyDirectoryPlus,
+    ReplyEntry, Request,
+};
+
+use super::convert::{cookie, entry_index, file_attr, open_flags};
+use super::dispatch::Refuse;
+use super::{Adapter, GENERATION};
+use crate::coherence::tracker::{CacheTracker, FeedSeq, ReplyGuard};
+use crate::errno::{Errno, Outcome};
+use crate::fs::{GONE, MountedFs};
+use cairn_protocol::ids::InodeId;
+
+/// Most entries of one answer whose attributes have to be asked for one by one.
+const ASKED_MAX: usize = 64;
+
+impl Adapter {
+    /// Answers with what a name means that this mount has made.
+    pub(super) fn answer_entry(
+        &self,
+        request: &Request,
+        reply: ReplyEntry,
+        (parent, name): (INodeNo, &OsStr),
+        work: impl Future<Output = Outcome<Attributes>> + Send + 'static,
+    ) {
+        let (fs, asked, name) = (self.fs.clone(), self.fs.tracker.seq(), name.to_owned());
+        let work = Box::pin(work);
+        let answered = async move {
+            match work.await {
+                Ok(attributes) => {
+                    fs.before_reply(&attributes).await;
+                    let answer = fs.tracker.change_guard(asked);
+                    reply_entry(reply, &fs, &answer, (parent, &name), &attributes);
+                }
+                Err(errno) => reply.refuse(fuser::Errno::from_i32(errno.0)),
+            }
+        };
+        self.run(request, answered);
+    }
+
+    /// Answers with attributes.
+    pub(super) fn answer_attr(
+        &self,
+        request: &Request,
+        reply: ReplyAttr,
+        kind: for<'a> fn(&'a CacheTracker, FeedSeq) -> ReplyGuard<'a>,
+        work: impl Future<Output = Outcome<Attributes>> + Send + 'static,
+    ) {
+        let (fs, asked) = (self.fs.clone(), self.fs.tracker.seq());
+        self.answer(request, reply, work, move |reply, attributes| {
+            let answer = kind(&fs.tracker, asked);
+            let keep = fs.keep_attributes(&answer, &attributes);
+            fs.inodes.note_attributes(&attributes);
+            reply.attr(&keep, &file_attr(&attributes));
+        });
+    }
+}
+
+fn reply_entry(
+    reply: ReplyEntry,
+    fs: &MountedFs,
+    answer: &ReplyGuard<'_>,
+    (parent, name): (INodeNo, &OsStr),
+    attributes: &Attributes,
+) {
+    let keep_name = answer.name(InodeId(parent.0), name.as_bytes());
+    let keep = fs.keep_attributes(answer, attributes);
+    fs.inodes.note_named(attributes);
+    reply.entry_with_ttls(&keep, &keep_name, &file_attr(attributes), GENERATION);
+}
+
+/// A new file that is open as this handle, with these flags of `open(2)`; without a name if it was made so.
+pub(super) fn reply_created(
+    reply: ReplyCreate,
+    fs: &MountedFs,
+    answer: &ReplyGuard<'_>,
+    handle: FileHandle,
+    attributes: &Attributes,
+    name: Option<(InodeId, &[u8])>,
+) {
+    fs.opened_as(InodeId(attributes.inode), handle.0);
+    // New, so the kernel has no pages of it.
+    answer.pages(InodeId(attributes.inode));
+    let mut keep = fs.keep_attributes(answer, attributes);
+    if let Some((parent, name)) = name {
+        keep = keep.min(answer.name(parent, name));
+    }
+    let (attr, open) = (file_attr(attributes), open_flags(handle, false));
+    fs.inodes.note_named(attributes);
+    reply.created(&keep, &attr, GENERATION, handle, open);
+}
+
+/// What a name means, or that it means nothing: the kernel keeps that, too.
+pub(super) fn reply_lookup(
+    reply: ReplyEntry,
+    fs: &MountedFs,
+    asked: FeedSeq,
+    (parent, name): (INodeNo, &OsStr),
+    found: Outcome<Attributes>,
+) {
+    let answer = fs.tracker.guard(asked);
+    match found {
+        Ok(attributes) => reply_entry(reply, fs, &answer, (parent, name), &attributes),
+        Err(Errno::ENOENT) => {
+            let keep = answer.name(InodeId(parent.0), name.as_bytes());
+            reply.entry_with_ttls(&Duration::ZERO, &keep, &NOTHING, GENERATION);
+        }
+        Err(errno) => reply.refuse(fuser::Errno::from_i32(errno.0)),
+    }
+}
+
+/// Answers at once if it is known that a name means nothing; else returns the reply.
+pub(super) fn reply_if_nothing(
+    reply: ReplyEntry,
+    fs: &MountedFs,
+    asked: FeedSeq,
+    (parent, name): (INodeNo, &OsStr),
+) -> Option<ReplyEntry> {
+    if !fs.is_known_absent(InodeId(parent.0), name.as_bytes()) {
+        return Some(reply);
+    }
+    let answer = fs.tracker.guard(asked);
+    let keep = answer.name(InodeId(parent.0), name.as_bytes());
+    reply.entry_with_ttls(&Duration::ZERO, &keep, &NOTHING, GENERATION);
+    None
+}
+
+/// Number 0 says that a name means nothing.
+const NOTHING: FileAttr = FileAttr {
+    ino: INodeNo(0),
+    size: 0,
+    blocks: 0,
+    atime: UNIX_EPOCH,
+    mtime: UNIX_EPOCH,
+    ctime: UNIX_EPOCH,
+    crtime: UNIX_EPOCH,
+    kind: FileType::RegularFile,
+    perm: 0,
+    nlink: 0,
+    uid: 0,
+    gid: 0,
+    rdev: 0,
+    blksize: 0,
+    flags: 0,
+};
+
+/// Asks for attributes of those that have none. Entries that are gone since they were listed stay without; those for which it
+/// would take too long are cut off, and the kernel asks again from there.
+pub(super) async fn with_attributes(
+    fs: &MountedFs,
+    directory: INodeNo,
+    mut entries: Vec<ListingEntry>,
+) -> Outcome<Vec<ListingEntry>> {
+    let mut asked = 0;
+    for index in 0..entries.len() {
+        if entries[index].attributes.is_some() || entries[index].inode == GONE {
+            continue;
+        }
+        if asked == ASKED_MAX {
+            entries.truncate(index);
+            break;
+        }
+        asked += 1;
+        let entry = &mut entries[index];
+        // By name: it may mean another inode by now, and the kernel keeps what it is told here.
+        let found = match fs.lookup(InodeId(directory.0), &entry.name).await {
+            // A directory that may be read and not searched.
+            Err(Errno::EACCES) => fs.attributes(InodeId(entry.inode)).await,
+            found => found,
+        };
+        entry.attributes = match found {
+            Err(Errno::ENOENT | Errno::ESTALE) => None,
+            // Only its name and kind may be known. The kernel must be told something, and keeps nothing that has no time of change.
+            Err(Errno::EACCES) => Some(Attributes {
+                inode: entry.inode,
+                kind: entry.kind,
+                nlink: 1,
+                ..Attributes::default()
+            }),
+            found => Some(found?),
+        };
+    }
+    for attributes in entries.iter().filter_map(|entry| entry.attributes.as_ref()) {
+        fs.before_reply(attributes).await;
+    }
+    Ok(entries)
+}
+
+/// Fills an answer with a directory's own two entries, if they are still to come, and its others. Returns how many of these
+/// it took, and whether there was no room for another one; nothing if it came to none.
+pub(super) fn add_entries(
+    reply: &mut ReplyDirectoryPlus,
+    fs: &MountedFs,
+    answer: &ReplyGuard<'_>,
+    own: Option<&Attributes>,
+    (offset, entries): (u64, &[ListingEntry]),
+    directory: INodeNo,
+) -> Option<(usize, bool)> {
+    let zero = Duration::ZERO;
+    if let Some(own) = own {
+        // The kernel takes nothing but the number from these two.
+        let mut attr = file_attr(own);
+        if offset == 0 && reply.add(attr.ino, 1, ".", &zero, &attr, GENERATION) {
+            return None;
+        }
+        attr.ino = INodeNo(own.parent.max(1));
+        if offset <= 1 && reply.add(attr.ino, 2, "..", &zero, &attr, GENERATION) {
+            return None;
+        }
+    }
+    let first = entry_index(offset);
+    for (count, entry) in entries.iter().enumerate() {
+        // Gone since it was listed: a name that has no inode is not told.
+        let Some(attributes) = &entry.attributes else {
+            continue;
+        };
+        let attr = file_attr(attributes);
+        let keep = answer.name(InodeId(directory.0), &entry.name);
+        let keep = keep.min(fs.keep_attributes(answer, attributes));
+        let (name, cookie) = (OsStr::from_bytes(&entry.name), cookie(first + count));
+        if reply.add(attr.ino, cookie, name, &keep, &attr, GENERATION) {
+            return Some((count, true));
+        }
+        fs.inodes.note_named(attributes);
+    }
+    Some((entries.len(), false))
+}

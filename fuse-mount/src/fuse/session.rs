@@ -1,0 +1,177 @@
+//! Calls mount(2) with the options of the mount, and starts the FUSE session.
+
+use std::ffi::CString;
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use super::Adapter;
+use super::workers::THREADS;
+use crate::config::MountConfig;
+use fuser::{Config, MountOption, Session, SessionACL};
+use rustix::io::Errno;
+use rustix::mount::MountFlags;
+
+/// What the table of mounts says of ours.
+pub(crate) const KIND: &str = "fuse.cairn";
+
+/// Mounts, and greets the kernel. Who may not mount asks `fusermount3`, which may.
+///
+/// # Errors
+/// A sentence that says what to do.
+pub(crate) fn mount(adapter: Adapter, config: &MountConfig) -> anyhow::Result<Session<Adapter>> {
+    let shown = config.mountpoint.display();
+    let session = match mount_directly(config) {
+        Ok(Some(device)) => {
+            let options = session_options(config);
+            Session::from_fd(adapter, device, options.acl, options)
+        }
+        Ok(None) => Session::new(adapter, &config.mountpoint, &session_options(config)),
+        Err(error) => Err(error),
+    };
+    session.map_err(|error| {
+        let way_out = way_out(&error);
+        // `fusermount3` ends its reason with a line feed.
+        let reason = error.to_string();
+        anyhow::anyhow!("mount on {shown}{way_out}: {}", reason.trim_end())
+    })
+}
+
+/// Files of a cluster may have been made by anybody who reaches it: set-user-id and devices count only if that is asked for.
+pub(crate) fn flags(read_only: bool, options: &[String]) -> MountFlags {
+    let mut flags = MountFlags::NOSUID | MountFlags::NODEV;
+    flags.set(MountFlags::RDONLY, read_only);
+    for option in options {
+        match option.as_str() {
+            "nosuid" => flags.insert(MountFlags::NOSUID),
+            "suid" => flags.remove(MountFlags::NOSUID),
+            "nodev" => flags.insert(MountFlags::NODEV),
+            "dev" => flags.remove(MountFlags::NODEV),
+            "noexec" => flags.insert(MountFlags::NOEXEC),
+            "exec" => flags.remove(MountFlags::NOEXEC),
+            "noatime" => flags.insert(MountFlags::NOATIME),
+            "dirsync" => flags.insert(MountFlags::DIRSYNC),
+            "sync" => flags.insert(MountFlags::SYNCHRONOUS),
+            // The caller knows only these.
+            _ => {}
+        }
+    }
+    flags
+}
+
+/// What somebody who may not mount can do about it.
+fn way_out(error: &io::Error) -> &'static str {
+    let reason = error.to_string();
+    if rustix::process::geteuid().is_root() {
+        // Not found is `fusermount3`, which root asks only after a refusal.
+        let is_refused =
+            error.kind() == io::ErrorKind::NotFound || reason.contains("Operation not permitted");
+        return match is_refused {
+            true => ": root needs CAP_SYS_ADMIN; give a container `--cap-add SYS_ADMIN`",
+            false => "",
+        };
+    }
+    match error.kind() {
+        io::ErrorKind::NotFound => {
+            ": only root may mount by itself; run it as root, or install fuse3 for `fusermount3`"
+        }
+        _ if reason.contains("user_allow_other") => {
+            ": others may use it if root puts a line `user_allow_other` into /etc/fuse.conf; or leave `allow_other` out"
+        }
+        io::ErrorKind::PermissionDenied => {
+            ": this user may not open /dev/fuse; run it as root, or have root do `chmod 666 /dev/fuse` and install fuse3"
+        }
+        _ if reason.contains("Operation not permitted") => {
+            ": `fusermount3` mounts for others than root only if root has done `chmod u+s` on it"
+        }
+        _ => "",
+    }
+}
+
+/// The kernel's end of the new mount; `None` if this process may not mount.
+fn mount_directly(config: &MountConfig) -> io::Result<Option<OwnedFd>> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(None);
+    }
+    let device: File = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open("/dev/fuse")?;
+    let mut data = format!(
+        "fd={},rootmode={:o},user_id={},group_id={},default_permissions",
+        device.as_raw_fd(),
+        libc::S_IFDIR,
+        rustix::process::getuid().as_raw(),
+        rustix::process::getgid().as_raw(),
+    );
+    if config.allow_other {
+        data.push_str(",allow_other");
+    }
+    let data = CString::new(data).map_err(io::Error::other)?;
+    let flags = flags(config.read_only, &config.kernel_options);
+    let mounted = rustix::mount::mount(
+        config.source.as_str(),
+        &config.mountpoint,
+        KIND,
+        flags,
+        data.as_c_str(),
+    );
+    match mounted {
+        Ok(()) => Ok(Some(device.into())),
+        // Root of a container, say.
+        Err(Errno::PERM) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn session_options(config: &MountConfig) -> Config {
+    let mut mount_options = vec![
+        MountOption::FSName(config.source.clone()),
+        MountOption::Subtype("cairn".to_owned()),
+        MountOption::DefaultPermissions,
+    ];
+    if config.read_only {
+        mount_options.push(MountOption::RO);
+    }
+    for option in &config.kernel_options {
+        mount_options.push(match option.as_str() {
+            "nosuid" => MountOption::NoSuid,
+            "suid" => MountOption::Suid,
+            "nodev" => MountOption::NoDev,
+            "dev" => MountOption::Dev,
+            "noexec" => MountOption::NoExec,
+            "exec" => MountOption::Exec,
+            "noatime" => MountOption::NoAtime,
+            "dirsync" => MountOption::DirSync,
+            "sync" => MountOption::Sync,
+            other => MountOption::CUSTOM(other.to_owned()),
+        });
+    }
+    let mut options = Config::default();
+    options.mount_options = mount_options;
+    options.n_threads = Some(THREADS);
+    options.clone_fd = true;
+    if config.allow_other {
+        options.acl = SessionACL::All;
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::mount::MountFlags;
+
+    use super::flags;
+
+    #[test]
+    fn set_ids_and_devices_count_only_if_asked_for() {
+        let words = |line: &str| line.split(',').map(str::to_owned).collect::<Vec<_>>();
+        let safe = MountFlags::NOSUID | MountFlags::NODEV;
+        assert_eq!(flags(false, &[]), safe);
+        assert_eq!(
+            flags(true, &words("noexec")),
+            safe | MountFlags::RDONLY | MountFlags::NOEXEC
+        );
+        assert_eq!(flags(false, &words("suid,dev")), MountFlags::empty());
+    }
+}

@@ -1,0 +1,187 @@
+//! Tracks which lock owners of this mount may hold locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cairn_client::LockRequest;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::lock::{LockMode, LockSpace};
+use futures::StreamExt;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Between two warnings of the same kind.
+pub(crate) const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+/// One who locks: the kernel's number for a process or an open file.
+pub(crate) type Owner = (LockSpace, u64);
+
+/// What is known of locks in this mount.
+#[derive(Debug, Default)]
+pub(crate) struct Locks {
+    state: Mutex<State>,
+    /// The kernel has let go of the mount: nobody waits any more.
+    pub(crate) ended: CancellationToken,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    /// Owners that may hold something, by file, with the open file through which they asked last.
+    owners: BTreeMap<InodeId, BTreeMap<Owner, u64>>,
+    /// Owners that may hold a lock for writing, by file, with the first and the last byte of all such locks.
+    writers: BTreeMap<(InodeId, Owner), (u64, u64)>,
+    /// Owners that are gone and are not released yet, by file.
+    left: BTreeSet<(InodeId, Owner)>,
+    /// Held by whoever is granted locks for an owner or releases all of them, and never while somebody waits for a lock of others;
+    /// here while anybody has one. So what an owner left is released before it is granted anything anew, and not after.
+    turns: BTreeMap<(InodeId, Owner), Arc<tokio::sync::Mutex<()>>>,
+    /// When somebody was last told that memory cannot be shared.
+    warned_at: Option<Instant>,
+}
+
+/// A lock as a program asks for it. Offsets are the kernel's: the last byte is included.
+#[derive(Clone, Copy, Debug)]
+pub struct LockCall {
+    /// File.
+    pub inode: InodeId,
+    /// The open file that it is asked through.
+    pub handle: u64,
+    /// The kernel's owner.
+    pub owner: u64,
+    /// Whether it is an `flock` or an `fcntl` lock.
+    pub space: LockSpace,
+    /// What is wished for.
+    pub mode: LockMode,
+    /// First byte.
+    pub start: u64,
+    /// Last byte.
+    pub end: u64,
+    /// Process, for people.
+    pub pid: u32,
+}
+
+impl LockCall {
+    /// The largest offset means the end of the file, wherever that will be.
+    pub(crate) fn reaches_to_the_end(&self) -> bool {
+        self.end >= i64::MAX as u64
+    }
+
+    pub(crate) fn request(&self) -> LockRequest {
+        LockRequest {
+            space: self.space,
+            owner: self.owner,
+            write: self.mode == LockMode::Write,
+            start: self.start,
+            end: if self.reaches_to_the_end() {
+                u64::MAX
+            } else {
+                self.end
+            },
+            pid: self.pid,
+        }
+    }
+}
+
+impl Locks {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn note(&self, call: &LockCall) {
+        let mut state = self.lock();
+        let owners = state.owners.entry(call.inode).or_default();
+        owners.insert((call.space, call.owner), call.handle);
+    }
+
+    /// Some owners of a file are gone: nothing of what they hold stays. Returns them.
+    pub(crate) fn leave(&self, inode: InodeId, goes: impl Fn(Owner, u64) -> bool) -> Vec<Owner> {
+        let mut state = self.lock();
+        let Some(owners) = state.owners.get_mut(&inode) else {
+            return Vec::new();
+        };
+        let gone: Vec<Owner> = owners
+            .extract_if(.., |owner, handle| goes(*owner, *handle))
+            .map(|(owner, _)| owner)
+            .collect();
+        if owners.is_empty() {
+            state.owners.remove(&inode);
+        }
+        // All of them before any is released: that may take long, and they may lock again meanwhile.
+        state.left.extend(gone.iter().map(|&owner| (inode, owner)));
+        gone
+    }
+
+    pub(crate) fn is_left(&self, inode: InodeId, owner: Owner) -> bool {
+        self.lock().left.contains(&(inode, owner))
+    }
+
+    pub(crate) fn left(&self) -> BTreeSet<(InodeId, Owner)> {
+        self.lock().left.clone()
+    }
+
+    pub(crate) fn released(&self, inode: InodeId, owner: Owner) {
+        let mut state = self.lock();
+        state.left.remove(&(inode, owner));
+        state.writers.remove(&(inode, owner));
+    }
+
+    /// Whether the owner may hold a lock for writing in this range.
+    pub(crate) fn is_writer(&self, inode: InodeId, request: &LockRequest) -> bool {
+        let key = (inode, (request.space, request.owner));
+        self.lock()
+            .writers
+            .get(&key)
+            .is_some_and(|&(start, end)| start <= request.end && request.start <= end)
+    }
+
+    pub(crate) fn note_writer(&self, inode: InodeId, request: &LockRequest) {
+        let mut state = self.lock();
+        let key = (inode, (request.space, request.owner));
+        let hull = state.writers.entry(key).or_insert((u64::MAX, 0));
+        *hull = (hull.0.min(request.start), hull.1.max(request.end));
+    }
+
+    /// The owner is none any more, if all its locks for writing lie in this range.
+    pub(crate) fn forget_writer(&self, inode: InodeId, request: &LockRequest) {
+        let mut state = self.lock();
+        let key = (inode, (request.space, request.owner));
+        if state
+            .writers
+            .get(&key)
+            .is_some_and(|&(start, end)| request.start <= start && end <= request.end)
+        {
+            state.writers.remove(&key);
+        }
+    }
+
+    /// Whether it is time again to say that memory cannot be shared: a program tries a hundred times.
+    pub(crate) fn may_warn(&self) -> bool {
+        let mut state = self.lock();
+        let may = state
+            .warned_at
+            .is_none_or(|at| at.elapsed() >= WARNING_PAUSE);
+        if may {
+            state.warned_at = Some(Instant::now());
+        }
+        may
+    }
+
+    /// Whether an owner may hold `fcntl` locks on a file.
+    pub(crate) fn may_hold(&self, inode: InodeId, owner: u64) -> bool {
+        let state = self.lock();
+        let owners = state.owners.get(&inode);
+        owners.is_some_and(|owners| owners.contains_key(&(LockSpace::Posix, owner)))
+    }
+
+    pub(crate) fn turn(&self, inode: InodeId, owner: Owner) -> Arc<tokio::sync::Mutex<()>> {
+        let mut state = self.lock();
+        state.turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+        state.turns.entry((inode, owner)).or_default().clone()
+    }
+
+    /// Ends every wait.
+    pub(crate) fn end(&self) {
+        self.ended.cancel();
+    }
+}

@@ -1,0 +1,276 @@
+//! The life of a mount: what is checked before, how it comes up, and how it ends with everything committed.
+
+mod cwd;
+mod mountinfo;
+mod mountpoint;
+mod unmount;
+
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+pub use self::cwd::look_up_if_asked;
+use self::mountinfo::{Entry, mounted_at};
+pub use self::mountinfo::{is_mount, mounted_before};
+pub use self::mountpoint::{check_mountpoint, release_killed, remount};
+use self::unmount::ExitSocket;
+pub use self::unmount::Unmounting;
+use crate::coherence::invalidate::Invalidator;
+use crate::config::{AccessTimes, MountConfig};
+use crate::fs::MountedFs;
+use crate::fuse::notify::{notify, pass_on};
+use crate::fuse::{Adapter, Interrupts, Workers, session};
+use anyhow::Context;
+use cairn_client::FileSystem;
+use cairn_daemon::{Clock, Tasks};
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::TaskTracker;
+
+/// What the kernel reads ahead of a sequential reader.
+const READ_AHEAD_KIB: u32 = 1024;
+
+/// How long reads wait for others to be told with them.
+const READS_PAUSE: Duration = Duration::from_secs(10);
+
+/// A mount that has failed tries for so long to store what it can, also where programs wait for ever.
+const LAST_TRY: Duration = Duration::from_secs(30);
+
+/// A mount that is up.
+pub struct Mount {
+    fs: Arc<MountedFs>,
+    /// Takes the kernel's requests, until the folder is unmounted.
+    session: thread::JoinHandle<()>,
+    tasks: TaskTracker,
+    /// Looks after open files, and listens to changes; ended by [`Mount::finish`].
+    keepers: Tasks,
+    /// Tells the cluster what is done in delegated directories; ended after all is given back.
+    flusher: Tasks,
+    /// `None` if whoever unmounts cannot be told.
+    exit_socket: Option<ExitSocket>,
+    /// What the table of mounts said of it at first.
+    entry: Option<Entry>,
+    config: MountConfig,
+}
+
+impl Mount {
+    /// Mounts. When this returns, the folder can be used. Blocks, so it is for a thread of its own.
+    /// The program must begin with [`look_up_if_asked`].
+    ///
+    /// # Errors
+    /// A sentence that says what to do.
+    pub fn start(fs: FileSystem, config: MountConfig, runtime: Handle) -> anyhow::Result<Self> {
+        check_mountpoint(&config.mountpoint)?;
+        let mountpoint = config.mountpoint.clone();
+        let (caches, forgets) = Invalidator::new();
+        let fs = MountedFs::new(fs, caches, config.cache);
+        let which = if config.read_only {
+            AccessTimes::Off
+        } else {
+            config.access_times
+        };
+        let fs = Arc::new(fs.with_access_times(which, Clock::system()));
+        let tasks = TaskTracker::new();
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        let workers = Arc::new(Workers::new(cpus));
+        let adapter = Adapter {
+            fs: fs.clone(),
+            runtime: runtime.clone(),
+            tasks: tasks.clone(),
+            workers: workers.clone(),
+            interrupts: Interrupts::default(),
+            maps_direct: false,
+        };
+        let session = session::mount(adapter, &config)?;
+        let notifier = session.notifier();
+        let device = session.as_fd().try_clone_to_owned();
+        let device = device.context("keep the kernel's device open")?;
+        let again = device.try_clone();
+        workers.listen_at(again.context("keep the kernel's device open")?);
+        let serve = move || {
+            if let Err(error) = session.run() {
+                tracing::warn!(%error, "the kernel's requests ended with an error");
+            }
+        };
+        let session = thread::Builder::new()
+            .name("requests".to_owned())
+            .spawn(serve)
+            .context("start the threads of the mount")?;
+        thread::Builder::new()
+            .name("forgets".to_owned())
+            .spawn(move || pass_on(forgets, |forget| notify(forget, &notifier, &device)))
+            .context("start a thread")?;
+        let (keepers, flusher) = start_parts(&fs, config.delegations, &runtime);
+        let entry = mounted_at(&mountpoint);
+        if let Some(entry) = &entry {
+            raise_read_ahead(&entry.device);
+            let _runtime = runtime.enter();
+            let (fs, top, device) = (fs.clone(), mountpoint.clone(), entry.device.clone());
+            keepers.component("follower of working directories", |_| async move {
+                cwd::follow(&fs, &top, &device).await;
+                anyhow::Ok(())
+            });
+        }
+        let exit_socket = ExitSocket::of(&mountpoint);
+        let exit_socket =
+            exit_socket.inspect_err(|error| tracing::debug!(%error, "cannot be waited for"));
+        Ok(Self {
+            fs,
+            session,
+            tasks,
+            keepers,
+            flusher,
+            exit_socket: exit_socket.ok(),
+            entry,
+            config,
+        })
+    }
+
+    /// True when somebody has unmounted it.
+    pub fn has_ended(&self) -> bool {
+        self.session.is_finished()
+    }
+
+    /// True if a part of it is dead, and what is done there would not last: it is to be finished, though it is mounted.
+    pub fn has_failed(&self) -> bool {
+        let parts = [&self.keepers, &self.flusher];
+        parts
+            .iter()
+            .any(|part| part.shutdown_token().is_cancelled())
+    }
+
+    /// Takes the folder away from new users; those who are in it may finish. Blocks while the kernel flushes.
+    ///
+    /// # Errors
+    /// The system's reason.
+    pub fn detach(&self) -> anyhow::Result<()> {
+        // After `umount -l` another mount may have taken the place.
+        anyhow::ensure!(
+            mounted_at(&self.config.mountpoint) == self.entry,
+            "{} does not show this mount any more",
+            self.config.mountpoint.display()
+        );
+        mountpoint::detach(&self.config.mountpoint)
+            .with_context(|| format!("unmount {}", self.config.mountpoint.display()))
+    }
+
+    /// Commits what is left, once [`Mount::has_ended`] or [`Mount::has_failed`], and ends the session with the cluster.
+    ///
+    /// # Errors
+    /// The first thing that could not be committed, or why it has failed.
+    pub async fn finish(self) -> anyhow::Result<()> {
+        self.fs.stop_waiting();
+        let failed = failure(&[&self.keepers, &self.flusher]).await;
+        let committed = match failed {
+            Some(reason) => {
+                // What needs the part that is dead waits for ever.
+                let _ = timeout(LAST_TRY, self.fs.shut_down()).await;
+                Err(reason)
+            }
+            None => {
+                self.tasks.close();
+                self.tasks.wait().await;
+                self.keepers.kill();
+                let committed = self.fs.shut_down().await;
+                self.flusher.kill();
+                committed.context("commit what was written")
+            }
+        };
+        if let Some(exit_socket) = &self.exit_socket {
+            let word = committed.as_ref().err();
+            exit_socket.say(&word.map(|error| format!("{error:#}")).unwrap_or_default());
+        }
+        committed
+    }
+}
+
+/// What a mount does besides answering: without any of it, it is of no use.
+fn start_parts(fs: &Arc<MountedFs>, delegations: bool, runtime: &Handle) -> (Tasks, Tasks) {
+    let _runtime = runtime.enter();
+    let (keepers, flusher) = (Tasks::new(), Tasks::new());
+    let (looks, listens, tells) = (fs.clone(), fs.clone(), fs.clone());
+    keepers.component("keeper of open files", |_| async move {
+        look_after(looks).await;
+        anyhow::Ok(())
+    });
+    keepers.component("listener to changes", |_| async move {
+        listens.follow_changes().await;
+        anyhow::Ok(())
+    });
+    flusher.component("teller of changes", |stop| async move {
+        if delegations {
+            // Ends where nothing is delegated.
+            tells.run_write_behind().await;
+        }
+        stop.cancelled().await;
+        anyhow::Ok(())
+    });
+    (keepers, flusher)
+}
+
+/// Why one of these has come to an end by itself.
+async fn failure(parts: &[&Tasks]) -> Option<anyhow::Error> {
+    for part in parts {
+        if part.shutdown_token().is_cancelled() {
+            return part.run_until_shutdown(Duration::ZERO).await.err();
+        }
+    }
+    None
+}
+
+/// Looks after open files for as long as the mount is up.
+async fn look_after(fs: Arc<MountedFs>) {
+    let open_files = async {
+        loop {
+            sleep(fs.keeper_pause()).await;
+            fs.look_after_open_files().await;
+        }
+    };
+    // What waits for the cluster does not hold up the others.
+    let left_locks = async {
+        loop {
+            sleep(fs.keeper_pause()).await;
+            fs.release_left_locks().await;
+        }
+    };
+    let reads = async {
+        loop {
+            sleep(READS_PAUSE).await;
+            fs.flush_access_times().await;
+        }
+    };
+    tokio::join!(open_files, left_locks, reads);
+}
+
+/// The kernel starts with 128 KiB, which makes eight requests of one. `device` comes from the mount
+/// table, because a thread that stats its own mount can outlive `kill -9`.
+fn raise_read_ahead(device: &str) {
+    let setting = format!("/sys/class/bdi/{device}/read_ahead_kb");
+    if let Err(error) = std::fs::write(&setting, READ_AHEAD_KIB.to_string()) {
+        tracing::debug!(%setting, %error, "read-ahead not raised");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_daemon::Tasks;
+
+    use super::failure;
+
+    #[tokio::test]
+    async fn a_part_that_panics_is_the_reason_why_the_mount_ends() {
+        let (sound, dead) = (Tasks::new(), Tasks::new());
+        sound.component("sound", |stop| async move {
+            stop.cancelled().await;
+            anyhow::Ok(())
+        });
+        assert!(failure(&[&sound, &dead]).await.is_none());
+        dead.component("tell", |_| async { panic!("a bug") as anyhow::Result<()> });
+        dead.shutdown_token().cancelled().await;
+        let reason = failure(&[&sound, &dead]).await.expect("there is one");
+        assert_eq!(reason.to_string(), "tell panicked: a bug");
+    }
+}

@@ -1,0 +1,109 @@
+//! Reads the kernel's table of mounts.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::fuse::session::KIND;
+
+/// A table of the kernel, in which anybody may have put a name that is not UTF-8.
+pub(crate) fn read_table(path: &str) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
+}
+
+/// Whether a cluster is mounted there, be its process alive or not.
+pub fn is_mount(mountpoint: &Path) -> bool {
+    mounted_at(mountpoint).is_some_and(|found| found.kind == KIND)
+}
+
+/// What the kernel's table of mounts says of one.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    /// `fuse.cairn`, `ext4`, ….
+    pub(crate) kind: String,
+    /// Major and minor number, as `0:51`.
+    pub(crate) device: String,
+    /// Who mounted it, if it is one in user space.
+    pub(crate) user: Option<u32>,
+}
+
+/// What is mounted there, if anything is. Does not ask the mount itself, which may be dead or keep others out.
+pub(crate) fn mounted_at(mountpoint: &Path) -> Option<Entry> {
+    let path = std::fs::canonicalize(mountpoint).or_else(|_| {
+        // The directory above can be asked for its real path.
+        let path = std::path::absolute(mountpoint)?;
+        match (path.parent(), path.file_name()) {
+            (Some(above), Some(name)) => Ok(std::fs::canonicalize(above)?.join(name)),
+            _ => io::Result::Ok(path),
+        }
+    });
+    let table = read_table("/proc/self/mountinfo").ok()?;
+    find(&table, &path.ok()?.to_string_lossy())
+}
+
+/// The last mount on a path hides those before it.
+fn find(table: &str, path: &str) -> Option<Entry> {
+    // As the kernel escapes them, see getmntent(3).
+    let path = ['\\', ' ', '\t', '\n']
+        .into_iter()
+        .fold(path.to_owned(), |path, special| {
+            path.replace(special, &format!("\\{:03o}", u32::from(special)))
+        });
+    let entry = |line: &str| {
+        let (mount, source) = line.split_once(" - ")?;
+        let mut mount = mount.split(' ').skip(2);
+        let (device, shown) = (mount.next()?, mount.nth(1)?);
+        let options = source.rsplit(' ').next()?.split(',');
+        let mut user = options.filter_map(|option| option.strip_prefix("user_id="));
+        (shown == path).then_some(Entry {
+            kind: source.split(' ').next()?.to_owned(),
+            device: device.to_owned(),
+            user: user.next_back().and_then(|id| id.parse().ok()),
+        })
+    };
+    table.lines().filter_map(entry).next_back()
+}
+
+/// Where this machine has a mount of the same source already.
+pub fn mounted_before(source: &str) -> Option<PathBuf> {
+    let table = read_table("/proc/self/mountinfo").ok()?;
+    find_source(&table, source)
+}
+
+fn find_source(table: &str, source: &str) -> Option<PathBuf> {
+    table.lines().find_map(|line| {
+        let (mount, of) = line.split_once(" - ")?;
+        let mut of = of.split(' ');
+        let same = of.next() == Some(KIND) && of.next() == Some(source);
+        let shown = mount.split(' ').nth(4).filter(|_| same)?;
+        Some(shown.replace("\\040", " ").into())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::{Entry, find, find_source};
+
+    #[test]
+    fn the_table_of_mounts_tells_ours_from_others() {
+        let table = "25 1 8:1 / / rw,relatime shared:1 - ext4 /dev/vda rw\n\
+            90 25 0:50 / /mnt/a rw - fuse.sshfs host:/ rw\n\
+            91 25 0:51 / /mnt/a rw,nosuid - fuse.cairn host:9000 rw,user_id=0\n\
+            92 25 0:52 / /mnt/with\\040space rw - fuse x rw\n\
+            93 25 0:53 / /mnt/\\134\\011\\012 rw - tmpfs x rw\n";
+        let ours = Entry {
+            kind: "fuse.cairn".to_owned(),
+            device: "0:51".to_owned(),
+            user: Some(0),
+        };
+        assert_eq!(find(table, "/mnt/a").unwrap(), ours);
+        assert_eq!(find(table, "/mnt/with space").unwrap().kind, "fuse");
+        assert_eq!(find(table, "/mnt/\\\t\n").unwrap().kind, "tmpfs");
+        assert_eq!(find(table, "/mnt"), None);
+        assert_eq!(find("nonsense - \n - ", "/mnt"), None);
+        let before = |source| find_source(table, source);
+        assert_eq!(before("host:9000").as_deref(), Some(Path::new("/mnt/a")));
+        assert_eq!(before("host:/"), None, "another kind");
+    }
+}

@@ -1,0 +1,136 @@
+//! Checks, clears and remounts a mount point.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+use super::mountinfo::{is_mount, mounted_at};
+use super::unmount::was_killed;
+use crate::fuse::session::{KIND, flags};
+use anyhow::{Context, bail};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::mount::{UnmountFlags, mount_remount, unmount};
+
+/// Checks that something can be mounted there, and clears away what a killed mount process left behind.
+///
+/// # Errors
+/// A sentence that says what to do.
+pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
+    let shown = mountpoint.display();
+    if !Path::new("/dev/fuse").exists() {
+        bail!(
+            "this machine has no /dev/fuse: load the kernel's module with `modprobe fuse`, or in a container pass `--device /dev/fuse`"
+        );
+    }
+    release_killed(mountpoint)?;
+    // The kernel answers for a while with the attributes that it has, but nobody else knows of the space.
+    if rustix::fs::statfs(mountpoint).is_err_and(|error| error == Errno::NOTCONN) {
+        if let Some(found) = mounted_at(mountpoint)
+            && found.kind.starts_with("fuse.")
+            && found.kind != KIND
+        {
+            let kind = found.kind;
+            bail!(
+                "{shown} is a {kind} mount whose process is gone; clear it with `umount -l {shown}` as root"
+            );
+        }
+        detach(mountpoint).with_context(|| {
+            format!("{shown} is the mount of a process that is gone; clear it with `umount -l {shown}` as root")
+        })?;
+    }
+    let metadata = match std::fs::metadata(mountpoint) {
+        Ok(metadata) => metadata,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            bail!("{shown} does not exist; make it with `mkdir -p {shown}`")
+        }
+        Err(error) => return Err(error).with_context(|| format!("look at {shown}")),
+    };
+    if !metadata.is_dir() {
+        bail!("{shown} is not a directory; name an empty directory to mount on");
+    }
+    let path = std::fs::canonicalize(mountpoint).with_context(|| format!("look at {shown}"))?;
+    let above = path.parent().map(std::fs::metadata).transpose();
+    let above = above.with_context(|| format!("look above {shown}"))?;
+    // A subvolume of btrfs is another device and no mount, and an automounter's mount is there to be covered by ours.
+    let is_mounted = mounted_at(&path).is_some_and(|found| found.kind != "autofs");
+    if is_mounted && above.is_none_or(|above| above.dev() != metadata.dev()) {
+        bail!(
+            "{shown} is mounted already; unmount it with `dfs umount {shown}`, or name another directory"
+        );
+    }
+    // As `fusermount3` sees it, which mounts for others than root.
+    let user = rustix::process::geteuid();
+    let is_sticky = metadata.mode() & libc::S_ISVTX != 0;
+    if !user.is_root() {
+        let writable = access(&path, Access::WRITE_OK);
+        if metadata.uid() != user.as_raw() && (is_sticky || writable.is_err()) {
+            bail!(
+                "{shown} is another user's; name an empty directory of your own, or mount it as root"
+            );
+        }
+        writable.with_context(|| format!("{shown} must be writable for who mounts there"))?;
+    }
+    let mut entries = std::fs::read_dir(&path).with_context(|| format!("look into {shown}"))?;
+    if entries.next().is_some() {
+        bail!(
+            "{shown} is not empty, and a mount would hide what is in it; name an empty directory"
+        );
+    }
+    Ok(())
+}
+
+/// If the process of a mount was killed and cannot end, has the kernel give up what waits for it: all who look there would wait, too.
+///
+/// # Errors
+/// A sentence that says what to do.
+pub fn release_killed(mountpoint: &Path) -> anyhow::Result<()> {
+    let ours = mounted_at(mountpoint).filter(|found| found.kind == KIND);
+    if !ours.is_some_and(|found| was_killed(&found)) {
+        return Ok(());
+    }
+    match unmount(mountpoint, UnmountFlags::FORCE) {
+        // Programs are in it, which get errors from now on.
+        Ok(()) | Err(Errno::BUSY) => Ok(()),
+        Err(error) => Err(error).with_context(|| {
+            let shown = mountpoint.display();
+            format!("{shown} is the mount of a process that was killed, and programs still wait for it; end both with `umount -f {shown}` as root")
+        }),
+    }
+}
+
+/// As `umount -l`. Who may not unmount asks `fusermount3`, which may.
+pub(super) fn detach(mountpoint: &Path) -> anyhow::Result<()> {
+    match unmount(mountpoint, UnmountFlags::DETACH) {
+        Err(Errno::PERM) => {}
+        done => return Ok(done?),
+    }
+    let done = Command::new("fusermount3")
+        .args(["-u", "-z", "--"])
+        .arg(mountpoint)
+        .output()
+        .context("run fusermount3")?;
+    anyhow::ensure!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&done.stderr).trim_end()
+    );
+    Ok(())
+}
+
+/// Changes whether a mount is read-only, and what the kernel checks there.
+///
+/// # Errors
+/// No cluster is mounted there, or the system's reason.
+pub fn remount(mountpoint: &Path, read_only: bool, options: &[String]) -> anyhow::Result<()> {
+    // The kernel would change any other file system just as well, and make it nosuid.
+    if !is_mount(mountpoint) {
+        bail!(
+            "{} is not where a cluster is mounted; `findmnt -t {KIND}` lists those, and without `remount` one is mounted",
+            mountpoint.display()
+        );
+    }
+    mount_remount(mountpoint, flags(read_only, options), "")
+        .with_context(|| format!("change how {} is mounted", mountpoint.display()))
+}

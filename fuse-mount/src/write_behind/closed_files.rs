@@ -1,0 +1,106 @@
+//! Files that were closed before their data was committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cairn_protocol::ids::InodeId;
+use futures::StreamExt;
+
+use super::{Phase, WriteBehind};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct ClosedFiles {
+    /// Files with data still to commit, and how many losses each had before.
+    pub(super) closing: BTreeMap<InodeId, u64>,
+    /// Those whose commit has not begun.
+    closed: BTreeSet<InodeId>,
+    /// Those that got another name locally.
+    pub(super) linked: BTreeSet<InodeId>,
+    /// Linked files whose data was lost, until a rename reports that.
+    pub(super) linked_lost: BTreeSet<InodeId>,
+    /// Files whose data may be lost. None of them replaces another file before that is reported.
+    pub(super) lost: BTreeSet<InodeId>,
+}
+
+/// Files whose bytes were lost that are remembered.
+pub(super) const LOST_MAX: usize = 65_536;
+
+impl WriteBehind {
+    /// A file is closed: its bytes are stored soon. False if it is not an own one, or if that cannot wait.
+    pub(crate) fn close_soon(&self, inode: InodeId, losses: u64) -> bool {
+        let mut state = self.lock();
+        let soon = state.phase == Phase::Active && state.own.contains_key(&inode);
+        if soon {
+            state.closed_files.closing.entry(inode).or_insert(losses);
+            state.closed_files.closed.insert(inode);
+            let own = state.own.get(&inode);
+            if own.is_some_and(|own| own.attributes.nlink > 1) {
+                state.closed_files.linked.insert(inode);
+            }
+            drop(state);
+            self.work.notify_one();
+        }
+        soon
+    }
+
+    /// Files that were closed lately, for somebody who begins to store them.
+    pub(crate) fn take_closed(&self) -> BTreeSet<InodeId> {
+        std::mem::take(&mut self.lock().closed_files.closed)
+    }
+
+    /// Files that were closed before their bytes were stored.
+    pub(crate) fn closing(&self) -> Vec<InodeId> {
+        self.lock().closed_files.closing.keys().copied().collect()
+    }
+
+    /// True, once, if bytes of a linked file were lost.
+    pub(crate) fn take_linked_lost(&self) -> bool {
+        !std::mem::take(&mut self.lock().closed_files.linked_lost).is_empty()
+    }
+
+    /// Files that were linked here, and closed before their bytes were stored.
+    pub(crate) fn linked(&self) -> BTreeSet<InodeId> {
+        self.lock().closed_files.linked.clone()
+    }
+
+    /// True if the bytes of a file are still to be stored though it was closed.
+    pub(crate) fn is_closing(&self, inode: InodeId) -> bool {
+        self.lock().closed_files.closing.contains_key(&inode)
+    }
+
+    /// True if any closed file has bytes that are to be stored, or were lost with nobody told.
+    pub(crate) fn is_anything_left(&self) -> bool {
+        let state = self.lock();
+        !state.closed_files.closing.is_empty() || !state.closed_files.lost.is_empty()
+    }
+
+    /// Nothing is left to be stored of a file; `losses`: how often bytes of it have been lost by now, if that is known.
+    pub(crate) fn closed(&self, inode: InodeId, losses: Option<u64>) {
+        let mut state = self.lock();
+        let before = state.closed_files.closing.remove(&inode);
+        let is_linked = state.closed_files.linked.remove(&inode);
+        if before.is_some() && losses.is_some() && before != losses {
+            if is_linked && state.closed_files.linked_lost.len() < LOST_MAX {
+                state.closed_files.linked_lost.insert(inode);
+            }
+            state.errors.failures += 1;
+            state.errors.failed_inodes.insert(inode);
+            if state.closed_files.lost.len() >= LOST_MAX {
+                state.closed_files.lost.pop_first();
+            }
+            state.closed_files.lost.insert(inode);
+        }
+        drop(state);
+        self.settled.notify_waiters();
+    }
+
+    /// True, once, if bytes of a file may have been lost after it was closed.
+    pub(crate) fn take_lost(&self, inode: InodeId) -> bool {
+        self.lock().closed_files.lost.remove(&inode)
+    }
+
+    /// The same, and it is still to be heard of.
+    pub(crate) fn is_lost(&self, inode: InodeId) -> bool {
+        self.lock().closed_files.lost.contains(&inode)
+    }
+}

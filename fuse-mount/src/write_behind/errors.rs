@@ -1,0 +1,77 @@
+//! Files and directories of which a change was lost after the call that made it had returned: their next fsync fails.
+
+use cairn_protocol::ids::InodeId;
+use std::collections::BTreeSet;
+
+use cairn_protocol::messages::operation::{OperationKind, Step};
+
+use super::{KNOWN_MAX, State, WriteBehind};
+
+/// Write-back errors that are still to be reported.
+#[derive(Debug, Default)]
+pub(super) struct Errors {
+    /// How many operations and commits have failed.
+    pub(super) failures: u64,
+    /// How many of those a caller has been notified of.
+    pub(super) failures_reported: u64,
+    pub(super) failed_inodes: FailedInodes,
+}
+
+/// Their inodes. Beyond [`KNOWN_MAX`] the lowest are forgotten.
+#[derive(Debug, Default)]
+pub(super) struct FailedInodes(BTreeSet<InodeId>);
+
+impl FailedInodes {
+    pub(super) fn insert(&mut self, inode: InodeId) {
+        if self.0.len() >= KNOWN_MAX {
+            self.0.pop_first();
+        }
+        self.0.insert(inode);
+    }
+
+    /// What a step would have made or changed.
+    pub(super) fn insert_step(&mut self, step: &Step) {
+        let place = match &step.operation.kind {
+            Some(OperationKind::Create(create)) => &create.location,
+            Some(OperationKind::Mkdir(mkdir)) => &mkdir.location,
+            Some(OperationKind::Symlink(symlink)) => &symlink.location,
+            Some(OperationKind::Unlink(unlink)) => &unlink.location,
+            Some(OperationKind::Rmdir(rmdir)) => &rmdir.location,
+            Some(OperationKind::SetAttributes(set)) => &set.location,
+            Some(OperationKind::Commit(commit)) => &commit.location,
+            Some(OperationKind::Rename(rename)) => {
+                self.insert(InodeId(rename.source.inode));
+                &rename.target
+            }
+            Some(OperationKind::Link(link)) => {
+                self.insert(InodeId(link.source.inode));
+                &link.location
+            }
+            _ => return,
+        };
+        self.insert(InodeId(place.inode));
+        if step.inode != 0 {
+            self.insert(InodeId(step.inode));
+        }
+    }
+}
+
+impl State {
+    /// All steps after this one are lost.
+    pub(super) fn fail_after(&mut self, told: u64) {
+        let directories = self.delegated.iter().map(|(inode, it)| (inode, &it.step));
+        let own = self.own.iter().map(|(inode, it)| (inode, &it.step));
+        for (inode, step) in directories.chain(own).chain(&self.common) {
+            if *step > told {
+                self.errors.failed_inodes.insert(*inode);
+            }
+        }
+    }
+}
+
+impl WriteBehind {
+    /// True, once, if a change of this inode was lost.
+    pub(crate) fn take_error(&self, inode: InodeId) -> bool {
+        self.lock().errors.failed_inodes.0.remove(&inode)
+    }
+}

@@ -1,0 +1,257 @@
+//! Inodes whose attributes this mount holds and changes locally.
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes};
+use futures::StreamExt;
+use tokio::sync::oneshot;
+
+use super::log::FlushError;
+use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind};
+
+/// Inodes that are not own ones, and were changed here.
+pub(super) const COMMON_MAX: usize = 65_536;
+
+impl WriteBehind {
+    /// The cluster has changed an inode: what is known of it here is old.
+    pub(crate) fn changed_elsewhere(&self, inode: InodeId) {
+        let mut state = self.lock();
+        if let Some(directory) = state.delegated.get_mut(&inode) {
+            directory.changes += 1;
+            state.own.remove(&inode);
+        }
+    }
+
+    /// Attributes of an own inode.
+    pub(crate) fn attributes(&self, inode: InodeId) -> Option<Attributes> {
+        let state = self.lock();
+        state.own.get(&inode).map(|own| own.attributes.clone())
+    }
+
+    /// True for an own inode that has no extended attributes, because it was made here.
+    pub(crate) fn is_bare(&self, inode: InodeId) -> bool {
+        let state = self.lock();
+        state.own.get(&inode).is_some_and(|own| own.made_here)
+    }
+
+    /// Returns when all is told that was done to an inode that is not an own one. Cancel-safe.
+    pub(crate) async fn wait_pending(&self, inode: InodeId) {
+        let step = self.lock().common.get(&inode).copied();
+        if let Some(step) = step {
+            self.wait_step(step).await;
+        }
+    }
+
+    /// True if something was done to an inode that is not an own one, and is not told yet.
+    pub(crate) fn has_pending(&self, inode: InodeId) -> bool {
+        let step = self.lock().common.get(&inode).copied();
+        step.is_some_and(|step| *self.flushed.borrow() < step)
+    }
+
+    /// True for a file that lost its last name here, while nobody had it open.
+    pub(crate) fn is_gone(&self, inode: InodeId) -> bool {
+        self.lock().gone.contains(&inode)
+    }
+
+    /// True for an own inode whose bytes are not all here.
+    pub(crate) fn is_committed(&self, inode: InodeId) -> bool {
+        let state = self.lock();
+        state.own.get(&inode).is_some_and(|own| own.committed)
+    }
+
+    /// Makes an inode one like any other, once all that was done to it is told. Cancel-safe.
+    pub(crate) async fn release_inode(&self, inode: InodeId) {
+        loop {
+            let step = {
+                let mut state = self.lock();
+                let Some(own) = state.own.get(&inode) else {
+                    return;
+                };
+                let step = own.step;
+                if *self.flushed.borrow() >= step {
+                    state.own.remove(&inode);
+                    return;
+                }
+                step
+            };
+            self.wait_step(step).await;
+        }
+    }
+
+    /// Returns when the names of a delegated directory are told; how often it had changed before. Cancel-safe.
+    pub(crate) async fn wait_names(&self, directory: InodeId) -> Option<u64> {
+        let (step, changes) = {
+            let state = self.lock();
+            let directory = state.delegated.get(&directory)?;
+            (directory.step, directory.changes)
+        };
+        self.wait_step(step).await;
+        Some(changes)
+    }
+
+    /// Attributes of a delegated directory that were asked for after so many changes: if there are no more, they are as they are.
+    pub(crate) fn reacquire(&self, attributes: &Attributes, changes: u64) {
+        let mut state = self.lock();
+        let inode = attributes.inode;
+        let directory = state.delegated.get(&InodeId(inode));
+        let Some(step) = directory
+            .filter(|directory| directory.changes == changes)
+            .map(|directory| directory.step)
+        else {
+            return;
+        };
+        state
+            .own
+            .entry(InodeId(inode))
+            .or_insert_with(|| ExclusiveInode {
+                attributes: attributes.clone(),
+                committed: false,
+                made_here: false,
+                directories: Vec::new(),
+                step,
+            });
+    }
+
+    /// The cluster was told of a read.
+    pub(crate) fn read(&self, note: &ReadNote) {
+        if let Some(own) = self.lock().own.get_mut(&InodeId(note.inode))
+            && own.attributes.atime_ns == note.before_ns
+        {
+            own.attributes.atime_ns = note.atime_ns;
+        }
+    }
+
+    /// Bytes were written to a file: its times are those of now.
+    pub(crate) fn written(&self, inode: InodeId) {
+        let mut state = self.lock();
+        let now = state.now();
+        if let Some(own) = state.own.get_mut(&inode) {
+            own.attributes.mtime_ns = now;
+            own.attributes.ctime_ns = now;
+            state.touch();
+        }
+    }
+
+    /// Puts a commit among what is to be told; `None` if the inode is not an own one. The answer comes when it is told.
+    pub(crate) fn commit(
+        &self,
+        mut commit: Commit,
+    ) -> Option<(oneshot::Receiver<Result<(), FlushError>>, Attributes)> {
+        let mut state = self.lock();
+        let inode = commit.location.inode;
+        let own = state.own.get_mut(&InodeId(inode))?;
+        let attributes = &mut own.attributes;
+        attributes.size = attributes.size.max(size_after(&commit));
+        let added: u64 = commit.extents.iter().map(|extent| extent.length).sum();
+        // Close enough: bytes that are written over are counted twice until the cluster is asked.
+        attributes.allocated = attributes.allocated.saturating_add(added);
+        own.committed = true;
+        // 0 would mean now, and is what many archives say.
+        commit.mtime_ns = attributes.mtime_ns.max(1);
+        let (at_ns, attributes) = (attributes.ctime_ns, attributes.clone());
+        let (told, answer) = oneshot::channel();
+        let step = state.push(
+            OperationKind::Commit(commit),
+            InodeId(0),
+            at_ns,
+            None,
+            Some(told),
+        );
+        state.note_step(InodeId(inode), step);
+        drop(state);
+        self.work.notify_one();
+        Some((answer, attributes))
+    }
+
+    /// Changes attributes of an own inode.
+    pub(crate) fn set_attributes(&self, set: SetAttributes) -> LocalCreate {
+        let mut state = self.lock();
+        if state.phase == Phase::Returning {
+            return LocalCreate::Busy;
+        }
+        let now = state.now();
+        let is_superuser = state.works.is_some_and(|actor| actor.uid == 0);
+        let inode = set.location.inode;
+        let Some(own) = state.own.get_mut(&InodeId(inode)) else {
+            return LocalCreate::NotLocal;
+        };
+        let attributes = &mut own.attributes;
+        const SET_IDS: u32 = libc::S_ISUID | libc::S_ISGID;
+        let owner = set.uid.is_some() || set.gid.is_some();
+        let is_link = attributes.kind == InodeKind::Symlink as i32;
+        // What becomes of these bits depends on more than is known here.
+        if set.mode.unwrap_or(0) & SET_IDS != 0
+            || (owner && attributes.mode & SET_IDS != 0)
+            || set.replication.is_some()
+            || is_link && set.mode.is_some()
+            || owner && !is_superuser
+        {
+            return LocalCreate::NotLocal;
+        }
+        attributes.mode = set.mode.unwrap_or(attributes.mode);
+        attributes.uid = set.uid.unwrap_or(attributes.uid);
+        attributes.gid = set.gid.unwrap_or(attributes.gid);
+        if let Some(atime_ns) = set.atime_now.then_some(now).or(set.atime_ns) {
+            attributes.atime_ns = atime_ns;
+        }
+        if let Some(mtime_ns) = set.mtime_now.then_some(now).or(set.mtime_ns) {
+            attributes.mtime_ns = mtime_ns;
+        }
+        attributes.ctime_ns = now;
+        let changed = attributes.clone();
+        if !state.merge(&set, now) {
+            let step = state.push(
+                OperationKind::SetAttributes(set),
+                InodeId(0),
+                now,
+                None,
+                None,
+            );
+            state.note_step(InodeId(inode), step);
+        }
+        if let Some(directory) = state.delegated.get_mut(&InodeId(inode)) {
+            directory.changes += 1;
+        }
+        drop(state);
+        self.work.notify_one();
+        LocalCreate::Done(changed)
+    }
+
+    /// What a commit of a file leaves that lost its name before: nothing is told of it. `None` for any other.
+    pub(crate) fn commit_to_gone(&self, inode: InodeId, size: u64) -> Option<Attributes> {
+        let gone = self.lock().gone.contains(&inode);
+        gone.then(|| Attributes {
+            inode: inode.0,
+            kind: InodeKind::File as i32,
+            size,
+            version: LOCAL_VERSION,
+            ..Attributes::default()
+        })
+    }
+}
+
+/// How large a file is at least after a commit.
+pub(crate) fn size_after(commit: &Commit) -> u64 {
+    let extents = commit.extents.iter();
+    let ends = extents.map(|extent| extent.offset_in_file.saturating_add(extent.length));
+    ends.fold(commit.size_at_least, u64::max)
+}
+
+impl State {
+    pub(super) fn note_step(&mut self, inode: InodeId, step: u64) {
+        if let Some(own) = self.own.get_mut(&inode) {
+            own.step = step;
+        }
+    }
+
+    /// Something was done to an inode that is not an own one.
+    pub(super) fn note_common(&mut self, inode: InodeId, step: u64) {
+        if self.own.contains_key(&inode) {
+            return;
+        }
+        if self.common.len() >= COMMON_MAX {
+            self.phase = self.phase.max(Phase::Recalled);
+        }
+        self.common.insert(inode, step);
+    }
+}

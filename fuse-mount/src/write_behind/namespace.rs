@@ -1,0 +1,514 @@
+//! Names in delegated directories: found, made, linked, removed and moved here.
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::limits::NAME_BYTES_MAX;
+use cairn_protocol::messages::common::{Attributes, Caller, InodeKind, Location};
+use cairn_protocol::messages::operation::{
+    Create, IfExists, Link, Mkdir, OperationKind, Rename, RenameMode, Rmdir, Symlink, Unlink,
+};
+use cairn_protocol::messages::query::ListingEntry;
+
+use super::{Actor, Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, State, WriteBehind};
+use crate::errno::Errno;
+
+/// Files without a name that are remembered. What was written to others arrives for nothing.
+const GONE_MAX: usize = 65_536;
+/// Names of an own file. Further ones are made by the cluster, which knows their limit.
+pub(super) const LINKS_MAX: u32 = 16;
+
+/// Something to make.
+#[derive(Clone, Debug)]
+pub(crate) struct NewInode<'a> {
+    pub(crate) parent: InodeId,
+    pub(crate) name: &'a [u8],
+    pub(crate) kind: InodeKind,
+    /// Permission bits, umask applied.
+    pub(crate) mode: u32,
+    pub(crate) rdev: u64,
+    /// Of a symbolic link.
+    pub(crate) target: &'a [u8],
+    /// Replicas of a file where the directory does not say.
+    pub(crate) replication: u32,
+}
+
+/// What came of it.
+#[derive(Debug)]
+pub(crate) enum LocalCreate {
+    /// These are its attributes.
+    Done(Attributes),
+    /// The name means something.
+    Exists,
+    /// No number is left for it.
+    NoNumber,
+    /// All is being given back: to be asked again.
+    Busy,
+    /// That is not done here.
+    NotLocal,
+}
+
+/// What came of removing or moving a name.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum LocalChange {
+    /// Done; the inode whose name it was.
+    Done(InodeId),
+    /// This is the error.
+    Refused(Errno),
+    /// All is being given back: to be asked again.
+    Busy,
+    /// That is not done here.
+    NotLocal,
+}
+
+impl WriteBehind {
+    /// What a name in a delegated directory means; `None` if the directory is not delegated.
+    pub(crate) fn find(&self, parent: InodeId, name: &[u8]) -> Option<Option<Dirent>> {
+        let state = self.lock();
+        let directory = state.delegated.get(&parent)?;
+        if name.len() > NAME_BYTES_MAX {
+            return None;
+        }
+        Some(directory.names.get(name).copied())
+    }
+
+    /// All names of a delegated directory, with the attributes of own inodes.
+    pub(crate) fn list(&self, directory: InodeId) -> Option<Vec<ListingEntry>> {
+        let state = self.lock();
+        let names = &state.delegated.get(&directory)?.names;
+        let entry = |name: &[u8], named: &Dirent| ListingEntry {
+            name: name.to_vec(),
+            inode: named.inode.0,
+            kind: named.kind,
+            attributes: state
+                .own
+                .get(&named.inode)
+                .map(|own| own.attributes.clone()),
+            covered: false,
+        };
+        let entries = names.iter().map(|(name, named)| entry(name, named));
+        Some(entries.collect())
+    }
+
+    /// Makes something with a new inode in a delegated directory.
+    pub(crate) fn make(&self, who: &Caller, new: &NewInode<'_>) -> LocalCreate {
+        let mut state = self.lock();
+        if state.phase == Phase::Returning {
+            return LocalCreate::Busy;
+        }
+        let Some(parent) = state.own.get(&new.parent) else {
+            return LocalCreate::NotLocal;
+        };
+        let above = parent.attributes.clone();
+        let Some(directory) = state.delegated.get(&new.parent) else {
+            return LocalCreate::NotLocal;
+        };
+        if directory.names.contains_key(new.name) {
+            return LocalCreate::Exists;
+        }
+        let fits = !new.name.is_empty() && new.name.len() <= NAME_BYTES_MAX;
+        if !fits || above.has_acl || new.mode & (libc::S_ISGID | libc::S_ISUID) != 0 {
+            return LocalCreate::NotLocal;
+        }
+        // The kernel may have let it pass for a capability, of which the cluster knows nothing: the program must hear the refusal.
+        if !may_make(who, &above) {
+            return LocalCreate::NotLocal;
+        }
+        let Some(caller) = state.caller(who) else {
+            return LocalCreate::NotLocal;
+        };
+        if state.reserved.0 != state.tenure.session {
+            return LocalCreate::NoNumber;
+        }
+        let Some(inode) = state.reserved.1.next() else {
+            return LocalCreate::NoNumber;
+        };
+        let now = state.now();
+        let attributes = new.attributes(who, &above, InodeId(inode), now);
+        let step = state.push(new.operation(), InodeId(inode), now, caller, None);
+        let named = Dirent {
+            inode: InodeId(inode),
+            kind: attributes.kind,
+        };
+        let own = ExclusiveInode {
+            attributes: attributes.clone(),
+            committed: false,
+            made_here: true,
+            directories: Vec::new(),
+            step,
+        };
+        state.own.insert(InodeId(inode), own);
+        state.add(new.parent, new.name, named, (now, step));
+        if new.kind == InodeKind::Directory {
+            state.insert(InodeId(inode), Directory::default());
+        }
+        drop(state);
+        self.work.notify_one();
+        LocalCreate::Done(attributes)
+    }
+
+    /// Gives an own inode, but no directory, another name in a delegated directory. `who`: the mount, in whose name that is told.
+    pub(crate) fn link(
+        &self,
+        who: &Caller,
+        inode: InodeId,
+        parent: InodeId,
+        name: &[u8],
+    ) -> LocalCreate {
+        let mut state = self.lock();
+        if state.phase == Phase::Returning {
+            return LocalCreate::Busy;
+        }
+        let (Some(file), Some(above)) = (state.own.get(&inode), state.own.get(&parent)) else {
+            return LocalCreate::NotLocal;
+        };
+        let (kind, above) = (file.attributes.kind, &above.attributes);
+        let is_plain = kind != InodeKind::Directory as i32
+            && file.attributes.nlink < LINKS_MAX
+            && !state.closed_files.lost.contains(&inode);
+        let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
+        let here = state.delegated.contains_key(&parent) && !above.has_acl && may_make(who, above);
+        if !is_plain || !fits || !here {
+            return LocalCreate::NotLocal;
+        }
+        if state.named(parent, name).is_some() {
+            return LocalCreate::Exists;
+        }
+        let link = Link {
+            source: Location::inode(inode),
+            location: location(parent, name),
+            if_exists: IfExists::Fail as i32,
+        };
+        let (mut attributes, sources) = (file.attributes.clone(), file.directories.clone());
+        let now = state.now();
+        let step = state.push_naming(OperationKind::Link(link), now, sources);
+        state.add(parent, name, Dirent { inode, kind }, (now, step));
+        attributes.nlink += 1;
+        attributes.ctime_ns = now;
+        if let Some(own) = state.own.get_mut(&inode) {
+            own.attributes = attributes.clone();
+            own.step = step;
+        }
+        if state.closed_files.closing.contains_key(&inode) {
+            state.closed_files.linked.insert(inode);
+        }
+        drop(state);
+        self.work.notify_one();
+        LocalCreate::Done(attributes)
+    }
+
+    /// Removes a name of anything but a directory. `is_open` says of an inode that somebody has it open.
+    pub(crate) fn unlink(
+        &self,
+        parent: InodeId,
+        name: &[u8],
+        is_open: impl Fn(InodeId) -> bool,
+    ) -> LocalChange {
+        let mut state = self.lock();
+        if state.phase == Phase::Returning {
+            return LocalChange::Busy;
+        }
+        let Some(named) = state.named(parent, name) else {
+            return state.missing(parent);
+        };
+        if named.kind == InodeKind::Directory as i32 {
+            return LocalChange::Refused(Errno::EISDIR);
+        }
+        if is_open(named.inode) || !state.own.contains_key(&parent) {
+            return LocalChange::NotLocal;
+        }
+        let location = location(parent, name);
+        let now = state.now();
+        let unlink = OperationKind::Unlink(Unlink { location });
+        let step = state.push_naming(unlink, now, vec![parent]);
+        state.remove(parent, name, (now, step));
+        state.drop_link(named.inode, (now, step));
+        drop(state);
+        self.work.notify_one();
+        LocalChange::Done(named.inode)
+    }
+
+    /// Removes an empty directory.
+    pub(crate) fn rmdir(&self, parent: InodeId, name: &[u8]) -> LocalChange {
+        let mut state = self.lock();
+        if state.phase == Phase::Returning {
+            return LocalChange::Busy;
+        }
+        let Some(named) = state.named(parent, name) else {
+            return state.missing(parent);
+        };
+        if named.kind != InodeKind::Directory as i32 {
+            return LocalChange::Refused(Errno::ENOTDIR);
+        }
+        match state.delegated.get(&named.inode) {
+            None => return LocalChange::NotLocal,
+            Some(directory) if !directory.names.is_empty() => {
+                return LocalChange::Refused(Errno::ENOTEMPTY);
+            }
+            Some(_) if !state.own.contains_key(&parent) => return LocalChange::NotLocal,
+            Some(_) => {}
+        }
+        let location = location(parent, name);
+        let now = state.now();
+        let rmdir = OperationKind::Rmdir(Rmdir { location });
+        let step = state.push(rmdir, InodeId(0), now, None, None);
+        state.remove(parent, name, (now, step));
+        state.take(named.inode);
+        state.own.remove(&named.inode);
+        drop(state);
+        self.work.notify_one();
+        LocalChange::Done(named.inode)
+    }
+
+    /// Moves a name of anything but a directory to where nothing is, or such a thing.
+    pub(crate) fn rename(
+        &self,
+        (parent, name): (InodeId, &[u8]),
+        (new_parent, new_name): (InodeId, &[u8]),
+        mode: RenameMode,
+        is_open: impl Fn(InodeId) -> bool,
+    ) -> LocalChange {
+        let mut state = self.lock();
+        if state.phase == Phase::Returning {
+            return LocalChange::Busy;
+        }
+        let both = [parent, new_parent];
+        let here = both.iter().all(|directory| {
+            state.delegated.contains_key(directory) && state.own.contains_key(directory)
+        });
+        let fits = !new_name.is_empty() && new_name.len() <= NAME_BYTES_MAX;
+        if !here || !fits || mode == RenameMode::Exchange {
+            return LocalChange::NotLocal;
+        }
+        let Some(source) = state.named(parent, name) else {
+            return LocalChange::Refused(Errno::ENOENT);
+        };
+        let target = state.named(new_parent, new_name);
+        if target.is_some() && mode == RenameMode::NoReplace {
+            return LocalChange::Refused(Errno::EEXIST);
+        }
+        let directory = InodeKind::Directory as i32;
+        if source.kind == directory || target.is_some_and(|target| target.kind == directory) {
+            return LocalChange::NotLocal;
+        }
+        if target.is_some_and(|target| target.inode == source.inode || is_open(target.inode)) {
+            return LocalChange::NotLocal;
+        }
+        let rename = Rename {
+            source: location(parent, name),
+            target: location(new_parent, new_name),
+            mode: mode as i32,
+        };
+        let now = state.now();
+        let step = state.push_naming(OperationKind::Rename(rename), now, both.to_vec());
+        if let Some(target) = target {
+            state.remove(new_parent, new_name, (now, step));
+            state.drop_link(target.inode, (now, step));
+        }
+        state.remove(parent, name, (now, step));
+        state.add(new_parent, new_name, source, (now, step));
+        state.note_common(source.inode, step);
+        if let Some(own) = state.own.get_mut(&source.inode) {
+            own.attributes.ctime_ns = now;
+            own.step = step;
+        }
+        drop(state);
+        self.work.notify_one();
+        LocalChange::Done(source.inode)
+    }
+
+    /// The cluster has given a name in a directory a meaning, or taken it away, after all that was done here was told.
+    pub(crate) fn note_name(&self, directory: InodeId, name: &[u8], named: Option<Dirent>) {
+        let mut state = self.lock();
+        // Its attributes are other ones now.
+        state.own.remove(&directory);
+        let Some(Directory { changes, .. }) = state.delegated.get_mut(&directory) else {
+            return;
+        };
+        *changes += 1;
+        state.name(directory, name, named);
+    }
+}
+
+impl State {
+    fn named(&self, parent: InodeId, name: &[u8]) -> Option<Dirent> {
+        self.delegated.get(&parent)?.names.get(name).copied()
+    }
+
+    fn missing(&self, parent: InodeId) -> LocalChange {
+        match self.delegated.contains_key(&parent) {
+            true => LocalChange::Refused(Errno::ENOENT),
+            false => LocalChange::NotLocal,
+        }
+    }
+
+    /// In whose name a step is told; the outer `None` if it cannot be.
+    fn caller(&self, who: &Caller) -> Option<Option<Caller>> {
+        let Actor { uid, gid } = self.works?;
+        if (who.uid, who.gid) == (uid, gid) {
+            Some(None)
+        } else if uid == 0 {
+            Some(Some(Caller {
+                umask: 0,
+                ..who.clone()
+            }))
+        } else {
+            None
+        }
+    }
+
+    /// A file that nobody has open has one name fewer.
+    fn drop_link(&mut self, inode: InodeId, (now, step): (u64, u64)) {
+        match self.own.get_mut(&inode) {
+            // Somebody may know another name, and wait for its bytes.
+            None => self.note_common(inode, step),
+            Some(own) if own.attributes.nlink > 1 => {
+                own.attributes.nlink -= 1;
+                own.attributes.ctime_ns = now;
+                own.step = step;
+            }
+            Some(_) => self.bury(inode),
+        }
+    }
+
+    /// An own file has no name any more.
+    fn bury(&mut self, inode: InodeId) {
+        self.own.remove(&inode);
+        self.closed_files.closing.remove(&inode);
+        self.closed_files.linked.remove(&inode);
+        self.closed_files.linked_lost.remove(&inode);
+        self.closed_files.lost.remove(&inode);
+        if self.gone.len() >= GONE_MAX {
+            self.gone.clear();
+        }
+        self.gone.insert(inode);
+    }
+
+    fn add(&mut self, directory: InodeId, name: &[u8], named: Dirent, at: (u64, u64)) {
+        self.name(directory, name, Some(named));
+        if named.kind != InodeKind::Directory as i32
+            && let Some(own) = self.own.get_mut(&named.inode)
+        {
+            own.directories.push(directory);
+        }
+        self.change_directory(directory, at, |attributes| {
+            attributes.size += 1;
+            attributes.nlink += u32::from(named.kind == InodeKind::Directory as i32);
+        });
+    }
+
+    fn remove(&mut self, directory: InodeId, name: &[u8], at: (u64, u64)) {
+        let Some(named) = self.name(directory, name, None) else {
+            return;
+        };
+        if let Some(ExclusiveInode { directories, .. }) = self.own.get_mut(&named.inode)
+            && let Some(at) = directories.iter().position(|&it| it == directory)
+        {
+            directories.swap_remove(at);
+        }
+        self.change_directory(directory, at, |attributes| {
+            attributes.size = attributes.size.saturating_sub(1);
+            let links = u32::from(named.kind == InodeKind::Directory as i32);
+            attributes.nlink = attributes.nlink.saturating_sub(links);
+        });
+    }
+
+    /// `at`: the time, and the step that says so.
+    fn change_directory(
+        &mut self,
+        directory: InodeId,
+        (now, step): (u64, u64),
+        change: impl FnOnce(&mut Attributes),
+    ) {
+        if let Some(delegated) = self.delegated.get_mut(&directory) {
+            delegated.step = step;
+            delegated.changes += 1;
+        }
+        if let Some(own) = self.own.get_mut(&directory) {
+            change(&mut own.attributes);
+            own.attributes.mtime_ns = now;
+            own.attributes.ctime_ns = now;
+            own.step = step;
+        }
+    }
+}
+
+impl NewInode<'_> {
+    /// As the cluster will make them.
+    fn attributes(&self, who: &Caller, above: &Attributes, inode: InodeId, now: u64) -> Attributes {
+        let directory = self.kind == InodeKind::Directory;
+        let inherits = above.mode & libc::S_ISGID != 0;
+        let set_gid = if inherits && directory {
+            libc::S_ISGID
+        } else {
+            0
+        };
+        let replication = match (self.kind, above.replication) {
+            (InodeKind::Directory, above) => above,
+            (InodeKind::File, 0) => self.replication,
+            (InodeKind::File, above) => above,
+            _ => 0,
+        };
+        Attributes {
+            inode: inode.0,
+            kind: self.kind as i32,
+            mode: self.mode & 0o7777 | set_gid,
+            uid: who.uid,
+            gid: if inherits { above.gid } else { who.gid },
+            nlink: if directory { 2 } else { 1 },
+            size: self.target.len() as u64,
+            atime_ns: now,
+            mtime_ns: now,
+            ctime_ns: now,
+            btime_ns: now,
+            rdev: self.rdev,
+            replication,
+            version: LOCAL_VERSION,
+            allocated: 0,
+            symlink_target: self.target.to_vec(),
+            parent: if directory { above.inode } else { 0 },
+            has_acl: false,
+            handle: bytes::Bytes::new(),
+        }
+    }
+
+    fn operation(&self) -> OperationKind {
+        let location = location(self.parent, self.name);
+        match self.kind {
+            InodeKind::Directory => OperationKind::Mkdir(Mkdir {
+                location,
+                mode: self.mode,
+                parents: false,
+            }),
+            InodeKind::Symlink => OperationKind::Symlink(Symlink {
+                location,
+                target: self.target.to_vec(),
+            }),
+            kind => OperationKind::Create(Create {
+                location,
+                kind: kind as i32,
+                mode: self.mode,
+                rdev: self.rdev,
+                if_exists: IfExists::Fail as i32,
+                ..Create::default()
+            }),
+        }
+    }
+}
+
+/// Whether a directory's mode lets somebody write and search.
+fn may_make(who: &Caller, directory: &Attributes) -> bool {
+    let needed = if who.uid == directory.uid {
+        0o300
+    } else if who.gid == directory.gid || who.groups.contains(&directory.gid) {
+        0o030
+    } else {
+        0o003
+    };
+    who.uid == 0 || directory.mode & needed == needed
+}
+
+fn location(parent: InodeId, name: &[u8]) -> Location {
+    Location {
+        inode: parent.0,
+        path: name.to_vec(),
+    }
+}

@@ -1,0 +1,78 @@
+//! Decides which directories the mount requests exclusively.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use cairn_protocol::ids::InodeId;
+use tokio::time::Instant;
+
+use super::{Phase, State, WriteBehind};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Policy {
+    /// Recent changes in directories that are not delegated: how many, and since when.
+    worked_in: HashMap<InodeId, (u32, Instant)>,
+    /// Directories that another client needed, and when.
+    pub(super) contended: HashMap<InodeId, Instant>,
+}
+
+/// Changes in a directory, within [`WORKED_IN`], after which it is asked for.
+pub(super) const WORKED_IN_OFTEN: u32 = 3;
+
+pub(super) const WORKED_IN: Duration = Duration::from_secs(10);
+
+/// So long a directory is not asked for that somebody else wanted.
+pub(super) const CONTENDED: Duration = Duration::from_secs(30);
+
+/// Directories that are watched for this.
+pub(super) const WORKED_IN_MAX: usize = 16_384;
+
+impl WriteBehind {
+    /// This mount changes a name in a directory that is not delegated. True if it has done so often that it is worth asking for it.
+    pub(crate) fn note_change_in(&self, directory: InodeId) -> bool {
+        let mut state = self.lock();
+        let busy = state.phase != Phase::Active || state.strays.contains(&directory);
+        if state.works.is_none() || busy {
+            return false;
+        }
+        let now = Instant::now();
+        if let Some(&at) = state.policy.contended.get(&directory) {
+            if now < at + CONTENDED {
+                return false;
+            }
+            state.policy.contended.remove(&directory);
+        }
+        if state.policy.worked_in.len() >= WORKED_IN_MAX {
+            state.policy.worked_in.clear();
+        }
+        let (count, since) = state.policy.worked_in.entry(directory).or_insert((0, now));
+        if now > *since + WORKED_IN {
+            (*count, *since) = (0, now);
+        }
+        *count += 1;
+        let often = *count >= WORKED_IN_OFTEN;
+        if often {
+            state.policy.worked_in.remove(&directory);
+        }
+        often
+    }
+
+    /// It cannot be had, or only now: it is not asked for again soon.
+    pub(crate) fn contend(&self, directory: InodeId) {
+        self.lock().contend([directory]);
+    }
+}
+
+impl State {
+    /// Somebody else works in these directories.
+    pub(super) fn contend(&mut self, directories: impl IntoIterator<Item = InodeId>) {
+        let now = Instant::now();
+        for directory in directories {
+            if self.policy.contended.len() >= WORKED_IN_MAX {
+                self.policy.contended.clear();
+            }
+            self.policy.contended.insert(directory, now);
+        }
+    }
+}
