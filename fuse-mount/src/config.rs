@@ -15,6 +15,9 @@ pub enum AccessTimes {
     On,
 }
 
+/// The default of [`MountConfig::cache_bytes`].
+pub(crate) const CACHE_BYTES_DEFAULT: usize = 256 << 20;
+
 /// Settings of one mount.
 #[derive(Clone, Debug)]
 pub struct MountConfig {
@@ -29,6 +32,8 @@ pub struct MountConfig {
     /// How long the kernel may answer from names, attributes and pages that it knows, while it would be told if others changed
     /// them. An open always asks. Default 1 h.
     pub cache: Duration,
+    /// Approximate memory for cached names, attributes and small files. Default 256 MiB.
+    pub cache_bytes: usize,
     /// Directories are delegated to this mount, so that what it does in them is told to the cluster later, many things at once.
     pub delegations: bool,
     /// Which reads are noted.
@@ -46,6 +51,7 @@ impl MountConfig {
             read_only: false,
             allow_other: false,
             cache: Duration::from_secs(3600),
+            cache_bytes: CACHE_BYTES_DEFAULT,
             delegations: true,
             access_times: AccessTimes::On,
             kernel_options: Vec::new(),

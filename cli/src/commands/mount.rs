@@ -49,7 +49,8 @@ pub(crate) struct Mount {
     /// dirsync, allow_other and remount. The options hard, timeout=TIME, log=FILE and
     /// token_file=FILE correspond to --hard, --timeout, --log and --token-file. With wsync, as with
     /// sync and dirsync, a call returns only after the cluster has recorded its changes.
-    /// read_ahead_max=SIZE limits the memory for read-ahead (default 64M). Mounts are nosuid and
+    /// read_ahead_max=SIZE limits the memory for read-ahead (default 64M), and cache_size=SIZE
+    /// that for cached names, attributes and small files (default 256M). Mounts are nosuid and
     /// nodev unless you specify otherwise; this includes remount, which resets all flags.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<String>,
@@ -102,6 +103,7 @@ impl Mount {
         config.read_only = options.read_only;
         let in_step = |word: &String| word == "sync" || word == "dirsync";
         config.delegations = !options.wsync && !options.kernel.iter().any(in_step);
+        config.cache_bytes = options.cache_bytes.unwrap_or(config.cache_bytes);
         config.access_times = options.access_times;
         config.kernel_options.clone_from(&options.kernel);
         Ok(config)

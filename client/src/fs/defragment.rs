@@ -12,7 +12,7 @@ use cairn_protocol::messages::operation::{Commit, CommitPlace, OperationKind};
 
 use super::FileSystem;
 use crate::error::Result;
-use crate::read::extents::{ExtentPage, PAGE_EXTENTS_MAX};
+use crate::read::extents::PAGE_EXTENTS_MAX;
 use crate::read::fragments::{RUN_BYTES_MAX, extents, runs};
 use crate::read::reader::Reader;
 

@@ -173,11 +173,11 @@ impl FileSystem {
         closed.unwrap_or(Ok(()))
     }
 
-    fn core(&self) -> &Arc<Core> {
+    pub(crate) fn core(&self) -> &Arc<Core> {
         self.context.core()
     }
 
-    fn caller(&self) -> Caller {
+    pub(crate) fn caller(&self) -> Caller {
         self.context.caller()
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::common::Attributes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -12,6 +13,27 @@ use crate::error::{Error, Result};
 use crate::mutex::lock;
 
 impl OpenFile {
+    /// Empties a file whose custodian orders the truncation among its commits. `defer` runs while
+    /// no commit is in flight, and returns the new attributes, or `None` to decline.
+    #[doc(hidden)]
+    pub async fn truncate_deferred(
+        &self,
+        defer: impl FnOnce() -> Option<Attributes>,
+    ) -> Result<bool> {
+        let inner = self.inner();
+        let _order = inner.unless_cancelled(inner.order.write()).await?;
+        let _paused = inner.pause_writeback().await?;
+        let Some(mut attributes) = defer() else {
+            return Ok(false);
+        };
+        inner.forget();
+        let mut state = lock(&inner.state);
+        attributes.version = attributes.version.max(state.version());
+        state.cut(0);
+        state.changed(&attributes);
+        Ok(true)
+    }
+
     /// Whether reads have seen extents that are worth rewriting. Sends no request.
     #[doc(hidden)]
     pub fn is_fragmented(&self) -> bool {

@@ -8,7 +8,8 @@ use cairn_protocol::messages::transfer::{ChunkRange, ReadRanges, ReadRangesReply
 use cairn_protocol::token::GrantKind;
 use cairn_protocol::{ErrorCode, Method};
 
-use super::harness::{Cluster, TIMEOUT, data};
+use super::harness::{Cluster, data};
+use super::namenode::TIMEOUT;
 
 /// A range of chunk 1 with a token for exactly that range.
 fn range(cluster: &Cluster, offset: u64, length: u32) -> ChunkRange {

@@ -137,6 +137,7 @@ mod tests {
         let set = ChangeSet {
             index: 1,
             session: 9,
+            recalled: Vec::new(),
             changes,
         };
         let changed = RemoteChanges::of([set].iter());
@@ -161,6 +162,7 @@ mod tests {
         let set = ChangeSet {
             index: 1,
             session: 9,
+            recalled: Vec::new(),
             changes: vec![strange],
         };
         let changed = RemoteChanges::of([set].iter());

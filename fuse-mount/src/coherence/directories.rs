@@ -95,6 +95,10 @@ impl Directories {
     pub(super) fn clear(&mut self) {
         self.remembered.clear();
     }
+
+    pub(super) fn evict(&mut self, directory: InodeId) {
+        self.remembered.remove(&directory);
+    }
 }
 
 #[cfg(test)]

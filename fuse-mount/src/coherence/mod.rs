@@ -3,4 +3,5 @@
 pub(crate) mod changes;
 pub(crate) mod directories;
 pub(crate) mod invalidate;
+pub(crate) mod listings;
 pub(crate) mod tracker;

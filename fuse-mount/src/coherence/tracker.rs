@@ -7,6 +7,7 @@
 //! is decided on and written ([`CacheTracker::guard`]). Either the answer then knows of the change and is not kept, or the
 //! kernel has it before it is told to forget.
 
+use super::listings::ListingCache;
 use cairn_protocol::ids::InodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,9 +26,6 @@ pub(crate) const SETTLING: Duration = Duration::from_secs(1);
 
 /// Changes that are remembered for the answers that are on their way. Answers from before the oldest are not kept.
 const RECENT_MAX: usize = 65_536;
-
-/// Names and inodes that the kernel may keep: it takes about ten times this memory for them itself.
-const ENTRIES_MAX: usize = 1 << 19;
 
 /// What can be known of an inode. In order, so that all that is known of one is found together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +86,10 @@ pub(crate) struct FeedSeq(pub(super) u64);
 pub(crate) struct CacheTracker {
     /// How long the kernel may keep what is watched over.
     keep: Duration,
+    /// Most names and inodes that the kernel may cache. It needs about ten times our memory for them.
+    capacity: usize,
+    /// Taken under the gate or alone.
+    listings: Mutex<ListingCache>,
     /// Read-locked while an answer is decided on and written, write-locked while changes are noted. Nobody waits under it.
     gate: RwLock<Gate>,
     /// As in the gate.
@@ -126,6 +128,17 @@ struct LastChange {
     /// By anybody, this mount included.
     by_any: u64,
     by_others: u64,
+    /// By this mount, not counting access times.
+    by_self: u64,
+}
+
+/// What made a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    OtherClient,
+    ThisMount,
+    /// A read through this mount, which changes only the access time.
+    Read,
 }
 
 /// Whose changes an answer must not be older than.
@@ -146,15 +159,17 @@ impl Gate {
         self.live && seq.0 >= self.floor && noted <= seq.0
     }
 
-    fn add(&mut self, key: &Key, by_others: bool) {
+    fn add(&mut self, key: &Key, origin: Origin) {
         let noted = self.noted;
         let recent = self.recent.entry(key.clone()).or_default();
         if recent.by_any != noted {
             self.order.push_back((noted, key.clone()));
         }
         recent.by_any = noted;
-        if by_others {
-            recent.by_others = noted;
+        match origin {
+            Origin::OtherClient => recent.by_others = noted,
+            Origin::ThisMount => recent.by_self = noted,
+            Origin::Read => {}
         }
     }
 
@@ -176,9 +191,11 @@ impl Gate {
 
 impl CacheTracker {
     /// Nothing is kept before [`CacheTracker::subscribed`].
-    pub(crate) fn new(keep: Duration) -> Self {
+    pub(crate) fn new(keep: Duration, capacity: usize) -> Self {
         Self {
             keep,
+            capacity,
+            listings: Mutex::new(ListingCache::new(capacity / 4)),
             gate: RwLock::default(),
             noted: AtomicU64::new(0),
             entries: Mutex::default(),
@@ -256,22 +273,6 @@ impl CacheTracker {
         self.guard(seq).unchanged(&Key::attributes(inode))
     }
 
-    /// True if neither a name nor the attributes of what it means have changed since they were asked for.
-    pub(crate) fn is_entry_unchanged(
-        &self,
-        seq: FeedSeq,
-        (directory, name): (InodeId, &[u8]),
-        inode: InodeId,
-    ) -> bool {
-        let answer = self.guard(seq);
-        let keys = [
-            Key::any_name(directory),
-            Key::name(directory, name),
-            Key::attributes(inode),
-        ];
-        !self.is_in_doubt() && keys.iter().all(|key| answer.unchanged(key))
-    }
-
     /// The cluster has answered with attributes of a directory.
     pub(crate) fn remember(&self, attributes: &Attributes, seq: FeedSeq) {
         self.guard(seq).remember(attributes);
@@ -292,7 +293,10 @@ impl CacheTracker {
         let mut gate = self.change();
         self.step(&mut gate);
         for inode in [Some(directory), other].into_iter().flatten() {
-            gate.add(&Key::attributes(inode), false);
+            gate.add(&Key::attributes(inode), Origin::ThisMount);
+            let mut listings = self.listings();
+            listings.evict_attributes(inode);
+            listings.evict_listing(inode);
         }
         gate.forget_oldest();
         self.directories().end(directory, after);
@@ -339,7 +343,11 @@ impl CacheTracker {
         let mut gate = self.change();
         self.step(&mut gate);
         for key in changes {
-            gate.add(key, true);
+            gate.add(key, Origin::OtherClient);
+            match key.part {
+                Part::Attributes | Part::Pages => self.listings().evict_attributes(key.inode),
+                Part::AnyName | Part::Name(_) => self.listings().evict_listing(key.inode),
+            }
         }
         gate.forget_oldest();
         let told = self.entries();
@@ -381,6 +389,7 @@ impl CacheTracker {
         gate.recent.clear();
         gate.order.clear();
         self.directories().clear();
+        self.listings().clear();
         let told = std::mem::take(&mut *self.entries());
         let now = Instant::now();
         let lately = told
@@ -399,11 +408,11 @@ impl CacheTracker {
     /// Takes a part away if there is hardly room for more: the kernel must forget it.
     pub(crate) fn evict(&self) -> Vec<Key> {
         let mut told = self.entries();
-        if told.len() < ENTRIES_MAX / 4 * 3 {
+        if told.len() < self.capacity / 4 * 3 {
             return Vec::new();
         }
         // Where to cut does not matter; that it moves on does.
-        let Some(middle) = told.keys().nth(ENTRIES_MAX / 4).cloned() else {
+        let Some(middle) = told.keys().nth(self.capacity / 4).cloned() else {
             return Vec::new();
         };
         let rest = told.split_off(&middle);
@@ -439,6 +448,27 @@ impl CacheTracker {
         let waited = timeout(limit, reached.wait_for(decided)).await;
         waited.is_ok_and(|heard| heard.is_ok_and(|reached| reached.is_some()))
     }
+
+    pub(crate) fn listings(&self) -> MutexGuard<'_, ListingCache> {
+        self.listings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that a read has changed an access time. Cached listings stay: the inode table adds the
+    /// new time to their attributes.
+    pub(crate) fn note_access(&self, inode: InodeId) {
+        let mut gate = self.change();
+        self.step(&mut gate);
+        gate.add(&Key::attributes(inode), Origin::Read);
+        gate.forget_oldest();
+        self.directories().evict(inode);
+    }
+
+    /// Whether all changes up to this log index have reached the kernel.
+    pub(crate) fn has_reached(&self, index: u64) -> bool {
+        self.reached
+            .borrow()
+            .is_some_and(|reached| reached >= index)
+    }
 }
 
 /// How long the kernel may keep the parts of one answer.
@@ -450,6 +480,22 @@ pub(crate) struct ReplyGuard<'a> {
 }
 
 impl ReplyGuard<'_> {
+    /// Whether this mount has left an inode alone since the request.
+    pub(crate) fn is_unchanged_by_self(&self, inode: InodeId) -> bool {
+        let last = self.gate.recent.get(&Key::attributes(inode));
+        self.gate.live
+            && self.seq.0 >= self.gate.floor
+            && last.is_none_or(|last| last.by_self <= self.seq.0)
+    }
+
+    /// Whether no client has changed an inode since the request, apart from this mount's reads.
+    pub(crate) fn is_current(&self, inode: InodeId) -> bool {
+        self.is_unchanged_by_self(inode)
+            && self
+                .gate
+                .unchanged(self.seq, ChangeFilter::Others, &Key::attributes(inode))
+    }
+
     fn unchanged(&self, key: &Key) -> bool {
         self.gate.unchanged(self.seq, self.filter, key)
     }
@@ -463,7 +509,7 @@ impl ReplyGuard<'_> {
             return Duration::ZERO;
         }
         let mut told = self.tracker.entries();
-        if told.len() >= ENTRIES_MAX && !told.contains_key(&key) {
+        if told.len() >= self.tracker.capacity && !told.contains_key(&key) {
             return Duration::ZERO;
         }
         let at = Instant::now();
@@ -507,8 +553,9 @@ mod tests {
 
     use cairn_protocol::messages::common::Attributes;
 
-    use super::{CacheTracker, ENTRIES_MAX, Key, RECENT_MAX, SETTLING};
+    use super::{CacheTracker, Key, RECENT_MAX, SETTLING};
 
+    const ENTRIES_MAX: usize = 1024;
     const KEEP: Duration = Duration::from_secs(100);
     const SHORT: Duration = Duration::from_millis(1);
 
@@ -525,7 +572,7 @@ mod tests {
 
     #[test]
     fn nothing_is_kept_while_nothing_is_heard() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         let before = tracker.seq();
         assert_eq!(
             tracker.guard(before).attributes(InodeId(1), 1),
@@ -553,7 +600,7 @@ mod tests {
 
     #[test]
     fn an_answer_that_a_change_has_overtaken_is_not_kept() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let early = tracker.seq();
         assert!(
@@ -573,7 +620,7 @@ mod tests {
 
     #[test]
     fn a_change_names_what_the_kernel_was_told() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let answer = tracker.guard(tracker.seq());
         answer.name(InodeId(5), b"b");
@@ -601,7 +648,7 @@ mod tests {
 
     #[test]
     fn any_name_of_a_directory_may_have_changed() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let early = tracker.seq();
         tracker.note(&[Key::any_name(InodeId(1))]);
@@ -612,7 +659,7 @@ mod tests {
 
     #[test]
     fn an_answer_that_a_change_of_our_own_has_overtaken_is_not_kept() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let early = tracker.seq();
         tracker.begin_change(InodeId(1));
@@ -641,7 +688,7 @@ mod tests {
 
     #[test]
     fn a_directory_is_remembered_until_others_change_it() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let directory = directory(InodeId(1));
         let early = tracker.seq();
@@ -672,7 +719,7 @@ mod tests {
 
     #[test]
     fn pages_are_kept_if_they_were_watched_ever_since() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         assert!(!tracker.guard(tracker.seq()).pages(InodeId(1)));
         tracker.subscribed(7);
         let early = tracker.seq();
@@ -690,7 +737,7 @@ mod tests {
 
     #[test]
     fn an_answer_older_than_what_is_remembered_is_not_kept() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let early = tracker.seq();
         tracker.note(&[Key::attributes(InodeId(1))]);
@@ -712,7 +759,7 @@ mod tests {
 
     #[test]
     fn there_is_room_again_when_a_part_is_taken_away() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let seq = tracker.seq();
         for inode in 0..ENTRIES_MAX as u64 {
@@ -731,7 +778,7 @@ mod tests {
 
     #[test]
     fn what_the_kernel_has_of_another_version_is_known() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         let newest = Attributes {
             version: 2,
             ..directory(InodeId(1))
@@ -764,7 +811,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_was_told_shortly_before_everything_is_lost_is_told_of_again() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         tracker.guard(tracker.seq()).attributes(InodeId(1), 1);
         tokio::time::sleep(SETTLING).await;
@@ -777,7 +824,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_waits_for_changes_waits_until_the_kernel_is_told() {
-        let tracker = CacheTracker::new(KEEP);
+        let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         assert!(!tracker.wait_reached(1, SHORT).await);
         tracker.subscribed(7);
         assert!(tracker.wait_reached(7, SHORT).await);

@@ -62,7 +62,7 @@ impl MountedFs {
 
     /// What was answered before is not kept.
     fn is_noted(&self, inode: InodeId) {
-        self.note_local_change(inode, None);
+        self.tracker.note_access(inode);
     }
 
     /// Somebody sets the time of access: no read of before that is told afterwards.
@@ -91,6 +91,7 @@ impl MountedFs {
                 Ok(()) => {
                     for note in &notes {
                         self.write_behind.read(note);
+                        self.tracker.listings().set_access_time(note);
                     }
                 }
                 Err(error) => {

@@ -37,9 +37,12 @@ impl MountedFs {
             self.forget_read(inode).await;
         }
         self.inodes.changes(inode);
-        if self.is_local(inode, true).await? {
+        if self.can_change_file(inode).await? {
             let set = match new.size {
                 None => self.set_attributes_locally(inode, &new.change).await?,
+                Some(0) if is_only_modified(&new.change) => {
+                    Box::pin(self.truncate_locally(inode)).await?
+                }
                 Some(size) if new.is_open && is_only_modified(&new.change) => {
                     self.grow_locally(inode, size).await?
                 }
@@ -72,6 +75,7 @@ impl MountedFs {
                 None => self.client.truncate(inode, size).await,
             };
             let cut = cut.map_err(to_errno);
+            self.note_cluster_change(inode);
             self.doubt_if_unknown(&cut);
             let cut = cut?;
             // As a write does.
@@ -117,7 +121,7 @@ impl MountedFs {
             return Ok(None);
         };
         // So much goes through a stream, whose commits set the times anew.
-        if before.kind == InodeKind::File as i32 && before.size > STREAMED_MIN {
+        if before.size > STREAMED_MIN && self.client.is_dirty(inode) {
             return Ok(None);
         }
         if *change == AttributeChange::default() {
@@ -176,6 +180,32 @@ impl MountedFs {
             return Err(Errno::ESTALE);
         }
         Ok(())
+    }
+
+    /// Empties an exclusive file that is open, as `O_TRUNC` does. `None` if that is not done locally.
+    async fn truncate_locally(&self, inode: InodeId) -> Outcome<Option<Attributes>> {
+        let (Some(before), Some(file)) = (self.own_attributes(inode), self.inodes.file(inode))
+        else {
+            return Ok(None);
+        };
+        if before.mode & SET_IDS != 0 {
+            return Ok(None);
+        }
+        if before.size == 0 {
+            return self.set_attributes_locally(inode, &modified_now()).await;
+        }
+        let _flush = file.is_dirty().then(|| self.write_behind.flush_now());
+        let truncated = file.truncate_deferred(|| self.write_behind.truncate(inode));
+        if !self
+            .while_answered(inode, truncated)
+            .await?
+            .map_err(to_errno)?
+        {
+            return Ok(None);
+        }
+        self.small_files.begin(inode);
+        self.note_local_change(inode, None);
+        Ok(self.own_attributes(inode))
     }
 }
 

@@ -41,8 +41,7 @@ impl MountedFs {
         self.tracker.begin_change(inode);
         let changed = work.await;
         self.doubt_if_unknown(&changed);
-        self.write_behind.changed_elsewhere(inode);
-        self.tracker.end_change(inode, None, None);
+        self.end_cluster_change(inode);
         changed
     }
 
@@ -59,5 +58,19 @@ impl MountedFs {
     pub(super) fn note_local_change(&self, directory: InodeId, other: Option<InodeId>) {
         self.tracker.begin_change(directory);
         self.tracker.end_change(directory, other, None);
+    }
+
+    /// Evicts what is cached of an inode that this mount has had the cluster change.
+    pub(super) fn note_cluster_change(&self, inode: InodeId) {
+        self.tracker.begin_change(inode);
+        self.end_cluster_change(inode);
+    }
+
+    fn end_cluster_change(&self, inode: InodeId) {
+        self.write_behind.changed_elsewhere(inode);
+        self.tracker.end_change(inode, None, None);
+        // Again, for a delegation that was adopted just before the tracker knew of the change.
+        self.write_behind.changed_elsewhere(inode);
+        self.small_files.evict_fetched(Some(inode));
     }
 }

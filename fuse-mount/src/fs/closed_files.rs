@@ -123,7 +123,12 @@ impl MountedFs {
 
     /// Makes a file one like any other, with its bytes: before it gets a name where others see it.
     pub(super) async fn store_and_downgrade(&self, inode: InodeId) -> Outcome<()> {
-        if self.write_behind.is_closing(inode) || self.write_behind.is_lost(inode) {
+        self.write_behind.uncover(inode);
+        self.publish_locks(inode).await?;
+        // An append in progress has passed its check of the coverage.
+        drop(self.with_timeout(self.appends.write()).await?);
+        let is_appended = self.write_behind.has_appends(inode) && self.client.is_dirty(inode);
+        if is_appended || self.write_behind.is_closing(inode) || self.write_behind.is_lost(inode) {
             self.store_completely(inode).await?;
         }
         self.downgrade(inode).await
@@ -156,7 +161,7 @@ impl MountedFs {
             return false;
         }
         if !file.is_dirty() {
-            return self.write_behind.attributes(inode).is_some();
+            return self.write_behind.is_exclusive(inode);
         }
         self.write_behind.close_soon(inode, file.losses())
     }

@@ -60,6 +60,7 @@ impl MountedFs {
             rdev: 0,
             target: b"",
             replication: self.client.settings().replication,
+            is_covered: self.covers_files(),
         }
     }
 
@@ -70,6 +71,7 @@ impl MountedFs {
             kind: made.kind,
         };
         self.write_behind.note_name(parent, name, Some(named));
+        self.inodes.note_parent(named.inode, parent);
     }
 
     /// Makes a directory.
@@ -226,9 +228,14 @@ impl MountedFs {
             let directory = self.local_attributes(new.parent).await?;
             // The kernel may have admitted the caller as a member of the directory's group.
             let group = directory.filter(|it| who.uid != 0 && it.mode & 0o030 == 0o030);
-            let caller = self.maker(who, group.map(|it| it.gid).into_iter().collect());
+            let caller = match self.write_behind.actor() {
+                Some(actor) if actor.is_bound => actor.caller,
+                _ => self.maker(who, group.map(|it| it.gid).into_iter().collect()),
+            };
             match self.write_behind.make(&caller, &new) {
                 LocalCreate::Done(attributes) => {
+                    self.inodes
+                        .note_parent(InodeId(attributes.inode), new.parent);
                     self.note_local_change(new.parent, Some(InodeId(attributes.inode)));
                     return Ok(Some(attributes));
                 }
@@ -250,12 +257,15 @@ impl MountedFs {
         parent: InodeId,
         name: &[u8],
     ) -> Outcome<Option<Attributes>> {
-        while self.is_local(parent, true).await? {
+        // A second name ends the coverage that local locks and appends rely on.
+        if self.local_locks.has_file(inode) || self.write_behind.has_appends(inode) {
+            return Ok(None);
+        }
+        while self.is_local(parent, true).await?
+            && let Some(actor) = self.write_behind.actor()
+        {
             self.local_attributes(parent).await?;
-            match self
-                .write_behind
-                .link(&self.client.asker(), inode, parent, name)
-            {
+            match self.write_behind.link(&actor.caller, inode, parent, name) {
                 LocalCreate::Done(linked) => {
                     self.note_local_change(parent, Some(inode));
                     return Ok(Some(self.own_attributes(inode).unwrap_or(linked)));

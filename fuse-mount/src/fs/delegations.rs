@@ -1,5 +1,8 @@
 //! Requests, checks and returns exclusive delegations.
 
+use super::permissions::SET_IDS;
+use cairn_protocol::level;
+use cairn_protocol::messages::common::Attributes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -35,10 +38,23 @@ pub(super) fn session_over(inode: InodeId) -> Error {
     }
 }
 
+/// Entries that are listed before the directory's size is known.
+const FIRST_PAGE: u32 = 1024;
+
+/// What came of a request for a directory.
+#[derive(Debug, PartialEq, Eq)]
+enum Adoption {
+    Done,
+    /// This mount changed the directory while it was listed. It may be requested again.
+    Raced,
+    Refused,
+}
+
 impl MountedFs {
     /// The session is over, and with it all delegations.
     pub(super) fn lose(&self, session: u64, error: &Error) {
         if let Some((lost, names)) = self.write_behind.end(session) {
+            self.small_files.clear();
             if lost > 0 {
                 tracing::error!(%error, lost, names, "the session ended: changes that were made here are lost");
             }
@@ -82,15 +98,22 @@ impl MountedFs {
         // What is closed is to be seen by whoever waits. If it cannot be stored now, they do not wait until it can.
         let _ = timeout(self.client.patience(), self.store_closed()).await;
         // What was written to open ones keeps the times that it has here.
+        drop(self.appends.write().await);
         let open = self.inodes.files().into_iter().filter(OpenFile::is_dirty);
-        let own = open.filter(|file| self.write_behind.attributes(file.inode()).is_some());
+        let own = open.filter(|file| {
+            self.write_behind.is_exclusive(file.inode())
+                || self.write_behind.has_appends(file.inode())
+        });
         let hurry = self.write_behind.flush_now();
         let stored = stream::iter(own).for_each_concurrent(FILES_MAX, |file| async move {
             file.try_commit().await;
         });
         let _ = timeout(self.client.patience(), stored).await;
         drop(hurry);
+        self.write_behind
+            .abandon_appends(|inode| self.client.is_dirty(inode));
         self.write_behind.wait_all_flushed().await;
+        self.publish_all_locks().await;
         let directories = self.write_behind.directories(session);
         for some in directories.chunks(DIRECTORIES_MAX) {
             let some = some.to_vec();
@@ -236,55 +259,126 @@ impl MountedFs {
         self.with_timeout(told).await
     }
 
-    /// A name is about to change in a directory that is not delegated: if this mount works there, it asks for it. True if it has
-    /// got it.
-    pub(super) async fn request_exclusive(&self, directory: InodeId) -> bool {
+    /// Counts a change in a directory that is not delegated, and requests the directory if this
+    /// mount works in it. True if it is delegated now.
+    async fn request_exclusive(&self, directory: InodeId) -> bool {
         if !self.tracker.is_subscribed() || !self.write_behind.note_change_in(directory) {
             return false;
         }
-        let tenure = self.client.tenure();
-        if tenure.session == 0 {
+        let Ok(_grant) = self.with_timeout(self.grants.lock()).await else {
             return false;
-        }
-        let id = directory;
-        let taken = self.client.delegate(tenure.session, vec![id], Vec::new());
-        let kept = match taken.await {
-            Ok(()) => self.adopt(tenure, id).await.unwrap_or(false),
-            Err(_) => false,
         };
-        if !kept {
-            // It may be delegated nevertheless: an answer can be lost.
+        let tenure = self.client.tenure();
+        if tenure.session == 0 || self.write_behind.is_delegated(directory) {
+            // Another request may have got it in the meantime.
+            return self.is_local(directory, true).await == Ok(true);
+        }
+        let taken = self
+            .client
+            .delegate(tenure.session, vec![directory], Vec::new());
+        let adopted = match taken.await {
+            Ok(()) => self
+                .adopt(tenure, directory)
+                .await
+                .unwrap_or(Adoption::Refused),
+            Err(_) => Adoption::Refused,
+        };
+        if adopted != Adoption::Done {
+            // It may be delegated nevertheless, because a reply can be lost.
             self.write_behind.stray(Some(directory.0));
+        }
+        if adopted == Adoption::Refused {
             self.write_behind.contend(directory);
         }
-        kept
+        adopted == Adoption::Done
     }
 
-    /// Learns all names of a directory that is delegated by now.
-    pub(super) async fn adopt(&self, tenure: Tenure, id: InodeId) -> Result<bool, Error> {
-        let attributes = self.client.stat_link(id).await?;
-        if attributes.size > NAMES_MAX || attributes.has_acl {
-            return Ok(false);
+    /// Whether delegations of this cluster cover the files in a directory.
+    pub(super) fn covers_files(&self) -> bool {
+        self.client.feature_level() >= level::DELEGATIONS
+    }
+
+    /// Whether an inode can be changed locally. Its directory is requested if this mount works in it.
+    pub(super) async fn can_change_file(&self, inode: InodeId) -> Outcome<bool> {
+        if self.is_local(inode, true).await? {
+            return Ok(true);
         }
-        let mut names = BTreeMap::new();
-        let mut after = Vec::new();
-        loop {
-            let page = self.client.list_page(id, after, PAGE, false).await?;
-            let last = page.entries.last();
-            after = last.map(|it| it.name.clone()).unwrap_or_default();
-            let entries = page.entries.into_iter();
-            names.extend(entries.map(|entry| {
-                let named = Dirent {
-                    inode: InodeId(entry.inode),
-                    kind: entry.kind,
-                };
-                (entry.name.into_boxed_slice(), named)
-            }));
-            if !page.more || after.is_empty() {
-                break;
+        let is_file = self.inodes.last_attributes(inode).is_none();
+        let parent = self.inodes.parent(inode).filter(|&parent| {
+            is_file && self.covers_files() && !self.write_behind.is_delegated(parent)
+        });
+        match parent {
+            Some(parent) if Box::pin(self.request_exclusive(parent)).await => {
+                self.is_local(inode, true).await
             }
+            _ => Ok(false),
+        }
+    }
+
+    /// Loads the names and files of a directory that was just delegated.
+    async fn adopt(&self, tenure: Tenure, directory: InodeId) -> Result<Adoption, Error> {
+        let (seq, with_files) = (self.tracker.seq(), self.covers_files());
+        let first_page = self
+            .client
+            .list_page(directory, Vec::new(), FIRST_PAGE, with_files);
+        let (attributes, mut page) =
+            tokio::try_join!(self.client.stat_link(directory), first_page)?;
+        if attributes.size > NAMES_MAX || attributes.has_acl {
+            return Ok(Adoption::Refused);
+        }
+        let mut entries = std::mem::take(&mut page.entries);
+        while page.more
+            && let Some(last) = entries.last()
+        {
+            page = self
+                .client
+                .list_page(directory, last.name.clone(), PAGE, with_files)
+                .await?;
+            page.more &= !page.entries.is_empty();
+            entries.append(&mut page.entries);
         }
         self.lose_former(tenure.session);
-        Ok(self.write_behind.adopt(tenure, &attributes, names))
+        let owner = self.write_behind.actor().map(|actor| actor.caller.uid);
+        let mut names = BTreeMap::new();
+        let mut files = Vec::new();
+        // A change that this mount finishes from here on finds the directory delegated.
+        let guard = self.tracker.guard(seq);
+        if !guard.is_unchanged_by_self(directory) {
+            return Ok(Adoption::Raced);
+        }
+        for entry in entries {
+            let (inode, kind) = (InodeId(entry.inode), entry.kind);
+            names.insert(entry.name.into_boxed_slice(), Dirent { inode, kind });
+            // The cluster must be certain to accept the changes that are made locally.
+            let is_plain = |file: &Attributes| {
+                !file.has_acl
+                    && file.mode & SET_IDS == 0
+                    && (owner == Some(0) || owner == Some(file.uid))
+            };
+            let is_idle = |file: &Attributes| {
+                guard.is_unchanged_by_self(inode)
+                    && !self.write_behind.has_pending(inode)
+                    && self.inodes.is_settled(file)
+            };
+            let file = entry
+                .attributes
+                .filter(|file| entry.covered && is_plain(file) && is_idle(file));
+            files.extend(file.filter(|file| self.inodes.see(file.clone()).is_some()));
+        }
+        if !self.write_behind.adopt(tenure, &attributes, names) {
+            return Ok(Adoption::Refused);
+        }
+        self.write_behind.adopt_files(directory, &files);
+        drop(guard);
+        self.note_local_change(directory, None);
+        for file in &files {
+            let inode = InodeId(file.inode);
+            self.attach_custodian(inode);
+            // A write may have begun before the custodian was in place.
+            if !self.inodes.is_settled(file) {
+                self.write_behind.changed_elsewhere(inode);
+            }
+        }
+        Ok(Adoption::Done)
     }
 }

@@ -32,6 +32,10 @@ pub(super) const AGAIN_MAX: usize = 65_536;
 impl MountedFs {
     /// Listens for as long as it runs.
     pub async fn follow_changes(&self) {
+        tokio::join!(self.subscribe(), self.shared.run());
+    }
+
+    async fn subscribe(&self) {
         let mut doubted_at: Option<Instant> = None;
         let mut has_missed = false;
         loop {
@@ -85,6 +89,7 @@ impl MountedFs {
     /// Everything that the kernel may have: nothing is heard any more, and it keeps nothing from now on.
     pub(super) fn everything(&self) -> Vec<Invalidation> {
         let told = self.tracker.lose();
+        self.small_files.evict_fetched(None);
         let mut everything = self.open_files();
         everything.extend(told.into_iter().map(invalidation_of));
         self.mark_sizes_stale(&everything);
@@ -202,6 +207,9 @@ impl MountedFs {
         self.write_behind
             .note_recalls(&RemoteChanges::of(by_others).attributes);
         let told = self.tracker.note(&changed.keys());
+        for &inode in &changed.pages {
+            self.small_files.evict_fetched(Some(inode));
+        }
         let now = Instant::now();
         let mut forget = Vec::with_capacity(told.len());
         for (key, at) in told {

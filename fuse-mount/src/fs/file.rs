@@ -38,13 +38,34 @@ impl MountedFs {
         {
             self.attach_custodian(inode);
             self.close_if_gone(inode, true).await?;
+            if !self.write_behind.is_bare(inode) {
+                // The kernel may still cache what another client wrote before the delegation.
+                let reached = self.catch_up().await;
+                self.prepare_kernel(&self.own_attributes(inode).unwrap_or(own), reached)
+                    .await;
+                let watched = self.tracker.guard(asked).pages(inode);
+                return Ok(unchanged || (reached && watched));
+            }
             let watched = self.tracker.guard(asked).pages(inode);
             return Ok(unchanged || watched);
         }
+        if let Some(shared) = self
+            .shared_attributes(inode)
+            .filter(|it| it.kind() == InodeKind::File)
+            && let Some(OpenResult { unchanged }) = self.inodes.open(&self.client, &shared)
+        {
+            self.attach_custodian_if_adopted(inode);
+            self.close_if_gone(inode, true).await?;
+            self.prepare_kernel(&shared, true).await;
+            let watched = self.tracker.guard(asked).pages(inode);
+            return Ok(unchanged || watched);
+        }
+        self.count_open_miss(inode).await;
         let (unchanged, newest) = match self.open_newest(inode).await {
             Err(Errno::ENOENT) => return Err(Errno::ESTALE),
             opened => opened?,
         };
+        self.attach_custodian_if_adopted(inode);
         self.close_if_gone(inode, true).await?;
         if newest.nlink == 0 && self.is_stale(inode) {
             self.close_handle(inode).await;
@@ -55,9 +76,7 @@ impl MountedFs {
             self.inodes.mark_mode_stale(inode);
         }
         let reached = self.catch_up().await;
-        self.invalidate_older(&newest, reached).await;
-        self.show_size(&newest).await;
-        self.inodes.expect_size_request(inode);
+        self.prepare_kernel(&newest, reached).await;
         let watched = self.tracker.guard(asked).pages(inode);
         Ok(unchanged || (reached && watched))
     }
@@ -212,33 +231,54 @@ impl MountedFs {
         }
     }
 
-    /// A process closes a descriptor: what it wrote is committed, and its `fcntl` locks on the file go, as POSIX wants it.
+    /// A process closes a descriptor: its data is committed, and its `fcntl` locks on the file end.
     ///
-    /// What was written to an own file is stored soon: until then nobody else can look for it.
+    /// The data of a file that was created under the current delegation is committed later.
     pub async fn flush_for(&self, inode: InodeId, handle: u64, owner: u64) -> Outcome<()> {
-        if self.expects_data_to_fit(inode).await && self.store_soon(inode) {
-            return Ok(());
-        }
-        let flushed = Box::pin(self.flush_as(inode, handle)).await;
-        let gone = (LockSpace::Posix, owner);
-        let owners = self.locks.leave(inode, |owner, _| owner == gone);
-        self.release_owners(inode, owners).await;
+        let flushed = match self.expects_data_to_fit(inode).await && self.store_soon(inode) {
+            true => Ok(()),
+            false => Box::pin(self.flush_as(inode, handle)).await,
+        };
+        self.end_locks(inode, |it, _| it == (LockSpace::Posix, owner))
+            .await;
         flushed
     }
 
-    /// An open file is closed for good, and what was locked through it and is not unlocked yet goes.
+    /// An open file is closed for good, and the locks that were taken through it end.
     pub async fn release_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         self.openers.forget(inode, handle);
-        if self.store_soon(inode) {
-            self.inodes.close_as(handle);
-            self.close_handle(inode).await;
-            return Ok(());
+        self.end_locks(inode, |_, through| through == handle).await;
+        if self
+            .inodes
+            .file(inode)
+            .is_some_and(|file| file.is_fragmented())
+        {
+            self.fragmented.push(inode);
         }
-        let owners = self.locks.leave(inode, |_, through| through == handle);
-        self.release_owners(inode, owners).await;
-        let flushed = Box::pin(self.flush_as(inode, handle)).await;
+        let flushed = match self.store_soon(inode) {
+            true => Ok(()),
+            false => Box::pin(self.flush_as(inode, handle)).await,
+        };
         self.inodes.close_as(handle);
         self.close_handle(inode).await;
+        if self.local_locks.has_file(inode) && !self.inodes.is_open(inode) {
+            // The keeper tries again.
+            let _ = Box::pin(self.publish_locks(inode)).await;
+        }
         flushed
+    }
+
+    /// Makes sure that the kernel has nothing older of a file that is being opened.
+    async fn prepare_kernel(&self, newest: &Attributes, reached: bool) {
+        self.invalidate_older(newest, reached).await;
+        self.show_size(newest).await;
+        self.inodes.expect_size_request(InodeId(newest.inode));
+    }
+
+    /// The file's directory may have been delegated while the file was being opened.
+    fn attach_custodian_if_adopted(&self, inode: InodeId) {
+        if self.write_behind.is_exclusive(inode) {
+            self.attach_custodian(inode);
+        }
     }
 }

@@ -1,5 +1,8 @@
 //! Sends pending operations to the cluster in batches.
 
+use cairn_client::{FileSystem, Subject};
+use cairn_protocol::Failure;
+use cairn_protocol::messages::common::Attributes;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,17 +26,46 @@ pub(super) const LINGER: Duration = Duration::from_millis(20);
 /// Sees to the commits of one file.
 #[derive(Debug)]
 pub(super) struct LogCustodian {
+    client: FileSystem,
     write_behind: Arc<WriteBehind>,
     inode: InodeId,
+}
+
+impl LogCustodian {
+    /// Fails, finally, if the file's local appends were abandoned.
+    fn check_appends(&self) -> Result<(), Error> {
+        if !self.write_behind.take_abandoned(self.inode) {
+            return Ok(());
+        }
+        let message = "appended data could not be committed before another client needed the file";
+        let failure = Failure::new(ErrorCode::PreconditionFailed, message);
+        Err(Error::Refused {
+            subject: Subject::Inode(self.inode),
+            failure,
+        })
+    }
+
+    /// An exclusive inode keeps its version, and the client ignores attributes older than its own.
+    fn at_known_version(&self, mut attributes: Attributes) -> Attributes {
+        let known = self
+            .client
+            .opened_file(self.inode)
+            .map_or(0, |file| file.version());
+        attributes.version = attributes.version.max(known);
+        attributes
+    }
 }
 
 impl Custodian for LogCustodian {
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Option<InCustody>> {
         Box::pin(async move {
+            if let Err(error) = self.check_appends() {
+                return Some(InCustody::Failed(error));
+            }
             let size = size_after(&commit);
             if let Some((told, attributes)) = self.write_behind.commit(commit) {
                 return Some(match told.await {
-                    Ok(Ok(())) => InCustody::Committed(attributes),
+                    Ok(Ok(())) => InCustody::Committed(self.at_known_version(attributes)),
                     Ok(Err(FlushError::Refused(error))) => InCustody::Failed(error),
                     Ok(Err(FlushError::NotSent)) => InCustody::Failed(session_over(self.inode)),
                     Ok(Err(FlushError::Unknown { after })) => InCustody::Unknown {
@@ -54,7 +86,7 @@ impl Custodian for LogCustodian {
     fn release(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.write_behind.release_inode(self.inode).await;
-            Ok(())
+            self.check_appends()
         })
     }
 }
@@ -73,8 +105,7 @@ impl MountedFs {
     pub async fn run_write_behind(&self) {
         let actor = loop {
             match self.actor().await {
-                Ok(Some(actor)) => break actor,
-                Ok(None) => return,
+                Ok(actor) => break actor,
                 Err(error) => {
                     tracing::debug!(%error, "not told yet as whom the cluster sees this mount");
                 }
@@ -86,12 +117,12 @@ impl MountedFs {
         tokio::join!(self.run_flusher(), self.run_returns());
     }
 
-    /// In whose name this mount tells things; `None` where the cluster does not believe it who made them.
-    pub(super) async fn actor(&self) -> Result<Option<Actor>, Error> {
-        let (uid, gid) = self.client.identity();
+    /// As whom the cluster sees this mount.
+    async fn actor(&self) -> Result<Actor, Error> {
         let (caller, token) = self.client.who_am_i().await?;
-        let believed = token.is_none() && (caller.uid, caller.gid) == (uid, gid);
-        Ok(believed.then_some(Actor { uid, gid }))
+        let is_bound = token.is_some_and(|it| !it.acts_for_others)
+            || (caller.uid, caller.gid) != self.client.identity();
+        Ok(Actor { caller, is_bound })
     }
 
     pub(super) async fn run_flusher(&self) {
@@ -177,6 +208,7 @@ impl MountedFs {
         if let Some(file) = self.inodes.file(inode) {
             let write_behind = self.write_behind.clone();
             file.entrust(Arc::new(LogCustodian {
+                client: self.client.clone(),
                 write_behind,
                 inode,
             }));

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
-use futures::StreamExt;
 use tokio::time::timeout;
 
 use super::MountedFs;
@@ -30,9 +29,15 @@ impl MountedFs {
 
     /// Whether a close of this file may be acknowledged before its data is committed, as far as space goes.
     pub(super) async fn expects_data_to_fit(&self, inode: InodeId) -> bool {
-        let file = self.inodes.file(inode).filter(|file| file.is_dirty());
-        let (Some(file), Some(attributes)) = (file, self.write_behind.attributes(inode)) else {
-            return true;
+        !self.client.is_dirty(inode) || self.expects_room_for(inode).await
+    }
+
+    /// Whether a little more data for an exclusive file may be acknowledged before it is committed.
+    pub(super) async fn expects_room_for(&self, inode: InodeId) -> bool {
+        let (Some(file), Some(attributes)) =
+            (self.inodes.file(inode), self.write_behind.attributes(inode))
+        else {
+            return false;
         };
         self.refresh_free_space().await;
         self.free_space

@@ -1,12 +1,22 @@
 //! Reads, writes and appends.
 
 use bytes::Bytes;
+use cairn_client::{OpenFile, SMALL_FILE_BYTES_MAX};
 use cairn_protocol::ids::InodeId;
 use futures::StreamExt;
+use std::time::Duration;
+use tokio::time::timeout;
 
 use super::MountedFs;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Outcome, to_errno};
+
+/// A neighbour on a slow datanode must not hold up a read for longer.
+const PREFETCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Most uncommitted bytes with which an append is still local. More would start a stream, whose
+/// commits do not go through the log.
+const LOCAL_APPEND_BYTES_MAX: u64 = 1 << 20;
 
 impl MountedFs {
     /// Bytes, fewer only at the end.
@@ -19,8 +29,11 @@ impl MountedFs {
             }
             self.downgrade(inode).await?;
         }
-        let read = self.file(inode)?.read(offset, length).await;
-        let read = read.map_err(to_errno)?;
+        let file = self.file(inode)?;
+        let read = match self.read_prefetched(&file, offset, length).await {
+            Some(read) => read,
+            None => file.read(offset, length).await.map_err(to_errno)?,
+        };
         // It may have taken long, and who has the lock by now may have written this.
         self.check_locks(inode).await?;
         self.note_read(inode);
@@ -62,12 +75,12 @@ impl MountedFs {
         if self.file(inode).ok()?.losses() > 0 {
             return None;
         }
-        self.small_files.read(inode, size, offset, length)
+        self.small_files.read(inode, (size, None), offset, length)
     }
 
     /// Takes bytes over.
     pub async fn write(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
-        let taken = self.take_over(inode, offset, bytes).await;
+        let taken = self.buffer(inode, offset, bytes).await;
         if taken.is_err() {
             self.inodes.note_refused(inode);
         }
@@ -86,12 +99,13 @@ impl MountedFs {
         Ok(())
     }
 
-    pub(super) async fn take_over(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
+    pub(super) async fn buffer(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
         self.check_locks(inode).await?;
         let written = self.file(inode)?.write(offset, bytes.clone()).await;
         if written.is_err() {
             self.small_files.evict(inode);
         }
+        self.tracker.listings().evict_attributes(inode);
         written.map_err(to_errno)?;
         let end = offset.saturating_add(bytes.len() as u64);
         self.free_space.count_written(bytes.len());
@@ -133,11 +147,76 @@ impl MountedFs {
 
     pub(super) async fn put_at_end(&self, inode: InodeId, bytes: Bytes) -> Outcome<u64> {
         self.check_locks(inode).await?;
+        if let Some(offset) = self.append_locally(inode, &bytes).await? {
+            return Ok(offset);
+        }
         self.downgrade(inode).await?;
         let appended = self.file(inode)?.append(bytes).await.map_err(to_errno);
+        self.note_cluster_change(inode);
         self.doubt_if_unknown(&appended);
         let appended = appended?;
         self.inodes.changes(inode);
         Ok(appended)
+    }
+
+    /// Reads a small file from the cache, after fetching it with its neighbours if that is due.
+    async fn read_prefetched(&self, file: &OpenFile, offset: u64, length: usize) -> Option<Bytes> {
+        let inode = file.inode();
+        let cached = || {
+            let is_usable = !file.is_dirty()
+                && self.tracker.subscription().is_some()
+                && !self.write_behind.is_exclusive(inode);
+            is_usable.then(|| {
+                self.small_files
+                    .read(inode, (file.size(), Some(file.version())), offset, length)
+            })?
+        };
+        if file.size() > SMALL_FILE_BYTES_MAX {
+            return None;
+        }
+        if let Some(bytes) = cached() {
+            self.tracker.listings().count_prefetch_hit(inode);
+            return Some(bytes);
+        }
+        let neighbours = self.tracker.listings().plan_prefetch(inode);
+        if neighbours.len() < 2 {
+            return None;
+        }
+        let seq = self.tracker.seq();
+        let fetch = Box::pin(self.client.read_small_files(&neighbours));
+        // The ordinary read that follows reports any failure.
+        let files = timeout(PREFETCH_TIMEOUT, fetch).await.ok()?.ok()?;
+        let guard = self.tracker.guard(seq);
+        for (attributes, bytes) in files {
+            let inode = InodeId(attributes.inode);
+            if guard.is_current(inode) && self.inodes.is_settled(&attributes) {
+                self.small_files
+                    .insert_fetched(inode, attributes.version, &bytes);
+            }
+        }
+        drop(guard);
+        cached()
+    }
+
+    /// Appends to an exclusive file, whose size only this mount changes. Returns the offset, or
+    /// `None` if the cluster has to choose it. The kernel serializes the writes of a file.
+    async fn append_locally(&self, inode: InodeId, bytes: &Bytes) -> Outcome<Option<u64>> {
+        let file = self.file(inode)?;
+        let is_small = file.dirty_bytes() + bytes.len() as u64 <= LOCAL_APPEND_BYTES_MAX;
+        if !is_small || !self.can_change_file(inode).await? || !self.expects_room_for(inode).await {
+            return Ok(None);
+        }
+        let _append = self.appends.read().await;
+        let is_held = self.write_behind.tenure() == self.client.tenure();
+        let Some(size) = is_held
+            .then(|| self.write_behind.begin_append(inode))
+            .flatten()
+        else {
+            return Ok(None);
+        };
+        let offset = size.max(file.size());
+        self.buffer(inode, offset, bytes.clone()).await?;
+        self.write_behind.commit_soon(inode);
+        Ok(Some(offset))
     }
 }

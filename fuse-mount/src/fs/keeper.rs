@@ -32,7 +32,8 @@ impl MountedFs {
     /// forget what was written and is lost.
     pub async fn look_after_open_files(&self) {
         self.return_idle();
-        self.stat_ahead.clear();
+        self.write_behind
+            .retain_abandoned(|inode| self.client.is_dirty(inode));
         let Sweep {
             kept,
             claimed,

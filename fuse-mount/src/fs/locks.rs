@@ -4,6 +4,7 @@
 //! may be older. Closing lets go, whatever the program did: a descriptor of a process ends the process's `fcntl` locks on the file,
 //! an open file ends what belongs to it alone (`flock`, `F_OFD_SETLK`).
 
+use super::local_locks::Route;
 use std::future::Future;
 
 use cairn_client::{Custodian, LockRequest, OpenFile};
@@ -27,6 +28,10 @@ impl MountedFs {
         thread: Thread,
         wait: Option<&CancellationToken>,
     ) -> Outcome<()> {
+        let route = Box::pin(self.route_lock(&call, thread, wait.is_some())).await?;
+        if matches!(route, Route::Local) {
+            return Ok(());
+        }
         self.downgrade(call.inode).await?;
         let space = call.space;
         if space == LockSpace::Posix && self.set_slots(&call, wait).await? {
@@ -53,12 +58,16 @@ impl MountedFs {
         if request.write {
             self.locks.note_writer(call.inode, &request);
         }
-        if self.see_newest(call.inode).await.is_err() {
-            // The lock is held, so this must not fail: everything known of the file is asked for again instead.
-            self.inodes.invalidate(call.inode);
-            self.invalidator.invalidate_pages(call.inode, 0).await;
-        }
+        self.refresh_after_grant(call.inode).await;
         Ok(())
+    }
+
+    /// The lock is held, so this cannot fail: without a reply, everything cached is invalidated.
+    pub(super) async fn refresh_after_grant(&self, inode: InodeId) {
+        if self.see_newest(inode).await.is_err() {
+            self.inodes.invalidate(inode);
+            self.invalidator.invalidate_pages(inode, 0).await;
+        }
     }
 
     /// Waits for a lock, unless the kernel interrupts the request or the mount ends.
@@ -153,7 +162,10 @@ impl MountedFs {
     /// A lock was granted: nothing that is older is read under it, here or anywhere else.
     pub(super) async fn see_newest(&self, inode: InodeId) -> Outcome<()> {
         let subscription = self.tracker.subscription();
-        let attributes = self.ask(inode.into()).await?;
+        let attributes = match self.own_attributes(inode) {
+            Some(own) => own,
+            None => self.ask(inode.into()).await?,
+        };
         let reached = self.catch_up().await;
         let now = PageCheck {
             version: attributes.version,
@@ -173,6 +185,9 @@ impl MountedFs {
 
     /// A lock that is in the way of this one, if any is. Its process is told if it is one of this mount's.
     pub async fn get_lock(&self, call: LockCall) -> Outcome<Option<LockHolder>> {
+        if let Some(found) = self.test_local_lock(&call) {
+            return Ok(found);
+        }
         self.downgrade(call.inode).await?;
         if let Some(found) = self.shared_memory.test(&call) {
             return Ok(found);
@@ -241,6 +256,7 @@ impl MountedFs {
 
     /// Tries again to release the locks of those who are gone. Each may take as long as bytes may take that were written under it.
     pub async fn release_left_locks(&self) {
+        self.publish_idle_locks().await;
         for (inode, owner) in self.locks.left() {
             let _ = self.release_owner(inode, owner).await;
         }

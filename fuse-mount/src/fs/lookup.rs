@@ -84,6 +84,29 @@ impl MountedFs {
 
     /// A name in a directory.
     pub async fn lookup(&self, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
+        if matches!(name, b"." | b"..") {
+            return Box::pin(self.lookup_by_number(parent, name == b"..")).await;
+        }
+        let found = self.lookup_name(parent, name).await?;
+        self.inodes.note_parent(InodeId(found.inode), parent);
+        Ok(found)
+    }
+
+    /// Finds an inode or its parent. The kernel asks for this to decode a file handle.
+    async fn lookup_by_number(&self, inode: InodeId, wants_parent: bool) -> Outcome<Attributes> {
+        let wanted = if wants_parent {
+            self.parent(inode).await?
+        } else {
+            inode.0
+        };
+        let found = self.attributes(InodeId(wanted)).await?;
+        match found.nlink == 0 && !self.inodes.is_open(InodeId(wanted)) {
+            true => Err(Errno::ENOENT),
+            false => Ok(found),
+        }
+    }
+
+    async fn lookup_name(&self, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
         if self.is_local(parent, false).await?
             && let Some(found) = self.write_behind.find(parent, name)
         {
@@ -91,8 +114,8 @@ impl MountedFs {
             return self.attributes(inode).await;
         }
         let tenure = self.write_behind.tenure();
-        let found = match self.look_ahead(parent, name).await {
-            Some(found) => found,
+        let found = match self.lookup_cached(parent, name).await {
+            Some(found) => found?,
             None => self.ask(entry(parent, name)).await?,
         };
         // What was done to an own one is not told yet, perhaps, or was told after this answer: who may look into a directory, for one.
@@ -119,7 +142,9 @@ impl MountedFs {
             Authority::Cluster | Authority::Busy => false,
         };
         // No directory has longer names, and the cluster says that, rather than that there is no such file.
-        ours && name.len() <= NAME_BYTES_MAX && self.write_behind.find(parent, name) == Some(None)
+        ours && !matches!(name, b"." | b"..")
+            && name.len() <= NAME_BYTES_MAX
+            && self.write_behind.find(parent, name) == Some(None)
     }
 
     /// Attributes of an inode. The root is there also while the cluster is away, as it was last seen: else nobody could ask for anything to be stored, nor
@@ -169,6 +194,12 @@ impl MountedFs {
         }
         if let Some(known) = self.tracker.cached_directory(inode) {
             return Ok(known);
+        }
+        if let Some(shared) = self
+            .shared_attributes(inode)
+            .and_then(|it| self.inodes.see(it))
+        {
+            return Ok(shared);
         }
         let asked = self.tracker.seq();
         self.downgrade(inode).await?;

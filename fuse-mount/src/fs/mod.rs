@@ -10,6 +10,7 @@ mod change;
 mod closed_files;
 mod create;
 mod deadline;
+mod defragment;
 mod delegations;
 mod feed;
 mod file;
@@ -17,6 +18,8 @@ mod flusher;
 mod free_space;
 mod io;
 mod keeper;
+mod listings;
+mod local_locks;
 mod locks;
 mod lookup;
 mod maps;
@@ -27,10 +30,13 @@ mod remove;
 mod rename;
 mod shutdown;
 mod sqlite_shm;
-mod stat_ahead;
 mod sync;
 mod xattr;
 
+use self::defragment::DefragmentQueue;
+use crate::config::CACHE_BYTES_DEFAULT;
+use crate::locks::local::LocalLocks;
+use cairn_client::SharedDelegations;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,7 +48,6 @@ use cairn_protocol::messages::query::FilesystemSpace;
 
 pub use self::attr::NewAttributes;
 pub(crate) use self::readdir::GONE;
-use self::stat_ahead::StatAhead;
 use crate::coherence::invalidate::Invalidator;
 use crate::coherence::tracker::CacheTracker;
 use crate::config::AccessTimes;
@@ -80,7 +85,13 @@ pub struct MountedFs {
     pub(crate) write_behind: Arc<WriteBehind>,
     free_space: FreeSpace,
     small_files: SmallFileCache,
-    stat_ahead: StatAhead,
+    shared: SharedDelegations,
+    local_locks: LocalLocks,
+    /// Held while an exclusive delegation is requested and adopted.
+    grants: tokio::sync::Mutex<()>,
+    /// Read-locked by a local append. A return takes the write lock to wait for those in progress.
+    appends: tokio::sync::RwLock<()>,
+    fragmented: DefragmentQueue,
     /// Held by whoever gets inode numbers for all.
     numbers: tokio::sync::Mutex<()>,
     /// Which reads are noted, by which clock.
@@ -92,9 +103,21 @@ pub struct MountedFs {
 impl MountedFs {
     /// Over a connected cluster, for a kernel that keeps what these caches hold, for so long at most. Reads are not noted.
     pub fn new(client: FileSystem, invalidator: Invalidator, keep: Duration) -> Self {
+        Self::with_cache_size(client, invalidator, keep, CACHE_BYTES_DEFAULT)
+    }
+
+    /// The same with about `cache_bytes` of memory for cached names, attributes and small files.
+    pub fn with_cache_size(
+        client: FileSystem,
+        invalidator: Invalidator,
+        keep: Duration,
+        cache_bytes: usize,
+    ) -> Self {
+        // Each divisor is the size of an entry over that table's share of the memory.
         Self {
+            shared: SharedDelegations::new(client.clone()),
             client,
-            inodes: InodeTable::new(131_072),
+            inodes: InodeTable::new(cache_bytes / 2048),
             directories: Directories::default(),
             directory_moved: tokio::sync::Notify::new(),
             invalidator,
@@ -102,11 +125,14 @@ impl MountedFs {
             shared_memory: SharedMemory::default(),
             openers: Openers::default(),
             last_handle: AtomicU64::new(0),
-            tracker: CacheTracker::new(keep),
-            write_behind: Arc::default(),
+            tracker: CacheTracker::new(keep, cache_bytes / 512),
+            write_behind: Arc::new(WriteBehind::new(cache_bytes / 2048)),
             free_space: FreeSpace::default(),
-            small_files: SmallFileCache::default(),
-            stat_ahead: StatAhead::default(),
+            small_files: SmallFileCache::new(cache_bytes / 4),
+            local_locks: LocalLocks::default(),
+            grants: tokio::sync::Mutex::default(),
+            appends: tokio::sync::RwLock::default(),
+            fragmented: DefragmentQueue::default(),
             numbers: tokio::sync::Mutex::default(),
             access_times: (AccessTimes::Off, Clock::system()),
             atime_flush: tokio::sync::Mutex::default(),

@@ -1,5 +1,6 @@
 //! Allocates, seeks in and clones ranges of files.
 
+use cairn_client::SMALL_FILE_BYTES_MAX;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use tokio::time::sleep_until;
@@ -54,6 +55,7 @@ impl MountedFs {
             _ => return Err(Errno::EOPNOTSUPP),
         };
         let changed = changed.map_err(to_errno);
+        self.note_cluster_change(inode);
         self.doubt_if_unknown(&changed);
         self.inodes.see(changed?);
         if !keep_size {
@@ -113,6 +115,19 @@ impl MountedFs {
         length: u64,
     ) -> Outcome<u64> {
         let target_file = self.file(target)?;
+        // Sharing extents takes a log entry, which costs more than copying a small file.
+        if self.file(source)?.size() <= SMALL_FILE_BYTES_MAX && self.is_local(target, true).await? {
+            let length = length.min(SMALL_FILE_BYTES_MAX) as usize;
+            let bytes = self.read(source, source_offset, length).await?;
+            let copied = bytes.len() as u64;
+            if copied > 0 {
+                if who.uid != 0 {
+                    self.drop_set_ids(who, target).await?;
+                }
+                self.write(target, target_offset, bytes).await?;
+            }
+            return Ok(copied);
+        }
         self.downgrade(source).await?;
         self.downgrade(target).await?;
         self.flush(source).await?;
@@ -129,6 +144,7 @@ impl MountedFs {
             .clone_range(from, source_offset, length, to, target_offset);
         let shared = shared.await;
         target_file.invalidate();
+        self.note_cluster_change(target);
         let shared = shared.map_err(|error| match error.code() {
             // The kernel then copies by itself.
             ErrorCode::InvalidArgument => Errno::EOPNOTSUPP,

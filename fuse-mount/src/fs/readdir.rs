@@ -48,7 +48,9 @@ impl MountedFs {
         if !known && self.write_behind.is_delegated(InodeId(inode)) {
             self.flush_log().await?;
         }
-        let page = directory.page(&self.client, index, attributes).await;
+        let list =
+            |after, limit, attributes| self.list_page(InodeId(inode), after, limit, attributes);
+        let page = directory.page(list, index, attributes).await;
         let mut page = page.map_err(to_errno)?;
         for entry in &mut page {
             match self.write_behind.find(InodeId(inode), &entry.name) {

@@ -35,7 +35,9 @@ impl MountedFs {
                 .rename((parent, name), target, mode, is_open)
             {
                 LocalChange::Done(inode) => {
-                    self.note_local_change(parent, Some(inode));
+                    self.note_local_change(inode, None);
+                    self.note_local_change(parent, None);
+                    self.inodes.note_parent(inode, new_parent);
                     self.note_local_change(new_parent, None);
                     return Ok(());
                 }
@@ -139,10 +141,10 @@ impl MountedFs {
             moved,
             replaced,
         );
-        self.is_moved(InodeId(renamed.inode));
+        self.note_cluster_change(InodeId(renamed.inode));
         if mode == RenameMode::Exchange {
             match self.client.stat_link(entry(parent, name)).await {
-                Ok(exchanged) => self.is_moved(InodeId(exchanged.inode)),
+                Ok(exchanged) => self.note_cluster_change(InodeId(exchanged.inode)),
                 // Somebody has moved it since, and has said so.
                 Err(error) if error.code() == ErrorCode::NotFound => {}
                 // Nobody knows what it is: nothing is answered from what was known.
@@ -182,12 +184,5 @@ impl MountedFs {
         }
         self.write_behind
             .note_name(new_parent, new_name, Some(moved));
-    }
-
-    /// Another name: its time of change is another one, and of a directory the one above.
-    pub(super) fn is_moved(&self, inode: InodeId) {
-        self.write_behind.changed_elsewhere(inode);
-        self.tracker.begin_change(inode);
-        self.tracker.end_change(inode, None, None);
     }
 }

@@ -40,8 +40,7 @@ pub(super) const BEYOND: u64 = u64::MAX - 1;
 impl MountedFs {
     /// A program was granted a lock. False if that means sharing memory with programs on another mount. Cancel-safe.
     pub(super) async fn claim_shm(&self, call: &LockCall) -> Outcome<bool> {
-        let is_switch = (call.start, call.end, call.mode) == (SWITCH, SWITCH, LockMode::Read);
-        if !is_switch {
+        if !is_switch(call) {
             return Ok(true);
         }
         let (inode, files) = (call.inode, &self.shared_memory);
@@ -163,4 +162,9 @@ impl MountedFs {
         self.shared_memory.lock().remove(&inode);
         Ok(())
     }
+}
+
+/// Whether this is the lock by which SQLite's shared-memory file is recognised.
+pub(super) fn is_switch(call: &LockCall) -> bool {
+    (call.start, call.end, call.mode) == (SWITCH, SWITCH, LockMode::Read)
 }

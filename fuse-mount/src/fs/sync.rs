@@ -41,7 +41,7 @@ impl MountedFs {
     /// Commits what was written, for one open file.
     pub(super) async fn flush_as(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         let file = self.inodes.file_of(inode, handle).ok_or(Errno::EBADF)?;
-        let _hurry = self.write_behind.flush_now();
+        let _flush = file.is_dirty().then(|| self.write_behind.flush_now());
         let flushed = self.while_answered(inode, file.flush()).await?;
         self.invalidate_if_lost(inode, &flushed).await;
         flushed.map(drop).map_err(to_errno)

@@ -102,6 +102,8 @@ impl Filesystem for Adapter {
             InitFlags::FUSE_READDIRPLUS_AUTO,
             InitFlags::FUSE_PARALLEL_DIROPS,
             InitFlags::FUSE_MAX_PAGES,
+            // File handles, for an NFS export: the kernel looks up "." and ".." to decode one.
+            InitFlags::FUSE_EXPORT_SUPPORT,
             // Without these the kernel would grant locks by itself, to its own processes alone.
             InitFlags::FUSE_POSIX_LOCKS,
             InitFlags::FUSE_FLOCK_LOCKS,

@@ -4,13 +4,15 @@
 //! others do to the directory, and what comes next is asked for after the last of them. Attributes are told only if they were
 //! asked for in the same request: older ones would undo in the kernel what has happened since.
 
+use cairn_protocol::messages::query::Listing;
 use std::cmp::max_by_key;
 use std::collections::BTreeMap;
+use std::future::Future;
 use std::mem::take;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cairn_client::{Error, FileSystem};
+use cairn_client::Error;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::query::ListingEntry;
 
@@ -63,22 +65,14 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// Lists the entries after the last one that has a position.
-    async fn fetch(
+    async fn fetch<F: Future<Output = Result<Listing, Error>>>(
         &mut self,
-        fs: &FileSystem,
-        directory: InodeId,
+        list: &impl Fn(Vec<u8>, u32, bool) -> F,
         limit: usize,
         attributes: bool,
     ) -> Result<(), Error> {
-        let after = self.returned.last().map(|returned| returned.name.to_vec());
-        let page = fs
-            .list_page(
-                directory,
-                after.unwrap_or_default(),
-                limit as u32,
-                attributes,
-            )
-            .await?;
+        let after = self.returned.last().map(|last| last.name.to_vec());
+        let page = list(after.unwrap_or_default(), limit as u32, attributes).await?;
         self.more = page.more && !page.entries.is_empty();
         self.next = page.entries;
         Ok(())
@@ -141,9 +135,9 @@ impl OpenDirectory {
 
     /// Some entries from this index on; none at the end. Index 0 begins anew. Entries that were told before come without
     /// attributes.
-    pub(crate) async fn page(
+    pub(crate) async fn page<F: Future<Output = Result<Listing, Error>>>(
         &self,
-        fs: &FileSystem,
+        list: impl Fn(Vec<u8>, u32, bool) -> F,
         index: usize,
         attributes: bool,
     ) -> Result<Vec<ListingEntry>, Error> {
@@ -157,7 +151,7 @@ impl OpenDirectory {
                 return Ok(Vec::new());
             }
             let limit = (index - listed.returned.len()).min(NAMES_MAX);
-            listed.fetch(fs, self.inode, limit, false).await?;
+            listed.fetch(&list, limit, false).await?;
             let skipped = listed.next.len();
             listed.advance(skipped);
         }
@@ -165,7 +159,7 @@ impl OpenDirectory {
         let aged = attributes && !listed.next.is_empty() && !listed.known;
         if aged || (listed.next.is_empty() && listed.more) {
             let limit = if attributes { listed.fits } else { NAMES_MAX };
-            listed.fetch(fs, self.inode, limit, attributes).await?;
+            listed.fetch(&list, limit, attributes).await?;
         }
         let some = if listed.known {
             listed.fits.min(listed.next.len())

@@ -53,6 +53,8 @@ pub(super) struct Record {
     /// The kernel's lookup count. It is kept only for directories and inodes with a handle.
     lookups: u64,
     pub(super) is_open: bool,
+    /// The directory in which the inode was last found. Only a hint.
+    parent: Option<InodeId>,
     /// This mount has removed the directory. The cluster may not know yet.
     is_removed: bool,
     /// A directory's last attributes: a program can stay in it after it is removed.
@@ -229,6 +231,15 @@ impl InodeTable {
 
     pub(crate) fn note_checked(&self, inode: InodeId, now: PageCheck) {
         self.lock().records.update(inode).page_check = Some(now);
+    }
+
+    pub(crate) fn note_parent(&self, inode: InodeId, parent: InodeId) {
+        self.lock().records.update(inode).parent = Some(parent);
+    }
+
+    /// The directory in which a file was last found. It may have moved since.
+    pub(crate) fn parent(&self, inode: InodeId) -> Option<InodeId> {
+        self.lock().records.get(inode)?.parent
     }
 }
 

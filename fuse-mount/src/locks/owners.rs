@@ -81,6 +81,10 @@ impl LockCall {
             pid: self.pid,
         }
     }
+
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.start <= other.end && other.start <= self.end
+    }
 }
 
 impl Locks {
@@ -183,5 +187,17 @@ impl Locks {
     /// Ends every wait.
     pub(crate) fn end(&self) {
         self.ended.cancel();
+    }
+
+    /// Whether a program of this mount may hold a lock on the file in the cluster, or is requesting
+    /// one. `except` is an owner of the mount's own.
+    pub(crate) fn is_in_use(&self, inode: InodeId, except: u64) -> bool {
+        let state = self.lock();
+        let is_requesting = |((file, (_, owner)), turn): (&(InodeId, Owner), &Arc<_>)| {
+            *file == inode && *owner != except && Arc::strong_count(turn) > 1
+        };
+        state.owners.contains_key(&inode)
+            || state.left.iter().any(|(file, _)| *file == inode)
+            || state.turns.iter().any(is_requesting)
     }
 }

@@ -6,8 +6,6 @@ mod mountpoint;
 mod unmount;
 
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -66,7 +64,7 @@ impl Mount {
         check_mountpoint(&config.mountpoint)?;
         let mountpoint = config.mountpoint.clone();
         let (caches, forgets) = Invalidator::new();
-        let fs = MountedFs::new(fs, caches, config.cache);
+        let fs = MountedFs::with_cache_size(fs, caches, config.cache, config.cache_bytes);
         let which = if config.read_only {
             AccessTimes::Off
         } else {
@@ -103,7 +101,7 @@ impl Mount {
             .name("forgets".to_owned())
             .spawn(move || pass_on(forgets, |forget| notify(forget, &notifier, &device)))
             .context("start a thread")?;
-        let (keepers, flusher) = start_parts(&fs, config.delegations, &runtime);
+        let (keepers, flusher) = start_parts(&fs, &config, &runtime);
         let entry = mounted_at(&mountpoint);
         if let Some(entry) = &entry {
             raise_read_ahead(&entry.device);
@@ -188,7 +186,8 @@ impl Mount {
 }
 
 /// What a mount does besides answering: without any of it, it is of no use.
-fn start_parts(fs: &Arc<MountedFs>, delegations: bool, runtime: &Handle) -> (Tasks, Tasks) {
+fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (Tasks, Tasks) {
+    let delegations = config.delegations;
     let _runtime = runtime.enter();
     let (keepers, flusher) = (Tasks::new(), Tasks::new());
     let (looks, listens, tells) = (fs.clone(), fs.clone(), fs.clone());
@@ -200,6 +199,13 @@ fn start_parts(fs: &Arc<MountedFs>, delegations: bool, runtime: &Handle) -> (Tas
         listens.follow_changes().await;
         anyhow::Ok(())
     });
+    if !config.read_only {
+        let fs = fs.clone();
+        keepers.component("defragmenter", |_| async move {
+            fs.run_defragmenter().await;
+            anyhow::Ok(())
+        });
+    }
     flusher.component("teller of changes", |stop| async move {
         if delegations {
             // Ends where nothing is delegated.

@@ -10,6 +10,11 @@ use super::{Phase, WriteBehind};
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct ClosedFiles {
+    /// Files with appends whose offsets this mount chose. They are committed before a return.
+    pub(super) appended: BTreeSet<InodeId>,
+    /// Those whose commit did not succeed by then. Another client may have appended since, so their
+    /// next commit fails.
+    abandoned: BTreeSet<InodeId>,
     /// Files with data still to commit, and how many losses each had before.
     pub(super) closing: BTreeMap<InodeId, u64>,
     /// Those whose commit has not begun.
@@ -29,7 +34,9 @@ impl WriteBehind {
     /// A file is closed: its bytes are stored soon. False if it is not an own one, or if that cannot wait.
     pub(crate) fn close_soon(&self, inode: InodeId, losses: u64) -> bool {
         let mut state = self.lock();
-        let soon = state.phase == Phase::Active && state.own.contains_key(&inode);
+        let is_new = state.own.get(&inode).is_some_and(|own| own.made_here);
+        let soon =
+            state.phase == Phase::Active && is_new && !state.closed_files.appended.contains(&inode);
         if soon {
             state.closed_files.closing.entry(inode).or_insert(losses);
             state.closed_files.closed.insert(inode);
@@ -102,5 +109,46 @@ impl WriteBehind {
     /// The same, and it is still to be heard of.
     pub(crate) fn is_lost(&self, inode: InodeId) -> bool {
         self.lock().closed_files.lost.contains(&inode)
+    }
+
+    /// Returns the size of a file to which an append may be applied locally.
+    pub(crate) fn begin_append(&self, inode: InodeId) -> Option<u64> {
+        let mut state = self.lock();
+        let is_local = state.phase == Phase::Active && state.covered.contains(&inode);
+        let size = state.own.get(&inode).filter(|_| is_local)?.attributes.size;
+        state.closed_files.appended.insert(inode);
+        Some(size)
+    }
+
+    /// Has the flusher commit a file's data with the next batch.
+    pub(crate) fn commit_soon(&self, inode: InodeId) {
+        self.lock().closed_files.closed.insert(inode);
+        self.work.notify_one();
+    }
+
+    pub(crate) fn has_appends(&self, inode: InodeId) -> bool {
+        self.lock().closed_files.appended.contains(&inode)
+    }
+
+    /// Fails the uncommitted local appends, before the delegations are returned.
+    pub(crate) fn abandon_appends(&self, is_dirty: impl Fn(InodeId) -> bool) {
+        let files = &mut self.lock().closed_files;
+        let appended = std::mem::take(&mut files.appended);
+        files
+            .abandoned
+            .extend(appended.into_iter().filter(|&inode| is_dirty(inode)));
+    }
+
+    /// True, once, if a file's uncommitted data was abandoned.
+    pub(crate) fn take_abandoned(&self, inode: InodeId) -> bool {
+        self.lock().closed_files.abandoned.remove(&inode)
+    }
+
+    /// Forgets abandoned files whose commit was already in the log.
+    pub(crate) fn retain_abandoned(&self, is_dirty: impl Fn(InodeId) -> bool) {
+        self.lock()
+            .closed_files
+            .abandoned
+            .retain(|&inode| is_dirty(inode));
     }
 }

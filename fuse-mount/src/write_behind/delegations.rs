@@ -75,6 +75,8 @@ impl WriteBehind {
             changes: 0,
         };
         state.insert(InodeId(made.inode), directory);
+        let last = state.log.last;
+        state.policy.last_grant = Some((Instant::now(), last));
         state.touch();
         true
     }
@@ -243,6 +245,37 @@ impl WriteBehind {
         let none = *session != state.tenure.session || range.is_empty();
         (state.tenure.session != 0 && none).then_some(state.tenure.session)
     }
+
+    /// Takes over existing files of a directory that was just adopted.
+    pub(crate) fn adopt_files(&self, directory: InodeId, files: &[Attributes]) {
+        let mut state = self.lock();
+        if state.phase == Phase::Returning || !state.delegated.contains_key(&directory) {
+            return;
+        }
+        for attributes in files {
+            let inode = InodeId(attributes.inode);
+            state.covered.insert(inode);
+            state.own.entry(inode).or_insert_with(|| ExclusiveInode {
+                attributes: attributes.clone(),
+                committed: false,
+                made_here: false,
+                directories: vec![directory],
+                step: 0,
+            });
+        }
+        state.touch();
+    }
+
+    /// Whether no other client can use a file without a recall, and no return has been requested.
+    pub(crate) fn covers(&self, inode: InodeId) -> bool {
+        let state = self.lock();
+        state.phase == Phase::Active && state.covered.contains(&inode)
+    }
+
+    /// A file is about to get a name that the delegations may not cover.
+    pub(crate) fn uncover(&self, inode: InodeId) {
+        self.lock().covered.remove(&inode);
+    }
 }
 
 impl State {
@@ -286,6 +319,8 @@ impl State {
         self.delegated.clear();
         self.names = 0;
         self.own.clear();
+        self.covered.clear();
+        self.closed_files.appended.clear();
         self.gone.clear();
         self.common.clear();
         self.tenure = Tenure::default();

@@ -26,6 +26,7 @@ fn of(step: &Step) -> String {
         Some(OperationKind::Rmdir(rmdir)) => ("remove directory", &rmdir.location),
         Some(OperationKind::SetAttributes(set)) => ("change attributes of", &set.location),
         Some(OperationKind::Commit(commit)) => ("write to", &commit.location),
+        Some(OperationKind::Truncate(truncate)) => ("truncate", &truncate.location),
         Some(OperationKind::Rename(rename)) => {
             let (from, to) = (named(&rename.source), named(&rename.target));
             return format!("rename {from} to {to}");

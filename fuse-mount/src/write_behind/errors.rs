@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use cairn_protocol::messages::operation::{OperationKind, Step};
 
-use super::{KNOWN_MAX, State, WriteBehind};
+use super::{State, WriteBehind};
+
+/// Most inodes with an unreported error.
+const FAILED_MAX: usize = 1 << 18;
 
 /// Write-back errors that are still to be reported.
 #[derive(Debug, Default)]
@@ -17,13 +20,13 @@ pub(super) struct Errors {
     pub(super) failed_inodes: FailedInodes,
 }
 
-/// Their inodes. Beyond [`KNOWN_MAX`] the lowest are forgotten.
+/// Their inodes. Beyond [`FAILED_MAX`] the lowest are forgotten.
 #[derive(Debug, Default)]
 pub(super) struct FailedInodes(BTreeSet<InodeId>);
 
 impl FailedInodes {
     pub(super) fn insert(&mut self, inode: InodeId) {
-        if self.0.len() >= KNOWN_MAX {
+        if self.0.len() >= FAILED_MAX {
             self.0.pop_first();
         }
         self.0.insert(inode);
@@ -39,6 +42,7 @@ impl FailedInodes {
             Some(OperationKind::Rmdir(rmdir)) => &rmdir.location,
             Some(OperationKind::SetAttributes(set)) => &set.location,
             Some(OperationKind::Commit(commit)) => &commit.location,
+            Some(OperationKind::Truncate(truncate)) => &truncate.location,
             Some(OperationKind::Rename(rename)) => {
                 self.insert(InodeId(rename.source.inode));
                 &rename.target

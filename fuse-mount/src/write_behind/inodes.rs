@@ -1,7 +1,9 @@
 //! Inodes whose attributes this mount holds and changes locally.
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::operation::Truncate;
 use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes};
 use futures::StreamExt;
 use tokio::sync::oneshot;
@@ -13,13 +15,54 @@ use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehin
 pub(super) const COMMON_MAX: usize = 65_536;
 
 impl WriteBehind {
-    /// The cluster has changed an inode: what is known of it here is old.
+    /// The cluster has changed an inode, so the attributes held here are stale.
     pub(crate) fn changed_elsewhere(&self, inode: InodeId) {
         let mut state = self.lock();
         if let Some(directory) = state.delegated.get_mut(&inode) {
             directory.changes += 1;
             state.own.remove(&inode);
+        } else if let Some(step) = state
+            .own
+            .get(&inode)
+            .filter(|it| !it.made_here)
+            .map(|it| it.step)
+        {
+            state.own.remove(&inode);
+            state.note_common(inode, step);
         }
+    }
+
+    pub(crate) fn is_exclusive(&self, inode: InodeId) -> bool {
+        self.lock().own.contains_key(&inode)
+    }
+
+    /// Empties an exclusive file, and returns its new attributes.
+    pub(crate) fn truncate(&self, inode: InodeId) -> Option<Attributes> {
+        let mut state = self.lock();
+        let (now, is_active) = (state.now(), state.phase == Phase::Active);
+        let own = state.own.get_mut(&inode).filter(|_| is_active)?;
+        let attributes = &mut own.attributes;
+        (attributes.size, attributes.allocated) = (0, 0);
+        (attributes.mtime_ns, attributes.ctime_ns) = (now, now);
+        own.committed = true;
+        let attributes = attributes.clone();
+        let truncate = Truncate {
+            location: Location::inode(inode),
+            size: 0,
+            // If this comes late, it must not remove what another client has written since.
+            written_ms: now / 1_000_000,
+        };
+        let step = state.push(
+            OperationKind::Truncate(truncate),
+            InodeId(0),
+            now,
+            None,
+            None,
+        );
+        state.note_step(inode, step);
+        drop(state);
+        self.work.notify_one();
+        Some(attributes)
     }
 
     /// Attributes of an own inode.
@@ -170,7 +213,7 @@ impl WriteBehind {
             return LocalCreate::Busy;
         }
         let now = state.now();
-        let is_superuser = state.works.is_some_and(|actor| actor.uid == 0);
+        let is_superuser = state.works.as_ref().is_some_and(|it| it.caller.uid == 0);
         let inode = set.location.inode;
         let Some(own) = state.own.get_mut(&InodeId(inode)) else {
             return LocalCreate::NotLocal;

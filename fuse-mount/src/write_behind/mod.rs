@@ -25,6 +25,7 @@ pub(crate) mod small_files;
 #[cfg(test)]
 mod tests;
 
+use cairn_protocol::messages::common::Caller;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::atomic::AtomicUsize;
@@ -59,12 +60,6 @@ enum Phase {
 /// Of own inodes. The cluster's are numbers of log entries, and larger.
 const LOCAL_VERSION: u64 = 1;
 
-/// Directories and own inodes. Beyond that all are given back.
-const KNOWN_MAX: usize = 1 << 18;
-
-/// Names in all delegated directories. Beyond that all are given back.
-const NAMES_MAX: usize = 1 << 19;
-
 /// A delegated directory.
 #[derive(Debug, Default)]
 struct Directory {
@@ -98,14 +93,20 @@ struct ExclusiveInode {
 }
 
 /// In whose name things can be done here, as the cluster has shown.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Actor {
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
+    pub(crate) caller: Caller,
+    /// The mount's token stands for one user, in whose name the cluster does everything.
+    pub(crate) is_bound: bool,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    /// Most directories and exclusive inodes, and a quarter of the most names. Beyond that
+    /// everything is returned.
+    capacity: usize,
+    /// Files that the delegations cover: no other client can use one without a recall.
+    covered: HashSet<InodeId>,
     /// In whose name things are done here; nothing is delegated while there is nobody who tells.
     works: Option<Actor>,
     /// Session 0: nothing is delegated.
@@ -164,10 +165,13 @@ pub(crate) enum Authority {
     Busy,
 }
 
-impl Default for WriteBehind {
-    fn default() -> Self {
+impl WriteBehind {
+    pub(crate) fn new(capacity: usize) -> Self {
         Self {
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                capacity,
+                ..State::default()
+            }),
             work: Notify::new(),
             hurry: Notify::new(),
             hurried: AtomicUsize::new(0),
@@ -176,9 +180,7 @@ impl Default for WriteBehind {
             settled: Notify::new(),
         }
     }
-}
 
-impl WriteBehind {
     // Each holder leaves what it locks whole, so a poisoned lock is as good as any.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -210,6 +212,10 @@ impl WriteBehind {
         }
         Authority::Local(state.tenure)
     }
+
+    pub(crate) fn actor(&self) -> Option<Actor> {
+        self.lock().works.clone()
+    }
 }
 
 impl State {
@@ -220,7 +226,7 @@ impl State {
     fn touch(&mut self) {
         self.used_at = Some(Instant::now());
         let inodes = self.own.len() + self.delegated.len();
-        if inodes > KNOWN_MAX || self.names > NAMES_MAX {
+        if inodes > self.capacity || self.names > 4 * self.capacity {
             self.phase = self.phase.max(Phase::Recalled);
         }
     }

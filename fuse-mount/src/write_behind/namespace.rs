@@ -8,7 +8,7 @@ use cairn_protocol::messages::operation::{
 };
 use cairn_protocol::messages::query::ListingEntry;
 
-use super::{Actor, Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, State, WriteBehind};
+use super::{Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, State, WriteBehind};
 use crate::errno::Errno;
 
 /// Files without a name that are remembered. What was written to others arrives for nothing.
@@ -29,6 +29,8 @@ pub(crate) struct NewInode<'a> {
     pub(crate) target: &'a [u8],
     /// Replicas of a file where the directory does not say.
     pub(crate) replication: u32,
+    /// The cluster's delegations cover files.
+    pub(crate) is_covered: bool,
 }
 
 /// What came of it.
@@ -137,6 +139,9 @@ impl WriteBehind {
         };
         state.own.insert(InodeId(inode), own);
         state.add(new.parent, new.name, named, (now, step));
+        if new.kind == InodeKind::File && new.is_covered {
+            state.covered.insert(InodeId(attributes.inode));
+        }
         if new.kind == InodeKind::Directory {
             state.insert(InodeId(inode), Directory::default());
         }
@@ -162,6 +167,7 @@ impl WriteBehind {
         };
         let (kind, above) = (file.attributes.kind, &above.attributes);
         let is_plain = kind != InodeKind::Directory as i32
+            && file.made_here
             && file.attributes.nlink < LINKS_MAX
             && !state.closed_files.lost.contains(&inode);
         let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
@@ -183,6 +189,7 @@ impl WriteBehind {
         state.add(parent, name, Dirent { inode, kind }, (now, step));
         attributes.nlink += 1;
         attributes.ctime_ns = now;
+        state.covered.remove(&inode);
         if let Some(own) = state.own.get_mut(&inode) {
             own.attributes = attributes.clone();
             own.step = step;
@@ -286,7 +293,11 @@ impl WriteBehind {
             return LocalChange::Refused(Errno::EEXIST);
         }
         let directory = InodeKind::Directory as i32;
-        if source.kind == directory || target.is_some_and(|target| target.kind == directory) {
+        // A move to another parent could form a cycle with another client's move.
+        let is_plain_rename = parent == new_parent && target.is_none();
+        if (source.kind == directory && !is_plain_rename)
+            || target.is_some_and(|target| target.kind == directory)
+        {
             return LocalChange::NotLocal;
         }
         if target.is_some_and(|target| target.inode == source.inode || is_open(target.inode)) {
@@ -309,6 +320,9 @@ impl WriteBehind {
         if let Some(own) = state.own.get_mut(&source.inode) {
             own.attributes.ctime_ns = now;
             own.step = step;
+        }
+        if let Some(moved) = state.delegated.get_mut(&source.inode) {
+            (moved.step, moved.changes) = (step, moved.changes + 1);
         }
         drop(state);
         self.work.notify_one();
@@ -342,7 +356,7 @@ impl State {
 
     /// In whose name a step is told; the outer `None` if it cannot be.
     fn caller(&self, who: &Caller) -> Option<Option<Caller>> {
-        let Actor { uid, gid } = self.works?;
+        let Caller { uid, gid, .. } = self.works.as_ref()?.caller;
         if (who.uid, who.gid) == (uid, gid) {
             Some(None)
         } else if uid == 0 {
@@ -371,6 +385,8 @@ impl State {
 
     /// An own file has no name any more.
     fn bury(&mut self, inode: InodeId) {
+        self.covered.remove(&inode);
+        self.closed_files.appended.remove(&inode);
         self.own.remove(&inode);
         self.closed_files.closing.remove(&inode);
         self.closed_files.linked.remove(&inode);

@@ -11,6 +11,8 @@ use super::{Phase, State, WriteBehind};
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Policy {
+    /// When the last delegation was granted, and the log's sequence number at that time.
+    pub(super) last_grant: Option<(Instant, u64)>,
     /// Recent changes in directories that are not delegated: how many, and since when.
     worked_in: HashMap<InodeId, (u32, Instant)>,
     /// Directories that another client needed, and when.
@@ -45,6 +47,14 @@ impl WriteBehind {
         }
         if state.policy.worked_in.len() >= WORKED_IN_MAX {
             state.policy.worked_in.clear();
+        }
+        // A program that works through a tree gets each directory at its first change.
+        let last_grant = state
+            .policy
+            .last_grant
+            .filter(|(at, _)| now < *at + WORKED_IN);
+        if last_grant.is_some_and(|(_, seq)| state.log.last > seq) {
+            return true;
         }
         let (count, since) = state.policy.worked_in.entry(directory).or_insert((0, now));
         if now > *since + WORKED_IN {

@@ -1,8 +1,7 @@
-//! Contents of small files that this mount has just written, and that are nobody else's yet: who writes many small files often reads
-//! them soon, and nobody needs to be asked for what is still in memory.
+//! Contents of small files: those that this mount has just written, and those that it prefetched.
 //!
-//! A content counts only as long as its inode is an own one (`crate::behind`). It is kept if it was written from its beginning to its
-//! end; whatever else is done to the file forgets it.
+//! Written content is valid while the inode is exclusive, and is kept only if the file was written
+//! from start to end. Prefetched content is valid for one version of the file.
 
 use cairn_protocol::ids::InodeId;
 use std::collections::{HashMap, VecDeque};
@@ -12,46 +11,84 @@ use bytes::{Bytes, BytesMut};
 
 /// Largest content.
 const FILE_BYTES_MAX: usize = 256 << 10;
-/// All contents together. Beyond that the oldest go.
-const BYTES_MAX: usize = 64 << 20;
 /// Most files, for those that are empty or almost so.
 const FILES_MAX: usize = 65_536;
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SmallFileCache(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    contents: HashMap<InodeId, BytesMut>,
+    contents: HashMap<InodeId, Content>,
+    /// Most bytes of all contents. Beyond that the oldest are evicted.
+    capacity: usize,
     /// In the order of their first bytes; may name some that are gone.
     order: VecDeque<InodeId>,
     bytes: usize,
 }
 
+#[derive(Debug, Default)]
+struct Content {
+    bytes: BytesMut,
+    /// The file's version, if the content was prefetched.
+    version: Option<u64>,
+}
+
 impl SmallFileCache {
+    pub(crate) fn new(capacity: usize) -> Self {
+        Self(Mutex::new(State {
+            capacity,
+            ..State::default()
+        }))
+    }
+
     // Each holder leaves it whole.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A file is new, and empty.
+    /// Starts to record what is written to an empty file.
     pub(crate) fn begin(&self, inode: InodeId) {
+        self.lock().insert(inode, Content::default());
+    }
+
+    /// Keeps the prefetched content of one version of a file.
+    pub(crate) fn insert_fetched(&self, inode: InodeId, version: u64, bytes: &[u8]) {
+        let (bytes, version) = (bytes.into(), Some(version));
+        self.lock().insert(inode, Content { bytes, version });
+    }
+
+    /// Evicts the prefetched content of one file, or of all files.
+    pub(crate) fn evict_fetched(&self, inode: Option<InodeId>) {
         let mut state = self.lock();
-        state.evict(inode);
-        state.contents.insert(inode, BytesMut::new());
-        state.order.push_back(inode);
-        state.trim();
+        let inodes = inode.map_or_else(
+            || state.contents.keys().copied().collect(),
+            |inode| vec![inode],
+        );
+        for inode in inodes {
+            if state
+                .contents
+                .get(&inode)
+                .is_some_and(|it| it.version.is_some())
+            {
+                state.evict(inode);
+            }
+        }
     }
 
     /// Bytes are written to a file.
     pub(crate) fn write(&self, inode: InodeId, offset: u64, bytes: &[u8]) {
         let mut state = self.lock();
-        let Some(content) = state.contents.get_mut(&inode) else {
+        let Some(Content {
+            bytes: content,
+            version,
+        }) = state.contents.get_mut(&inode)
+        else {
             return;
         };
         let fits = content.len() + bytes.len() <= FILE_BYTES_MAX;
-        if content.len() as u64 == offset && fits {
+        if content.len() as u64 == offset && fits && version.is_none() {
             content.extend_from_slice(bytes);
             state.bytes += bytes.len();
             state.trim();
@@ -60,16 +97,21 @@ impl SmallFileCache {
         }
     }
 
-    /// Bytes of a file of this size, fewer at its end; `None` if they are not all here.
+    /// Reads from a file of this size, if its content is cached. `version` is `None` for content
+    /// that was written.
     pub(crate) fn read(
         &self,
         inode: InodeId,
-        size: u64,
+        (size, version): (u64, Option<u64>),
         offset: u64,
         length: usize,
     ) -> Option<Bytes> {
         let state = self.lock();
-        let content = state.contents.get(&inode)?;
+        let content = &state
+            .contents
+            .get(&inode)
+            .filter(|it| it.version == version)?
+            .bytes;
         if content.len() as u64 != size {
             return None;
         }
@@ -80,7 +122,11 @@ impl SmallFileCache {
 
     /// Nothing is this mount's alone any more.
     pub(crate) fn clear(&self) {
-        *self.lock() = State::default();
+        let mut state = self.lock();
+        *state = State {
+            capacity: state.capacity,
+            ..State::default()
+        };
     }
 
     /// Something else is done to a file, or it is gone.
@@ -92,67 +138,77 @@ impl SmallFileCache {
 impl State {
     fn evict(&mut self, inode: InodeId) {
         if let Some(content) = self.contents.remove(&inode) {
-            self.bytes -= content.len();
+            self.bytes -= content.bytes.len();
         }
     }
 
     fn trim(&mut self) {
-        while self.bytes > BYTES_MAX || self.order.len() > FILES_MAX {
+        while self.bytes > self.capacity || self.order.len() > FILES_MAX {
             let Some(oldest) = self.order.pop_front() else {
                 return;
             };
             self.evict(oldest);
         }
     }
+
+    fn insert(&mut self, inode: InodeId, content: Content) {
+        self.evict(inode);
+        self.bytes += content.bytes.len();
+        self.contents.insert(inode, content);
+        self.order.push_back(inode);
+        self.trim();
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BYTES_MAX, FILE_BYTES_MAX, FILES_MAX, SmallFileCache};
-    use cairn_protocol::ids::InodeId;
+    use super::{FILE_BYTES_MAX, FILES_MAX, InodeId, SmallFileCache};
+
+    const FILE: InodeId = InodeId(1);
 
     #[test]
-    fn what_was_written_from_beginning_to_end_is_read() {
-        let recent = SmallFileCache::default();
-        recent.write(InodeId(1), 0, b"nobody said that it is new");
-        assert!(recent.read(InodeId(1), 26, 0, 9).is_none());
-        recent.begin(InodeId(1));
-        assert_eq!(recent.read(InodeId(1), 0, 0, 9).unwrap(), "");
-        recent.write(InodeId(1), 0, b"abc");
-        recent.write(InodeId(1), 3, b"def");
-        assert_eq!(recent.read(InodeId(1), 6, 2, 3).unwrap(), "cde");
-        assert_eq!(recent.read(InodeId(1), 6, 5, 9).unwrap(), "f");
-        assert_eq!(recent.read(InodeId(1), 6, 7, 9).unwrap(), "");
-        assert!(
-            recent.read(InodeId(1), 7, 0, 9).is_none(),
-            "of another size"
-        );
-        // Not at the end.
-        recent.write(InodeId(1), 2, b"x");
-        assert!(recent.read(InodeId(1), 6, 0, 9).is_none());
+    fn content_that_was_written_from_start_to_end_is_read() {
+        let cache = SmallFileCache::new(1 << 20);
+        let read = |size, offset, length| cache.read(FILE, (size, None), offset, length);
+        cache.write(FILE, 0, b"not new");
+        assert!(read(7, 0, 9).is_none());
+        cache.begin(FILE);
+        assert_eq!(read(0, 0, 9).unwrap(), "");
+        cache.write(FILE, 0, b"abc");
+        cache.write(FILE, 3, b"def");
+        cache.evict_fetched(None);
+        assert_eq!(read(6, 2, 3).unwrap(), "cde");
+        assert_eq!(read(6, 5, 9).unwrap(), "f");
+        assert_eq!(read(6, 7, 9).unwrap(), "");
+        assert!(read(7, 0, 9).is_none(), "of another size");
+        cache.write(FILE, 2, b"x");
+        assert!(read(6, 0, 9).is_none());
     }
 
     #[test]
-    fn the_oldest_make_room() {
-        let recent = SmallFileCache::default();
-        let large = vec![7; FILE_BYTES_MAX];
-        let count = (BYTES_MAX / FILE_BYTES_MAX) as u64;
-        for inode in 0..=count {
-            recent.begin(InodeId(inode));
-            recent.write(InodeId(inode), 0, &large);
+    fn prefetched_content_serves_only_its_version() {
+        let cache = SmallFileCache::new(1 << 20);
+        cache.insert_fetched(FILE, 5, b"abc");
+        let read = |size, version| cache.read(FILE, (size, version), 0, 9);
+        assert_eq!(read(3, Some(5)).unwrap(), "abc");
+        assert!(read(3, Some(6)).is_none() && read(3, None).is_none());
+        cache.write(FILE, 3, b"d");
+        assert!(read(3, Some(5)).is_none() && read(4, Some(5)).is_none());
+    }
+
+    #[test]
+    fn the_oldest_contents_are_evicted() {
+        let cache = SmallFileCache::new(4 * FILE_BYTES_MAX);
+        let (large, size) = (vec![7; FILE_BYTES_MAX], FILE_BYTES_MAX as u64);
+        for inode in (0..=4).map(InodeId) {
+            cache.begin(inode);
+            cache.write(inode, 0, &large);
         }
-        assert!(recent.read(InodeId(0), large.len() as u64, 0, 1).is_none());
-        assert!(recent.read(InodeId(1), large.len() as u64, 0, 1).is_some());
-        recent.write(InodeId(1), large.len() as u64, b"x");
-        assert!(
-            recent
-                .read(InodeId(1), large.len() as u64 + 1, 0, 1)
-                .is_none()
-        );
-        for inode in 0..FILES_MAX as u64 + 9 {
-            recent.begin(InodeId(1000 + inode));
-        }
-        assert!(recent.lock().order.len() <= FILES_MAX);
-        assert!(recent.lock().contents.len() <= FILES_MAX);
+        assert!(cache.read(InodeId(0), (size, None), 0, 1).is_none());
+        assert!(cache.read(FILE, (size, None), 0, 1).is_some());
+        cache.write(FILE, size, b"x");
+        assert!(cache.read(FILE, (size + 1, None), 0, 1).is_none());
+        (0..FILES_MAX as u64 + 9).for_each(|inode| cache.begin(InodeId(1000 + inode)));
+        assert!(cache.lock().order.len() <= FILES_MAX && cache.lock().contents.len() <= FILES_MAX);
     }
 }

@@ -9,10 +9,10 @@ use tokio::sync::oneshot::Receiver;
 
 use super::namespace::LINKS_MAX;
 use super::policy::WORKED_IN_MAX;
-use super::{
-    Actor, Dirent, FlushError, LocalChange, LocalCreate, NAMES_MAX, NewInode, WriteBehind,
-};
+use super::{Actor, Dirent, FlushError, LocalChange, LocalCreate, NewInode, WriteBehind};
 
+const CAPACITY: usize = 1 << 15;
+const NAMES_MAX: usize = 4 * CAPACITY;
 const SESSION: u64 = 7;
 const TENURE: Tenure = Tenure {
     session: SESSION,
@@ -32,7 +32,7 @@ fn directory(inode: InodeId) -> Attributes {
 
 /// With one delegated directory, of these names.
 fn delegate(names: &[(&str, u64)]) -> WriteBehind {
-    let write_behind = WriteBehind::default();
+    let write_behind = WriteBehind::new(CAPACITY);
     write_behind.set_actor(Some(Actor::default()));
     let names = names.iter().map(|&(name, inode)| {
         let kind = InodeKind::File as i32;
@@ -58,6 +58,7 @@ fn make(write_behind: &WriteBehind, name: &str) -> InodeId {
         rdev: 0,
         target: b"",
         replication: 3,
+        is_covered: true,
     };
     match write_behind.make(&Default::default(), &new) {
         LocalCreate::Done(made) => InodeId(made.inode),
@@ -170,7 +171,7 @@ fn names_are_counted_and_when_there_are_too_many_all_are_given_back() {
 
 #[test]
 fn directories_that_others_want_are_remembered_within_bounds() {
-    let write_behind = WriteBehind::default();
+    let write_behind = WriteBehind::new(CAPACITY);
     for directory in 0..2 * WORKED_IN_MAX as u64 {
         write_behind.contend(InodeId(directory));
     }
@@ -349,4 +350,19 @@ fn linked_files_are_known_until_they_are_stored_and_their_loss_until_it_is_heard
     write_behind.closed(late, Some(1));
     assert!(write_behind.linked().is_empty());
     assert!(write_behind.take_linked_lost() && !write_behind.take_linked_lost());
+}
+
+#[test]
+fn an_append_that_is_uncommitted_at_a_return_is_abandoned() {
+    let write_behind = delegate(&[]);
+    let [committed, dirty] = ["committed", "dirty"].map(|name| make(&write_behind, name));
+    for file in [committed, dirty] {
+        assert_eq!(write_behind.begin_append(file), Some(0));
+        assert!(!write_behind.close_soon(file, 0), "a close commits appends");
+    }
+    write_behind.request_return();
+    assert_eq!(write_behind.begin_append(dirty), None);
+    write_behind.abandon_appends(|file| file == dirty);
+    assert!(!write_behind.take_abandoned(committed));
+    assert!(write_behind.take_abandoned(dirty) && !write_behind.take_abandoned(dirty));
 }

@@ -23,6 +23,7 @@ mod logs;
 mod members;
 mod mount;
 mod mount_delegated;
+mod mount_existing;
 mod mount_locks;
 mod open_file;
 mod permissions;

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use cairn_client::{ClusterConfig, FileSystem};
 use cairn_fuse_mount::Errno;
 use cairn_fuse_mount::{
-    InvalidationRequest, InvalidationQueue, Invalidation, Invalidator, MountedFs, NewAttributes, Requester,
+    Invalidation, InvalidationQueue, InvalidationRequest, Invalidator, MountedFs, NewAttributes,
+    Requester,
 };
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
@@ -58,7 +60,7 @@ async fn impatient(cluster: &MiniCluster) -> FileSystem {
 
 async fn make(mount: &MountedFs, name: &str) -> InodeId {
     let made = mount.create(SUPERUSER, ROOT, name.as_bytes(), 0o644, true);
-    made.await.unwrap().inode
+    InodeId(made.await.unwrap().inode)
 }
 
 async fn put(mount: &MountedFs, name: &str, bytes: impl Into<Bytes>) -> InodeId {
@@ -71,7 +73,7 @@ async fn put(mount: &MountedFs, name: &str, bytes: impl Into<Bytes>) -> InodeId 
 /// The cluster has let an inode go.
 async fn wait_gone(fs: &FileSystem, inode: InodeId) {
     let gone = async {
-        while fs.stat(cairn_protocol::ids::inode).await.is_ok() {
+        while fs.stat(inode).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -149,8 +151,8 @@ async fn a_file_that_loses_its_name_elsewhere_stays_while_it_is_open() {
     let tree = InodeId(mount.lookup(ROOT, b"tree").await.unwrap().inode);
     let below = mount.create(SUPERUSER, tree, b"below", 0o644, true).await;
     let below = below.unwrap().inode;
-    mount.write(below, 0, "3".into()).await.unwrap();
-    mount.flush(below).await.unwrap();
+    mount.write(InodeId(below), 0, "3".into()).await.unwrap();
+    mount.flush(InodeId(below)).await.unwrap();
     let other = put(&mount, "other", "4").await;
     fs.unlink("/unlinked").await.unwrap();
     fs.remove_tree("/tree").await.unwrap();
@@ -158,23 +160,22 @@ async fn a_file_that_loses_its_name_elsewhere_stays_while_it_is_open() {
     let replace = mount.rename((ROOT, b"other"), (ROOT, b"replaced"), RenameMode::Replace);
     replace.await.unwrap();
     // A tree loses its names in the background.
-    while fs
-        .stat(cairn_protocol::ids::InodeId(below))
-        .await
-        .unwrap()
-        .nlink
-        > 0
-    {
+    while fs.stat(InodeId(below)).await.unwrap().nlink > 0 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     mount.look_after_open_files().await;
     sweep(&fs, &mount).await;
-    for (inode, bytes) in [(unlinked, "1"), (replaced, "2"), (below, "3"), (other, "4")] {
-        assert_eq!(mount.read(inode, 0, 10).await.unwrap(), bytes);
-        assert!(mount.attributes(inode).await.is_ok(), "{bytes}");
-        mount.release(inode).await.unwrap();
+    for (inode, bytes) in [
+        (unlinked, "1"),
+        (replaced, "2"),
+        (InodeId(below), "3"),
+        (other, "4"),
+    ] {
+        assert_eq!(mount.read(InodeId(inode.0), 0, 10).await.unwrap(), bytes);
+        assert!(mount.attributes(InodeId(inode.0)).await.is_ok(), "{bytes}");
+        mount.release(InodeId(inode.0)).await.unwrap();
     }
-    for inode in [unlinked, replaced, below] {
+    for inode in [unlinked, replaced, InodeId(below)] {
         wait_gone(&fs, inode).await;
     }
     assert_eq!(fs.read_file("/replaced").await.unwrap(), "4");
@@ -529,8 +530,11 @@ async fn what_is_made_in_the_mount_of_a_user_is_that_users() {
     let made = mount.create(process, home, b"file", 0o666, true);
     let file = made.await.unwrap();
     assert_eq!((file.uid, file.gid, file.mode), (1000, 100, 0o640));
-    mount.write(file.inode, 0, "abc".into()).await.unwrap();
-    mount.flush(file.inode).await.unwrap();
+    mount
+        .write(InodeId(file.inode), 0, "abc".into())
+        .await
+        .unwrap();
+    mount.flush(InodeId(file.inode)).await.unwrap();
     let made = mount.mkdir(process, home, b"sub", 0o777).await.unwrap();
     assert_eq!((made.uid, made.gid, made.mode), (1000, 100, 0o750));
     assert_eq!(root.read_file("/home/file").await.unwrap(), "abc");
@@ -548,11 +552,21 @@ async fn a_default_list_counts_instead_of_the_umask() {
     assert_eq!(plain.mode, 0o700);
     let shared = mount.mkdir(who, ROOT, b"shared", 0o777).await.unwrap();
     let default = b"system.posix_acl_default";
-    let set = mount.set_xattr(SUPERUSER, shared.inode, default, LIST, XattrMode::Set);
+    let set = mount.set_xattr(
+        SUPERUSER,
+        InodeId(shared.inode),
+        default,
+        LIST,
+        XattrMode::Set,
+    );
     set.await.unwrap();
-    let file = mount.create(who, shared.inode, b"file", 0o666, true).await;
+    let file = mount
+        .create(who, InodeId(shared.inode), b"file", 0o666, true)
+        .await;
     assert_eq!(file.unwrap().mode, 0o660);
-    let file = mount.create(who, plain.inode, b"file", 0o666, true).await;
+    let file = mount
+        .create(who, InodeId(plain.inode), b"file", 0o666, true)
+        .await;
     assert_eq!(file.unwrap().mode, 0o600);
 }
 
@@ -606,10 +620,7 @@ async fn the_kernel_keeps_pages_over_an_open_and_forgets_what_others_write() {
     follow(&mount, &mut tasks);
     hears_changes(&mount, inode).await;
     assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "xbc");
-    let other = fs
-        .open_file(cairn_protocol::ids::inode)
-        .await
-        .unwrap();
+    let other = fs.open_file(inode).await.unwrap();
     // Files that are open are forgotten once when it begins to listen.
     forgotten(&mut forgets, inode).await;
     other.write(1, "yz12".into()).await.unwrap();
@@ -713,14 +724,21 @@ async fn directories_that_change_places_know_what_is_above_them() {
         made.unwrap().inode
     };
     let (left, right) = (make(ROOT, b"left").await, make(ROOT, b"right").await);
-    let (one, two) = (make(left, b"one").await, make(right, b"two").await);
+    let (one, two) = (
+        make(InodeId(left), b"one").await,
+        make(InodeId(right), b"two").await,
+    );
     for (inode, parent) in [(one, left), (two, right)] {
-        assert_eq!(mount.parent(inode).await, Ok(parent));
+        assert_eq!(mount.parent(InodeId(inode)).await, Ok(parent));
     }
-    let exchange = mount.rename((left, b"one"), (right, b"two"), RenameMode::Exchange);
+    let exchange = mount.rename(
+        (InodeId(left), b"one"),
+        (InodeId(right), b"two"),
+        RenameMode::Exchange,
+    );
     exchange.await.unwrap();
     for (inode, parent) in [(one, right), (two, left)] {
-        assert_eq!(mount.parent(inode).await, Ok(parent));
+        assert_eq!(mount.parent(InodeId(inode)).await, Ok(parent));
     }
 }
 
@@ -881,8 +899,8 @@ async fn what_was_listed_ahead_is_not_answered_once_it_has_changed() {
     follow(&mount, &mut tasks);
     let other = make(&mount, "other").await;
     hears_changes(&mount, other).await;
-    let listed_ahead = InodeId(async |path: &str| {
-        let directory = fs.mkdir(path, 0o755).await.unwrap().inode);
+    let listed_ahead = async |path: &str| {
+        let directory = InodeId(fs.mkdir(path, 0o755).await.unwrap().inode);
         let options = cairn_client::WriteOptions::default();
         for name in ["a", "b", "c", "d", "cut", "gone", "moved", "replaced"] {
             let path = format!("{path}/{name}");
@@ -987,10 +1005,10 @@ async fn pages_that_are_being_read_when_the_kernel_learns_a_larger_size_reach_th
     let (other, options) = (cluster.client().await.unwrap(), Default::default());
     let written = other.write_file("/log", "one\n".into(), &options).await;
     let inode = written.unwrap().inode;
-    mount.open(inode).await.unwrap();
-    let mut read = Box::pin(mount.read_pages(inode, 0, 4096));
+    mount.open(InodeId(inode)).await.unwrap();
+    let mut read = Box::pin(mount.read_pages(InodeId(inode), 0, 4096));
     assert!(futures::poll!(&mut read).is_pending());
     other.record_append("/log", "two\n".into()).await.unwrap();
-    assert_eq!(mount.attributes(inode).await.unwrap().size, 8);
+    assert_eq!(mount.attributes(InodeId(inode)).await.unwrap().size, 8);
     assert_eq!(read.await.unwrap(), "one\ntwo\n");
 }

@@ -157,10 +157,10 @@ async fn others_see_what_was_done_in_a_delegated_directory() {
     let top = a.directory("top").await;
     let sub = mount.mkdir(SUPERUSER, top, b"sub", 0o777).await.unwrap();
     assert_eq!(sub.mode & 0o7777, 0o755, "the umask counts");
-    assert!(mount.is_delegated(sub.inode));
+    assert!(mount.is_delegated(InodeId(sub.inode)));
     for index in 0..20 {
         a.put(
-            sub.inode,
+            InodeId(sub.inode),
             &format!("f{index:02}"),
             &format!("content {index}"),
         )
@@ -168,14 +168,14 @@ async fn others_see_what_was_done_in_a_delegated_directory() {
     }
     let target = b"f00";
     mount
-        .symlink(SUPERUSER, sub.inode, b"link", target)
+        .symlink(SUPERUSER, InodeId(sub.inode), b"link", target)
         .await
         .unwrap();
-    mount.unlink(sub.inode, b"f01").await.unwrap();
-    let (from, to) = ((sub.inode, &b"f02"[..]), (top, &b"moved"[..]));
+    mount.unlink(InodeId(sub.inode), b"f01").await.unwrap();
+    let (from, to) = ((InodeId(sub.inode), &b"f02"[..]), (top, &b"moved"[..]));
     mount.rename(from, to, RenameMode::Replace).await.unwrap();
-    let over = (sub.inode, &b"f04"[..]);
-    let from = (sub.inode, &b"f03"[..]);
+    let over = (InodeId(sub.inode), &b"f04"[..]);
+    let from = (InodeId(sub.inode), &b"f03"[..]);
     mount.rename(from, over, RenameMode::Replace).await.unwrap();
     let private = NewAttributes {
         change: AttributeChange {
@@ -185,11 +185,13 @@ async fn others_see_what_was_done_in_a_delegated_directory() {
         },
         ..NewAttributes::default()
     };
-    let f05 = mount.lookup(sub.inode, b"f05").await.unwrap();
-    let set = mount.set_attributes(SUPERUSER, f05.inode, private).await;
+    let f05 = mount.lookup(InodeId(sub.inode), b"f05").await.unwrap();
+    let set = mount
+        .set_attributes(SUPERUSER, InodeId(f05.inode), private)
+        .await;
     let set = set.unwrap();
     assert_eq!((set.mode & 0o7777, set.mtime_ns), (0o600, 1_000_000_007));
-    let told_here = mount.attributes(sub.inode).await.unwrap();
+    let told_here = mount.attributes(InodeId(sub.inode)).await.unwrap();
     assert_eq!(told_here.size, 18, "20 files and a link, less 3");
 
     let seen = tree(&fs, "/top").await;
@@ -210,8 +212,8 @@ async fn others_see_what_was_done_in_a_delegated_directory() {
     fs.create("/top/sub/other", 0o644, IfExists::Fail)
         .await
         .unwrap();
-    mount.lookup(sub.inode, b"other").await.unwrap();
-    assert!(!mount.is_delegated(sub.inode));
+    mount.lookup(InodeId(sub.inode), b"other").await.unwrap();
+    assert!(!mount.is_delegated(InodeId(sub.inode)));
     cluster.check(&fs).await.unwrap();
 }
 
@@ -224,10 +226,10 @@ async fn things_that_are_not_done_here_are_done_after_what_was() {
     let top = a.directory("top").await;
     let file = a.put(top, "file", "abc").await;
     let linked = mount.link(file, top, b"second").await.unwrap();
-    assert_eq!((linked.inode, linked.nlink), (file, 2));
+    assert_eq!((linked.inode, linked.nlink), (file.0, 2));
     let common = InodeId(fs.mkdir("/common", 0o755).await.unwrap().inode);
     let linked = mount.link(file, common, b"third").await.unwrap();
-    assert_eq!((linked.inode, linked.nlink), (file, 3));
+    assert_eq!((linked.inode, linked.nlink), (file.0, 3));
     assert_eq!(fs.read_file("/common/third").await.unwrap(), "abc");
     mount
         .set_xattr(SUPERUSER, file, b"user.a", b"b", XattrMode::Set)
@@ -258,14 +260,14 @@ async fn things_that_are_not_done_here_are_done_after_what_was() {
         .rename(both.0, both.1, RenameMode::Exchange)
         .await
         .unwrap();
-    assert_eq!(mount.lookup(top, b"other").await.unwrap().inode, file);
-    assert_eq!(mount.lookup(top, b"file").await.unwrap().inode, other);
+    assert_eq!(mount.lookup(top, b"other").await.unwrap().inode, file.0);
+    assert_eq!(mount.lookup(top, b"file").await.unwrap().inode, other.0);
     let sub = mount.mkdir(SUPERUSER, top, b"sub", 0o755).await.unwrap();
-    a.put(sub.inode, "in", "it").await;
+    a.put(InodeId(sub.inode), "in", "it").await;
     let (from, to) = ((top, &b"sub"[..]), (top, &b"named"[..]));
     mount.rename(from, to, RenameMode::Replace).await.unwrap();
     assert_eq!(mount.rmdir(top, b"named").await, Err(Errno::ENOTEMPTY));
-    mount.unlink(sub.inode, b"in").await.unwrap();
+    mount.unlink(InodeId(sub.inode), b"in").await.unwrap();
     mount.rmdir(top, b"named").await.unwrap();
     assert_eq!(
         mount.lookup(top, b"named").await.map(drop),
@@ -288,31 +290,43 @@ async fn a_file_that_is_open_is_written_and_read_as_anywhere() {
     let top = a.directory("top").await;
     let made = mount.create(SUPERUSER, top, b"open", 0o644, true).await;
     let inode = made.unwrap().inode;
-    mount.write(inode, 0, "first".into()).await.unwrap();
-    assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "first");
-    assert_eq!(mount.attributes(inode).await.unwrap().size, 5);
-    mount.sync(inode).await.unwrap();
-    assert_eq!(mount.read(inode, 0, 10).await.unwrap(), "first");
-    mount.write(inode, 5, " second".into()).await.unwrap();
-    assert_eq!(mount.read(inode, 0, 20).await.unwrap(), "first second");
+    mount
+        .write(InodeId(inode), 0, "first".into())
+        .await
+        .unwrap();
+    assert_eq!(mount.read(InodeId(inode), 0, 10).await.unwrap(), "first");
+    assert_eq!(mount.attributes(InodeId(inode)).await.unwrap().size, 5);
+    mount.sync(InodeId(inode)).await.unwrap();
+    assert_eq!(mount.read(InodeId(inode), 0, 10).await.unwrap(), "first");
+    mount
+        .write(InodeId(inode), 5, " second".into())
+        .await
+        .unwrap();
+    assert_eq!(
+        mount.read(InodeId(inode), 0, 20).await.unwrap(),
+        "first second"
+    );
     // Its name goes while it is open.
     mount.unlink(top, b"open").await.unwrap();
-    mount.write(inode, 12, " third".into()).await.unwrap();
-    mount.sync(inode).await.unwrap();
+    mount
+        .write(InodeId(inode), 12, " third".into())
+        .await
+        .unwrap();
+    mount.sync(InodeId(inode)).await.unwrap();
     assert_eq!(
-        mount.read(inode, 0, 20).await.unwrap(),
+        mount.read(InodeId(inode), 0, 20).await.unwrap(),
         "first second third"
     );
-    mount.release(inode).await.unwrap();
+    mount.release(InodeId(inode)).await.unwrap();
     // More than goes into a chunk that files share.
     let made = mount.create(SUPERUSER, top, b"large", 0o644, true).await;
     let inode = made.unwrap().inode;
     let large = Bytes::from(vec![7; 6 << 20]);
     let handle = mount.new_handle();
-    mount.opened_as(inode, handle);
-    mount.write(inode, 0, large.clone()).await.unwrap();
-    mount.flush_for(inode, handle, 0).await.unwrap();
-    mount.release_for(inode, handle).await.unwrap();
+    mount.opened_as(InodeId(inode), handle);
+    mount.write(InodeId(inode), 0, large.clone()).await.unwrap();
+    mount.flush_for(InodeId(inode), handle, 0).await.unwrap();
+    mount.release_for(InodeId(inode), handle).await.unwrap();
     assert_eq!(fs.read_file("/top/large").await.unwrap(), large);
     assert!(tree_names(&fs, "/top").await == ["large"]);
 }
@@ -438,7 +452,9 @@ async fn a_mount_that_dies_leaves_nothing_later_without_what_came_before() {
         },
         ..NewAttributes::default()
     };
-    let set = a.mount.set_attributes(SUPERUSER, file.0.inode, private);
+    let set = a
+        .mount
+        .set_attributes(SUPERUSER, InodeId(file.0.inode), private);
     set.await.unwrap();
     let told = fs.stat(InodeId(second.inode)).await.map(drop);
     assert!(told.is_ok(), "made before what others see: {told:?}");
@@ -483,7 +499,7 @@ async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
     kill_datanodes(&mut cluster).await;
     let file = a.put(top, "tmp", "object").await;
     let linked = mount.link(file, top, b"final").await.unwrap();
-    assert_eq!((linked.inode, linked.nlink, linked.size), (file, 2, 6));
+    assert_eq!((linked.inode, linked.nlink, linked.size), (file.0, 2, 6));
     assert_eq!(mount.link(file, top, b"one").await, Err(Errno::EEXIST));
     mount.unlink(top, b"tmp").await.unwrap();
     let here = mount.lookup(top, b"final").await.unwrap();
@@ -501,13 +517,13 @@ async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
     assert_eq!(tree_names(&fs, "/top").await, ["final", "ref", "two"]);
     assert_eq!(fs.read_file("/top/final").await.unwrap(), "object");
     let there = fs.stat("/top/final").await.unwrap();
-    assert_eq!((there.inode, there.nlink), (file, 1));
+    assert_eq!((there.inode, there.nlink), (file.0, 1));
     assert_eq!(
         (there.mtime_ns, there.ctime_ns),
         (here.mtime_ns, here.ctime_ns)
     );
     let there = fs.stat("/top/two").await.unwrap();
-    assert_eq!((there.inode, there.nlink), (twice, 2));
+    assert_eq!((there.inode, there.nlink), (twice.0, 2));
     cluster.check(&fs).await.unwrap();
 }
 
@@ -634,7 +650,7 @@ async fn a_name_is_made_by_one_alone_while_directories_go_to_and_fro() {
             made
         };
         let (here, there) = tokio::join!(here, there);
-        let mut made: BTreeMap<String, InodeId> = here.iter().cloned().collect();
+        let mut made: BTreeMap<String, u64> = here.iter().cloned().collect();
         made.extend(there.iter().cloned());
         assert_eq!(made.len(), here.len() + there.len(), "one alone");
         assert_eq!(made.len(), names.len());
@@ -711,7 +727,7 @@ async fn no_file_takes_the_place_of_another_without_its_bytes() {
     let closed = a.put(top, "closed", "new").await;
     let made = mount.create(SUPERUSER, top, b"open", 0o644, true).await;
     let open = made.unwrap().inode;
-    mount.write(open, 0, "newer".into()).await.unwrap();
+    mount.write(InodeId(open), 0, "newer".into()).await.unwrap();
     let conf = (top, &b"conf"[..]);
     for name in [&b"closed"[..], b"open"] {
         mount
@@ -731,8 +747,8 @@ async fn no_file_takes_the_place_of_another_without_its_bytes() {
     }
     assert_eq!(fs.read_file("/top/conf").await.unwrap(), "old");
     // It was not given up.
-    mount.sync(open).await.unwrap();
-    mount.release(open).await.unwrap();
+    mount.sync(InodeId(open)).await.unwrap();
+    mount.release(InodeId(open)).await.unwrap();
     for (name, content) in [(&b"closed"[..], "new"), (b"open", "newer")] {
         mount
             .rename((top, name), conf, RenameMode::Replace)
@@ -772,7 +788,7 @@ async fn bytes_of_closed_files_are_kept_until_they_are_stored_whoever_looks_mean
     given_back(mount, top).await;
     replace().await.unwrap_err();
     mount.sync_names().await.unwrap_err();
-    assert!(client.is_dirty(InodeId(late)));
+    assert!(client.is_dirty(InodeId(late.0)));
     for index in 0..3 {
         cluster.start_datanode(index).await.unwrap();
         cluster.wait_registered(index).await.unwrap();
@@ -795,28 +811,28 @@ async fn nobody_waits_for_ever_for_a_cluster_that_is_away() {
     let made = mount.create(SUPERUSER, top, b"open", 0o644, true).await;
     let inode = made.unwrap().inode;
     let handle = mount.new_handle();
-    mount.opened_as(inode, handle);
+    mount.opened_as(InodeId(inode), handle);
     // Every stream of small writes has a chunk that is open.
     for _ in 0..10 {
-        mount.write(inode, 0, "abc".into()).await.unwrap();
-        mount.sync_for(inode, handle).await.unwrap();
+        mount.write(InodeId(inode), 0, "abc".into()).await.unwrap();
+        mount.sync_for(InodeId(inode), handle).await.unwrap();
     }
     cluster.kill_namenode(0).await;
     // So bytes are stored; only that they are cannot be told.
-    mount.write(inode, 3, "def".into()).await.unwrap();
-    mount.sync_for(inode, handle).await.unwrap_err();
-    mount.flush(inode).await.unwrap_err();
+    mount.write(InodeId(inode), 3, "def".into()).await.unwrap();
+    mount.sync_for(InodeId(inode), handle).await.unwrap_err();
+    mount.flush(InodeId(inode)).await.unwrap_err();
     mount.sync_names().await.unwrap_err();
-    mount.sync(inode).await.unwrap_err();
+    mount.sync(InodeId(inode)).await.unwrap_err();
     // What was made is told when the cluster is back, and the bytes are still there.
     cluster.start_namenode(0).await.unwrap();
-    while mount.sync_for(inode, handle).await.is_err() {
+    while mount.sync_for(InodeId(inode), handle).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let fs = cluster.client().await.unwrap();
     assert_eq!(fs.read_file("/top/open").await.unwrap(), "abcdef");
     cluster.kill_namenode(0).await;
-    mount.write(inode, 6, "ghi".into()).await.unwrap();
+    mount.write(InodeId(inode), 6, "ghi".into()).await.unwrap();
     mount.shut_down().await.unwrap_err();
 }
 
@@ -831,13 +847,16 @@ async fn a_file_that_is_written_all_the_time_holds_up_nobody() {
     let made = mount.create(SUPERUSER, top, b"out", 0o644, true).await;
     let inode = made.unwrap().inode;
     let handle = mount.new_handle();
-    mount.opened_as(inode, handle);
-    mount.write(inode, 0, "first".into()).await.unwrap();
-    mount.flush_for(inode, handle, 0).await.unwrap();
+    mount.opened_as(InodeId(inode), handle);
+    mount
+        .write(InodeId(inode), 0, "first".into())
+        .await
+        .unwrap();
+    mount.flush_for(InodeId(inode), handle, 0).await.unwrap();
     let writes = mount.clone();
     a.tasks.spawn(async move {
         for at in 5.. {
-            let written = writes.write(inode, at, "x".into());
+            let written = writes.write(InodeId(inode), at, "x".into());
             written.await.unwrap();
             tokio::task::yield_now().await;
         }
@@ -881,33 +900,39 @@ async fn what_is_changed_elsewhere_comes_after_what_was_done_here_before() {
         made.await.unwrap();
         let name = b"after";
         match index {
-            0 => mount.unlink(directory, b"old").await.unwrap(),
+            0 => mount.unlink(InodeId(directory), b"old").await.unwrap(),
             1 => drop(
                 mount
-                    .create(SUPERUSER, directory, name, 0o644, true)
+                    .create(SUPERUSER, InodeId(directory), name, 0o644, true)
                     .await
                     .unwrap(),
             ),
             2 => drop(
                 mount
-                    .mkdir(SUPERUSER, directory, name, 0o755)
+                    .mkdir(SUPERUSER, InodeId(directory), name, 0o755)
                     .await
                     .unwrap(),
             ),
             3 => drop(
                 mount
-                    .symlink(SUPERUSER, directory, name, b"t")
+                    .symlink(SUPERUSER, InodeId(directory), name, b"t")
                     .await
                     .unwrap(),
             ),
             4 => {
                 let fifo = InodeKind::Fifo;
-                let made = mount.make_node(SUPERUSER, directory, name, fifo, 0o644, 0);
+                let made = mount.make_node(SUPERUSER, InodeId(directory), name, fifo, 0o644, 0);
                 drop(made.await.unwrap());
             }
             _ => {
-                let old = InodeId(mount.lookup(directory, b"old").await.unwrap().inode);
-                drop(mount.link(old, directory, name).await.unwrap());
+                let old = InodeId(
+                    mount
+                        .lookup(InodeId(directory), b"old")
+                        .await
+                        .unwrap()
+                        .inode,
+                );
+                drop(mount.link(old, InodeId(directory), name).await.unwrap());
             }
         }
     }
@@ -921,8 +946,10 @@ async fn what_is_changed_elsewhere_comes_after_what_was_done_here_before() {
         let changes = changes.filter(|change| names.contains(&change.kind));
         changed.extend(changes.map(|change| change.parent));
     }
-    let one_by_one = elsewhere.iter().flat_map(|&directory| [top, directory]);
-    assert_eq!(changed, one_by_one.collect::<Vec<_>>());
+    let one_by_one = elsewhere
+        .iter()
+        .flat_map(|&directory| [top, InodeId(directory)]);
+    assert_eq!(changed, one_by_one.map(u64::from).collect::<Vec<_>>());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -953,12 +980,12 @@ async fn a_directory_that_is_moved_elsewhere_knows_what_is_above_it() {
     let a = Delegate::start(cluster.client().await.unwrap()).await;
     let top = a.directory("top").await;
     let before = a.mount.attributes(top).await.unwrap();
-    assert_eq!(before.parent, ROOT);
+    assert_eq!(before.parent, ROOT.0);
     let (from, to) = ((ROOT, &b"top"[..]), (above, &b"moved"[..]));
     a.mount.rename(from, to, RenameMode::Replace).await.unwrap();
     assert!(a.mount.is_delegated(top));
     let after = a.mount.attributes(top).await.unwrap();
-    assert_eq!(after.parent, above);
+    assert_eq!(after.parent, above.0);
     assert!(after.ctime_ns > before.ctime_ns);
     a.put(top, "file", "abc").await;
     assert_eq!(tree(&fs, "/above").await.len(), 2);
@@ -1021,9 +1048,9 @@ async fn what_this_mount_does_takes_no_directory_away_after_a_change_of_unknown_
     let file = make("file").await;
     let a = Delegate::start(impatient(&cluster, Duration::from_secs(2)).await).await;
     let mount = &a.mount;
-    mount.open(file).await.unwrap();
+    mount.open(InodeId(file)).await.unwrap();
     cluster.kill_namenode(0).await;
-    let unknown = mount.allocate(SUPERUSER, file, (0, 9), 0).await;
+    let unknown = mount.allocate(SUPERUSER, InodeId(file), (0, 9), 0).await;
     assert_eq!(unknown, Err(Errno::EIO));
     cluster.start_namenode(0).await.unwrap();
     // From then on it also hears what it does itself.
@@ -1036,7 +1063,7 @@ async fn what_this_mount_does_takes_no_directory_away_after_a_change_of_unknown_
         a.put(top, &name, "x").await;
         mount.sync_names().await.unwrap();
         // An open waits until it has heard of what others had done, and so of all before.
-        mount.open(make(&name).await).await.unwrap();
+        mount.open(InodeId(make(&name).await)).await.unwrap();
     }
     assert!(mount.is_delegated(top));
 }
@@ -1085,7 +1112,7 @@ async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_witho
     for &inode in &files {
         let told = async {
             loop {
-                match fs.stat(inode).await {
+                match fs.stat(InodeId(inode.0)).await {
                     Ok(told) if told.mtime_ns == 7 => break told,
                     _ => tokio::time::sleep(Duration::from_millis(5)).await,
                 }
@@ -1115,14 +1142,19 @@ async fn a_file_whose_size_is_told_gets_its_time_after_its_bytes() {
     let top = a.directory("top").await;
     let made = mount.create(SUPERUSER, top, b"file", 0o644, true).await;
     let inode = made.unwrap().inode;
-    mount.allocate(SUPERUSER, inode, (0, 3), 0).await.unwrap();
-    mount.flush(inode).await.unwrap();
-    assert_eq!(fs.stat(inode).await.unwrap().size, 3);
+    mount
+        .allocate(SUPERUSER, InodeId(inode), (0, 3), 0)
+        .await
+        .unwrap();
+    mount.flush(InodeId(inode)).await.unwrap();
+    assert_eq!(fs.stat(InodeId(inode)).await.unwrap().size, 3);
     kill_datanodes(&mut cluster).await;
-    mount.write(inode, 0, "abc".into()).await.unwrap();
-    let set = mount.set_attributes(SUPERUSER, inode, modified_at(7)).await;
+    mount.write(InodeId(inode), 0, "abc".into()).await.unwrap();
+    let set = mount
+        .set_attributes(SUPERUSER, InodeId(inode), modified_at(7))
+        .await;
     set.unwrap_err();
-    assert_ne!(fs.stat(inode).await.unwrap().mtime_ns, 7);
+    assert_ne!(fs.stat(InodeId(inode)).await.unwrap().mtime_ns, 7);
 }
 
 /// As `tar` does with an archive that is to be the same whenever it is made.
@@ -1135,7 +1167,7 @@ async fn a_file_that_was_written_may_be_from_the_first_second() {
     let top = a.directory("top").await;
     let made = mount.create(SUPERUSER, top, b"file", 0o644, true).await;
     let inode = made.unwrap().inode;
-    mount.write(inode, 0, "abc".into()).await.unwrap();
+    mount.write(InodeId(inode), 0, "abc".into()).await.unwrap();
     let oldest = NewAttributes {
         change: AttributeChange {
             mtime_ns: Some(0),
@@ -1143,10 +1175,12 @@ async fn a_file_that_was_written_may_be_from_the_first_second() {
         },
         ..NewAttributes::default()
     };
-    let set = mount.set_attributes(SUPERUSER, inode, oldest).await;
+    let set = mount
+        .set_attributes(SUPERUSER, InodeId(inode), oldest)
+        .await;
     assert_eq!(set.unwrap().mtime_ns, 0);
-    mount.flush_for(inode, 0, 0).await.unwrap();
-    mount.sync(inode).await.unwrap();
+    mount.flush_for(InodeId(inode), 0, 0).await.unwrap();
+    mount.sync(InodeId(inode)).await.unwrap();
     let found = fs.stat("/top/file").await.unwrap();
     assert_eq!(found.mtime_ns / 1_000_000_000, 0);
 }

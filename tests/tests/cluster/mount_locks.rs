@@ -64,13 +64,13 @@ async fn setting() -> Setting {
         umask: 0,
     };
     let made = here.create(who, ROOT, b"file", 0o644, true).await.unwrap();
-    there.open(made.inode).await.unwrap();
+    there.open(InodeId(made.inode)).await.unwrap();
     Setting {
         cluster,
         here,
         fs,
         there,
-        inode: made.inode,
+        inode: InodeId(made.inode),
         _kernels: kernels,
     }
 }
@@ -286,15 +286,15 @@ async fn open_files_are_looked_after_while_locks_cannot_be_released() {
     };
     let (locked, unlinked) = (made("/locked").await, made("/unlinked").await);
     let later = made("/later").await;
-    here.open(locked).await.unwrap();
-    here.open(unlinked).await.unwrap();
-    let lock = call(locked, 1, LockMode::Write, (0, 9));
+    here.open(InodeId(locked)).await.unwrap();
+    here.open(InodeId(unlinked)).await.unwrap();
+    let lock = call(InodeId(locked), 1, LockMode::Write, (0, 9));
     try_lock(&here, lock).await.unwrap();
     for datanode in 0..3 {
         cluster.kill_datanode(datanode).await;
     }
-    here.write(locked, 0, "x".into()).await.unwrap();
-    let mut closing = Box::pin(here.release_for(locked, lock.handle));
+    here.write(InodeId(locked), 0, "x".into()).await.unwrap();
+    let mut closing = Box::pin(here.release_for(InodeId(locked), lock.handle));
     assert!(poll!(&mut closing).is_pending());
     drop(closing);
     let releasing = {
@@ -307,7 +307,7 @@ async fn open_files_are_looked_after_while_locks_cannot_be_released() {
     while fs.stat(InodeId(later)).await.is_ok() {
         sleep(Duration::from_millis(20)).await;
     }
-    let kept = here.attributes(unlinked).await.unwrap();
+    let kept = here.attributes(InodeId(unlinked)).await.unwrap();
     assert_eq!(kept.nlink, 0);
     drop(releasing);
 }
@@ -330,19 +330,19 @@ async fn what_an_owner_left_is_not_released_when_it_has_locked_anew() {
     for path in ["/first", "/second"] {
         let made = fs.create(path, 0o644, IfExists::Fail).await.unwrap();
         let inode = made.0.inode;
-        here.open(inode).await.unwrap();
-        let locked = call(inode, 1, LockMode::Write, (0, 9));
+        here.open(InodeId(inode)).await.unwrap();
+        let locked = call(InodeId(inode), 1, LockMode::Write, (0, 9));
         try_lock(&here, locked).await.unwrap();
         inodes.push(inode);
     }
     let [first, second] = inodes[..] else {
         panic!("there are two");
     };
-    here.write(first, 0, "x".into()).await.unwrap();
+    here.write(InodeId(first), 0, "x".into()).await.unwrap();
     cluster.kill_namenode(0).await;
-    here.flush_for(first, 0, 1).await.unwrap_err();
+    here.flush_for(InodeId(first), 0, 1).await.unwrap_err();
     // Nothing is to be flushed, and its locks are left all the same.
-    here.flush_for(second, 0, 1).await.unwrap();
+    here.flush_for(InodeId(second), 0, 1).await.unwrap();
     for datanode in 0..3 {
         cluster.kill_datanode(datanode).await;
     }
@@ -351,7 +351,7 @@ async fn what_an_owner_left_is_not_released_when_it_has_locked_anew() {
     // The keeper has seen both and is at the first one, which cannot be flushed.
     let mut keeping = Box::pin(here.release_left_locks());
     assert!(poll!(&mut keeping).is_pending());
-    let again = call(second, 1, LockMode::Write, (0, 9));
+    let again = call(InodeId(second), 1, LockMode::Write, (0, 9));
     try_lock(&here, again).await.unwrap();
     keeping.await;
     let locks = fs.list_locks(InodeId(second)).await.unwrap();

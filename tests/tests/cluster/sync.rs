@@ -5,6 +5,7 @@ use std::time::Duration;
 use cairn_client::{FileSystem, WriteOptions};
 use cairn_fuse_mount::{Invalidator, MountedFs};
 use cairn_protocol::ids::ChunkId;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::IfExists;
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 
@@ -249,9 +250,12 @@ async fn a_cluster_can_have_every_close_sync() {
     let inode = appending.close().await.unwrap().inode;
     assert_synced(&cluster, &fs, "/small").await;
     let mount = MountedFs::new(fs.clone(), Invalidator::new().0, Duration::ZERO);
-    mount.open(inode).await.unwrap();
-    mount.write(inode, 0, "mounted".into()).await.unwrap();
-    mount.sync_before_close(inode, 0).await.unwrap();
-    mount.flush_for(inode, 0, 0).await.unwrap();
+    mount.open(InodeId(inode)).await.unwrap();
+    mount
+        .write(InodeId(inode), 0, "mounted".into())
+        .await
+        .unwrap();
+    mount.sync_before_close(InodeId(inode), 0).await.unwrap();
+    mount.flush_for(InodeId(inode), 0, 0).await.unwrap();
     assert_synced(&cluster, &fs, "/small").await;
 }

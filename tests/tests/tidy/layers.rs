@@ -17,26 +17,43 @@ struct Crate {
     facade: (&'static str, &'static str),
 }
 
-const CRATES: &[Crate] = &[Crate {
-    folder: "client",
-    layers: &[
-        &["shared_delegations"],
-&["fs"],
-        &["health"],
-        &["open_file"],
-        &["write"],
-        &["read"],
-        &["context"],
-        &["memory"],
-        &["session"],
-        &["rpc"],
-        &["attribute_change", "background", "config"],
-        // An error names its path in normal form, and checking a path can fail.
-        &["error", "path"],
-        &["boot_time", "cancel", "mutex"],
-    ],
-    facade: ("FileSystem", "fs"),
-}, Crate { folder: "fuse-mount", layers: &[&["mount"], &["fuse"], &["fs"], &["write_behind"], &["locks"], &["coherence"], &["inode"], &["caller"], &["config", "errno"]], facade: ("MountedFs", "fs") }];
+const CRATES: &[Crate] = &[
+    Crate {
+        folder: "client",
+        layers: &[
+            &["shared_delegations"],
+            &["fs"],
+            &["health"],
+            &["open_file"],
+            &["write"],
+            &["read"],
+            &["context"],
+            &["memory"],
+            &["session"],
+            &["rpc"],
+            &["attribute_change", "background", "config"],
+            // An error names its path in normal form, and checking a path can fail.
+            &["error", "path"],
+            &["boot_time", "cancel", "mutex"],
+        ],
+        facade: ("FileSystem", "fs"),
+    },
+    Crate {
+        folder: "fuse-mount",
+        layers: &[
+            &["mount"],
+            &["fuse"],
+            &["fs"],
+            &["write_behind"],
+            &["locks"],
+            &["coherence"],
+            &["inode"],
+            &["caller"],
+            &["config", "errno"],
+        ],
+        facade: ("MountedFs", "fs"),
+    },
+];
 
 /// A file below `src`, without comments and tests.
 struct Source {

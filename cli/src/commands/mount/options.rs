@@ -13,6 +13,9 @@ use crate::quantity;
 /// What may be read ahead by all open files together, in bytes.
 const READ_AHEAD: RangeInclusive<u64> = 2 << 20..=1 << 30;
 
+/// Allowed values of `cache_size`, in bytes.
+const CACHE: RangeInclusive<u64> = 16 << 20..=64 << 30;
+
 /// Options of one mount.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
@@ -27,6 +30,8 @@ pub(super) struct Options {
     pub(super) token_file: Option<PathBuf>,
     /// Most bytes that are held for what is read ahead.
     pub(super) read_ahead_bytes_max: Option<usize>,
+    /// Memory for cached names, attributes and small files.
+    pub(super) cache_bytes: Option<usize>,
     /// Which reads are noted.
     pub(super) access_times: AccessTimes,
     /// Only change how it is mounted already.
@@ -73,6 +78,14 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 }
                 options.read_ahead_bytes_max = Some(bytes as usize);
             }
+            ("cache_size", Some(value)) => {
+                let bytes = quantity::size(value).map_err(anyhow::Error::msg);
+                let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
+                if !CACHE.contains(&bytes) {
+                    bail!("mount option `{word}`: from 16M to 64G");
+                }
+                options.cache_bytes = Some(usize::try_from(bytes)?);
+            }
             ("noatime", None) => {
                 options.access_times = AccessTimes::Off;
                 options.kernel.push(word.clone());
@@ -118,6 +131,18 @@ mod tests {
 
     fn words(line: &str) -> Vec<String> {
         line.split(',').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn the_cache_size_has_limits() {
+        let size = |line| parse(&words(line), false).map(|options| options.cache_bytes);
+        assert_eq!(size("cache_size=64M").unwrap(), Some(64 << 20));
+        assert!(
+            size("cache_size=64")
+                .unwrap_err()
+                .to_string()
+                .contains("from 16M to 64G")
+        );
     }
 
     #[test]

@@ -127,7 +127,7 @@ impl Namenode {
                 unless_given_up(answered).await.unwrap_or_else(given_up)
             };
             let result = match result {
-                Err(Attempt::Failed(failure, _)) if is_unknown_method(&failure, method) => {
+                Err(AttemptError::Failed(failure, _)) if is_unknown_method(&failure, method) => {
                     // Boxed, for it is rare, and would make the future of every call larger.
                     Err(Box::pin(self.redirect_from_older(&address, method, limit)).await)
                 }
@@ -213,7 +213,12 @@ impl Namenode {
 
     /// A namenode rejects a method that it does not know before it checks whether it leads. The
     /// rejection is final only if it does lead; otherwise the call goes on to the leader.
-    async fn redirect_from_older(&self, address: &str, method: Method, limit: Duration) -> Attempt {
+    async fn redirect_from_older(
+        &self,
+        address: &str,
+        method: Method,
+        limit: Duration,
+    ) -> AttemptError {
         let request = ClusterInfoRequest {};
         let asked = self.attempt::<ClusterInfo>(address, Method::ClusterInfo, &request, limit);
         let leader = asked.await.ok().and_then(|info| {
@@ -226,9 +231,11 @@ impl Namenode {
                     "the leader at {address} runs older software without {}: upgrade it first",
                     method.name()
                 );
-                Attempt::Failed(Failure::new(ErrorCode::NotSupported, message), None)
+                AttemptError::Failed(Failure::new(ErrorCode::NotSupported, message), None)
             }
-            leader => Attempt::Failed(ErrorCode::NotLeader.into(), leader.map(|one| one.address)),
+            leader => {
+                AttemptError::Failed(ErrorCode::NotLeader.into(), leader.map(|one| one.address))
+            }
         }
     }
 

@@ -1,0 +1,394 @@
+//! Cached directory listings, with the attributes of their entries.
+//!
+//! The tracker evicts from this cache whatever another client or this mount changes, so an entry is
+//! as current as the change feed. Under a shared delegation it is exactly current.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use cairn_client::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::operation::ReadNote;
+use cairn_protocol::messages::query::{Listing, ListingEntry};
+
+/// A request costs about as much as this many entries of a listing. A page is loaded once the
+/// misses in a directory have cost as much as the page will.
+const ENTRIES_PER_REQUEST: u32 = 32;
+/// Entries in the first page that misses load, and in later pages.
+const PAGE_FIRST: u32 = 128;
+const PAGE: u32 = 1024;
+/// Files in a directory's first prefetch.
+const PREFETCH_FIRST: usize = 16;
+/// Cached inodes on either side of a file among which its neighbours are sought.
+const NEIGHBOURHOOD: usize = 1024;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct ListingCache {
+    directories: BTreeMap<InodeId, CachedListing>,
+    /// In the order of creation, which is roughly their order in chunks.
+    inodes: BTreeMap<InodeId, CachedInode>,
+    /// Directories by age, for eviction.
+    ages: BTreeSet<(u64, InodeId)>,
+    last_age: u64,
+    name_count: usize,
+    /// Most names and directories.
+    capacity: usize,
+}
+
+#[derive(Debug, Default)]
+struct CachedListing {
+    /// The directory's first names, without gaps.
+    names: BTreeMap<Box<[u8]>, (InodeId, i32)>,
+    is_complete: bool,
+    age: u64,
+    /// Requests that went to the cluster since the last page was requested.
+    misses: u32,
+    /// Reads of prefetched files since the last prefetch.
+    prefetch_hits: usize,
+    /// Consecutive prefetches that no hit preceded.
+    prefetches_without_hit: u32,
+}
+
+#[derive(Debug)]
+struct CachedInode {
+    directory: InodeId,
+    attributes: Attributes,
+    /// A delegation of the directory covers it.
+    is_covered: bool,
+    is_prefetched: bool,
+}
+
+/// The result of a lookup in the cache.
+#[derive(Debug, PartialEq)]
+pub(crate) enum CachedName {
+    /// Anything but a directory, and whether a delegation of its directory covers it.
+    File(Box<Attributes>, bool),
+    Absent,
+    Unknown,
+}
+
+/// A page that is worth loading.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct PageRequest {
+    pub(crate) after: Vec<u8>,
+    pub(crate) limit: u32,
+}
+
+impl CachedListing {
+    fn last_name(&self) -> &[u8] {
+        self.names.last_key_value().map_or(&[], |(name, _)| name)
+    }
+
+    fn covers(&self, name: &[u8]) -> bool {
+        self.is_complete || name <= self.last_name()
+    }
+}
+
+impl ListingCache {
+    pub(crate) fn new(capacity: usize) -> Self {
+        Self {
+            capacity,
+            ..Self::default()
+        }
+    }
+
+    /// Returns a directory's listing, which is created empty if necessary.
+    fn listing(&mut self, directory: InodeId) -> &mut CachedListing {
+        while self.name_count + self.directories.len() > self.capacity
+            && let Some(&(_, oldest)) = self.ages.first()
+        {
+            self.evict_listing(oldest);
+        }
+        self.directories.entry(directory).or_insert_with(|| {
+            self.last_age += 1;
+            self.ages.insert((self.last_age, directory));
+            CachedListing {
+                age: self.last_age,
+                ..CachedListing::default()
+            }
+        })
+    }
+
+    /// Adds a page that starts after `after`, unless that would leave a gap. Only attributes that
+    /// pass `is_current` are kept.
+    pub(crate) fn insert(
+        &mut self,
+        directory: InodeId,
+        after: &[u8],
+        page: &Listing,
+        is_current: impl Fn(&Attributes) -> bool,
+    ) {
+        let listing = self.listing(directory);
+        if !listing.covers(after) {
+            return;
+        }
+        let before = listing.names.len();
+        let names = page.entries.iter();
+        listing
+            .names
+            .extend(names.map(|it| (it.name[..].into(), (InodeId(it.inode), it.kind))));
+        listing.is_complete |= !page.more;
+        self.name_count += listing.names.len() - before;
+        for entry in &page.entries {
+            // A change through another name of a file would not evict this listing.
+            let has_one_name =
+                |it: &&Attributes| it.nlink == 1 || it.kind() == InodeKind::Directory;
+            if let Some(attributes) = entry.attributes.as_ref().filter(has_one_name)
+                && is_current(attributes)
+            {
+                let cached = CachedInode {
+                    directory,
+                    attributes: attributes.clone(),
+                    is_covered: entry.covered,
+                    is_prefetched: false,
+                };
+                self.inodes.insert(InodeId(entry.inode), cached);
+            }
+        }
+    }
+
+    pub(crate) fn evict_listing(&mut self, directory: InodeId) {
+        if let Some(listing) = self.directories.remove(&directory) {
+            self.ages.remove(&(listing.age, directory));
+            self.name_count -= listing.names.len();
+            for (inode, _) in listing.names.values() {
+                self.inodes.remove(inode);
+            }
+        }
+    }
+
+    pub(crate) fn evict_attributes(&mut self, inode: InodeId) {
+        self.inodes.remove(&inode);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(self.capacity);
+    }
+
+    /// Applies an access time that this mount has committed.
+    pub(crate) fn set_access_time(&mut self, note: &ReadNote) {
+        if let Some(cached) = self.inodes.get_mut(&InodeId(note.inode))
+            && cached.attributes.atime_ns == note.before_ns
+        {
+            cached.attributes.atime_ns = note.atime_ns;
+        }
+    }
+
+    pub(crate) fn lookup(&self, directory: InodeId, name: &[u8]) -> CachedName {
+        let Some(listing) = self
+            .directories
+            .get(&directory)
+            .filter(|it| it.covers(name))
+        else {
+            return CachedName::Unknown;
+        };
+        let Some((inode, _)) = listing.names.get(name) else {
+            return CachedName::Absent;
+        };
+        // A subdirectory may be delegated to another client, whose changes only a request recalls.
+        match self.inodes.get(inode) {
+            Some(it) if it.attributes.kind() != InodeKind::Directory => {
+                CachedName::File(Box::new(it.attributes.clone()), it.is_covered)
+            }
+            _ => CachedName::Unknown,
+        }
+    }
+
+    /// The attributes of a file that a delegation of `directory` covers.
+    pub(crate) fn covered_file(&self, directory: InodeId, inode: InodeId) -> Option<Attributes> {
+        let cached = self.inodes.get(&inode)?;
+        (cached.is_covered && cached.directory == directory).then(|| cached.attributes.clone())
+    }
+
+    /// The directory in whose listing an inode is cached.
+    pub(crate) fn directory_of(&self, inode: InodeId) -> Option<InodeId> {
+        self.inodes.get(&inode).map(|cached| cached.directory)
+    }
+
+    /// A page as the cluster would return it, if the cache has all of it.
+    pub(crate) fn page(
+        &self,
+        directory: InodeId,
+        after: &[u8],
+        limit: u32,
+        with_attributes: bool,
+    ) -> Option<Listing> {
+        let listing = self.directories.get(&directory)?;
+        let mut names = listing
+            .names
+            .range::<[u8], _>((Bound::Excluded(after), Bound::Unbounded));
+        let mut entries = Vec::new();
+        for (name, &(inode, kind)) in names.by_ref().take(limit as usize) {
+            let attributes = match with_attributes {
+                true => Some(self.inodes.get(&inode)?.attributes.clone()),
+                false => None,
+            };
+            entries.push(ListingEntry {
+                name: name.to_vec(),
+                inode: inode.0,
+                kind,
+                attributes,
+                ..ListingEntry::default()
+            });
+        }
+        let more = names.next().is_some() || !listing.is_complete;
+        (!more || !entries.is_empty()).then_some(Listing { entries, more })
+    }
+
+    /// Counts a request that the cache could not serve, and returns the page that is now due.
+    /// With `reloads`, a complete listing whose attributes were evicted is loaded again.
+    pub(crate) fn count_miss(&mut self, directory: InodeId, reloads: bool) -> Option<PageRequest> {
+        let listing = self.listing(directory);
+        listing.misses = listing.misses.saturating_add(1);
+        let cost = match (listing.is_complete, listing.names.len()) {
+            (true, _) if !reloads => return None,
+            (true, count) => (count as u32).max(PAGE_FIRST),
+            (false, 0) => PAGE_FIRST,
+            (false, _) => PAGE,
+        };
+        if listing.misses < cost / ENTRIES_PER_REQUEST {
+            return None;
+        }
+        listing.misses = 0;
+        let limit = cost.min(PAGE);
+        if listing.is_complete {
+            self.evict_listing(directory);
+            return Some(PageRequest {
+                after: Vec::new(),
+                limit,
+            });
+        }
+        Some(PageRequest {
+            after: listing.last_name().to_vec(),
+            limit,
+        })
+    }
+
+    /// Counts a read that a prefetch has served.
+    pub(crate) fn count_prefetch_hit(&mut self, inode: InodeId) {
+        let directory = self.directory_of(inode);
+        if let Some(listing) = directory.and_then(|it| self.directories.get_mut(&it)) {
+            listing.prefetch_hits += 1;
+        }
+    }
+
+    /// Chooses the small files to fetch when `inode` is read: itself and its neighbours, each only
+    /// once. The number grows with the hits in the directory and shrinks without them.
+    pub(crate) fn plan_prefetch(&mut self, inode: InodeId) -> Vec<InodeId> {
+        let is_due = |it: &CachedInode| {
+            let is_small = (1..=SMALL_FILE_BYTES_MAX).contains(&it.attributes.size);
+            is_small && it.attributes.kind() == InodeKind::File && !it.is_prefetched
+        };
+        let directory = self
+            .inodes
+            .get(&inode)
+            .filter(|it| is_due(it))
+            .map(|it| it.directory);
+        let Some(listing) = directory.and_then(|it| self.directories.get_mut(&it)) else {
+            return Vec::new();
+        };
+        let hits = std::mem::take(&mut listing.prefetch_hits);
+        if hits > 0 {
+            listing.prefetches_without_hit = 0;
+        }
+        let count = (PREFETCH_FIRST + 4 * hits).min(SMALL_FILES_MAX)
+            >> (listing.prefetches_without_hit / 2).min(8);
+        listing.prefetches_without_hit = listing.prefetches_without_hit.saturating_add(1);
+        let later = self.inodes.range(inode..).take(NEIGHBOURHOOD);
+        let earlier = self.inodes.range(..inode).rev().take(NEIGHBOURHOOD);
+        let due = later
+            .chain(earlier)
+            .filter(|(_, it)| Some(it.directory) == directory && is_due(it));
+        let chosen: Vec<InodeId> = due.map(|(&inode, _)| inode).take(count).collect();
+        for inode in &chosen {
+            self.inodes
+                .entry(*inode)
+                .and_modify(|it| it.is_prefetched = true);
+        }
+        chosen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        Attributes, CachedName, InodeId, InodeKind, Listing, ListingCache, ListingEntry,
+        PREFETCH_FIRST,
+    };
+
+    const TOP: InodeId = InodeId(1);
+
+    /// Files whose names are their inode numbers.
+    fn page(inodes: std::ops::Range<u64>, more: bool) -> Listing {
+        let kind = InodeKind::File as i32;
+        let entry = |inode: u64| ListingEntry {
+            name: inode.to_string().into_bytes(),
+            inode,
+            kind,
+            attributes: Some(Attributes {
+                inode,
+                kind,
+                nlink: 1,
+                size: 1,
+                ..Attributes::default()
+            }),
+            covered: true,
+        };
+        Listing {
+            entries: inodes.map(entry).collect(),
+            more,
+        }
+    }
+
+    #[test]
+    fn a_name_is_absent_only_within_the_loaded_part() {
+        let mut cache = ListingCache::new(100);
+        cache.insert(TOP, b"15", &page(16..18, false), |_| true);
+        assert_eq!(cache.lookup(TOP, b"16"), CachedName::Unknown, "after a gap");
+        cache.insert(TOP, b"", &page(10..13, true), |it| it.inode != 11);
+        assert!(matches!(cache.lookup(TOP, b"10"), CachedName::File(..)));
+        assert_eq!(cache.lookup(TOP, b"11"), CachedName::Unknown);
+        assert_eq!(cache.lookup(TOP, b"10x"), CachedName::Absent);
+        assert_eq!(cache.lookup(TOP, b"2"), CachedName::Unknown);
+        assert!(
+            cache.page(TOP, b"", 9, true).is_none(),
+            "attributes are missing"
+        );
+        assert!(cache.page(TOP, b"", 9, false).unwrap().more);
+        assert!(cache.page(TOP, b"12", 9, false).is_none());
+        cache.insert(TOP, b"12", &page(13..14, false), |_| true);
+        assert_eq!(cache.lookup(TOP, b"2"), CachedName::Absent);
+        assert!(!cache.page(TOP, b"11", 9, true).unwrap().more);
+        cache.evict_listing(TOP);
+        assert!(cache.covered_file(TOP, InodeId(10)).is_none());
+    }
+
+    #[test]
+    fn the_oldest_listings_are_evicted() {
+        let mut cache = ListingCache::new(100);
+        for directory in 1..50 {
+            let files = page(directory * 100..directory * 100 + 10, false);
+            cache.insert(InodeId(directory), b"", &files, |_| true);
+            assert!(cache.inodes.len() <= 110);
+        }
+        assert_eq!(cache.lookup(TOP, b"100"), CachedName::Unknown);
+        assert!(cache.covered_file(InodeId(49), InodeId(4900)).is_some());
+    }
+
+    #[test]
+    fn prefetching_grows_with_hits_and_stops_without_them() {
+        let mut cache = ListingCache::new(10_000);
+        cache.insert(TOP, b"", &page(1000..9000, false), |_| true);
+        let first = cache.plan_prefetch(InodeId(1000));
+        assert_eq!(first.len(), PREFETCH_FIRST);
+        assert!(cache.plan_prefetch(first[1]).is_empty(), "already fetched");
+        first
+            .iter()
+            .for_each(|&inode| cache.count_prefetch_hit(inode));
+        assert_eq!(cache.plan_prefetch(InodeId(2000)).len(), 5 * PREFETCH_FIRST);
+        let scattered = (30..60).map(|at| cache.plan_prefetch(InodeId(at * 100)).len());
+        assert_eq!(Vec::from_iter(scattered)[29], 0);
+    }
+}
