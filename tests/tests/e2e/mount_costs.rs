@@ -186,3 +186,41 @@ fn many_names_of_one_directory_are_not_asked_for_one_by_one() {
     assert!((1..60).contains(&least), "{least} questions");
     mounted.unmount();
 }
+
+#[test]
+fn files_that_another_client_made_are_read_again_and_changed_in_few_requests() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let port = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    shell(
+        work.path(),
+        "mkdir tree; for i in $(seq 200); do echo $i >tree/$i; done",
+    );
+    let local = work.path().join("tree").display().to_string();
+    cluster.run(["put", &local, "/tree"]).ok();
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    eventually("200 files are listed and read in 5 queries", || {
+        let before = requests(&port, "Query");
+        assert_eq!(
+            shell(mounted.path(), "cat tree/* | sort -u | wc -l"),
+            "200\n"
+        );
+        requests(&port, "Query") - before <= 5
+    });
+    eventually("200 modes are changed in 25 requests", || {
+        let before = requests(&port, "Mutate");
+        shell(mounted.path(), "chmod 600 tree/*; sync .");
+        requests(&port, "Mutate") - before <= 25
+    });
+    assert_eq!(
+        cluster
+            .run(["stat", "--format", "%a", "/tree/77"])
+            .text()
+            .trim(),
+        "600"
+    );
+    mounted.unmount();
+}

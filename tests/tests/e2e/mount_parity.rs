@@ -130,3 +130,29 @@ fn a_mount_is_the_upper_layer_of_an_overlay() {
     );
     assert_eq!(mount.log(), "");
 }
+
+#[test]
+fn a_file_handle_opens_its_file_after_a_remount_and_a_rename() {
+    let Some((cluster, work)) = cluster() else {
+        return;
+    };
+    let libc = "import ctypes, os; libc = ctypes.CDLL(None, use_errno=True)";
+    let save = r#"
+handle = ctypes.create_string_buffer((128).to_bytes(4, "little"), 136)
+assert libc.name_to_handle_at(-100, b"d/file", handle, ctypes.byref(ctypes.c_int()), 0) == 0
+open("../handle", "wb").write(handle.raw)"#;
+    let read = r#"
+fd = libc.open_by_handle_at(os.open(".", os.O_RDONLY), open("../handle", "rb").read(), os.O_RDONLY)
+print(os.read(fd, 9).decode().strip() if fd >= 0 else os.strerror(ctypes.get_errno()))"#;
+    let python = |mount: &Mounted, code| shell(mount.path(), &format!("python3 -c '{libc}{code}'"));
+    let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
+    shell(mount.path(), "mkdir d; echo content >d/file");
+    python(&mount, save);
+    let mount = mount.afresh(&cluster);
+    cluster.run(["mv", "/d/file", "/moved"]).ok();
+    assert_eq!(python(&mount, read), "content\n");
+    cluster.run(["rm", "/moved"]).ok();
+    let mount = mount.afresh(&cluster);
+    assert_eq!(python(&mount, read), "Stale file handle\n");
+    mount.unmount();
+}

@@ -455,7 +455,15 @@ fn a_mount_acts_as_its_token(cluster: &Cluster, ca: &Path, work: &Path) {
     fs::write(mounted.path().join("by-mount"), b"through the kernel").unwrap();
     assert_eq!(fs::read(mounted.path().join("of-ada")).unwrap(), b"hello");
     assert!(fs::read(mounted.path().join("secret")).is_err());
+    // In a delegated directory the mount itself must give new files to the token's user.
+    let script =
+        "mkdir work; cd work; echo one >a; ln a b; rm a; echo two >>b; stat -c %u b; cat b";
+    assert_eq!(
+        crate::mounted::shell(mounted.path(), script),
+        format!("{ADA}\none\ntwo\n")
+    );
     mounted.unmount();
+    assert_eq!(cluster.run(["cat", "/work/b"]).ok(), b"one\ntwo\n");
     assert_eq!(
         cluster.run(["cat", "/by-mount"]).ok(),
         b"through the kernel"

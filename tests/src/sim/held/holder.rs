@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::{AttributeChange, ClusterConfig, Tenure};
-use cairn_fuse_mount::NewAttributes;
+use cairn_fuse_mount::{Errno, NewAttributes};
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::RenameMode;
 use rand::rngs::StdRng;
@@ -267,8 +268,8 @@ impl Holder {
         let made = match done {
             Ok(made) if alive => made,
             // A file whose bytes find no room takes the place of no other.
-            Err(errno) if alive && errno != 5 && errno != 28 => {
-                self.wrong(&format!("{path}: {what}: errno {errno}"));
+            Err(errno) if alive && errno != Errno::EIO && errno != Errno::ENOSPC => {
+                self.wrong(&format!("{path}: {what}: errno {errno:?}"));
                 return None;
             }
             // Nobody knows whether it happened, or before what.
@@ -296,7 +297,7 @@ impl Holder {
         mounted: &Mounted,
         tree: &SharedTree,
         deed: &Deed,
-    ) -> Result<Option<Attributes>, i32> {
+    ) -> Result<Option<Attributes>, Errno> {
         let mount = &mounted.mount;
         let at = |path: &str| {
             let (directory, name) = split(path);
@@ -375,11 +376,11 @@ impl Holder {
     }
 
     /// An error that faults explain, or the end of the session does.
-    async fn judge(&self, mounted: &Mounted, tree: &SharedTree, what: &str, errno: i32) {
+    async fn judge(&self, mounted: &Mounted, tree: &SharedTree, what: &str, errno: Errno) {
         let path = tree.borrow().path.clone();
-        self.say(&format!("{path}: {what}: errno {errno}"));
-        if self.is_alive(mounted, tree).await && errno != 5 && errno != 28 {
-            self.wrong(&format!("{path}: {what}: errno {errno}"));
+        self.say(&format!("{path}: {what}: errno {errno:?}"));
+        if self.is_alive(mounted, tree).await && errno != Errno::EIO && errno != Errno::ENOSPC {
+            self.wrong(&format!("{path}: {what}: errno {errno:?}"));
         }
     }
 

@@ -7,7 +7,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use cairn_client::{Error, FileSystem};
-use cairn_fuse_mount::MountedFs;
+use cairn_fuse_mount::{Errno, MountedFs};
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::RenameMode;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -140,7 +141,7 @@ async fn ask(fs: &FileSystem, directory: &str, deed: Deed) -> Result<Seen, Error
     Ok(Seen::Done)
 }
 
-async fn carry_out(mount: &MountedFs, directory: u64, deed: Deed) -> Result<Seen, i32> {
+async fn carry_out(mount: &MountedFs, directory: u64, deed: Deed) -> Result<Seen, Errno> {
     let rename = async |from, to, mode| {
         let (from, to) = (name_of(from), name_of(to));
         let target = (directory, to.as_bytes());
@@ -166,14 +167,14 @@ async fn carry_out(mount: &MountedFs, directory: u64, deed: Deed) -> Result<Seen
 }
 
 /// What the answer of a mount tells; `None` if nothing happened and nothing was seen.
-fn of_holder(deed: Deed, result: Result<Seen, i32>, trace: &Trace) -> Option<Seen> {
+fn of_holder(deed: Deed, result: Result<Seen, Errno>, trace: &Trace) -> Option<Seen> {
     match result {
         Ok(seen) => Some(seen),
-        Err(2 | 17) => Some(Seen::Refused),
-        Err(5) if matches!(deed, Deed::Look(_)) => None,
-        Err(5) => Some(Seen::Unknown),
+        Err(Errno::ENOENT | Errno::EEXIST) => Some(Seen::Refused),
+        Err(Errno::EIO) if matches!(deed, Deed::Look(_)) => None,
+        Err(Errno::EIO) => Some(Seen::Unknown),
         Err(errno) => {
-            trace.violation(format!("holder: {deed:?}: errno {errno}"));
+            trace.violation(format!("holder: {deed:?}: errno {errno:?}"));
             None
         }
     }

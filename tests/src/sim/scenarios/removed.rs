@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use cairn_client::FileSystem;
-use cairn_fuse_mount::MountedFs;
+use cairn_fuse_mount::{Errno, MountedFs};
 use cairn_protocol::ids::InodeId;
 use tokio::time::sleep;
 
@@ -96,6 +96,6 @@ async fn write(mount: &MountedFs, directory: u64, name: &[u8]) -> io::Result<(u6
     Ok((inode, handle))
 }
 
-fn os<T>(outcome: Result<T, i32>) -> io::Result<T> {
-    outcome.map_err(io::Error::from_raw_os_error)
+fn os<T>(outcome: Result<T, Errno>) -> io::Result<T> {
+    outcome.map_err(|errno| io::Error::from_raw_os_error(errno.0))
 }
