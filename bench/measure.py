@@ -5,7 +5,7 @@ import os
 import shutil
 import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import host
@@ -43,10 +43,11 @@ def all_sections() -> list[str]:
     return [section for sections in SUITES.values() for section in sections]
 
 
-def publishable(settings: Settings, done: list[Job]) -> bool:
-    """Whether a run in which these jobs started may replace the published results."""
-    everything = plan(list(SUITES), list(SYSTEMS), all_sections())
-    return done == everything and not settings.smoke and settings.out is None
+def publishable(settings: Settings, done: list[Job]) -> list[str]:
+    """The suites whose published results a run in which these jobs started may replace."""
+    if settings.smoke or settings.out is not None:
+        return []
+    return [suite for suite in SUITES if all(job in done for job in plan([suite], list(SYSTEMS), all_sections()))]
 
 
 def isolate_environment() -> None:
@@ -82,11 +83,14 @@ def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
     for suite in dict.fromkeys(job.suite for job in jobs):
         print(f"\n{comparison(results, suite)}\n", flush=True)
     say(f"results and logs are in {out}")
-    if publishable(settings, done):
-        results.write(PUBLISHED / "peers.json")
-        say("wrote bench-results/peers.json; bench/report updates the performance page")
-    else:
-        say("bench-results/ is unchanged: only a complete run at full scale, without OUT, replaces it")
+    published = publishable(settings, done)
+    for suite in published:
+        origin = replace(results.origin, command=f"SUITES={suite} make bench-peers")
+        rows = [row for row in results.rows if row.suite == suite]
+        Results(origin, results.systems, rows).write(PUBLISHED / f"{suite}.json")
+        say(f"wrote bench-results/{suite}.json; bench/report updates the performance page")
+    if not published:
+        say("bench-results/ is unchanged: only a complete suite at full scale, without OUT, replaces its file")
     return done == jobs and not any(isinstance(row.values.get("cairn"), str) for row in results.rows)
 
 

@@ -24,12 +24,14 @@ def blocks(directory: Path) -> dict[str, str]:
     """The generated parts of the page, by name."""
     found: dict[str, str] = {}
     origins: list[Origin] = []
-    peers = Results.read(directory / "peers.json") if (directory / "peers.json").exists() else None
-    if peers:
-        origins.append(peers.origin)
     for suite in SUITES:
-        measured = peers and any(row.suite == suite for row in peers.rows)
-        found[suite] = comparison(peers, suite) if peers and measured else _not_measured("peers")
+        path = directory / f"{suite}.json"
+        if path.exists():
+            peers = Results.read(path)
+            origins.append(peers.origin)
+            found[suite] = comparison(peers, suite)
+        else:
+            found[suite] = _not_measured("peers")
     for name, titles in (("core", cairn_only.CORE), ("http", cairn_only.HTTP)):
         path = directory / f"{name}.json"
         if path.exists():

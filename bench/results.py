@@ -1,4 +1,4 @@
-"""The format of peers.json."""
+"""The format of the results beside the peers."""
 
 import json
 from dataclasses import asdict, dataclass, field

@@ -71,7 +71,7 @@ class Page(unittest.TestCase):
             page.fill("<!-- begin x -->", {"x": ""})
 
     def test_missing_results_are_named(self) -> None:
-        Results(ORIGIN, {"cairn": "Cairn"}, [row("s", cairn=2)]).write(self.directory / "peers.json")
+        Results(ORIGIN, {"cairn": "Cairn"}, [row("s", cairn=2)]).write(self.directory / "mount.json")
         blocks = page.blocks(self.directory)
         self.assertIn("| 2.00 |", blocks["mount"])
         self.assertIn("Not measured", blocks["batch"])
