@@ -193,7 +193,7 @@ fn make_root(stage: &mut Stage) -> anyhow::Result<()> {
 }
 
 /// Whatever a client and the namenodes say to each other waits, or goes on and arrives late.
-fn hold(stage: &mut Stage, client: &str, hold: bool) {
+pub(super) fn hold(stage: &mut Stage, client: &str, hold: bool) {
     let trace = &stage.cluster.trace;
     trace.event(format!(
         "{client} and the namenodes hear each other: {}",

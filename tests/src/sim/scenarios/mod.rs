@@ -10,6 +10,7 @@ mod leaders;
 mod lease;
 mod liar;
 mod outages;
+mod readers;
 mod removed;
 mod replicas;
 mod sealing;
@@ -87,6 +88,11 @@ const SCENARIOS: &[Scenario] = &[
     plain(
         "recall-races-with-a-batch-and-a-leader-change",
         holders::recall_and_leader_change,
+    ),
+    plain("readers-are-cut-off-and-hang", readers::cut_off_and_hung),
+    plain(
+        "revocation-races-with-a-leader-change",
+        readers::revocation_and_leader_change,
     ),
     Scenario {
         name: "fsync-meets-a-removed-file",
