@@ -1,16 +1,16 @@
-//! How a mount behaves. Values only.
+//! The settings of a mount.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Which reads are noted.
+/// Which reads update access times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AccessTimes {
-    /// None.
+    /// No read does.
     Off,
-    /// Of anything but directories.
+    /// All reads except those of directories.
     NotOfDirectories,
-    /// All.
+    /// All reads.
     #[default]
     On,
 }
@@ -25,25 +25,27 @@ pub struct MountConfig {
     pub mountpoint: PathBuf,
     /// What `mount` and `df` show as the source.
     pub source: String,
-    /// Nothing can be changed through it.
+    /// Rejects all changes through this mount.
     pub read_only: bool,
-    /// Other users than the one who mounts may use it: needs root, or `user_allow_other` in /etc/fuse.conf.
+    /// Lets users other than the one who mounts use it. Needs root, or `user_allow_other` in
+    /// /etc/fuse.conf.
     pub allow_other: bool,
-    /// How long the kernel may answer from names, attributes and pages that it knows, while it would be told if others changed
-    /// them. An open always asks. Default 1 h.
+    /// The TTL of names, attributes and pages in the kernel's caches while the change feed keeps
+    /// them coherent. An open always revalidates. Default 1 h.
     pub cache: Duration,
     /// Approximate memory for cached names, attributes and small files. Default 256 MiB.
     pub cache_bytes: usize,
-    /// Directories are delegated to this mount, so that what it does in them is told to the cluster later, many things at once.
+    /// Lets the mount acquire directory delegations, under which it applies operations locally and
+    /// flushes them later in batches.
     pub delegations: bool,
-    /// Which reads are noted.
+    /// Which reads update access times.
     pub access_times: AccessTimes,
     /// Options that the kernel understands by itself: `nosuid`, `nodev`, `noexec`, `noatime` …
     pub kernel_options: Vec<String>,
 }
 
 impl MountConfig {
-    /// The defaults.
+    /// Returns the default settings.
     pub fn new(mountpoint: PathBuf, source: String) -> Self {
         Self {
             mountpoint,

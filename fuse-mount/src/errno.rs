@@ -1,4 +1,4 @@
-//! What programs are told: every failure of the client as the kernel's number.
+//! Maps each client error to the errno that programs see.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -25,7 +25,7 @@ numbers!(
     ENAMETOOLONG ENODATA ENOENT ENOLCK ENOSPC ENOTDIR ENOTEMPTY ENXIO EOPNOTSUPP EPERM ESTALE
 );
 
-/// The number for a failed operation. What a local file system has no word for is an input/output error.
+/// The errno of a failed operation. An error without a local equivalent becomes `EIO`.
 fn errno(error: &Error) -> Errno {
     match error.code() {
         ErrorCode::NotFound => Errno::ENOENT,
@@ -75,13 +75,14 @@ fn errno(error: &Error) -> Errno {
     }
 }
 
-/// After which the log has the same failure again.
+/// The interval after which a repeated error is logged again.
 const LOG_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// A result whose error is the kernel's number.
+/// A result whose error is an errno.
 pub type Outcome<T> = Result<T, Errno>;
 
-/// False of what was told within the last seconds: a program may try again hundreds of times a second.
+/// Returns false if this error is the one last logged, within [`LOG_AGAIN_AFTER`]. A program may
+/// retry hundreds of times a second.
 fn is_news(error: &Error) -> bool {
     static TOLD: Mutex<Option<(Instant, String)>> = Mutex::new(None);
     let text = error.to_string();
@@ -101,7 +102,7 @@ pub(crate) fn to_errno(error: Error) -> Errno {
     if number == Errno::EIO && is_given_up() && !may_have_happened {
         return Errno::EINTR;
     }
-    // Programs hear of these what they hear of a full disk.
+    // Programs see `ENOSPC`, as for a full disk, so only the log shows the real cause.
     let is_mistakable = error.code() == ErrorCode::NotEnoughDatanodes;
     if (number == Errno::EIO || is_mistakable) && is_news(&error) {
         tracing::warn!(%error, "operation failed");

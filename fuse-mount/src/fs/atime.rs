@@ -1,4 +1,5 @@
-//! Reads that count, as `relatime` has it (`crate::reads`): who notices them, and how the cluster hears of them.
+//! Records access times by the rules of `relatime` (`crate::inode::atime`) and flushes them to the
+//! cluster.
 
 use cairn_client::given_up;
 use cairn_daemon::Clock;
@@ -9,11 +10,11 @@ use super::MountedFs;
 use crate::coherence::invalidate::Invalidation;
 use crate::config::AccessTimes;
 
-/// Reads that are told at once.
+/// Most access times in one request.
 const READS_MAX: usize = 1024;
 
 impl MountedFs {
-    /// The same with times of access, by this clock.
+    /// Sets which reads update access times, and the clock that stamps them.
     #[must_use]
     pub fn with_access_times(mut self, which: AccessTimes, clock: Clock) -> Self {
         self.access_times = (which, clock);
@@ -28,7 +29,7 @@ impl MountedFs {
         }
     }
 
-    /// An open file is read. The kernel knows that it has to ask for its attributes again.
+    /// Records a read of an open file. The kernel invalidates its cached access time by itself.
     pub(super) fn note_read(&self, inode: InodeId) {
         if self.notes_reads(InodeKind::File as i32) {
             let now_ns = self.access_times.1.now_ns();
@@ -38,7 +39,8 @@ impl MountedFs {
         }
     }
 
-    /// An open file will be read in pages that the kernel has, without a word to anybody.
+    /// Records a read of an open file that the kernel will serve from its page cache, without a
+    /// request to the mount.
     pub fn note_read_in_cache(&self, inode: InodeId) {
         if self.notes_reads(InodeKind::File as i32) {
             let now_ns = self.access_times.1.now_ns();
@@ -50,7 +52,7 @@ impl MountedFs {
         }
     }
 
-    /// A directory or a symbolic link is read, of which all is known.
+    /// Records a read of the directory or symbolic link that has these attributes.
     pub fn note_read_of(&self, mut attributes: Attributes) {
         if self.notes_reads(attributes.kind) {
             let now_ns = self.access_times.1.now_ns();
@@ -60,15 +62,16 @@ impl MountedFs {
         }
     }
 
-    /// What was answered before is not kept.
+    /// Keeps the kernel from caching attributes that were fetched before this read.
     fn is_noted(&self, inode: InodeId) {
         self.tracker.note_access(inode);
     }
 
-    /// Somebody sets the time of access: no read of before that is told afterwards.
+    /// Discards the pending access time before a caller sets one, so that no earlier read is
+    /// flushed afterwards.
     pub(super) async fn forget_read(&self, inode: InodeId) {
         if self.inodes.forget_read(inode) {
-            // It may be on its way.
+            // A flush in progress may already contain it.
             let told = self.atime_flush.lock();
             tokio::select! {
                 biased;
@@ -78,12 +81,13 @@ impl MountedFs {
         }
     }
 
-    /// Tells the cluster what was read. Nobody waits for it, and nothing is lost but times of access if that does not work.
+    /// Flushes pending access times to the cluster. No request depends on the result, and a failure
+    /// loses only access times.
     pub async fn flush_access_times(&self) {
         let _turn = self.atime_flush.lock().await;
         loop {
             let notes = self.inodes.reads(READS_MAX);
-            // What was made here is not known there before that is told.
+            // The cluster does not know a locally created inode until the log is flushed.
             if notes.is_empty() || self.flush_log().await.is_err() {
                 return;
             }

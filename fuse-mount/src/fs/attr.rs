@@ -11,7 +11,7 @@ use crate::caller::Requester;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::write_behind::LocalCreate;
 
-/// Files up to this size are stored in one piece.
+/// Files up to this size are stored in one piece. Larger ones are streamed.
 pub(super) const STREAMED_MIN: u64 = 1 << 20;
 
 /// What `setattr` changes.
@@ -19,14 +19,14 @@ pub(super) const STREAMED_MIN: u64 = 1 << 20;
 pub struct NewAttributes {
     /// Everything but the size.
     pub change: AttributeChange,
-    /// Cut or extend to this.
+    /// The size to truncate or extend the file to.
     pub size: Option<u64>,
-    /// The size is that of an open file, rather than of what a name meant.
+    /// The size is set through an open file (`ftruncate`), not through a path.
     pub is_open: bool,
 }
 
 impl MountedFs {
-    /// Changes attributes and size, for a process that the kernel has allowed it.
+    /// Changes attributes and size. The kernel has already checked the caller's permission.
     pub async fn set_attributes(
         &self,
         who: Requester,
@@ -57,7 +57,7 @@ impl MountedFs {
         Box::pin(self.set_attributes_in_cluster(who, inode, new)).await
     }
 
-    /// The same where the cluster does it.
+    /// Changes attributes and size in the cluster.
     pub(super) async fn set_attributes_in_cluster(
         &self,
         who: Requester,
@@ -78,14 +78,14 @@ impl MountedFs {
             self.note_cluster_change(inode);
             self.doubt_if_unknown(&cut);
             let cut = cut?;
-            // As a write does.
+            // A truncation clears the set-ID bits, as a write does.
             if who.uid != 0 && new.change.mode.is_none() {
                 new.change.mode = without_set_ids(cut.mode, || is_in_group(who, cut.gid));
             }
             attributes = Some(cut);
         }
         if new.change != AttributeChange::default() {
-            // Bytes that are committed later would set the times anew.
+            // Commit data first: a later commit would overwrite the times.
             if let Some(file) = &file {
                 file.flush().await.map_err(to_errno)?;
             }
@@ -94,9 +94,10 @@ impl MountedFs {
                 changed.map_err(to_errno)
             };
             let changed = self.change_inode(inode, change).await;
-            // The kernel does not tell whether it is done to an open file. One without a name is none the worse for it.
+            // The kernel does not say whether the change came through a descriptor. An open file
+            // may be changed even if it has no name.
             let is_gone = match &changed {
-                // Of others the kernel tells nobody that they are open.
+                // Only for regular files does the mount know whether they are open.
                 Ok(changed) => changed.nlink == 0 && changed.kind == InodeKind::File as i32,
                 Err(errno) => *errno == Errno::ENOENT,
             };
@@ -111,7 +112,7 @@ impl MountedFs {
         }
     }
 
-    /// The same for an own inode; `None` if that is not done here.
+    /// Changes the attributes of an exclusive inode. Returns `None` if that cannot be done locally.
     pub(super) async fn set_attributes_locally(
         &self,
         inode: InodeId,
@@ -120,14 +121,15 @@ impl MountedFs {
         let Some(before) = self.local_attributes(inode).await? else {
             return Ok(None);
         };
-        // So much goes through a stream, whose commits set the times anew.
+        // A file of this size is streamed, and the stream's commits would overwrite the times.
         if before.size > STREAMED_MIN && self.client.is_dirty(inode) {
             return Ok(None);
         }
         if *change == AttributeChange::default() {
             return Ok(self.own_attributes(inode));
         }
-        // With that time a crash would leave what `rsync` takes for complete.
+        // After a crash the file would have its final size and mtime without its data, and `rsync`
+        // would consider it complete.
         let file = self.inodes.file(inode);
         if change.mtime_ns.is_some() && file.is_some_and(|file| file.has_size_before_bytes()) {
             return Ok(None);
@@ -141,12 +143,13 @@ impl MountedFs {
                 self.note_local_change(inode, None);
                 Ok(self.own_attributes(inode))
             }
-            // When all is given back, it is done as anywhere.
+            // The caller falls back to the cluster, as for any other inode.
             _ => Ok(None),
         }
     }
 
-    /// Gives an own file that is open a size that is no smaller than the one it has; `None` if that is not done here.
+    /// Extends an open exclusive file to `size`, which may equal its current size. Returns `None`
+    /// if that cannot be done locally.
     pub(super) async fn grow_locally(
         &self,
         inode: InodeId,
@@ -167,8 +170,9 @@ impl MountedFs {
         Ok(self.own_attributes(inode))
     }
 
-    /// A file that is changed by its path has a name. If it has none another one took its place since the kernel looked the name up, and it
-    /// is made to look again (`ESTALE`). Once: what it comes back with is meant, as with `/proc/self/fd`.
+    /// Checks that a file that is changed by path still has a name. If it has none, it was replaced
+    /// after the kernel's lookup, and `ESTALE` makes the kernel repeat the lookup. This fails only
+    /// once: a retry with the same inode is deliberate, as through `/proc/self/fd`.
     pub(super) async fn expect_name(&self, inode: InodeId) -> Outcome<()> {
         let found = self.client.stat_link(inode).await;
         let is_gone = match found {
@@ -182,7 +186,8 @@ impl MountedFs {
         Ok(())
     }
 
-    /// Empties an exclusive file that is open, as `O_TRUNC` does. `None` if that is not done locally.
+    /// Empties an open exclusive file, as `O_TRUNC` does. Returns `None` if that cannot be done
+    /// locally.
     async fn truncate_locally(&self, inode: InodeId) -> Outcome<Option<Attributes>> {
         let (Some(before), Some(file)) = (self.own_attributes(inode), self.inodes.file(inode))
         else {
@@ -216,7 +221,7 @@ pub(super) fn modified_now() -> AttributeChange {
     }
 }
 
-/// True if this says no more than a new size does by itself.
+/// Whether the change contains nothing beyond what a change of size implies.
 pub(super) fn is_only_modified(change: &AttributeChange) -> bool {
     *change == AttributeChange::default() || *change == modified_now()
 }

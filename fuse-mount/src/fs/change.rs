@@ -1,4 +1,5 @@
-//! Sends a change to the cluster in order with pending operations, and records its effect on caches.
+//! Sends a change to the cluster in order with pending operations, and records its effect on
+//! caches.
 
 use std::future::Future;
 
@@ -11,7 +12,7 @@ use crate::coherence::directories::{Effect, attributes_after};
 use crate::errno::{Errno, Outcome};
 
 impl MountedFs {
-    /// Makes or removes a name; what that does to the directory's attributes follows from the answer.
+    /// Creates or removes a name. The directory's new attributes are derived from the reply.
     pub(super) async fn change_name(
         &self,
         directory: InodeId,
@@ -31,7 +32,7 @@ impl MountedFs {
         named
     }
 
-    /// Changes an inode in a way that is to be asked for afterwards.
+    /// Changes an inode whose new attributes must be fetched afterwards.
     pub(super) async fn change_inode<T>(
         &self,
         inode: InodeId,
@@ -45,22 +46,23 @@ impl MountedFs {
         changed
     }
 
-    /// A change whose answer did not come may have happened, or happen yet.
+    /// Marks the caches as in doubt after `EIO`: a change without a reply may have been applied, or
+    /// may still be.
     pub(crate) fn doubt_if_unknown<T>(&self, outcome: &Outcome<T>) {
         if matches!(outcome, Err(Errno::EIO)) {
             self.tracker.mark_in_doubt();
-            // Nor is it known any more which names there are.
+            // The names in delegated directories are uncertain too.
             self.write_behind.request_return();
         }
     }
 
-    /// What was answered before this is not kept by the kernel.
+    /// Records a local change, so that the kernel does not cache replies that predate it.
     pub(super) fn note_local_change(&self, directory: InodeId, other: Option<InodeId>) {
         self.tracker.begin_change(directory);
         self.tracker.end_change(directory, other, None);
     }
 
-    /// Evicts what is cached of an inode that this mount has had the cluster change.
+    /// Invalidates what is cached of an inode that this mount has changed in the cluster.
     pub(super) fn note_cluster_change(&self, inode: InodeId) {
         self.tracker.begin_change(inode);
         self.end_cluster_change(inode);

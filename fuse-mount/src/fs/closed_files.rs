@@ -10,22 +10,26 @@ use futures::{StreamExt, stream};
 use super::MountedFs;
 use crate::errno::{Errno, Outcome, to_errno};
 
-/// Of bytes that will not be stored: more losses than there can be.
+/// The loss count of a file whose data will never be stored: higher than any real count.
 pub(super) const LOST: Option<u64> = Some(u64::MAX);
 
-/// Files that are committed at the same time.
+/// Most files that are committed concurrently.
 pub(super) const FILES_MAX: usize = 64;
 
 impl MountedFs {
-    /// Stores the bytes of files that were closed before, or tries to. The first failure of one that still exists.
+    /// Tries to commit the data of all closed files. Returns the first failure of a file that still
+    /// exists.
     pub(super) async fn store_closed(&self) -> Outcome<()> {
         let mut closing = BTreeSet::from_iter(self.write_behind.closing());
         closing.extend(self.inodes.left());
         self.store_all(closing).await
     }
 
-    /// Before a rename: the bytes of files that were published by a link are there. Git links its objects into place and then renames
-    /// a reference to them, which must not outlive them when this process dies. Fails if they cannot be stored, or, once, if they were lost.
+    /// Commits the data of files that were published by a link. Call this before a rename: Git
+    /// links its objects into place and then renames a reference to them, which must not outlive
+    /// them if the mount crashes.
+    ///
+    /// Fails if the data cannot be stored, and fails once if it was lost.
     pub(super) async fn store_linked(&self) -> Outcome<()> {
         let linked = self.write_behind.linked();
         let stored = match linked.is_empty() {
@@ -40,8 +44,9 @@ impl MountedFs {
 
     pub(super) async fn store_all(&self, closed: BTreeSet<InodeId>) -> Outcome<()> {
         let stored = stream::iter(closed).map(|inode| self.store(inode));
-        // A file may be removed while its bytes are on their way, and that is no failure of whoever syncs another one. If a close
-        // has promised bytes that are still wanted, `store` has counted their loss, and `wait_told` tells of it.
+        // A file may be removed while its data is in flight, which must not fail the fsync of
+        // another file. If a close acknowledged data that is still needed, `store` has recorded a
+        // write-back error, and `WriteBehind::wait_flushed` reports it.
         let stored = stored.buffer_unordered(FILES_MAX).map(|one| match one {
             Err(Errno::ENOENT) => Ok(()),
             one => one,
@@ -51,20 +56,20 @@ impl MountedFs {
             .await
     }
 
-    /// Stores the bytes of one, or tries to; what is written to it meanwhile is not waited for. After a failure the client goes on
-    /// trying, or has given them up: then they count as lost.
+    /// Tries to commit the data of one file, without waiting for concurrent writes. After a failure
+    /// the client either keeps retrying or has discarded the data, which then counts as lost.
     pub(super) async fn store(&self, inode: InodeId) -> Outcome<()> {
         let Some(file) = self.client.opened_file(inode) else {
-            // Nothing is left to try, and what was lost is known.
+            // Nothing is left to commit, and any loss is already recorded.
             self.write_behind.closed(inode, None);
             return Ok(());
         };
         let _hurry = self.write_behind.flush_now();
         let stored = file.flush().await;
         match (&stored, file.is_dirty()) {
-            // It may have been closed anew.
+            // The file may have been written and closed again.
             (_, true) => {}
-            // Whoever waited for it was ended.
+            // The request that waited for the commit was cancelled.
             (Err(_), false) if is_given_up() => {}
             (Ok(_), false) => self.write_behind.closed(inode, Some(file.losses())),
             (Err(_), false) => self.write_behind.closed(inode, LOST),
@@ -72,8 +77,8 @@ impl MountedFs {
         stored.map(drop).map_err(to_errno)
     }
 
-    /// Before a file takes the place of another one: then its bytes are there. Fails if they cannot be, or, once, if they were lost
-    /// when it was closed.
+    /// Commits the data of a file before it replaces another file. Fails if the data cannot be
+    /// stored, and fails once if it was lost after the close.
     pub(super) async fn store_before_rename(
         &self,
         from: (InodeId, &[u8]),
@@ -86,7 +91,8 @@ impl MountedFs {
         }
     }
 
-    /// The same where the cluster moves the name: this mount may have forgotten whose it is since the file was closed.
+    /// Like [`Self::store_before_rename`], for a rename in the cluster. It looks the names up
+    /// there, because the mount may have dropped them since the file was closed.
     pub(super) async fn store_before_cluster_rename(
         &self,
         from: (InodeId, &[u8]),
@@ -102,7 +108,7 @@ impl MountedFs {
                 Err(error) => Err(to_errno(error)),
             };
         let Some(source) = found(from).await? else {
-            // The rename says it.
+            // The rename itself reports the missing source.
             return Ok(());
         };
         let left = self.write_behind.is_closing(InodeId(source))
@@ -121,7 +127,8 @@ impl MountedFs {
         self.with_timeout(self.store(inode)).await?
     }
 
-    /// Makes a file one like any other, with its bytes: before it gets a name where others see it.
+    /// Commits a file's data and downgrades it. Call this before the file gets a name that other
+    /// clients can see.
     pub(super) async fn store_and_downgrade(&self, inode: InodeId) -> Outcome<()> {
         self.write_behind.uncover(inode);
         self.publish_locks(inode).await?;
@@ -134,7 +141,7 @@ impl MountedFs {
         self.downgrade(inode).await
     }
 
-    /// Looks which files are stored by now.
+    /// Records which closed files have been committed by now, and which are `lost`.
     pub(super) fn look_after_closed(&self, lost: &[InodeId]) {
         for &inode in lost {
             self.small_files.evict(inode);
@@ -151,13 +158,14 @@ impl MountedFs {
         }
     }
 
-    /// Begins to store what was written to an own file that is closed; false if that is not to be done later.
+    /// Schedules a background commit for an exclusive file that is being closed. Returns false if
+    /// the close must commit the data itself.
     pub(super) fn store_soon(&self, inode: InodeId) -> bool {
         let Some(file) = self.inodes.file(inode) else {
             return false;
         };
         if file.losses() > 0 {
-            // Whoever closes it is to hear of that.
+            // The close must report the write-back error.
             return false;
         }
         if !file.is_dirty() {

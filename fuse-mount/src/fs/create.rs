@@ -14,7 +14,7 @@ use crate::errno::{Errno, Outcome, to_errno};
 use crate::write_behind::{Dirent, LocalCreate, NewInode};
 
 impl MountedFs {
-    /// Makes a file, fifo, socket or device node; the name must be new.
+    /// Creates a file, FIFO, socket or device node. The name must not exist.
     pub async fn make_node(
         &self,
         who: Requester,
@@ -64,7 +64,7 @@ impl MountedFs {
         }
     }
 
-    /// The cluster has made something, perhaps in a directory that is delegated.
+    /// Records an inode that the cluster has created or linked, possibly in a delegated directory.
     pub(super) fn note_made(&self, parent: InodeId, name: &[u8], made: &Attributes) {
         let named = Dirent {
             inode: InodeId(made.inode),
@@ -74,7 +74,7 @@ impl MountedFs {
         self.inodes.note_parent(named.inode, parent);
     }
 
-    /// Makes a directory.
+    /// Creates a directory.
     pub async fn mkdir(
         &self,
         who: Requester,
@@ -104,7 +104,7 @@ impl MountedFs {
         Ok(made)
     }
 
-    /// Makes a symbolic link.
+    /// Creates a symbolic link.
     pub async fn symlink(
         &self,
         who: Requester,
@@ -135,7 +135,7 @@ impl MountedFs {
         Ok(made)
     }
 
-    /// Another name for an inode.
+    /// Creates a hard link.
     pub async fn link(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
         if let Some(linked) = self.link_locally(inode, parent, name).await? {
             return Ok(linked);
@@ -153,8 +153,11 @@ impl MountedFs {
         self.seen(linked).await
     }
 
-    /// Makes a file and opens it. The kernel has looked for the name before; if somebody else has made it since, it looks
-    /// again (`ESTALE`), opens what is there, and checks who may do so. With `exclusive` that is an error.
+    /// Creates a file and opens it.
+    ///
+    /// The kernel has already looked the name up. If another client has created it since, `ESTALE`
+    /// makes the kernel repeat the lookup, check permissions and open the existing file. With
+    /// `exclusive` the call fails with `EEXIST` instead.
     pub async fn create(
         &self,
         who: Requester,
@@ -186,13 +189,13 @@ impl MountedFs {
         let made = Box::pin(self.change_name(parent, Effect::Made, made)).await;
         let attributes = made.map_err(stale)?;
         self.note_made(parent, name, &attributes);
-        // New, so nothing newer is known of it.
+        // The file is new, so the mount cannot have newer attributes.
         self.inodes.open(&self.client, &attributes);
         Ok(attributes)
     }
 
-    /// Makes a file without a name and opens it: it goes when it is closed, unless [`MountedFs::link`] names it before. The directory is
-    /// the one whose policy it gets.
+    /// Creates an unnamed file and opens it. The file is deleted on close, unless
+    /// [`MountedFs::link`] has given it a name. It inherits the policy of `parent`.
     pub async fn create_unnamed(
         &self,
         who: Requester,
@@ -209,7 +212,8 @@ impl MountedFs {
         Ok(made)
     }
 
-    /// Makes something in a delegated directory; `None` if that is not done here: then all is told that was done before.
+    /// Creates an inode in a delegated directory. If that cannot be done locally, flushes all
+    /// pending operations and returns `None`.
     pub(super) async fn create_locally(
         &self,
         who: Requester,
@@ -250,7 +254,8 @@ impl MountedFs {
         }
     }
 
-    /// Gives an own inode another name in a delegated directory; `None` if that is not done here.
+    /// Links an exclusive inode into a delegated directory. Returns `None` if that cannot be done
+    /// locally.
     pub(super) async fn link_locally(
         &self,
         inode: InodeId,
@@ -283,14 +288,16 @@ impl MountedFs {
         let Some(session) = self.write_behind.needs_numbers() else {
             return Ok(());
         };
-        // Numbers that are left are given up with the next ones.
+        // A new reservation voids the rest of the old one, so pending creates must be flushed
+        // first.
         self.flush_log().await?;
         let range = self.client.reserve_inodes(session, NUMBERS).await;
         self.write_behind.reserve(session, range.map_err(to_errno)?);
         Ok(())
     }
 
-    /// Makes a directory that is delegated to this mount, if that can be; `None` if it cannot.
+    /// Creates a directory in the cluster and obtains its delegation in one request. Returns
+    /// `None` if the mount cannot ask for a delegation.
     pub(super) async fn mkdir_delegated(
         &self,
         who: Requester,
@@ -299,7 +306,7 @@ impl MountedFs {
         mode: u32,
     ) -> Outcome<Option<Attributes>> {
         let set_ids = mode & (libc::S_ISGID | libc::S_ISUID) != 0;
-        // Who waits for it is heard of as a change.
+        // Recalls arrive through the change feed, so a delegation needs a subscription.
         if set_ids || !self.write_behind.accepts_delegations() || !self.tracker.is_subscribed() {
             return Ok(None);
         }
@@ -340,5 +347,5 @@ impl MountedFs {
     }
 }
 
-/// Inode numbers that are reserved at once.
+/// Inode numbers per reservation.
 pub(super) const NUMBERS: u32 = 65_536;

@@ -12,7 +12,8 @@ use super::PAUSE;
 use crate::errno::{Errno, Outcome};
 
 impl MountedFs {
-    /// As long as operations wait for the cluster, and whoever asked waits for them.
+    /// Runs `work` under the client's timeout. Fails with `EIO` on timeout and with `EINTR` if the
+    /// request is cancelled.
     pub(super) async fn with_timeout<T>(&self, work: impl Future<Output = T>) -> Outcome<T> {
         tokio::select! {
             biased;
@@ -21,8 +22,9 @@ impl MountedFs {
         }
     }
 
-    /// For as long as the cluster answers to what it is told. The client's own attempts end by themselves, but the bytes of a file that
-    /// the cluster does not know yet wait until it does, and that is told until it is answered.
+    /// Runs `work` for as long as the cluster replies to flushes. The client's own attempts time
+    /// out by themselves, but the data of a locally created file waits for its create, which the
+    /// flusher retries until it gets a reply.
     pub(super) async fn while_answered<T>(
         &self,
         inode: InodeId,
@@ -36,8 +38,8 @@ impl MountedFs {
         }
     }
 
-    /// Until the cluster has not answered to what it is told for as long as operations wait for it. An inode that is not an own one
-    /// may not need that answer: whoever works on it has that time in any case.
+    /// Returns once a flush has had no reply for the client's timeout. Work on an inode that is not
+    /// exclusive may not depend on that flush, so it always gets the full timeout.
     pub(super) async fn unanswered(&self, inode: InodeId) {
         let patience = self.client.patience();
         let begun = Instant::now();
@@ -52,13 +54,13 @@ impl MountedFs {
         }
     }
 
-    /// How long the cluster has not answered to what it is told.
+    /// How long the batch in flight has waited for a reply.
     pub(super) fn waits_for_answer(&self) -> Duration {
         let since = self.write_behind.in_flight_since();
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// True if the cluster did not answer for as long as operations wait for it.
+    /// Whether the batch in flight has had no reply for the client's timeout.
     pub(super) fn is_unanswered(&self) -> bool {
         self.waits_for_answer() >= self.client.patience()
     }

@@ -9,9 +9,9 @@ use tokio::time::sleep;
 
 use super::MountedFs;
 
-/// Before each file, so that rewriting stays in the background.
+/// Pause before each file, so that rewriting stays in the background.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Further files are queued when they are read again.
+/// Most queued files. A file that does not fit is queued when it is read again.
 const QUEUED_MAX: usize = 1024;
 
 /// The files to rewrite.

@@ -18,16 +18,16 @@ use super::closed_files::FILES_MAX;
 use crate::errno::Outcome;
 use crate::write_behind::{Authority, Dirent};
 
-/// Directories that are given back in one message.
+/// Most directories that are returned in one request.
 pub(super) const DIRECTORIES_MAX: usize = 1024;
 
-/// Most names of a directory that is asked for.
+/// Most names in a directory whose delegation the mount keeps.
 pub(super) const NAMES_MAX: u64 = 20_000;
 
-/// Names that are listed at once.
+/// Names per page when a delegated directory is listed.
 pub(super) const PAGE: u32 = 10_000;
 
-/// So long directories are kept in which nothing is done.
+/// Delegations are returned after they have been unused for this long.
 pub(super) const IDLE: Duration = Duration::from_secs(600);
 
 pub(super) fn session_over(inode: InodeId) -> Error {
@@ -41,7 +41,7 @@ pub(super) fn session_over(inode: InodeId) -> Error {
 /// Entries that are listed before the directory's size is known.
 const FIRST_PAGE: u32 = 1024;
 
-/// What came of a request for a directory.
+/// The result of a request for a delegation.
 #[derive(Debug, PartialEq, Eq)]
 enum Adoption {
     Done,
@@ -51,19 +51,19 @@ enum Adoption {
 }
 
 impl MountedFs {
-    /// The session is over, and with it all delegations.
+    /// Drops all delegations and pending operations of a session that has ended.
     pub(super) fn lose(&self, session: u64, error: &Error) {
         if let Some((lost, names)) = self.write_behind.end(session) {
             self.small_files.clear();
             if lost > 0 {
                 tracing::error!(%error, lost, names, "the session ended: changes that were made here are lost");
             }
-            // The kernel forgets what it was told.
+            // The kernel may cache the effects of the lost operations.
             self.tracker.request_reset();
         }
     }
 
-    /// There is a new session: the one before is over.
+    /// Drops the delegations of an older session, which has ended if `session` exists.
     pub(super) fn lose_former(&self, session: u64) {
         let former = self.write_behind.session();
         if former != 0 && former < session {
@@ -81,7 +81,7 @@ impl MountedFs {
                 self.give_back(session).await;
             }
             if was_silent {
-                // The kernel was told what may be old by now.
+                // What the kernel has cached may be stale by now.
                 self.tracker.request_reset();
             }
             self.return_strays().await;
@@ -95,9 +95,10 @@ impl MountedFs {
 
     pub(super) async fn give_back(&self, session: u64) {
         tracing::debug!("directories are given back");
-        // What is closed is to be seen by whoever waits. If it cannot be stored now, they do not wait until it can.
+        // The recalling client must see the data of closed files. If that cannot be stored within
+        // the timeout, the return goes ahead without it.
         let _ = timeout(self.client.patience(), self.store_closed()).await;
-        // What was written to open ones keeps the times that it has here.
+        // Commit open files too, so that their data keeps its locally assigned times.
         drop(self.appends.write().await);
         let open = self.inodes.files().into_iter().filter(OpenFile::is_dirty);
         let own = open.filter(|file| {
@@ -135,7 +136,8 @@ impl MountedFs {
         self.small_files.clear();
     }
 
-    /// Gives directories back before all is told that was done in them: what is told later takes no name away there.
+    /// Returns directories before their pending operations are flushed, so that those operations
+    /// cannot remove a name there.
     pub(super) async fn return_early(&self, session: u64, directories: Vec<InodeId>) {
         if directories.is_empty() {
             return;
@@ -164,7 +166,7 @@ impl MountedFs {
         }
     }
 
-    /// Gives everything back, and waits until that is done.
+    /// Returns all delegations and waits until that is done.
     pub(super) async fn return_all(&self) -> Outcome<()> {
         let given_back = async {
             while self.write_behind.request_return() {
@@ -175,7 +177,7 @@ impl MountedFs {
         self.with_timeout(given_back).await
     }
 
-    /// Gives back what nobody works in any more.
+    /// Requests a return if the delegations have been unused for [`IDLE`].
     pub(super) fn return_idle(&self) {
         let idle = self.write_behind.idle_since();
         if idle.is_some_and(|since| since.elapsed() > IDLE) {
@@ -183,7 +185,8 @@ impl MountedFs {
         }
     }
 
-    /// Whether an inode, or what is in a directory, is this mount's alone, now that something is asked or (`changes`) done about it.
+    /// Whether this mount is authoritative for an inode, or for the names in a directory. `changes`
+    /// says that the caller is about to modify it.
     pub(super) async fn is_local(&self, inode: InodeId, changes: bool) -> Outcome<bool> {
         match self.write_behind.authority(inode, changes) {
             Authority::Cluster => Ok(false),
@@ -194,7 +197,7 @@ impl MountedFs {
         }
     }
 
-    /// The same when that is not certain just now.
+    /// The slow path of [`Self::is_local`]: waits until the authority is certain.
     pub(super) async fn wait_for_authority(&self, inode: InodeId, changes: bool) -> Outcome<bool> {
         let decide = async {
             loop {
@@ -206,7 +209,7 @@ impl MountedFs {
                         let _ = timeout(PAUSE, self.write_behind.settled.notified()).await;
                     }
                     Authority::Local(tenure) if self.client.session_may_live(tenure.session) => {
-                        // A machine that slept asks at once.
+                        // Confirm at once: after a suspend, do not wait for the next renewal.
                         if self.client.confirm_session(tenure.session).await.is_err() {
                             sleep(PAUSE).await;
                         }
@@ -224,28 +227,32 @@ impl MountedFs {
         self.with_timeout(decide).await
     }
 
-    /// Whether the cluster has ended the delegations that this mount works with, because it was silent: others may have been there since, so all
-    /// is told, given back and begun anew.
+    /// Whether the cluster has revoked this mount's delegations because the mount was silent. Other
+    /// clients may have used the directories since, so the mount flushes, returns everything and
+    /// starts over.
     pub(super) fn was_silent(&self) -> bool {
         let (known, now) = (self.write_behind.tenure(), self.client.tenure());
         known.session != 0 && known.session == now.session && known != now
     }
 
-    /// Whether names in a directory are changed here: it is asked for if this mount works in it.
+    /// Whether names in a directory can be changed locally. Requests the delegation if this mount
+    /// works in the directory.
     pub(super) async fn can_change(&self, directory: InodeId) -> Outcome<bool> {
         Ok(self.is_local(directory, true).await?
             || Box::pin(self.request_exclusive(directory)).await)
     }
 
-    /// True if the names in a directory are this mount's alone now.
+    /// Whether this mount holds an exclusive delegation of the directory.
     pub fn is_delegated(&self, directory: InodeId) -> bool {
         self.write_behind.is_delegated(directory)
     }
 
-    /// Makes an inode one like any other: before something is done to it that is not done here.
+    /// Flushes the inode's pending operations and makes the namenode authoritative for it again.
+    /// Call this before an operation that the mount cannot apply locally.
     pub(super) async fn downgrade(&self, inode: InodeId) -> Outcome<()> {
         let told = async {
-            // What is committed later sets the times anew, whatever they were set to since it was written.
+            // Commit data first: a later commit would overwrite times that were set after the
+            // write.
             if self.write_behind.attributes(inode).is_some()
                 && let Some(file) = self.client.opened_file(inode)
             {
@@ -298,7 +305,8 @@ impl MountedFs {
         self.client.feature_level() >= level::DELEGATIONS
     }
 
-    /// Whether an inode can be changed locally. Its directory is requested if this mount works in it.
+    /// Whether an inode can be changed locally. Requests the delegation of its directory if this
+    /// mount works there.
     pub(super) async fn can_change_file(&self, inode: InodeId) -> Outcome<bool> {
         if self.is_local(inode, true).await? {
             return Ok(true);

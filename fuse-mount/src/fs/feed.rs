@@ -1,8 +1,9 @@
-//! Listens to what others change, and has the kernel drop it: names, attributes and pages that nobody changes stay for long, and
-//! what somebody changes is seen within moments.
+//! Follows the change feed and invalidates the kernel's caches. Unchanged names, attributes and
+//! pages stay cached for long, and another client's changes are visible within moments.
 //!
-//! When changes were missed, or the cluster is not heard for [`SILENCE`], or the kernel takes as long to forget what it is told
-//! to, it forgets everything and keeps nothing until changes are heard again.
+//! If the mount misses changes, or the feed is silent for [`SILENCE`], or an invalidation takes
+//! that long, the mount invalidates everything. The kernel then caches nothing until the mount has
+//! subscribed again.
 
 use std::time::Duration;
 
@@ -17,20 +18,22 @@ use crate::coherence::changes::{RemoteChanges, RepeatQueue, inodes_of, invalidat
 use crate::coherence::invalidate::Invalidation;
 use crate::coherence::tracker::SETTLING;
 
-/// So long the kernel may go on with what it has though the cluster is not heard: longer than an election takes.
+/// How long the kernel may use its caches while the feed is silent. Longer than an election takes.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
 
-/// Pause before changes are asked for anew.
+/// Pause before the mount subscribes again.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
-/// So long changes of our own count as those of others after one whose outcome is unknown: it may be still to come.
+/// How long the mount also subscribes to its own changes after one whose outcome is unknown,
+/// because that change may still be applied.
 pub(super) const DOUBT: Duration = Duration::from_secs(600);
 
-/// Most things that are told twice. Beyond that everything is forgotten, which tells them, too.
+/// Most invalidations that are queued to be repeated. Beyond that the mount invalidates everything,
+/// which includes them.
 pub(super) const AGAIN_MAX: usize = 65_536;
 
 impl MountedFs {
-    /// Listens for as long as it runs.
+    /// Follows the change feed and maintains shared delegations until the future is dropped.
     pub async fn follow_changes(&self) {
         tokio::join!(self.subscribe(), self.shared.run());
     }
@@ -49,7 +52,8 @@ impl MountedFs {
             match self.client.watch(options).await {
                 Ok(watch) => {
                     self.tracker.subscribed(watch.index());
-                    // What was read of them since everything was forgotten may have changed before this watch began.
+                    // Data that was read from open files since the last full invalidation may have
+                    // changed before this subscription began.
                     if self.invalidate_in_time(self.open_files()).await {
                         if has_missed {
                             self.directory_moved.notify_one();
@@ -67,13 +71,14 @@ impl MountedFs {
         }
     }
 
-    /// True if changes of this mount's own may come of which it is told nothing, and the kernel keeps something nevertheless:
-    /// until it hears changes anew.
+    /// Whether a change by this mount may still be applied without appearing in its feed, while the
+    /// kernel keeps caching. This lasts until the mount subscribes again.
     pub fn is_in_doubt(&self) -> bool {
         self.tracker.is_in_doubt()
     }
 
-    /// Forgets what is known here of all open files; returns what the kernel has to.
+    /// Invalidates the mount's caches of open files that are not exclusive. Returns the kernel
+    /// invalidations for all open files.
     pub(super) fn open_files(&self) -> Vec<Invalidation> {
         let forget = self.inodes.files().into_iter().map(|file| {
             let inode = file.inode();
@@ -86,7 +91,8 @@ impl MountedFs {
         forget.collect()
     }
 
-    /// Everything that the kernel may have: nothing is heard any more, and it keeps nothing from now on.
+    /// Marks the subscription as lost and returns invalidations for everything that the kernel may
+    /// cache. The kernel caches no further replies until the next subscription.
     pub(super) fn everything(&self) -> Vec<Invalidation> {
         let told = self.tracker.lose();
         self.small_files.evict_fetched(None);
@@ -96,12 +102,13 @@ impl MountedFs {
         everything
     }
 
-    /// Whatever the kernel is asked just now about these, it may drop the answer.
+    /// Marks the kernel's sizes of these inodes as stale: an invalidation can make the kernel
+    /// discard a reply that is in flight.
     pub(super) fn mark_sizes_stale(&self, forget: &[Invalidation]) {
         inodes_of(forget).for_each(|inode| self.inodes.mark_size_stale(inode));
     }
 
-    /// What the kernel may have taken after it was told to forget everything.
+    /// Invalidates what the kernel may have cached just after the full invalidation.
     pub(super) async fn invalidate_again(&self) {
         let lately = self.tracker.take_recently_lost();
         if !lately.is_empty() {
@@ -112,12 +119,14 @@ impl MountedFs {
         }
     }
 
-    /// False if the kernel is held up: by then it has forgotten everything, and changes may have been missed meanwhile.
+    /// Sends invalidations. Returns false if the kernel takes longer than [`SILENCE`]. Everything
+    /// has then been invalidated, and the mount may have missed changes.
     pub(super) async fn invalidate_in_time(&self, forget: Vec<Invalidation>) -> bool {
         self.mark_sizes_stale(&forget);
         let late = || {
-            // What is in the way may be a change of this mount that waits for another mount, which waits for a directory of ours.
-            // Nobody hears of that meanwhile, and nothing more is delegated until somebody does.
+            // The kernel may be blocked by a change of this mount that waits for another mount,
+            // which in turn waits for a directory delegated to this one. No recall arrives in the
+            // meantime, so return everything. Nothing is delegated until the next subscription.
             self.write_behind.request_return();
             self.everything()
         };
@@ -136,7 +145,7 @@ impl MountedFs {
         in_time
     }
 
-    /// Returns when changes were missed, or may be.
+    /// Applies changes from the feed. Returns when changes were missed, or may have been.
     pub(super) async fn listen(&self, mut watch: Watch) {
         let mut again = RepeatQueue::default();
         while let Ok(Ok(WatchEvent::Changes(sets))) = timeout(SILENCE, watch.next()).await {
@@ -155,7 +164,8 @@ impl MountedFs {
                 return;
             }
             self.tracker.reach(watch.index());
-            // Not before: the kernel may have believed that the new name means nothing.
+            // Only after the invalidation: the kernel may have had a negative lookup for the new
+            // name.
             if self.names_known_directory(&sets) {
                 self.directory_moved.notify_one();
             }
@@ -165,7 +175,7 @@ impl MountedFs {
         }
     }
 
-    /// True if a directory that the kernel knows was given a name.
+    /// Whether these changes give a name to a directory that the kernel knows.
     pub(super) fn names_known_directory(&self, sets: &[ChangeSet]) -> bool {
         sets.iter().flat_map(|set| &set.changes).any(|change| {
             change.kind() == ChangeKind::Named
@@ -174,7 +184,8 @@ impl MountedFs {
         })
     }
 
-    /// True of an inode that has been open for long: the kernel has it, and so drops by itself what it asked for before it was told to forget.
+    /// Whether the invalidation concerns an inode that has been open for [`SETTLING`]. The kernel
+    /// has such an inode, so it discards replies that predate an invalidation by itself.
     pub(super) fn knows_itself(&self, what: &Invalidation) -> bool {
         match what {
             Invalidation::Pages { inode, .. } | Invalidation::Attributes { inode } => {
@@ -186,7 +197,7 @@ impl MountedFs {
         }
     }
 
-    /// Makes this mount forget what has changed; returns what the kernel has to.
+    /// Invalidates the mount's caches for these changes and returns the kernel invalidations.
     pub(super) fn note_changes(
         &self,
         sets: &[ChangeSet],
@@ -194,7 +205,7 @@ impl MountedFs {
     ) -> Vec<Invalidation> {
         let changed = RemoteChanges::of(sets.iter());
         for &inode in &changed.pages {
-            // Nobody else changes what is this mount's own.
+            // No other client can change an exclusive inode.
             if self.write_behind.attributes(inode).is_none() {
                 self.inodes.invalidate(inode);
             }
@@ -202,7 +213,8 @@ impl MountedFs {
         for &inode in &changed.attributes {
             self.inodes.mark_mode_stale(inode);
         }
-        // Nobody else changes a delegated directory: whoever is said to waits for it. In doubt changes of our own come, too.
+        // No other client can change a delegated directory, so such an event is a recall. While in
+        // doubt, the feed also carries this mount's own changes, which are not recalls.
         let by_others = sets.iter().filter(|set| !self.client.is_own_change(set));
         self.write_behind
             .note_recalls(&RemoteChanges::of(by_others).attributes);
@@ -227,7 +239,7 @@ impl MountedFs {
                     .map(invalidation_of),
             );
         }
-        // Whatever is open may be in the kernel's cache, however it was opened.
+        // The kernel may cache pages of any open file, however it was opened.
         let open = changed
             .pages
             .iter()

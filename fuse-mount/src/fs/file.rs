@@ -15,7 +15,7 @@ use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::inode::OpenResult;
 
-/// How long an open waits for what others have changed before it. Longer than the feed takes when all is well.
+/// How long an open waits for the change feed to catch up. Longer than a healthy feed lags.
 pub(super) const CHANGES_WAIT: Duration = Duration::from_secs(1);
 
 /// No kernel has smaller pages.
@@ -26,8 +26,8 @@ impl MountedFs {
         self.inodes.file(inode).ok_or(Errno::EBADF)
     }
 
-    /// Opens a file: what others have committed by now is seen, here and wherever the kernel remembers anything. True if the pages
-    /// that the kernel has of it are as they should be.
+    /// Opens a file. Everything that other clients have committed becomes visible, in the mount's
+    /// caches and in the kernel's. Returns true if the kernel's cached pages are still valid.
     pub async fn open(&self, inode: InodeId) -> Outcome<bool> {
         let asked = self.tracker.seq();
         self.close_if_gone(inode, false).await?;
@@ -72,7 +72,7 @@ impl MountedFs {
             return Err(Errno::ESTALE);
         }
         if !self.tracker.is_unchanged(asked, inode) {
-            // That may have been heard before it counted as open.
+            // The change may have arrived before the file was registered as open.
             self.inodes.mark_mode_stale(inode);
         }
         let reached = self.catch_up().await;
@@ -81,15 +81,17 @@ impl MountedFs {
         Ok(unchanged || (reached && watched))
     }
 
-    /// Whether the kernel is to look again for the name by which it opens a file that has none any more: another file may have taken its
-    /// place a moment ago. If it comes back with the same one it needs no name, as with `/proc/self/fd`.
+    /// Whether the kernel should repeat the lookup that led to a file without a name, because
+    /// another file may just have replaced it. If the kernel retries with the same inode it needs
+    /// no name, as with `/proc/self/fd`.
     pub(super) fn is_stale(&self, inode: InodeId) -> bool {
         // No name can have led to it, and overlayfs does not retry.
         !self.inodes.is_temporary(inode) && self.inodes.is_first_stale_open(inode)
     }
 
-    /// Fails if a file lost its last name while nobody had it open: its bytes are not kept. The kernel then looks for the name again.
-    /// `opened`: it was opened since, and is closed.
+    /// Fails with `ESTALE` if the file lost its last name while it was closed, because its data is
+    /// not kept. The kernel then repeats the lookup. If the caller has `opened` the file since,
+    /// this closes it again.
     pub(super) async fn close_if_gone(&self, inode: InodeId, opened: bool) -> Outcome<()> {
         if !self.write_behind.is_gone(inode) {
             return Ok(());
@@ -100,7 +102,8 @@ impl MountedFs {
         Err(Errno::ESTALE)
     }
 
-    /// The kernel may have the size that the file had before a change that it was not told of, or too early: it is made to ask.
+    /// Makes the kernel fetch attributes again if it may have the size from before a change,
+    /// because the invalidation is missing or came too early.
     pub(super) async fn invalidate_older(&self, newest: &Attributes, reached: bool) {
         let inode = newest.inode;
         if reached && self.tracker.has_other_version(newest) {
@@ -109,7 +112,7 @@ impl MountedFs {
             };
             self.invalidator.invalidate(vec![attributes]).await;
         } else if !reached && self.tracker.note_unreported(InodeId(inode)) {
-            // Pages, too: behind the end that they are of there are zeros.
+            // Pages too: the last one is padded with zeros beyond the old end of the file.
             let forgotten = self.invalidator.invalidate_pages(InodeId(inode), 0);
             if timeout(CHANGES_WAIT, forgotten).await.is_ok() {
                 self.inodes.mark_size_stale(InodeId(inode));
@@ -117,10 +120,13 @@ impl MountedFs {
         }
     }
 
-    /// To be waited for before the kernel is told attributes. It fills the last page of a file with zeros, and when it learns a larger size it
-    /// first takes that over and then drops its pages: a program that reads in between, as `tail -f` does, gets the zeros. So if the
-    /// feed has not had them dropped yet, that is done here. The kernel then disregards the answer that it waits for, and is told the size
-    /// apart; which is why an answer that changes who may open the file goes as it is.
+    /// Prepares the kernel for a reply with attributes. Await this before replying.
+    ///
+    /// The kernel pads the last page of a file with zeros. When it learns of a larger size, it
+    /// adopts the size first and drops its pages afterwards, so a program that reads in between,
+    /// such as `tail -f`, gets the zeros. This call invalidates the pages first, unless the change
+    /// feed already has. The kernel then discards the pending reply, and the mount sets the size
+    /// separately. For that reason a reply that changes who may open the file skips all this.
     pub async fn before_reply(&self, attributes: &Attributes) {
         if attributes.kind == InodeKind::File as i32
             && !self.inodes.changes_access(attributes)
@@ -132,35 +138,39 @@ impl MountedFs {
         }
     }
 
-    /// The kernel has made a file so long itself, and seen to its pages.
+    /// Records that the kernel has resized a file itself and has adjusted its pages.
     pub(crate) fn note_resized(&self, inode: InodeId, size: u64) {
         self.inodes.reaches(inode, size);
     }
 
-    /// Has the kernel drop the pages of a file if it may end in them before `size`: all, for more than its end may have changed.
+    /// Invalidates a file's pages if they may hold an end of file before `size`. It invalidates all
+    /// of them, because more than the end may have changed.
     pub(super) async fn drop_old_end(&self, inode: InodeId, size: u64) {
         let Some((end, ends)) = self.inodes.padding(inode).filter(|(end, _)| *end < size) else {
             return;
         };
         self.inodes.mark_size_stale(inode);
         let dropped = async {
-            // The kernel goes from front to back, and waits at each page that is being read.
+            // The last page first: the kernel goes from front to back, and waits at each page that
+            // is being read.
             if end >= PAGE_BYTES_MIN {
                 self.invalidator.write_back(inode, end, size).await;
             }
             self.invalidator.write_back(inode, 0, size).await;
         };
-        // If it is the last page that is being read, that one reaches as far: nobody else need wait for it.
+        // If the last page is the one being read, that read extends to the new size, so no other
+        // request needs to wait for it.
         let _ = timeout(CHANGES_WAIT, dropped).await;
         self.inodes.has_dropped(inode, ends);
     }
 
-    /// Returns when the kernel has no smaller size of a file than this one, and takes none over any more that is older. What holds it up for
-    /// long is a page that cannot be read: then nobody can go on at that end anyhow.
+    /// Waits until the kernel's size of the file is at least this one, and the kernel can no longer
+    /// adopt an older size. Only an unreadable page delays this for long, and then no program can
+    /// make progress at that end of the file anyway.
     pub(super) async fn show_size(&self, newest: &Attributes) {
         let (inode, size) = (newest.inode, newest.size);
         self.drop_old_end(InodeId(inode), size).await;
-        // Another program may cut it here at the same time.
+        // Another program on this mount may truncate the file concurrently.
         let is_cut = || {
             self.inodes
                 .file(InodeId(inode))
@@ -191,7 +201,8 @@ impl MountedFs {
         }
     }
 
-    /// Waits until the kernel has dropped what others had changed before the last answer; false if that is not heard.
+    /// Waits until the kernel has invalidated everything that other clients changed before the
+    /// cluster's last reply. Returns false if the change feed does not catch up.
     pub(super) async fn catch_up(&self) -> bool {
         let index = self.client.changed_index();
         self.tracker.wait_reached(index, CHANGES_WAIT).await
@@ -208,17 +219,17 @@ impl MountedFs {
                 return Ok((unchanged, attributes));
             }
         }
-        // An answer to a question that was asked later than the last close is never older.
+        // A reply to a request that was sent after the last close is never stale.
         Err(Errno::EIO)
     }
 
-    /// The file that was opened or made last is the one that the kernel will call `handle`: what goes wrong with its bytes is
-    /// told to it, once, whatever other programs were told.
+    /// Assigns `handle` to the file that was just opened or created. Each write-back error is
+    /// reported once to this handle, even if other handles have already seen it.
     pub fn opened_as(&self, inode: InodeId, handle: u64) {
         self.inodes.open_as(inode, handle);
     }
 
-    /// One handle fewer. What was written through memory maps is committed here.
+    /// Closes one handle. Commits what was written through memory maps.
     pub async fn release(&self, inode: InodeId) -> Outcome<()> {
         let flushed = self.flush(inode).await;
         self.close_handle(inode).await;
@@ -244,7 +255,7 @@ impl MountedFs {
         flushed
     }
 
-    /// An open file is closed for good, and the locks that were taken through it end.
+    /// Handles the last close of an open file, and releases the locks that were taken through it.
     pub async fn release_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         self.openers.forget(inode, handle);
         self.end_locks(inode, |_, through| through == handle).await;
@@ -262,13 +273,13 @@ impl MountedFs {
         self.inodes.close_as(handle);
         self.close_handle(inode).await;
         if self.local_locks.has_file(inode) && !self.inodes.is_open(inode) {
-            // The keeper tries again.
+            // The keeper retries after a failure.
             let _ = Box::pin(self.publish_locks(inode)).await;
         }
         flushed
     }
 
-    /// Makes sure that the kernel has nothing older of a file that is being opened.
+    /// Makes sure that the kernel caches nothing stale of a file that is being opened.
     async fn prepare_kernel(&self, newest: &Attributes, reached: bool) {
         self.invalidate_older(newest, reached).await;
         self.show_size(newest).await;

@@ -20,10 +20,10 @@ use super::delegations::session_over;
 use crate::errno::{Errno, Outcome};
 use crate::write_behind::{Actor, Batch, FlushError, WriteBehind, describe, size_after};
 
-/// How long what is done waits for more to be told with it, while nobody waits for it.
+/// How long a pending operation waits for others to join its batch, unless a caller waits for it.
 pub(super) const LINGER: Duration = Duration::from_millis(20);
 
-/// Sees to the commits of one file.
+/// Routes the commits of one file through the log of pending operations.
 #[derive(Debug)]
 pub(super) struct LogCustodian {
     client: FileSystem,
@@ -32,7 +32,7 @@ pub(super) struct LogCustodian {
 }
 
 impl LogCustodian {
-    /// Fails, finally, if the file's local appends were abandoned.
+    /// Fails with a non-retryable error if the file's local appends were abandoned.
     fn check_appends(&self) -> Result<(), Error> {
         if !self.write_behind.take_abandoned(self.inode) {
             return Ok(());
@@ -77,7 +77,7 @@ impl Custodian for LogCustodian {
             if let Some(attributes) = self.write_behind.commit_to_gone(self.inode, size) {
                 return Some(InCustody::Committed(attributes));
             }
-            // It is made before it is committed.
+            // The file's create must reach the cluster before its commit.
             self.write_behind.wait_all_flushed().await;
             None
         })
@@ -91,7 +91,7 @@ impl Custodian for LogCustodian {
     }
 }
 
-/// While this lives there is somebody who tells.
+/// Clears the actor when the flusher stops, so that no further directory is delegated.
 pub(super) struct FlusherGuard<'a>(&'a WriteBehind);
 
 impl Drop for FlusherGuard<'_> {
@@ -101,7 +101,8 @@ impl Drop for FlusherGuard<'_> {
 }
 
 impl MountedFs {
-    /// Tells the cluster what is done in delegated directories, for as long as it runs. Directories are delegated only meanwhile.
+    /// Flushes pending operations and returns delegations until the future is dropped. The mount
+    /// acquires exclusive delegations only while this runs.
     pub async fn run_write_behind(&self) {
         let actor = loop {
             match self.actor().await {
@@ -117,7 +118,7 @@ impl MountedFs {
         tokio::join!(self.run_flusher(), self.run_returns());
     }
 
-    /// As whom the cluster sees this mount.
+    /// Fetches the identity under which the cluster sees this mount.
     async fn actor(&self) -> Result<Actor, Error> {
         let (caller, token) = self.client.who_am_i().await?;
         let is_bound = token.is_some_and(|it| !it.acts_for_others)
@@ -148,7 +149,8 @@ impl MountedFs {
         }
     }
 
-    /// One entry of the log for many things, and one packet for many files: an entry costs the namenodes as much as dozens of steps.
+    /// Waits for more operations, so that many share one Raft log entry and many files share one
+    /// packet. An entry costs the namenodes as much as dozens of operations.
     pub(super) async fn linger(&self) {
         if !self.write_behind.is_flush_due() {
             let _ = timeout(LINGER, self.write_behind.hurry.notified()).await;
@@ -156,7 +158,8 @@ impl MountedFs {
     }
 
     pub(super) async fn send_batch(&self, mut batch: Batch) {
-        // Anew for each part: a cluster that answers part by part is not given up on.
+        // Restart the timeout for each part: a cluster that replies part by part is still
+        // responsive.
         self.write_behind.set_in_flight(true);
         loop {
             let steps = batch.steps.clone();
@@ -187,23 +190,24 @@ impl MountedFs {
                     tracing::error!(%error, change, "a change that was made here was refused, and is lost");
                 }
                 self.tracker.request_reset();
-                // Whatever was to leave a directory is still there, and nothing that was done after it may take it for gone.
-                // What is known here of it is wrong.
+                // A name that the operation should have removed still exists, and no later
+                // operation may assume that it is gone. The local state of its directory is wrong.
                 self.write_behind.request_return();
                 let sources = batch.sources(code).into_iter().collect();
                 self.return_early(batch.session, sources).await;
                 self.write_behind.failed(batch, &error);
                 return;
             }
-            // All or nothing: one step is at fault, or they are too much together. In halves, for each refusal may cost the
-            // namenodes as much as the largest command.
+            // A batch is atomic: either one operation is at fault, or the batch is too large. Split
+            // it in halves, because each refusal may cost the namenodes as much as the largest
+            // command.
             let rest = batch.split_off_rest();
             Box::pin(self.send_batch(batch)).await;
             return Box::pin(self.send_batch(rest)).await;
         }
     }
 
-    /// Commits of this file happen in order with all else.
+    /// Orders the commits of this file with all other pending operations.
     pub(super) fn attach_custodian(&self, inode: InodeId) {
         if let Some(file) = self.inodes.file(inode) {
             let write_behind = self.write_behind.clone();
@@ -215,14 +219,16 @@ impl MountedFs {
         }
     }
 
-    /// Waits until all is told that was done here: before anything but bytes is changed elsewhere, for the cluster never has the later of two changes
-    /// without the earlier. Costs nothing if all is told.
+    /// Waits until all pending operations are flushed. Call this before changing anything but file
+    /// data in the cluster, so that the cluster never has a later change without an earlier one.
+    /// Returns at once if nothing is pending.
     pub(super) async fn flush_log(&self) -> Outcome<()> {
         self.with_timeout(self.write_behind.wait_all_flushed())
             .await
     }
 
-    /// Waits until all is told that was done here, for one who wants it on disks.
+    /// Commits closed files and flushes all pending operations, for a caller that needs durability.
+    /// Fails with `EIO` on a write-back error that has not been reported yet.
     pub async fn sync_names(&self) -> Outcome<()> {
         let told = async {
             let stored = self.store_closed().await;

@@ -7,7 +7,8 @@ use tokio::time::timeout;
 
 use super::MountedFs;
 
-/// After this the previous report is used: a cluster that does not answer is not full, and write-behind outlasts it.
+/// After this timeout the previous report is used. An unreachable cluster is not a full one, and
+/// write-behind outlasts the outage.
 pub(super) const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl MountedFs {
@@ -27,7 +28,8 @@ impl MountedFs {
         self.free_space.accepts_names()
     }
 
-    /// Whether a close of this file may be acknowledged before its data is committed, as far as space goes.
+    /// Whether there is enough space to acknowledge a close of this file before its data is
+    /// committed.
     pub(super) async fn expects_data_to_fit(&self, inode: InodeId) -> bool {
         !self.client.is_dirty(inode) || self.expects_room_for(inode).await
     }

@@ -19,7 +19,7 @@ const PREFETCH_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCAL_APPEND_BYTES_MAX: u64 = 1 << 20;
 
 impl MountedFs {
-    /// Bytes, fewer only at the end.
+    /// Reads `length` bytes, or fewer at the end of the file.
     pub async fn read(&self, inode: InodeId, offset: u64, length: usize) -> Outcome<Bytes> {
         self.check_locks(inode).await?;
         if self.write_behind.is_committed(inode) {
@@ -34,14 +34,17 @@ impl MountedFs {
             Some(read) => read,
             None => file.read(offset, length).await.map_err(to_errno)?,
         };
-        // It may have taken long, and who has the lock by now may have written this.
+        // The read may have been slow, and a new holder of the lock may have written these bytes.
         self.check_locks(inode).await?;
         self.note_read(inode);
         Ok(read)
     }
 
-    /// The same for the kernel's cache, which fills the rest of the last page with zeros. It may have been told a larger size meanwhile, so
-    /// what the file has grown by is read, too. Whoever tells it one later finds the end noted: see [`MountedFs::before_reply`].
+    /// Reads for the page cache, which pads the last page with zeros.
+    ///
+    /// The kernel may have learned a larger size in the meantime, so this also reads what the file
+    /// has grown by. It records the end of file for replies that report a larger size later: see
+    /// [`MountedFs::before_reply`].
     pub async fn read_pages(&self, inode: InodeId, offset: u64, length: usize) -> Outcome<Bytes> {
         let mut all = self.read(inode, offset, length).await?;
         while all.len() < length {
@@ -59,7 +62,7 @@ impl MountedFs {
         Ok(all)
     }
 
-    /// Bytes without a message to anybody, if that can be. Blocks for the disk.
+    /// Reads without a network request, if that is possible. Blocks on disk I/O.
     pub fn read_here(&self, inode: InodeId, offset: u64, length: usize) -> Option<Bytes> {
         if !self.client.has_certain_locks(inode) {
             return None;
@@ -69,7 +72,7 @@ impl MountedFs {
         Some(read)
     }
 
-    /// Bytes of an own file that are still in memory.
+    /// Reads data of an exclusive file that is still in memory.
     pub(super) fn read_recent(&self, inode: InodeId, offset: u64, length: usize) -> Option<Bytes> {
         let size = self.own_attributes(inode)?.size;
         if self.file(inode).ok()?.losses() > 0 {
@@ -78,7 +81,7 @@ impl MountedFs {
         self.small_files.read(inode, (size, None), offset, length)
     }
 
-    /// Takes bytes over.
+    /// Buffers a write.
     pub async fn write(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
         let taken = self.buffer(inode, offset, bytes).await;
         if taken.is_err() {
@@ -87,7 +90,8 @@ impl MountedFs {
         taken
     }
 
-    /// The same through a handle that bypasses the kernel's cache, whose `O_APPEND` was cleared: other handles may have the old bytes there.
+    /// Writes through a handle that bypasses the page cache and whose `O_APPEND` was cleared. Then
+    /// invalidates the pages, in which other handles may have the old bytes.
     pub(crate) async fn write_uncached(
         &self,
         inode: InodeId,
@@ -117,8 +121,9 @@ impl MountedFs {
         Ok(())
     }
 
-    /// Puts bytes at the end, wherever that is by now, in one piece. The kernel took them to be at `expected`, and forgets
-    /// what other handles of the file have cached from there on. Returns where they are.
+    /// Appends atomically at the current end of the file and returns the offset. The kernel assumed
+    /// the offset `expected`, so this invalidates the pages that other handles have cached from
+    /// there on.
     pub async fn append(&self, inode: InodeId, expected: u64, bytes: Bytes) -> Outcome<u64> {
         let end = expected.saturating_add(bytes.len() as u64);
         let appended = self.put_at_end(inode, bytes).await?;
@@ -130,8 +135,9 @@ impl MountedFs {
         Ok(appended)
     }
 
-    /// The same through a handle that the kernel caches: `O_APPEND` was set after it was opened. The kernel has put the bytes into its pages
-    /// at `expected`, and holds these until this is answered: nobody here may wait until it has forgotten them.
+    /// Appends through a handle that uses the page cache, because `O_APPEND` was set after the
+    /// open. The kernel has copied the bytes into its pages at `expected` and keeps those locked
+    /// until the reply, so this must not wait for their invalidation.
     pub async fn append_cached(&self, inode: InodeId, expected: u64, bytes: Bytes) -> Outcome<()> {
         let end = expected.saturating_add(bytes.len() as u64);
         let appended = self.put_at_end(inode, bytes).await?;

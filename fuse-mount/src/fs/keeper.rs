@@ -1,5 +1,7 @@
-//! Files that lose their last name while they are open here. The cluster keeps them for a while, in which this mount claims
-//! them: at once if it took the name away itself, else when the keeper looks.
+//! Keeps files alive that lose their last name while they are open on this mount.
+//!
+//! The cluster retains such a file for a grace period, in which the mount claims it: at once if the
+//! mount unlinked it, and otherwise in the keeper's next sweep.
 
 use std::time::Duration;
 
@@ -12,12 +14,12 @@ use super::MountedFs;
 use crate::coherence::invalidate::Invalidation;
 use crate::inode::{OpenSummary, Sweep};
 
-/// Looks of the keeper in the time for which the cluster keeps what nobody names.
+/// Sweeps of the keeper per grace period of an unlinked file.
 const LOOKS: u32 = 4;
-/// Bounds of the pause between two looks.
+/// Bounds of the pause between two sweeps.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Files that are asked about at the same time.
+/// Most files that a sweep checks concurrently.
 const QUESTIONS_MAX: usize = 16;
 
 impl MountedFs {
@@ -27,9 +29,10 @@ impl MountedFs {
         (grace / LOOKS).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
-    /// Claims open files whose last name somebody else has taken away, and claims again what it has: a claim ends with the
-    /// session, and a mount that was cut off for long has a new one. Also learns what others have written, and has the kernel
-    /// forget what was written and is lost.
+    /// Runs one sweep. It claims open files that another client has unlinked, and renews existing
+    /// claims: a claim ends with its session, and a mount that was disconnected for long has a new
+    /// session. It also picks up other clients' writes, and invalidates the kernel's pages of data
+    /// that was lost.
     pub async fn look_after_open_files(&self) {
         self.return_idle();
         self.write_behind
@@ -41,7 +44,7 @@ impl MountedFs {
         } = self.inodes.look();
         self.look_after_closed(&lost);
         for inode in lost {
-            // Nobody waits for it: what holds up the kernel must not hold up the keeper.
+            // Do not wait: whatever blocks the kernel must not block the keeper.
             self.invalidator
                 .invalidate_soon(Invalidation::Pages { inode, from: 0 });
         }
@@ -60,7 +63,7 @@ impl MountedFs {
             closed,
         } = kept;
         if self.write_behind.attributes(inode).is_some() {
-            // Nobody else knows it, and it may not exist yet elsewhere.
+            // No other client can unlink an exclusive inode, and the cluster may not have it yet.
             return;
         }
         let unlinked = match self.client.stat_link(inode).await {
@@ -70,24 +73,25 @@ impl MountedFs {
                 unlinked
             }
             Err(error) if error.code() == ErrorCode::NotFound => true,
-            // Another look follows.
+            // The next sweep retries.
             Err(_) => return,
         };
         if claimed && !unlinked {
-            // It was given a name.
+            // The file has been linked.
             self.inodes.disclaim(inode);
         }
         if unlinked && closed {
             self.keep_unlinked(inode).await;
         } else if unlinked {
-            // It may have been given a name and closed since: nothing of it is discarded before the next look.
+            // It may have been linked and closed since, so discard nothing before the next sweep.
             self.claim_unlinked(inode).await;
         }
     }
 
-    /// Claims an inode that can have no name any more, if it is open here, and forgets it otherwise.
+    /// Claims an inode that can never be linked again if it is open on this mount, and drops it
+    /// otherwise.
     pub(super) async fn keep_unlinked(&self, inode: InodeId) {
-        // Of one that nobody has open nothing needs to arrive any more, and the space that it takes is wanted back.
+        // The uncommitted data of a closed file is no longer needed, and its space should be freed.
         if let Some(claimed) = self.inodes.drop_closed(inode) {
             self.write_behind.closed(inode, None);
             if claimed {
@@ -98,16 +102,17 @@ impl MountedFs {
         self.claim_unlinked(inode).await;
     }
 
-    /// Whoever has it open hears of a failure when it is gone.
+    /// Claims an unlinked file. A failure is only logged: programs that have the file open get an
+    /// error once it is gone.
     async fn claim_unlinked(&self, inode: InodeId) {
         if !self.inodes.claim(inode) {
             return;
         }
         match self.client.claim(inode).await {
-            // Closed meanwhile, and its release may have overtaken this.
+            // The file was closed in the meantime, and its release may have overtaken this claim.
             Ok(()) if self.inodes.file(inode).is_none() => self.release_claim(inode).await,
             Ok(()) => {}
-            // It may have been closed and removed here since the look.
+            // This mount may have closed and removed the file since the sweep began.
             Err(_) if !self.inodes.is_open(inode) => {}
             Err(error) if error.code() == ErrorCode::NotFound => {
                 tracing::warn!(
@@ -119,10 +124,10 @@ impl MountedFs {
         }
     }
 
-    /// Nobody here has it open any more.
+    /// Releases the claim on a file that is no longer open on this mount.
     pub(super) async fn release_claim(&self, inode: InodeId) {
         if let Err(error) = self.client.release(inode).await {
-            // It goes with the session.
+            // The claim ends with the session anyway.
             tracing::debug!(%inode, %error, "claim not released");
         }
     }

@@ -34,8 +34,8 @@ impl MountedFs {
         self.with_timeout(turn.lock_owned()).await
     }
 
-    /// Carries out a lock request locally if it can. A request that has to wait goes to the cluster,
-    /// which queues waiters and detects deadlocks.
+    /// Carries out a lock request locally if it can. A request that has to wait goes to the
+    /// cluster, which queues waiters and detects deadlocks.
     pub(super) async fn route_lock(
         &self,
         call: &LockCall,
@@ -99,7 +99,8 @@ impl MountedFs {
         }
     }
 
-    /// The local lock that forbids this one. The outer `None` means that the cluster must be asked.
+    /// Returns the local lock that conflicts with this one. The outer `None` means that the cluster
+    /// must be asked.
     pub(super) fn test_local_lock(&self, call: &LockCall) -> Option<Option<LockHolder>> {
         let conflict = self
             .local_locks

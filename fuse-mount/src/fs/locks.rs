@@ -1,8 +1,11 @@
-//! Locks of programs, held by this mount's session for the kernel's owners: a process, or an open file.
+//! Implements file locks. The mount's session holds them on behalf of the kernel's lock owners:
+//! processes and open files.
 //!
-//! Who gets a lock sees what the holder before wrote: unlocking and downgrading commit first, and a grant makes this mount and its kernel forget what
-//! may be older. Closing lets go, whatever the program did: a descriptor of a process ends the process's `fcntl` locks on the file,
-//! an open file ends what belongs to it alone (`flock`, `F_OFD_SETLK`).
+//! A new holder sees what the previous holder wrote. An unlock or a downgrade commits first, and a
+//! grant invalidates stale data in the mount and in the kernel.
+//!
+//! A close always releases locks. Closing a descriptor ends the process's `fcntl` locks on the
+//! file, and the last close of an open file ends the locks that it owns (`flock`, `F_OFD_SETLK`).
 
 use super::local_locks::Route;
 use std::future::Future;
@@ -21,7 +24,8 @@ use crate::inode::PageCheck;
 use crate::locks::owners::{LockCall, Owner};
 
 impl MountedFs {
-    /// Locks or unlocks. With `wait`, a conflict blocks the call until the lock is granted or that token is cancelled.
+    /// Locks or unlocks. With `wait`, a conflict blocks the call until the lock is granted or that
+    /// token is cancelled.
     pub async fn set_lock(
         &self,
         call: LockCall,
@@ -43,7 +47,8 @@ impl MountedFs {
             if wrote {
                 self.write_back_maps(call.inode, space, thread).await?;
             }
-            // Before others can have the lock: they see what was written under it, and nothing of it comes later.
+            // Commit before another client can get the lock, so that it sees everything written
+            // under the lock and no such write arrives later.
             self.flush_completely(call.inode).await?;
         }
         if call.mode == LockMode::Unlocked {
@@ -62,7 +67,8 @@ impl MountedFs {
         Ok(())
     }
 
-    /// The lock is held, so this cannot fail: without a reply, everything cached is invalidated.
+    /// Refreshes the caches after a grant. The lock is already held, so this must not fail: without
+    /// a reply it invalidates everything cached of the file.
     pub(super) async fn refresh_after_grant(&self, inode: InodeId) {
         if self.see_newest(inode).await.is_err() {
             self.inodes.invalidate(inode);
@@ -90,7 +96,8 @@ impl MountedFs {
         request: LockRequest,
         wrote: bool,
     ) -> Outcome<()> {
-        // Before it is sent: another thread of the owner may be granted a lock right after it.
+        // Before the unlock is sent: another thread of the owner may be granted a lock right after
+        // it.
         self.locks.forget_writer(call.inode, &request);
         let unlocked = self.client.unlock(InodeId(call.inode.0), request).await;
         if unlocked.is_err() && wrote {
@@ -99,7 +106,8 @@ impl MountedFs {
         unlocked.map_err(to_errno)
     }
 
-    /// Has the kernel tell what was written to maps under a lock, which costs the file its cached pages.
+    /// Makes the kernel write back what was written to memory maps under a lock. This drops the
+    /// file's cached pages.
     pub(super) async fn write_back_maps(
         &self,
         inode: InodeId,
@@ -110,7 +118,7 @@ impl MountedFs {
             return Ok(());
         }
         let heard = async {
-            // An `flock` is handed down to children, of which nothing is known here.
+            // Child processes inherit an `flock`, and the mount does not know them.
             if space == LockSpace::Posix && !self.may_be_mapped(inode, thread).await {
                 return Ok(());
             }
@@ -119,14 +127,14 @@ impl MountedFs {
         self.with_timeout(heard).await?
     }
 
-    /// Locks if nothing forbids it; false if something does. Cancel-safe.
+    /// Tries to take a lock. Returns false on a conflict. Cancel-safe.
     pub(super) async fn grant(&self, call: &LockCall, request: LockRequest) -> Outcome<bool> {
         let owner = (request.space, call.owner);
         let turn = self.locks.turn(call.inode, owner);
         let _turn = self.with_timeout(turn.lock()).await?;
-        // What it had before it closed the file goes first.
+        // First release the locks that the owner held before it closed the file.
         self.release_in_turn(call.inode, owner).await?;
-        // Before it is granted, so that whoever closes the file meanwhile lets go of it.
+        // Record the lock before the grant, so that a concurrent close releases it.
         self.locks.note(call);
         let conflict = self.client.try_lock(InodeId(call.inode.0), request).await;
         if conflict.map_err(to_errno)?.is_some() {
@@ -142,7 +150,7 @@ impl MountedFs {
         Ok(true)
     }
 
-    /// Locks as soon as nothing forbids it. Cancel-safe.
+    /// Takes a lock as soon as no other lock conflicts with it. Cancel-safe.
     pub(super) async fn wait_for_grant(
         &self,
         call: &LockCall,
@@ -159,7 +167,8 @@ impl MountedFs {
         Ok(())
     }
 
-    /// A lock was granted: nothing that is older is read under it, here or anywhere else.
+    /// Makes sure that reads under a newly granted lock see no stale data, from the mount's caches
+    /// or from the kernel's.
     pub(super) async fn see_newest(&self, inode: InodeId) -> Outcome<()> {
         let subscription = self.tracker.subscription();
         let attributes = match self.own_attributes(inode) {
@@ -183,7 +192,8 @@ impl MountedFs {
         Ok(())
     }
 
-    /// A lock that is in the way of this one, if any is. Its process is told if it is one of this mount's.
+    /// Returns a lock that conflicts with this one, if any. Its process ID is reported only if the
+    /// holder is on this mount.
     pub async fn get_lock(&self, call: LockCall) -> Outcome<Option<LockHolder>> {
         if let Some(found) = self.test_local_lock(&call) {
             return Ok(found);
@@ -204,7 +214,7 @@ impl MountedFs {
         Ok(found)
     }
 
-    /// Commits what was written. Fails only if there are bytes left that may be committed later.
+    /// Commits buffered data. Fails only if data remains that may still be committed later.
     pub(super) async fn flush_completely(&self, inode: InodeId) -> Outcome<()> {
         let flushed = self.flush(inode).await;
         let left = |file: OpenFile| file.is_dirty();
@@ -214,8 +224,9 @@ impl MountedFs {
         }
     }
 
-    /// Lets go of what an owner held that is gone, and not before what it has written can no more arrive. Does nothing if that
-    /// is done by now: it may hold something new. Cancel-safe.
+    /// Releases the locks of an owner that has closed the file, once none of its writes can still
+    /// arrive. Does nothing if they are already released, because the owner may hold new ones.
+    /// Cancel-safe.
     pub(super) async fn release_owner(&self, inode: InodeId, owner: Owner) -> Outcome<()> {
         let turn = self.locks.turn(inode, owner);
         let _turn = self.with_timeout(turn.lock()).await?;
@@ -233,13 +244,14 @@ impl MountedFs {
             .release_owner(inode, space, number_of_owner)
             .await;
         released.map_err(to_errno)?;
-        // Before it counts as released, so that it is tried again.
+        // Before the owner counts as released, so that a failure is retried.
         self.release_shm_if_unused(inode).await?;
         self.locks.released(inode, owner);
         Ok(())
     }
 
-    /// The keeper tries again what does not work: without it nobody could write the file for as long as this mount lives.
+    /// Releases the locks of these owners. The keeper retries after a failure: otherwise the file
+    /// would stay locked for as long as this mount lives.
     pub(super) async fn release_owners(&self, inode: InodeId, owners: Vec<Owner>) {
         for &(_, owner) in owners
             .iter()
@@ -254,7 +266,8 @@ impl MountedFs {
         }
     }
 
-    /// Tries again to release the locks of those who are gone. Each may take as long as bytes may take that were written under it.
+    /// Publishes idle local locks, and retries releasing the locks of owners that have closed their
+    /// file. Each release may take as long as committing the data written under the lock.
     pub async fn release_left_locks(&self) {
         self.publish_idle_locks().await;
         for (inode, owner) in self.locks.left() {
@@ -262,7 +275,7 @@ impl MountedFs {
         }
     }
 
-    /// Fails if locks on the file were lost: nothing is read or written under them any more.
+    /// Fails if locks on the file were lost, so that no read or write proceeds without them.
     pub(super) async fn check_locks(&self, inode: InodeId) -> Outcome<()> {
         if self.client.has_certain_locks(inode) {
             return Ok(());
@@ -271,7 +284,7 @@ impl MountedFs {
         checked.map_err(to_errno)
     }
 
-    /// Ends the waits of programs that are gone with the kernel's mount.
+    /// Cancels the lock waits of programs once the kernel has ended the mount.
     pub fn stop_waiting(&self) {
         self.locks.end();
     }

@@ -15,14 +15,16 @@ use crate::errno::{Errno, Outcome, to_errno};
 use crate::inode::add_dirty;
 use crate::write_behind::{Authority, Dirent};
 
-/// An answer about the root is waited for no longer than this if it was seen before: longer than an election takes.
+/// Timeout for the root's attributes if earlier ones are available. Longer than an election takes.
 pub(super) const ROOT_WITHIN: Duration = Duration::from_secs(3);
 
-/// So long the kernel keeps attributes with a promised modification time: the commit will move the time of change without telling it.
+/// TTL of attributes with a promised mtime. The commit will change the ctime without an
+/// invalidation.
 pub(super) const KEEP_PROMISED: Duration = Duration::from_millis(50);
 
 impl MountedFs {
-    /// How long the kernel may keep these attributes: not at all if something is on its way that will change them.
+    /// Chooses the TTL of these attributes. It is zero if a pending operation or commit will change
+    /// them.
     pub(crate) fn keep_attributes(
         &self,
         answer: &ReplyGuard<'_>,
@@ -33,7 +35,7 @@ impl MountedFs {
         if is_removed || is_unknown || self.write_behind.has_pending(InodeId(attributes.inode)) {
             return Duration::ZERO;
         }
-        // What changes of an own inode is told by whoever changes it: the kernel.
+        // Every change to an exclusive inode comes through this kernel, so its cache stays valid.
         let own = self
             .write_behind
             .attributes(InodeId(attributes.inode))
@@ -50,7 +52,8 @@ impl MountedFs {
         Duration::ZERO
     }
 
-    /// Attributes as this mount has to see them, never older than what it has done itself.
+    /// Fetches attributes from the cluster. The result is never older than this mount's own
+    /// changes.
     pub(super) async fn ask(&self, place: Place) -> Outcome<Attributes> {
         let mut asks = 0;
         loop {
@@ -66,7 +69,8 @@ impl MountedFs {
         }
     }
 
-    /// Attributes that a change of our own was answered with. What is newer by now is asked for.
+    /// Records the attributes from the reply to a change by this mount. Fetches them again if they
+    /// are already stale.
     pub(super) async fn seen(&self, attributes: Attributes) -> Outcome<Attributes> {
         let inode = InodeId(attributes.inode);
         match self.inodes.see(attributes) {
@@ -75,14 +79,15 @@ impl MountedFs {
         }
     }
 
-    /// Decides the times of what an open file has gathered, so that what is told of them now stays true.
+    /// Fixes the timestamps of an open file's buffered writes, so that the times reported now stay
+    /// true after the commit.
     pub(super) async fn decide_times(&self, inode: InodeId) {
         if let Some(file) = self.inodes.file(inode) {
             file.decide_times().await;
         }
     }
 
-    /// A name in a directory.
+    /// Looks up a name in a directory.
     pub async fn lookup(&self, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
         if matches!(name, b"." | b"..") {
             return Box::pin(self.lookup_by_number(parent, name == b"..")).await;
@@ -118,7 +123,8 @@ impl MountedFs {
             Some(found) => found?,
             None => self.ask(entry(parent, name)).await?,
         };
-        // What was done to an own one is not told yet, perhaps, or was told after this answer: who may look into a directory, for one.
+        // An exclusive inode may have changes that are pending, or were flushed after this reply:
+        // for example, to the permissions of a directory.
         let is_own = self.write_behind.authority(InodeId(found.inode), false) != Authority::Cluster;
         if is_own || self.write_behind.tenure() != tenure {
             return self.attributes(InodeId(found.inode)).await;
@@ -134,21 +140,22 @@ impl MountedFs {
         Ok(found)
     }
 
-    /// True if it is known without asking that a name means nothing: in a directory whose names are this mount's alone. Where others may make
-    /// some they are asked for, so that what was closed there is found here at once.
+    /// Whether a negative lookup is certain without a request, which holds in a delegated
+    /// directory. Where other clients can create names the mount always checks, so that a file
+    /// closed on another client is found at once.
     pub(crate) fn is_known_absent(&self, parent: InodeId, name: &[u8]) -> bool {
         let ours = match self.write_behind.authority(parent, false) {
             Authority::Local(tenure) => self.client.tenure() == tenure,
             Authority::Cluster | Authority::Busy => false,
         };
-        // No directory has longer names, and the cluster says that, rather than that there is no such file.
+        // For a longer name the cluster replies `ENAMETOOLONG`, not `ENOENT`.
         ours && !matches!(name, b"." | b"..")
             && name.len() <= NAME_BYTES_MAX
             && self.write_behind.find(parent, name) == Some(None)
     }
 
-    /// Attributes of an inode. The root is there also while the cluster is away, as it was last seen: else nobody could ask for anything to be stored, nor
-    /// unmount in peace.
+    /// Returns the attributes of an inode. While the cluster is unreachable the root keeps its last
+    /// known attributes: otherwise no program could request a sync or unmount cleanly.
     pub async fn attributes(&self, inode: InodeId) -> Outcome<Attributes> {
         if inode != InodeId::ROOT {
             return self.attributes_now(inode).await;
@@ -160,7 +167,7 @@ impl MountedFs {
             Some(before) => match timeout(ROOT_WITHIN, asked).await {
                 Ok(Ok(found)) => found,
                 Ok(Err(_)) | Err(_) => {
-                    // The kernel is not to keep that.
+                    // The kernel must not cache this reply.
                     self.tracker.note_unreported(inode);
                     return Ok(before);
                 }
@@ -170,7 +177,8 @@ impl MountedFs {
         Ok(found)
     }
 
-    /// The same, also of a directory that is removed: whoever still works in it finds it empty, as on a local disk.
+    /// Like [`Self::attributes`], but also for a removed directory. A process that still works in
+    /// it finds it empty, as on a local disk.
     pub(crate) async fn attributes_or_remains(&self, inode: InodeId) -> Outcome<Attributes> {
         if !self.inodes.is_removed(inode) {
             match self.attributes(inode).await {
@@ -211,7 +219,7 @@ impl MountedFs {
         Ok(attributes)
     }
 
-    /// Where a symbolic link points.
+    /// Returns the target of a symbolic link.
     pub async fn readlink(&self, inode: InodeId) -> Outcome<Vec<u8>> {
         let mut attributes = match self.write_behind.attributes(inode) {
             Some(own) => own,
@@ -223,13 +231,13 @@ impl MountedFs {
         Ok(target)
     }
 
-    /// The inode above a directory.
+    /// Returns the parent of a directory.
     pub async fn parent(&self, inode: InodeId) -> Outcome<u64> {
         let attributes = self.attributes(inode).await?;
         Ok(attributes.parent.max(InodeId::ROOT.0))
     }
 
-    /// As this mount sees an own inode.
+    /// The attributes of an exclusive inode, including buffered writes and pending access times.
     pub(super) fn own_attributes(&self, inode: InodeId) -> Option<Attributes> {
         let mut attributes = self.write_behind.attributes(inode)?;
         if attributes.kind == InodeKind::File as i32
@@ -242,7 +250,8 @@ impl MountedFs {
         Some(attributes)
     }
 
-    /// Attributes of an own inode, or of a delegated directory, which then is one; `None` for any other.
+    /// The attributes of an exclusive inode, or of a delegated directory, which becomes exclusive
+    /// again. Returns `None` for any other inode.
     pub(super) async fn local_attributes(&self, inode: InodeId) -> Outcome<Option<Attributes>> {
         if let Some(own) = self.own_attributes(inode) {
             return Ok(Some(own));

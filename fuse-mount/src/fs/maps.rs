@@ -11,14 +11,16 @@ use super::MountedFs;
 use crate::caller::Thread;
 use crate::locks::mmap::MAPPER;
 
-/// Threads that are looked at for one file.
+/// Most threads that are inspected for one file.
 pub(super) const LOOKS_MAX: usize = 32;
 
-/// A process that waits for some disk may not show its maps for long.
+/// Timeout of an inspection. Reading the maps of a process that waits for a disk can block for
+/// long.
 pub(super) const LOOK_WITHIN: Duration = Duration::from_secs(1);
 
 impl MountedFs {
-    /// False if neither this thread's process has a shared map of the file, nor any that has opened it for writing. Cancel-safe.
+    /// Returns false if neither this thread's process nor any process that has opened the file for
+    /// writing has a shared map of it. Cancel-safe.
     pub(super) async fn may_be_mapped(&self, inode: InodeId, thread: Thread) -> bool {
         let mut threads = self.openers.of(inode);
         threads.insert(thread);
@@ -27,11 +29,11 @@ impl MountedFs {
         }
         let look = blocking(move || threads.iter().any(|it| it.may_have_mapped(inode.0)));
         let Ok(is_seen) = timeout(LOOK_WITHIN, look).await else {
-            // Each further look would hold up another thread.
+            // Each further inspection would block another thread.
             self.openers.note_mapped(inode);
             return true;
         };
-        // One may have gone during the look.
+        // A process may have exited during the inspection.
         is_seen || self.openers.of(inode).contains(&MAPPER)
     }
 }

@@ -1,8 +1,9 @@
-//! What the kernel's requests mean, over `cairn_client::FileSystem`. Knows no kernel and no fuser, so that it is tested
-//! without them.
+//! Implements the POSIX operations of a mount over `cairn_client::FileSystem`. It depends on
+//! neither the kernel nor fuser, so it is tested without them.
 //!
-//! The kernel checks permissions with the identity of the process (`default_permissions`), so requests run as whoever
-//! mounted; only what makes an inode runs in the name of the process, for its owner and group.
+//! The kernel checks permissions against the calling process (`default_permissions`), so requests
+//! run as the user who mounted. Only an operation whose result depends on the caller runs as the
+//! calling process: a create, for the owner and group, and setting an ACL.
 
 mod atime;
 mod attr;
@@ -61,20 +62,21 @@ use crate::write_behind::WriteBehind;
 use crate::write_behind::free_space::FreeSpace;
 use crate::write_behind::small_files::SmallFileCache;
 
-/// Pause before what could not be told is told again.
+/// Pause before a failed request is retried, or a condition is checked again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How often attributes are asked for again that were older than what is known. A second answer is newer; only if others, or
-/// this mount, change the file all the time is it old again.
+/// Most attempts to fetch attributes that are no older than those the mount already has. A second
+/// reply is stale only if this mount or another client changes the file continuously.
 const ASKS_MAX: u32 = 8;
 
-/// A file system as a mount sees it.
+/// The file system behind one mount.
 #[derive(Debug)]
 pub struct MountedFs {
     pub(crate) client: FileSystem,
     pub(crate) inodes: InodeTable,
     directories: Directories,
-    /// The listener to changes says here that a directory which the kernel knows may have another name.
+    /// Notified by the feed subscriber when a directory that the kernel knows may have been
+    /// renamed.
     pub(crate) directory_moved: tokio::sync::Notify,
     locks: Locks,
     shared_memory: SharedMemory,
@@ -92,21 +94,23 @@ pub struct MountedFs {
     /// Read-locked by a local append. A return takes the write lock to wait for those in progress.
     appends: tokio::sync::RwLock<()>,
     fragmented: DefragmentQueue,
-    /// Held by whoever gets inode numbers for all.
+    /// Held while one request reserves inode numbers for the whole mount.
     numbers: tokio::sync::Mutex<()>,
-    /// Which reads are noted, by which clock.
+    /// Which reads update access times, and the clock that stamps them.
     access_times: (AccessTimes, Clock),
-    /// Held by whoever tells the cluster what was read.
+    /// Held while access times are flushed to the cluster.
     atime_flush: tokio::sync::Mutex<()>,
 }
 
 impl MountedFs {
-    /// Over a connected cluster, for a kernel that keeps what these caches hold, for so long at most. Reads are not noted.
+    /// Creates the file system over a connected client. `invalidator` invalidates the kernel's
+    /// caches, and `keep` is their longest TTL. Access times are off.
     pub fn new(client: FileSystem, invalidator: Invalidator, keep: Duration) -> Self {
         Self::with_cache_size(client, invalidator, keep, CACHE_BYTES_DEFAULT)
     }
 
-    /// The same with about `cache_bytes` of memory for cached names, attributes and small files.
+    /// Like [`MountedFs::new`], with about `cache_bytes` of memory for cached names, attributes and
+    /// small files.
     pub fn with_cache_size(
         client: FileSystem,
         invalidator: Invalidator,
@@ -139,12 +143,12 @@ impl MountedFs {
         }
     }
 
-    /// A number for one more open file, which the kernel tells us when it locks and when it closes it.
+    /// Allocates a file handle. The kernel passes it back when it locks or closes the open file.
     pub fn new_handle(&self) -> u64 {
         self.last_handle.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Space of the cluster.
+    /// Returns the cluster's capacity and usage.
     pub async fn space(&self) -> Outcome<FilesystemSpace> {
         self.client.statfs().await.map_err(to_errno)
     }

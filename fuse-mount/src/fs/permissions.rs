@@ -1,7 +1,9 @@
-//! The identity under which the mount creates an inode, and the set-ID bits that a change of content clears.
+//! Applies the caller's privileges: the identity under which the mount creates an inode, and the
+//! set-ID bits that a change of content clears.
 //!
-//! The kernel has checked the caller's permission before a request arrives. The cluster checks a create again, but the
-//! mount does not know the caller's supplementary groups, so it supplies the groups that the kernel can have accepted.
+//! The kernel has checked the caller's permission before a request arrives. The cluster checks a
+//! create again, but the mount does not know the caller's supplementary groups, so it supplies the
+//! groups that the kernel can have accepted.
 
 use std::future::Future;
 
@@ -20,7 +22,8 @@ use crate::errno::{Outcome, to_errno};
 pub(super) const SET_IDS: u32 = libc::S_ISUID | libc::S_ISGID;
 
 impl MountedFs {
-    /// The process with these supplementary groups, or the mount itself if it may not act for others.
+    /// The process with these supplementary groups, or the mount itself if it may not act for
+    /// others.
     pub(super) fn maker(&self, who: Requester, groups: Vec<u32>) -> Caller {
         let mount = self.client.asker();
         if mount.uid != 0 && mount.token.is_empty() {
@@ -33,7 +36,7 @@ impl MountedFs {
         }
     }
 
-    /// Creates an inode with this mode in `directory`, in the name of a process.
+    /// Creates an inode with this mode in `directory`, on behalf of a process.
     pub(super) async fn on_behalf<T, F>(
         &self,
         who: Requester,
@@ -78,9 +81,11 @@ impl MountedFs {
         Ok(groups)
     }
 
-    /// Clears the set-ID bits of an open file before a process without `CAP_FSETID` changes its content.
+    /// Clears the set-ID bits of an open file before a process without `CAP_FSETID` changes its
+    /// content.
     pub async fn drop_set_ids(&self, who: Requester, inode: InodeId) -> Outcome<()> {
-        // The kernel does not fetch the mode before a write, and another mount may have set such a bit.
+        // The kernel does not fetch the mode before a write, and another mount may have set such a
+        // bit.
         let is_doubted = self.inodes.take_stale_mode(inode);
         if !is_doubted
             && self
@@ -125,8 +130,9 @@ pub(super) fn is_in_group(who: Requester, group: u32) -> bool {
     who.gid == group || who.visible_groups().contains(&group)
 }
 
-/// The mode after an unprivileged change of content, or `None` if it stays. As on Linux, set-group-ID survives only if the
-/// group may not execute the file and the process is in that group.
+/// The mode after an unprivileged change of content, or `None` if it stays. As on Linux,
+/// set-group-ID survives only if the group may not execute the file and the process is in that
+/// group.
 pub(super) fn without_set_ids(mode: u32, is_in_group: impl FnOnce() -> bool) -> Option<u32> {
     let keeps_group_id = mode & (libc::S_ISGID | libc::S_IXGRP) == libc::S_ISGID && is_in_group();
     let cleared = if keeps_group_id {

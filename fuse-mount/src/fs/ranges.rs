@@ -13,7 +13,7 @@ use crate::errno::{Errno, Outcome, to_errno};
 pub(super) const COPY_BYTES_MAX: u64 = 1 << 30;
 
 impl MountedFs {
-    /// As fallocate(2): space is not reserved, sizes and holes are as it says.
+    /// Implements fallocate(2). Sizes and holes behave as specified, but no space is reserved.
     pub async fn allocate(
         &self,
         who: Requester,
@@ -28,12 +28,12 @@ impl MountedFs {
             return Err(Errno::EFBIG);
         }
         let keep_size = mode & libc::FALLOC_FL_KEEP_SIZE != 0;
-        // First: whoever does this can be ended in the midst of it.
+        // Clear the set-ID bits first: the caller can be killed in the middle of the operation.
         if who.uid != 0 {
             self.drop_set_ids(who, inode).await?;
         }
         if mode == libc::FALLOC_FL_KEEP_SIZE {
-            // Nothing changes, so an own file stays one.
+            // Nothing changes, so an exclusive file stays exclusive.
             return Ok(());
         }
         if mode == 0
@@ -64,7 +64,7 @@ impl MountedFs {
         Ok(())
     }
 
-    /// Where data (or else a hole) begins, at or after `offset`.
+    /// Returns the start of the next data (or else the next hole) at or after `offset`.
     pub async fn seek(&self, inode: InodeId, offset: u64, data: bool) -> Outcome<u64> {
         let file = self.file(inode)?;
         self.downgrade(inode).await?;
@@ -78,7 +78,8 @@ impl MountedFs {
             };
             let end = file.seek_data(begin).await.map_err(to_errno)?;
             let hole = begin..end.unwrap_or_else(|| file.size());
-            // The kernel may have bytes there that a program has written to a map, and tells them when it is asked to forget them.
+            // The kernel may have dirty mapped pages in the hole. Invalidating the range makes it
+            // write them back.
             if hole.is_empty() || hole.end <= told_to {
                 return if data {
                     end.ok_or(Errno::ENXIO)
@@ -91,7 +92,7 @@ impl MountedFs {
         }
     }
 
-    /// Has the kernel tell what programs have written to maps between these bytes, and drop its pages there.
+    /// Makes the kernel write back dirty mapped pages in this range, and drop its pages there.
     pub(super) async fn write_back(&self, inode: InodeId, from: u64, to: u64) -> Outcome<()> {
         if let Some(free_at) = self.inodes.invalidation_time([inode].into_iter()) {
             sleep_until(free_at).await;
@@ -100,13 +101,14 @@ impl MountedFs {
         let refused = self.inodes.refused(inode);
         self.invalidator.write_back(inode, from, to).await;
         if self.inodes.refused(inode) != refused {
-            // The kernel has let go of what it could not tell.
+            // The kernel has discarded the pages that it could not write back.
             return Err(Errno::EIO);
         }
         Ok(())
     }
 
-    /// Shares a range of one file with another; no data moves.
+    /// Copies a range by sharing extents between the files, so that no data moves. A small file is
+    /// copied byte by byte if the target is exclusive.
     pub async fn copy_range(
         &self,
         who: Requester,
@@ -133,7 +135,7 @@ impl MountedFs {
         self.flush(source).await?;
         target_file.flush().await.map_err(to_errno)?;
         let length = length.min(COPY_BYTES_MAX);
-        // First: whoever does this can be ended in the midst of it.
+        // Clear the set-ID bits first: the caller can be killed in the middle of the operation.
         if who.uid != 0 {
             self.drop_set_ids(who, target).await?;
         }

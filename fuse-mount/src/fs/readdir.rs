@@ -10,7 +10,8 @@ use super::MountedFs;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::inode::listing::OpenDirectory;
 
-/// The inode of an entry whose name means nothing any more: it keeps its place in a listing, and is not told.
+/// The inode number of an entry that was removed after it was listed. The entry keeps its position
+/// in the listing, but is left out of the reply.
 pub(crate) const GONE: u64 = 0;
 
 impl MountedFs {
@@ -19,8 +20,9 @@ impl MountedFs {
         self.directories.open(inode)
     }
 
-    /// Entries of an open directory from this index on; none at the end. Not all of them have attributes, if `attributes` are
-    /// wanted: those that were told before have none, and those that are gone since (their inode is 0).
+    /// Returns the entries of an open directory from this index on, or none at the end. Even with
+    /// `attributes`, two kinds of entry have none: those that were returned before, and those that
+    /// have been removed since (their inode is 0).
     pub async fn read_directory(
         &self,
         handle: u64,
@@ -34,7 +36,7 @@ impl MountedFs {
             let known = ours
                 .then(|| self.write_behind.list(InodeId(inode)))
                 .flatten();
-            // Attributes of many that are not own ones are asked for together.
+            // If some entries are not exclusive, one listing fetches all their attributes.
             let known = known.filter(|entries| {
                 !attributes || entries.iter().all(|entry| entry.attributes.is_some())
             });
@@ -54,19 +56,19 @@ impl MountedFs {
         let mut page = page.map_err(to_errno)?;
         for entry in &mut page {
             match self.write_behind.find(InodeId(inode), &entry.name) {
-                // Gone since it was listed.
+                // The entry was removed after it was listed.
                 Some(None) if attributes => {
                     (entry.inode, entry.attributes) = (GONE, None);
                     continue;
                 }
-                // Another one has taken its place.
+                // Another inode has replaced it.
                 Some(Some(now)) if now.inode != InodeId(entry.inode) => {
                     (entry.inode, entry.kind) = (now.inode.0, now.kind);
                     entry.attributes = None;
                 }
                 _ => {}
             }
-            // Those of inodes that were own ones when the listing began are of any age.
+            // The attributes of inodes that were exclusive when the listing began may be stale.
             let listed = entry.attributes.take().filter(|_| !known);
             let own = self.own_attributes(InodeId(entry.inode));
             entry.attributes = match own {
@@ -77,7 +79,8 @@ impl MountedFs {
         Ok(page)
     }
 
-    /// The kernel took the entries up to this index; `full` if there was no room for another one.
+    /// Records that the kernel took the entries up to this index. `full` says that its buffer had
+    /// no room for another one.
     pub async fn advance_directory(&self, handle: u64, to: usize, full: bool) {
         if let Some(directory) = self.directories.get(handle) {
             directory.cursor().await.advance(to, full);

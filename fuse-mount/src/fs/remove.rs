@@ -60,7 +60,7 @@ impl MountedFs {
                 LocalChange::NotLocal => break,
             }
         }
-        // What is done in it may not be told yet.
+        // Operations in the directory may still be pending.
         self.flush_log().await?;
         let remove = async {
             let removed = self.client.rmdir(entry(parent, name)).await;

@@ -53,7 +53,8 @@ impl MountedFs {
         Box::pin(self.rename_in_cluster(from, to, mode, rename)).await
     }
 
-    /// Moves a name and leaves a whiteout under the old one, atomically. overlayfs requires this of its upper layer.
+    /// Moves a name and leaves a whiteout under the old one, atomically. overlayfs requires this of
+    /// its upper layer.
     pub async fn rename_with_whiteout(
         &self,
         from: (InodeId, &[u8]),
@@ -126,7 +127,8 @@ impl MountedFs {
         }
         let moved = self.write_behind.find(parent, name).flatten();
         let replaced = self.write_behind.find(new_parent, new_name).flatten();
-        // What it replaces may be open here: the keeper finds that, well before the cluster lets it go.
+        // The replaced file may be open on this mount. The keeper claims it well before the cluster
+        // reclaims it.
         let rename = async { rename.await.map_err(to_errno) };
         let rename = self.change_inode(new_parent, rename);
         let renamed = self.change_inode(parent, rename).await?;
@@ -145,16 +147,16 @@ impl MountedFs {
         if mode == RenameMode::Exchange {
             match self.client.stat_link(entry(parent, name)).await {
                 Ok(exchanged) => self.note_cluster_change(InodeId(exchanged.inode)),
-                // Somebody has moved it since, and has said so.
+                // Another rename has moved it since, and reports that change itself.
                 Err(error) if error.code() == ErrorCode::NotFound => {}
-                // Nobody knows what it is: nothing is answered from what was known.
+                // The exchanged inode is unknown, so no cached attributes can be trusted.
                 Err(_) => self.tracker.mark_in_doubt(),
             }
         }
         Ok(())
     }
 
-    /// The cluster has moved a name; directories that are delegated know it.
+    /// Applies a rename that the cluster has committed to the delegated directories.
     pub(super) fn note_moved(
         &self,
         (parent, name): (InodeId, &[u8]),
@@ -170,7 +172,7 @@ impl MountedFs {
         if mode == RenameMode::Exchange {
             match replaced {
                 Some(replaced) => self.write_behind.note_name(parent, name, Some(replaced)),
-                // Its name was not known here: nor is what it is.
+                // The target's directory is not delegated, so the exchanged inode is unknown.
                 None if self.write_behind.is_delegated(parent) => {
                     self.write_behind.request_return();
                 }

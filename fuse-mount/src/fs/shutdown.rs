@@ -11,18 +11,19 @@ use tokio::time::timeout;
 use super::MountedFs;
 use crate::errno::{Errno, Outcome};
 
-/// For what is nice to have told at the end.
+/// Timeout for the optional work at shutdown: flushing access times and returning delegations.
 pub(super) const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl MountedFs {
-    /// Tells what was done last, and gives everything back.
+    /// Flushes the remaining operations and returns all delegations.
     pub(super) async fn flush_the_rest(&self) -> Outcome<()> {
         if self.is_unanswered() {
             return Err(Errno::EIO);
         }
         let told = self.sync_names().await;
         if told.is_ok() {
-            // Nothing is lost if the cluster is away: times of access, and directories that it takes back with the session.
+            // Best effort: only access times can be lost, and the cluster revokes the delegations
+            // when the session ends.
             let exit_socket = async {
                 self.flush_access_times().await;
                 self.return_all().await
@@ -32,10 +33,10 @@ impl MountedFs {
         told
     }
 
-    /// Commits everything and ends the session. The kernel must have let go of the mount.
+    /// Commits everything and ends the session. The kernel must have released the mount.
     ///
     /// # Errors
-    /// The first failure; everything else is tried nevertheless.
+    /// Returns the first failure. The remaining steps are still attempted.
     pub async fn shut_down(self: Arc<Self>) -> Result<(), Error> {
         let _hurry = self.write_behind.flush_now();
         let mut first = Ok(());

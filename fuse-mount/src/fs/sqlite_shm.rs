@@ -1,12 +1,13 @@
-//! Files through which programs share memory: only one mount at a time may have one.
+//! Restricts an SQLite shared-memory file to one mount at a time.
 //!
-//! SQLite finds what its write-ahead log holds in `NAME-shm`, which all processes map. Two mounts share no memory: each would write
-//! over what the other has committed, without an error. Whoever opens such a file locks its byte 128 to read for as long as it is open
-//! (`UNIX_SHM_DMS` in SQLite's `os_unix.c`). Its mount then locks a byte that no program can reach, for itself alone; a program on
-//! another mount is told that the database is locked.
+//! SQLite indexes its write-ahead log in `NAME-shm`, which all processes map. Two mounts share no
+//! memory, so each would silently overwrite the other's commits. A process holds a read lock on
+//! byte 128 for as long as it has the file open (`UNIX_SHM_DMS` in SQLite's `os_unix.c`). Its mount
+//! then takes an exclusive lock on a byte that no program can reach, and a program on another mount
+//! finds the database locked.
 //!
-//! Each transaction locks some of the eight bytes before that one, the *slots*. Nobody elsewhere can want them, so the mount locks them
-//! all in the cluster, once, and grants them to its programs by itself.
+//! Each transaction locks some of the eight bytes before byte 128, the *slots*. No other mount can
+//! need them, so the mount locks them all in the cluster once, and grants them locally.
 
 use std::pin::pin;
 
@@ -22,23 +23,25 @@ use crate::locks::owners::LockCall;
 use crate::locks::slots::{SLOTS, Slots, is_within};
 use crate::locks::sqlite_shm::ShmFile;
 
-/// What SQLite locks.
+/// The byte that SQLite read-locks while it has the file open (the dead man's switch).
 pub(super) const SWITCH: u64 = 128;
 
-/// Such a file grows by so much at a time, and others may open it between two steps.
+/// The file grows by this much at a time, and another process may open it between two extensions.
 pub(super) const STEP_BYTES: u64 = 4096;
 
-/// Its first user cuts it to this size before it locks the switch; old versions of SQLite cut it to none.
+/// The first user truncates the file to this size before it locks the switch. Old versions of
+/// SQLite truncate it to zero.
 pub(super) const FIRST_BYTES: u64 = 3;
 
-/// The owner of this mount's own locks; the kernel's are addresses.
+/// The lock owner of the mount itself. The kernel's lock owners are addresses.
 pub(super) const MOUNT: u64 = u64::MAX;
 
-/// Beyond the largest offset of a program.
+/// An offset beyond any that a program can lock.
 pub(super) const BEYOND: u64 = u64::MAX - 1;
 
 impl MountedFs {
-    /// A program was granted a lock. False if that means sharing memory with programs on another mount. Cancel-safe.
+    /// Claims a shared-memory file for this mount after a program was granted a lock. Returns false
+    /// if another mount has the file. Cancel-safe.
     pub(super) async fn claim_shm(&self, call: &LockCall) -> Outcome<bool> {
         if !is_switch(call) {
             return Ok(true);
@@ -51,7 +54,7 @@ impl MountedFs {
         let turn = self.locks.turn(inode, (LockSpace::Posix, MOUNT));
         let _turn = self.with_timeout(turn.lock()).await?;
         self.release_if_left(inode).await?;
-        // Before it is asked for, so that it is let go whatever becomes of that.
+        // Record the user first, so that the lock is released whatever the outcome of the request.
         files
             .lock()
             .entry(inode)
@@ -69,8 +72,8 @@ impl MountedFs {
             return Ok(false);
         }
         let has_slots = files.with_slots(inode, |_| ()).is_some();
-        // Other programs lock byte 128 of an empty file, too, and may want its neighbours on other mounts. If the slots are granted,
-        // nobody holds any.
+        // Other programs also lock byte 128 of an empty file, and may need the adjacent bytes on
+        // other mounts. If the mount is granted the slots, no program holds one.
         if size == FIRST_BYTES
             && !has_slots
             && self.take(inode, *SLOTS.start(), *SLOTS.end()).await?
@@ -80,7 +83,7 @@ impl MountedFs {
         Ok(true)
     }
 
-    /// Locks bytes for the mount itself; false if somebody has one of them. Cancel-safe.
+    /// Locks a range for the mount itself. Returns false on a conflict. Cancel-safe.
     pub(super) async fn take(&self, inode: InodeId, start: u64, end: u64) -> Outcome<bool> {
         let request = LockRequest {
             start,
@@ -91,7 +94,8 @@ impl MountedFs {
         Ok(refused.map_err(to_errno)?.is_none())
     }
 
-    /// Locks or unlocks slots, if they are granted here; false if the cluster has to be asked. Cancel-safe.
+    /// Locks or unlocks slots if the mount grants them locally. Returns false if the cluster must
+    /// be asked. Cancel-safe.
     pub(super) async fn set_slots(
         &self,
         call: &LockCall,
@@ -109,14 +113,15 @@ impl MountedFs {
             let freed = pin!(files.freed.notified());
             let set = files.lock().get_mut(&inode).and_then(|held| {
                 let slots = held.slots.as_mut()?;
-                // So that closing lets go of it, and the mount keeps the file until then.
+                // Record the lock, so that a close releases it and the mount keeps the file until
+                // then.
                 self.locks.note(call);
                 held.users.insert(call.owner);
                 Some(slots.set(call))
             });
             match set {
                 Some(true) => {
-                    // It may be weaker than what it had.
+                    // The new lock may be weaker than the one that it replaces.
                     files.freed.notify_waiters();
                     return Ok(true);
                 }
@@ -130,19 +135,19 @@ impl MountedFs {
         Ok(false)
     }
 
-    /// Whether it is such a file, and this mount has it.
+    /// Whether this mount has claimed the file as a shared-memory file.
     pub(super) fn is_shared_memory(&self, inode: InodeId) -> bool {
         self.client.holds_locks(inode, LockSpace::Posix, MOUNT)
     }
 
-    /// Somebody on this mount has no locks on a file any more: it may have been the last one. Cancel-safe.
+    /// Releases the mount's claim if the file's last user has released its locks. Cancel-safe.
     pub(super) async fn release_shm_if_unused(&self, inode: InodeId) -> Outcome<()> {
         if !self.shared_memory.lock().contains_key(&inode) {
             return Ok(());
         }
         let turn = self.locks.turn(inode, (LockSpace::Posix, MOUNT));
         let _turn = self.with_timeout(turn.lock()).await?;
-        // In one step: a slot that is granted after the look would be guarded by nothing.
+        // In one critical section: a slot that was granted after the check would be unprotected.
         if let Some(held) = self.shared_memory.lock().get_mut(&inode) {
             held.users.retain(|&user| self.locks.may_hold(inode, user));
             if held.users.is_empty() {

@@ -8,7 +8,7 @@ use super::MountedFs;
 use crate::errno::{Errno, Outcome, to_errno};
 
 impl MountedFs {
-    /// Commits what was written: others that open the file see it.
+    /// Commits buffered data, so that other clients see it when they open the file.
     pub async fn flush(&self, inode: InodeId) -> Outcome<()> {
         let _hurry = self.write_behind.flush_now();
         let file = self.file(inode)?;
@@ -17,7 +17,8 @@ impl MountedFs {
         flushed.map(drop).map_err(to_errno)
     }
 
-    /// What could not be committed and was given up must not be read in the kernel's pages either.
+    /// Invalidates the kernel's pages after a write-back error, so that discarded data cannot be
+    /// read from them.
     pub(super) async fn invalidate_if_lost<T>(&self, inode: InodeId, flushed: &Result<T, Error>) {
         if flushed.is_err() {
             self.small_files.evict(inode);
@@ -27,7 +28,7 @@ impl MountedFs {
         }
     }
 
-    /// Commits, and waits until it is on disks.
+    /// Commits buffered data and waits until it is on disk.
     pub async fn sync(&self, inode: InodeId) -> Outcome<()> {
         self.sync_names().await?;
         let _hurry = self.write_behind.flush_now();
@@ -38,7 +39,7 @@ impl MountedFs {
         self.sync_names().await
     }
 
-    /// Commits what was written, for one open file.
+    /// Commits buffered data, and reports write-back errors to this handle.
     pub(super) async fn flush_as(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         let file = self.inodes.file_of(inode, handle).ok_or(Errno::EBADF)?;
         let _flush = file.is_dirty().then(|| self.write_behind.flush_now());
@@ -47,13 +48,14 @@ impl MountedFs {
         flushed.map(drop).map_err(to_errno)
     }
 
-    /// Commits, and waits until it is on disks, for one open file.
+    /// Commits buffered data, waits until it is on disk, and reports write-back errors to this
+    /// handle.
     pub async fn sync_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         let synced = self.sync_as(inode, handle).await;
         synced.and(self.check_write_back_error(inode))
     }
 
-    /// The same before a file is closed that is open for writing, if the cluster's `sync_on_close` wants it.
+    /// Syncs a writable file before it is closed, if the cluster has `sync_on_close` set.
     pub async fn sync_before_close(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         match self.client.settings().sync_on_close {
             true => Box::pin(self.sync_for(inode, handle)).await,
@@ -61,13 +63,15 @@ impl MountedFs {
         }
     }
 
-    /// As fsync(2) of a directory. What the cluster has been told is on the disks of a majority.
+    /// Implements fsync(2) of a directory. A flushed operation is on the disks of a majority of
+    /// namenodes.
     pub async fn sync_directory(&self, inode: InodeId) -> Outcome<()> {
         let synced = self.sync_names().await;
         synced.and(self.check_write_back_error(inode))
     }
 
-    /// Fails once if a change of this inode was lost, though another program's fsync may have heard of it first.
+    /// Fails once if a change to this inode was lost, even if another program's fsync has already
+    /// reported the write-back error.
     pub(super) fn check_write_back_error(&self, inode: InodeId) -> Outcome<()> {
         match self.write_behind.take_error(inode) {
             true => Err(Errno::EIO),
@@ -78,7 +82,7 @@ impl MountedFs {
     pub(super) async fn sync_as(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         let file = self.inodes.file_of(inode, handle).ok_or(Errno::EBADF)?;
         if !file.is_dirty() {
-            // It may not exist yet elsewhere.
+            // The file may not exist in the cluster yet.
             self.sync_names().await?;
         }
         let _hurry = self.write_behind.flush_now();

@@ -1,7 +1,9 @@
-//! Extended attributes.
+//! Reads and changes extended attributes.
 //!
-//! `security.capability` is refused: the kernel asks for it before writes, and it would have to vanish with each. `security.selinux` is, too:
-//! `ls -l` asks for it for each file, and the kernel obeys none of a mount. Access control lists are asked for at every check of a permission, so it is remembered who has none.
+//! The mount refuses `security.capability`, because the kernel requests it before writes and each
+//! write would have to remove it. It refuses `security.selinux`, because `ls -l` requests it for
+//! every file and the kernel ignores such labels on this mount. The kernel requests the ACL at
+//! every permission check, so the mount caches which inodes have none.
 
 use cairn_client::AttributeChange;
 use cairn_protocol::ErrorCode;
@@ -13,7 +15,7 @@ use crate::caller::Requester;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
 
-/// Not kept by a mount.
+/// Whether the mount refuses to store this attribute.
 fn is_refused(name: &[u8]) -> bool {
     name == b"security.capability" || name == b"security.selinux"
 }
@@ -24,8 +26,9 @@ fn is_acl(name: &[u8]) -> bool {
 
 pub(super) const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
 
-/// The permissions that an access control list stands for, if it has entries for owner, group and others alone. As Linux keeps it
-/// (`linux/posix_acl_xattr.h`): version 2, then 8 bytes for each entry, all little-endian.
+/// The permission bits that an ACL is equivalent to, if it has entries only for owner, group and
+/// others. The format is Linux's (`linux/posix_acl_xattr.h`): version 2, then 8 bytes per entry,
+/// all little-endian.
 fn plain_permissions(list: &[u8]) -> Option<u32> {
     const TAGS: [u16; 3] = [0x01, 0x04, 0x20];
     let entries = list.strip_prefix(&2u32.to_le_bytes())?;
@@ -46,13 +49,13 @@ fn plain_permissions(list: &[u8]) -> Option<u32> {
 }
 
 impl MountedFs {
-    /// What is known of an attribute without asking: that there is none.
+    /// Returns `ENODATA` if the attribute is known to be absent without a request to the cluster.
     pub fn get_xattr_at_once(&self, inode: InodeId, name: &[u8]) -> Option<Errno> {
         let none = is_refused(name) || (is_acl(name) && self.inodes.has_no_acl(inode));
         none.then_some(Errno::ENODATA)
     }
 
-    /// A value.
+    /// Returns the value of an attribute.
     pub async fn get_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<Vec<u8>> {
         if self.write_behind.is_bare(inode) {
             return Err(Errno::ENODATA);
@@ -61,7 +64,7 @@ impl MountedFs {
         value.map_err(to_errno)
     }
 
-    /// All names that a user may see, each with a NUL behind it.
+    /// Returns the names that this user may see, each terminated by a NUL.
     pub async fn list_xattrs(&self, uid: u32, inode: InodeId) -> Outcome<Vec<u8>> {
         if self.write_behind.is_bare(inode) {
             return Ok(Vec::new());
@@ -69,7 +72,7 @@ impl MountedFs {
         let names = self.client.list_xattrs(inode, false).await;
         let mut list = Vec::new();
         for name in names.map_err(to_errno)? {
-            // As on a local disk, where whoever copies all that is listed must not fail.
+            // As on a local disk: a program that copies every listed attribute must not fail.
             let is_hidden = uid != 0 && name.starts_with(b"trusted.");
             if is_refused(&name) || is_hidden {
                 continue;
@@ -80,7 +83,7 @@ impl MountedFs {
         Ok(list)
     }
 
-    /// Sets a value.
+    /// Sets an attribute.
     pub async fn set_xattr(
         &self,
         who: Requester,
@@ -104,19 +107,20 @@ impl MountedFs {
             let set = async { set.await.map_err(to_errno) };
             return self.change_inode(inode, set).await;
         }
-        // Who is not in the file's group cannot keep set-group-id.
+        // A caller outside the file's group cannot keep set-group-ID.
         let fs = self
             .client
             .with_caller(self.maker(who, who.visible_groups()));
         let set = fs.set_xattr(inode, name, value, mode, false);
         let set = async { set.await.map_err(to_errno) };
         self.change_inode(inode, set).await?;
-        // The mode has changed with it.
+        // Setting the ACL has also changed the mode.
         self.ask(inode.into()).await.map(drop)
     }
 
-    /// `cp -p` and `mv` give each file a list that says no more than its mode: for one that was made here that is a change of mode, which
-    /// needs no question to the cluster.
+    /// Converts an ACL into a change of mode, if the two are equivalent and the file was created
+    /// locally. `cp -p` and `mv` set such an ACL on every file, and a change of mode needs no
+    /// request to the cluster.
     fn plain_mode(
         &self,
         who: Requester,
@@ -138,7 +142,8 @@ impl MountedFs {
         })
     }
 
-    /// What is made in a directory with an access control list depends on it, so such a directory is not kept.
+    /// Downgrades an inode before one of its attributes changes. New inodes inherit from their
+    /// directory's ACL, so an ACL change on a delegated directory first returns the delegations.
     async fn prepare_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<()> {
         if is_acl(name) && self.write_behind.is_delegated(inode) {
             self.return_all().await?;
@@ -150,7 +155,7 @@ impl MountedFs {
         Ok(())
     }
 
-    /// Removes a value.
+    /// Removes an attribute.
     pub async fn remove_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<()> {
         if is_refused(name) {
             return Err(Errno::EOPNOTSUPP);
@@ -162,7 +167,7 @@ impl MountedFs {
         let removed = async {
             let removed = self.client.remove_xattr(inode, name, false).await;
             match removed {
-                // As local file systems have it.
+                // Removing an absent ACL succeeds, as on local file systems.
                 Err(error) if is_acl(name) && error.code() == ErrorCode::NoAttribute => Ok(()),
                 removed => removed.map_err(to_errno),
             }
