@@ -1,25 +1,26 @@
-//! The process behind a request. The kernel sends its user and group, but not its supplementary groups.
+//! Identifies the process behind a request. The kernel sends its user and group, but not its
+//! supplementary groups.
 
 use cairn_protocol::messages::common::Caller;
 
-/// Most supplementary groups that the cluster takes.
+/// Most supplementary groups that the cluster accepts.
 const GROUPS_MAX: usize = 1024;
 
 /// The process behind a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Requester {
-    /// User.
+    /// The user id.
     pub uid: u32,
-    /// Group of what it makes.
+    /// The group id, which new inodes get.
     pub gid: u32,
-    /// Thread.
+    /// The thread id.
     pub pid: u32,
-    /// What it makes does not get these bits, unless the directory says what it gets.
+    /// Mode bits that new inodes do not get, unless their directory has a default ACL.
     pub umask: u32,
 }
 
 impl Requester {
-    /// Without supplementary groups.
+    /// Returns the identity to send to the cluster, without supplementary groups.
     pub(crate) fn caller(self) -> Caller {
         Caller {
             uid: self.uid,
@@ -31,12 +32,12 @@ impl Requester {
         }
     }
 
-    /// The supplementary groups that `/proc` shows; none for a process in another PID namespace. Use them only where too
-    /// few are safe: to decide who keeps a set-group-ID bit.
+    /// Returns the supplementary groups that `/proc` shows, and none for a process in another PID
+    /// namespace. Use them only where too few are safe: to decide who keeps a set-group-ID bit.
     pub(crate) fn visible_groups(self) -> Vec<u32> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid));
         let status = status.unwrap_or_default();
-        // A `/proc` of another namespace has another process under this number.
+        // The `/proc` of another namespace shows a different process under this id.
         let file_system_uid = numbers(&status, "Uid:").nth(3);
         match file_system_uid == Some(self.uid) {
             true => numbers(&status, "Groups:").take(GROUPS_MAX).collect(),

@@ -1,4 +1,4 @@
-//! The process behind a request.
+//! Describes the process behind a request.
 
 mod identity;
 mod thread;

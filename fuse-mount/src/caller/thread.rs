@@ -1,5 +1,8 @@
-//! The thread behind a request, as `/proc` shows it: whether it is being killed, and whether its process has mapped a file.
-//! The kernel's requests say neither. Where `/proc` does not show the thread, both answers are the safe ones.
+//! Inspects the thread behind a request through `/proc`: whether it is being killed, and whether
+//! its process has mapped a file.
+//!
+//! The kernel's requests say neither. If `/proc` does not show the thread, it counts as not killed
+//! and as having mapped the file, which are the safe assumptions.
 
 use std::fs::File;
 use std::future::pending;
@@ -8,14 +11,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// A request that takes longer than this may be one that somebody wants to end.
+/// A request that takes longer than this may be one whose program a user wants to kill.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// How often such a thread is checked for a fatal signal.
 const KILL_LOOK: Duration = Duration::from_millis(250);
-/// So much is read of the list of a process's maps: some thousands of them, in as many microseconds.
+/// Most bytes that are read of a process's list of mappings: some thousands of mappings, in as many
+/// microseconds.
 const MAPS_BYTES_MAX: usize = 512 << 10;
 
-/// A thread's number in the mount's own view; 0 if it has none there.
+/// A thread id in the mount's PID namespace, or 0 if the thread has none there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Thread(pub u32);
 
@@ -24,22 +28,24 @@ impl Thread {
         if self.0 == 0 {
             return None;
         }
-        // Never waits: the kernel makes it up.
+        // Never blocks, because the kernel generates the content.
         std::fs::read_to_string(format!("/proc/{}/{what}", self.0)).ok()
     }
 
-    /// False if its process is seen to have no shared map of an inode with this number. Blocks while the process changes its maps, for which
-    /// it may wait for this mount.
+    /// Returns false if `/proc` shows that the process has no shared mapping of an inode with this
+    /// number. Blocks while the process changes its mappings, which may in turn wait for this
+    /// mount.
     pub(crate) fn may_have_mapped(self, inode: u64) -> bool {
         let mut maps = Vec::with_capacity(32 << 10);
         let read = File::open(format!("/proc/{}/maps", self.0))
             .and_then(|file| file.take(MAPS_BYTES_MAX as u64).read_to_end(&mut maps));
-        // The list of a thread that has ended is empty, whatever the others do.
+        // The list of an exited thread is empty, whatever the other threads have mapped.
         !matches!(read, Ok(1..MAPS_BYTES_MAX)) || has_shared_map(&maps, inode)
     }
 
-    /// Returns when its process is being ended, which the kernel does not do before the thread has its answer; not within the first second.
-    /// Never, if it cannot be seen. Cancel-safe.
+    /// Returns when the process is being killed, which the kernel cannot complete until the thread
+    /// has its reply. Does not return within the first second, and never if `/proc` does not show
+    /// the thread. Cancel-safe.
     pub(crate) async fn killed(self) {
         if self.0 == 0 {
             return pending().await;
@@ -56,7 +62,8 @@ impl Thread {
     }
 }
 
-/// Signals that end a program and dump its core, unless it catches them. Any other that ends it shows as SIGKILL.
+/// Signals that kill a program with a core dump, unless it catches them. Any other fatal signal
+/// shows as SIGKILL.
 const DUMPING: [libc::c_int; 10] = [
     libc::SIGQUIT,
     libc::SIGILL,
@@ -70,7 +77,8 @@ const DUMPING: [libc::c_int; 10] = [
     libc::SIGSYS,
 ];
 
-/// Signals that are pending and not blocked by a thread: its own, and those of its process. An end is everybody's own.
+/// The pending signals that a thread does not block: its own, and those of its process. A fatal
+/// signal becomes each thread's own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Signals {
     own: u64,
@@ -93,7 +101,7 @@ impl Signals {
         }
     }
 
-    /// True if they end the process as soon as its thread runs.
+    /// Whether the signals kill the process as soon as the thread runs.
     fn kill(self) -> bool {
         let bit = |signal: libc::c_int| 1_u64 << (signal - 1);
         let dumping: u64 = DUMPING.into_iter().map(bit).sum();
@@ -102,10 +110,11 @@ impl Signals {
     }
 }
 
-/// Whether a thread, as its `stat` has it, is exiting because of a signal: older kernels wait for what it has open to be flushed.
+/// Whether a thread's `stat` shows that it is exiting because of a signal. Older kernels wait at
+/// that point for its open files to be flushed.
 fn is_killed(stat: &str) -> bool {
     const EXITING: u64 = 4;
-    // Behind the name, which may be any: the fields of proc(5) from the third on.
+    // The name may contain anything. After it come the fields of proc(5) from the third on.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
     let field = |number: usize| {
         fields
@@ -118,7 +127,9 @@ fn is_killed(stat: &str) -> bool {
     is_exiting && field(52).is_some_and(|code| code & 0x7f != 0)
 }
 
-/// Lines of proc_pid_maps(5): range, rights, offset, device, inode, path. A map that can only be read may have been writable before.
+/// Whether `maps` lists a shared mapping of the inode. The lines are those of proc_pid_maps(5):
+/// range, permissions, offset, device, inode, path. A read-only mapping counts, because it may have
+/// been writable before.
 fn has_shared_map(maps: &[u8], inode: u64) -> bool {
     let inode = inode.to_string();
     maps.split(|&byte| byte == b'\n').any(|line| {
@@ -166,7 +177,7 @@ mod tests {
         assert!(killed("SigPnd", libc::SIGKILL, 0));
         assert!(killed("ShdPnd", libc::SIGQUIT, 0));
         assert!(!killed("ShdPnd", libc::SIGQUIT, u64::MAX), "caught");
-        // One that nobody catches is SIGKILL to each thread.
+        // An uncaught signal would show as SIGKILL on each thread.
         assert!(!killed("ShdPnd", libc::SIGINT, 0));
         assert!(!Signals::default().kill());
     }

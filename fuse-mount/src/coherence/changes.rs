@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::invalidate::Invalidation;
 use super::tracker::{Key, Part};
 
-/// What is to be told again.
+/// Invalidations to send a second time, each with its due time.
 #[derive(Debug, Default)]
 pub(crate) struct RepeatQueue(pub(crate) Vec<(Instant, Invalidation)>);
 
@@ -21,7 +21,7 @@ impl RepeatQueue {
     }
 }
 
-/// What others have changed, as the kernel knows things.
+/// Other clients' changes, grouped by the kernel cache that they affect.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RemoteChanges {
     pub(crate) attributes: BTreeSet<InodeId>,
@@ -53,7 +53,7 @@ impl RemoteChanges {
                         .insert((InodeId(change.parent), change.name[..].into()));
                 }
             }
-            // What a newer namenode tells may be anything.
+            // An unknown kind from a newer namenode may mean any change.
             Ok(ChangeKind::Content | ChangeKind::Gone | ChangeKind::Unspecified) | Err(_) => {
                 self.attributes.insert(InodeId(change.inode));
                 self.pages.insert(InodeId(change.inode));
@@ -80,7 +80,7 @@ impl RemoteChanges {
     }
 }
 
-/// Those of which the kernel is to forget attributes.
+/// Returns the inodes whose attributes these invalidations drop.
 pub(crate) fn inodes_of(forget: &[Invalidation]) -> impl Iterator<Item = InodeId> {
     forget.iter().filter_map(|what| match what {
         Invalidation::Pages { inode, .. }
@@ -90,13 +90,13 @@ pub(crate) fn inodes_of(forget: &[Invalidation]) -> impl Iterator<Item = InodeId
     })
 }
 
-/// What the kernel must forget so that it does not have this.
+/// Returns the invalidation that drops this key from the kernel's caches.
 pub(crate) fn invalidation_of(key: Key) -> Invalidation {
     let Key { inode, part } = key;
     match part {
         Part::Attributes => Invalidation::Attributes { inode },
         Part::Pages => Invalidation::Pages { inode, from: 0 },
-        // It is never told that of a directory.
+        // The kernel never caches an entry under this key.
         Part::AnyName => Invalidation::Attributes { inode },
         Part::Name(name) => Invalidation::Name {
             parent: inode,
@@ -131,7 +131,7 @@ mod tests {
             change(InodeId(5), InodeId(2), ChangeKind::Named, "b"),
             change(InodeId(6), InodeId(3), ChangeKind::Content, ""),
             change(InodeId(7), InodeId(3), ChangeKind::Attributes, ""),
-            // In a directory that may not be read.
+            // The feed omits the name if the directory is not readable.
             change(InodeId(8), InodeId(4), ChangeKind::Named, ""),
         ];
         let set = ChangeSet {

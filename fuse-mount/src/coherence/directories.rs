@@ -1,5 +1,8 @@
-//! Attributes of directories in which this mount works. The kernel drops what it knows of a directory whenever it makes or removes a
-//! name there, and asks again before the next one. What a change of our own did to them follows from its answer.
+//! Caches the attributes of the directories that this mount changes.
+//!
+//! The kernel drops a directory's attributes whenever it creates or removes an entry there, and
+//! requests them again before the next change. The mount derives the new attributes from the reply
+//! to its own change.
 
 use cairn_protocol::ids::InodeId;
 use std::collections::BTreeMap;
@@ -8,22 +11,24 @@ use cairn_protocol::messages::common::Attributes;
 
 use super::tracker::FeedSeq;
 
-/// Most directories. Beyond that all are forgotten, and the cluster is asked again.
+/// Most directories. Beyond that, all are evicted and must be fetched again.
 const DIRECTORIES_MAX: usize = 16_384;
 
-/// Attributes, and when they were asked for: changes of others since then are not in them, ours are.
+/// Attributes, and the feed position at which they were fetched. They include this mount's later
+/// changes, but not those of other clients.
 pub(crate) type CachedDirectory = (Attributes, FeedSeq);
 
-/// What a change of this mount did to the directory of the name.
+/// How a change by this mount affected the parent directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// A new name for a new inode.
+    /// An entry was added for a new inode.
     Made,
-    /// A name is gone.
+    /// An entry was removed.
     Unlinked,
 }
 
-/// Attributes of a directory after a change in it, whose answer was these attributes of what was named.
+/// Derives a directory's attributes after a change. `named` is the reply to that change: the
+/// attributes of the inode that was created or unlinked.
 pub(crate) fn attributes_after(
     mut directory: Attributes,
     effect: Effect,
@@ -35,32 +40,32 @@ pub(crate) fn attributes_after(
             let is_directory = named.kind == directory.kind;
             directory.nlink += u32::from(is_directory);
         }
-        // Of what is no directory.
+        // An unlink never removes a directory, so the link count stays.
         Effect::Unlinked => directory.size = directory.size.saturating_sub(1),
     }
-    // The same stamp is on both.
+    // The namenode gives both inodes the same timestamp.
     directory.mtime_ns = named.ctime_ns;
     directory.ctime_ns = named.ctime_ns;
     directory.version = named.version.max(directory.version + 1);
     directory
 }
 
-/// See the module.
+/// The cached attributes, by directory.
 #[derive(Debug, Default)]
 pub(super) struct Directories {
     remembered: BTreeMap<InodeId, CachedDirectory>,
-    /// Changes of ours that are on their way.
+    /// The number of this mount's changes in flight in each directory.
     busy: BTreeMap<InodeId, u32>,
 }
 
 impl Directories {
-    /// A change of ours is on its way. Returns what was known before, which is not known any more.
+    /// Records that a change is in flight. Evicts and returns the cached attributes.
     pub(super) fn begin(&mut self, directory: InodeId) -> Option<CachedDirectory> {
         *self.busy.entry(directory).or_default() += 1;
         self.remembered.remove(&directory)
     }
 
-    /// It has been answered, and left these attributes, if they can be told.
+    /// Records that a change has ended. `after` is the new attributes, if they could be derived.
     pub(super) fn end(&mut self, directory: InodeId, after: Option<CachedDirectory>) {
         let last = match self.busy.get_mut(&directory) {
             Some(count) if *count > 1 => {
@@ -150,7 +155,7 @@ mod tests {
         assert!(directories.begin(InodeId(1)).is_none());
         directories.remember((directory(3), FeedSeq(1)));
         assert_eq!(size(&directories), None);
-        // The first one does not know of the second.
+        // The first change's result does not include the second change.
         directories.end(InodeId(1), Some((directory(4), FeedSeq(1))));
         assert_eq!(size(&directories), None);
         directories.end(InodeId(1), None);

@@ -1,7 +1,10 @@
-//! What the kernel keeps of this mount and must drop. Those who know ask here; threads of their own tell the kernel, which may
-//! ask for reads and writes, and waits for look-ups in the directory, before it is done. So nobody waits for these threads
-//! who holds up such a request. Names have a thread for themselves: the kernel forgets one when nobody works in the directory,
-//! and an append, which waits for pages to be forgotten, may be what a rename waits for that works there.
+//! Queues invalidations of the kernel's caches for the dedicated threads that send them.
+//!
+//! Before it completes an invalidation, the kernel may issue reads and writes, and may wait for
+//! lookups in the directory. So code that holds up such a request must not wait for these threads.
+//!
+//! Names have their own thread. The kernel invalidates a name only when no operation runs in its
+//! directory, and a rename there may be waiting for an append that waits for a page invalidation.
 
 use cairn_protocol::ids::InodeId;
 use std::collections::BTreeSet;
@@ -12,19 +15,19 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// Requests that wait for the thread. Whoever finds no room waits.
+/// Capacity of each queue. A sender waits while its queue is full.
 const WAITING_MAX: usize = 1024;
 
-/// Asks the kernel to forget. Cheap to clone.
+/// Requests invalidations of the kernel's caches. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Invalidator {
     queue: mpsc::Sender<InvalidationRequest>,
-    /// Parts of files, for which a program waits that may hold up others: they wait for nothing else.
+    /// Ranges of files. The program that waits for one may block others, so they bypass `queue`.
     parts: mpsc::Sender<InvalidationRequest>,
     missed: Missed,
 }
 
-/// What the kernel is to forget, in the order of asking. Once this is dropped nobody waits for it any more.
+/// The requested invalidations, in order. Dropping the queue ends every wait for them.
 #[derive(Debug)]
 pub struct InvalidationQueue {
     queue: mpsc::Receiver<InvalidationRequest>,
@@ -32,77 +35,78 @@ pub struct InvalidationQueue {
     missed: Missed,
 }
 
-/// What [`Invalidator::invalidate_soon`] found no room for: there is something for the thread to do then, and it looks here
-/// before each. Held for a look.
+/// Invalidations for which [`Invalidator::invalidate_soon`] found the queue full. The thread has
+/// work in that case, and checks this set before each request. The lock is held briefly.
 type Missed = Arc<Mutex<BTreeSet<Invalidation>>>;
 
 fn lock(missed: &Missed) -> MutexGuard<'_, BTreeSet<Invalidation>> {
     missed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What the kernel keeps.
+/// What the kernel must drop from its caches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invalidation {
-    /// Pages of an inode, and its attributes.
+    /// The pages and attributes of an inode.
     Pages {
-        /// Whose.
+        /// The inode.
         inode: InodeId,
-        /// Pages from this byte on; all attributes go in any case.
+        /// The offset from which pages are dropped. The attributes are always dropped.
         from: u64,
     },
-    /// The same of a range only, before the end of which the kernel tells what programs have written there to a map.
+    /// The attributes, and the pages in a range. The kernel first writes back what programs have
+    /// written to that range through a mapping.
     PagesOf {
-        /// Whose.
+        /// The inode.
         inode: InodeId,
         /// The first byte.
         from: u64,
         /// The byte after the last.
         to: u64,
     },
-    /// Attributes of an inode.
+    /// The attributes of an inode.
     Attributes {
-        /// Whose.
+        /// The inode.
         inode: InodeId,
     },
-    /// What a name means, or that it means nothing, and the attributes of the directory.
+    /// A directory entry or negative lookup, and the attributes of the directory.
     Name {
         /// The directory.
         parent: InodeId,
         /// The name.
         name: Box<[u8]>,
     },
-    /// A size of a file that is smaller than this one.
+    /// A cached file size that is smaller than `size`.
     SmallerSize {
-        /// Whose.
+        /// The inode.
         inode: InodeId,
-        /// How large it is at least.
+        /// The minimum size of the file.
         size: u64,
     },
 }
 
-/// Something to forget.
+/// One queued invalidation.
 #[derive(Debug)]
 pub struct InvalidationRequest {
-    /// What.
+    /// What to invalidate.
     pub what: Invalidation,
-    /// Whoever asked waits until this and all else that was asked for with it is gone.
+    /// Shared by the invalidations of one call. The caller waits until all clones are dropped.
     done: Option<Arc<oneshot::Sender<()>>>,
 }
 
 impl InvalidationRequest {
-    /// False if whoever waited for it has given up.
+    /// Returns false if the caller has stopped waiting for it.
     pub(crate) fn is_wanted(&self) -> bool {
         self.done.as_ref().is_none_or(|done| !done.is_closed())
     }
 
-    /// The kernel has forgotten it.
+    /// Reports that the kernel has completed the invalidation.
     pub fn done(self) {
         drop(self.done);
     }
 }
 
 impl Invalidator {
-    /// With the other end, for the thread.
+    /// Creates an invalidator and the queue that the sending thread reads.
     pub fn new() -> (Self, InvalidationQueue) {
         let (queue, of_queue) = mpsc::channel(WAITING_MAX);
         let (parts, of_parts) = mpsc::channel(WAITING_MAX);
@@ -120,8 +124,8 @@ impl Invalidator {
         (caches, asked)
     }
 
-    /// Has the kernel forget something. Waits for nothing, so it may be called by a write, for whose pages the thread may be
-    /// waiting.
+    /// Queues an invalidation. Never waits, so a write may call it even though the thread may be
+    /// waiting for that write's pages.
     pub fn invalidate_soon(&self, what: Invalidation) {
         let forget = InvalidationRequest { what, done: None };
         if let Err(refused) = self.queue.try_send(forget) {
@@ -129,19 +133,21 @@ impl Invalidator {
         }
     }
 
-    /// Returns when the kernel has no pages of this inode from `from` on that it had before, and no attributes. Cancel-safe.
+    /// Invalidates an inode's attributes and its pages from `from` on, and waits for the kernel.
+    /// Cancel-safe.
     pub async fn invalidate_pages(&self, inode: InodeId, from: u64) {
         self.invalidate(vec![Invalidation::Pages { inode, from }])
             .await;
     }
 
-    /// Returns when all is told that programs have written here to a map of an inode between these bytes. Cancel-safe.
+    /// Waits until the kernel has written back the dirty mapped pages in a range of an inode.
+    /// Cancel-safe.
     pub async fn write_back(&self, inode: InodeId, from: u64, to: u64) {
         let part = Invalidation::PagesOf { inode, from, to };
         Self::ask(&self.parts, vec![part]).await;
     }
 
-    /// Returns when the kernel has nothing of this that it had before. Cancel-safe.
+    /// Sends these invalidations and waits until the kernel has completed them. Cancel-safe.
     pub async fn invalidate(&self, all: Vec<Invalidation>) {
         Self::ask(&self.queue, all).await;
     }
@@ -160,13 +166,15 @@ impl Invalidator {
             }
         }
         drop(done);
-        // Nobody sends anything: it ends when nobody has the other end any more.
+        // No value is ever sent. The wait ends when the last clone of the sender is dropped.
         let _ = all_done.await;
     }
 
-    /// The same; if that takes longer than `limit`, what `late` returns by then is forgotten as well, and it is false. Something
-    /// in the kernel holds the threads up then: a page that somebody reads, or a directory in which somebody works.
-    /// Not cancel-safe: whoever drops it must have the kernel forget everything.
+    /// Like [`Self::invalidate`], but after `limit` it also invalidates what `late` returns, and
+    /// returns false. The threads are then blocked in the kernel, on a page that is being read or a
+    /// directory that is in use.
+    ///
+    /// Not cancel-safe: a caller that drops the future must invalidate everything.
     pub async fn invalidate_within(
         &self,
         all: Vec<Invalidation>,
@@ -177,24 +185,24 @@ impl Invalidator {
         if timeout(limit, forgotten.as_mut()).await.is_ok() {
             return true;
         }
-        // At the same time: they need not wait for the same thread.
+        // Concurrently, because they may go to different threads.
         tokio::join!(forgotten, self.invalidate(late()));
         false
     }
 }
 
 impl InvalidationQueue {
-    /// Parts of files, to be told beside all the rest.
+    /// Takes the queue of file ranges, which must be sent in parallel with the other invalidations.
     pub fn parts(&mut self) -> mpsc::Receiver<InvalidationRequest> {
         std::mem::replace(&mut self.parts, mpsc::channel(1).1)
     }
 
-    /// The next one; `None` when nobody can ask any more. Blocks.
+    /// Returns the next request, or `None` once every [`Invalidator`] is dropped. Blocks.
     pub fn next_blocking(&mut self) -> Option<InvalidationRequest> {
         self.next_missed().or_else(|| self.queue.blocking_recv())
     }
 
-    /// The same for tests without a thread. Cancel-safe.
+    /// Like [`Self::next_blocking`], for tests without a thread. Includes file ranges. Cancel-safe.
     pub async fn next(&mut self) -> Option<InvalidationRequest> {
         match self.next_missed() {
             Some(missed) => Some(missed),

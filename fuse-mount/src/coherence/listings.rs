@@ -1,4 +1,4 @@
-//! Cached directory listings, with the attributes of their entries.
+//! Caches directory listings, with the attributes of their entries.
 //!
 //! The tracker evicts from this cache whatever another client or this mount changes, so an entry is
 //! as current as the change feed. Under a shared delegation it is exactly current.
@@ -23,7 +23,7 @@ const PREFETCH_FIRST: usize = 16;
 /// Cached inodes on either side of a file among which its neighbours are sought.
 const NEIGHBOURHOOD: usize = 1024;
 
-/// See the module.
+/// The cached listings and the attributes of their entries.
 #[derive(Debug, Default)]
 pub(crate) struct ListingCache {
     directories: BTreeMap<InodeId, CachedListing>,

@@ -1,11 +1,15 @@
-//! What the kernel has been told and answers from by itself, and what others have changed lately. It decides how long the kernel
-//! may keep an answer.
+//! Tracks the kernel's dentry, attribute and page caches, and chooses the TTL of each reply.
 //!
-//! Three things can cross: an answer is on its way from the cluster, others change what it says, and the kernel is told to forget.
-//! An answer that was asked for before the change must not be kept after the kernel was told. So each request notes how
-//! much had been heard when it asked ([`CacheTracker::seq`]), and says so when it answers; and no change is noted while an answer
-//! is decided on and written ([`CacheTracker::guard`]). Either the answer then knows of the change and is not kept, or the
-//! kernel has it before it is told to forget.
+//! A reply can race with an invalidation:
+//!
+//! 1. The mount fetches attributes from a namenode.
+//! 2. Another client changes them, and the mount invalidates the kernel's cache.
+//! 3. The mount replies with the old attributes, which the kernel caches for the full TTL.
+//!
+//! To prevent this, a request records the feed position before it fetches ([`CacheTracker::seq`])
+//! and holds a read lock while it replies ([`CacheTracker::guard`]). Recording a change takes the
+//! write lock. So either the reply sees the change and gets TTL 0, or it reaches the kernel before
+//! the invalidation does.
 
 use super::listings::ListingCache;
 use cairn_protocol::ids::InodeId;
@@ -20,27 +24,28 @@ use tokio::time::{Instant, timeout};
 
 use super::directories::{CachedDirectory, Directories};
 
-/// An answer that was written so shortly before a change may reach the kernel's tables after the kernel was told of the change:
-/// it is told once more when this has passed.
+/// The kernel may process a reply that was written this shortly before a change after the change's
+/// invalidation. The mount repeats the invalidation once this time has passed.
 pub(crate) const SETTLING: Duration = Duration::from_secs(1);
 
-/// Changes that are remembered for the answers that are on their way. Answers from before the oldest are not kept.
+/// Most changes that are remembered for replies in flight. A reply to a request from before the
+/// oldest one gets TTL 0.
 const RECENT_MAX: usize = 65_536;
 
-/// What can be known of an inode. In order, so that all that is known of one is found together.
+/// A part of an inode that the kernel can cache. Ordered, so that an inode's keys are adjacent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
     /// Its attributes.
     Attributes,
-    /// Its pages: of a file that was opened while changes were heard, and ever since.
+    /// Its pages. Tracked for a file that was opened while the feed worked, until the feed is lost.
     Pages,
-    /// Any name in it: of changes whose name is not told.
+    /// Any entry in it. Used for changes whose name the feed omits.
     AnyName,
-    /// What a name in it means, or that it means nothing.
+    /// One entry in it, or a negative lookup.
     Name(Box<[u8]>),
 }
 
-/// Something that can change.
+/// Identifies something that the kernel can cache and a change can invalidate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) inode: InodeId,
@@ -69,63 +74,66 @@ impl Key {
     }
 }
 
-/// What the kernel was told last.
+/// The last cacheable reply for a key.
 #[derive(Clone, Copy, Debug)]
 struct CacheEntry {
     at: Instant,
-    /// Of attributes: the version that they are of.
+    /// The inode's version, if the key is for attributes.
     version: u64,
 }
 
-/// How much had been heard of changes when a request asked the cluster.
+/// The feed position of a request: how many changes were recorded before it went to the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FeedSeq(pub(super) u64);
 
-/// See the module.
+/// What the kernel may have cached, and what has changed recently.
 #[derive(Debug)]
 pub(crate) struct CacheTracker {
-    /// How long the kernel may keep what is watched over.
+    /// The TTL of a reply that the change feed keeps current.
     keep: Duration,
-    /// Most names and inodes that the kernel may cache. It needs about ten times our memory for them.
+    /// Most names and inodes that the kernel may cache. It needs about ten times as much memory for
+    /// them as the mount does.
     capacity: usize,
     /// Taken under the gate or alone.
     listings: Mutex<ListingCache>,
-    /// Read-locked while an answer is decided on and written, write-locked while changes are noted. Nobody waits under it.
+    /// Read-locked while a reply's TTL is chosen and the reply is written, and write-locked while
+    /// changes are recorded. Never held across a wait.
     gate: RwLock<Gate>,
-    /// As in the gate.
+    /// A copy of the gate's counter that can be read without the lock.
     noted: AtomicU64,
-    /// What the kernel may have, and when it was last told. Taken under the gate or alone, for a look-up.
+    /// What the kernel may have cached, and since when. Taken briefly, under the gate or alone.
     entries: Mutex<BTreeMap<Key, CacheEntry>>,
-    /// Taken under the gate or alone, for a look-up.
+    /// Taken briefly, under the gate or alone.
     directories: Mutex<Directories>,
-    /// Changes up to this entry of the log have reached the kernel; `None` while nothing is heard.
+    /// Changes up to this log index have reached the kernel. `None` while the feed is lost.
     reached: watch::Sender<Option<u64>>,
-    /// How often changes have begun to be heard.
+    /// How often the mount has subscribed to the feed.
     subscriptions: AtomicU64,
-    /// What the kernel was told within [`SETTLING`] before nothing was heard any more. Taken alone or after `told`.
+    /// Keys of the replies within [`SETTLING`] before the feed was lost. Taken under the gate or
+    /// alone.
     lost_lately: Mutex<Vec<Key>>,
-    /// Changes of our own may happen that we were not told of.
+    /// A change by this mount has an unknown outcome, and may still be applied.
     doubted: AtomicBool,
-    /// The kernel was told what did not come to be.
+    /// The kernel has cached the result of a local operation that later failed.
     mistaken: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Gate {
-    /// Changes are heard of.
+    /// The mount is subscribed to the feed.
     live: bool,
-    /// Counts what was noted.
+    /// The current feed position. Each recording of changes advances it.
     noted: u64,
-    /// Changes noted after this are in `recent`.
+    /// All changes after this position are in `recent`.
     floor: u64,
     recent: BTreeMap<Key, LastChange>,
     order: VecDeque<(u64, Key)>,
 }
 
-/// When something last changed.
+/// The feed positions of the last changes to a key.
 #[derive(Clone, Copy, Debug, Default)]
 struct LastChange {
-    /// By anybody, this mount included.
+    /// By any client, this mount included.
     by_any: u64,
     by_others: u64,
     /// By this mount, not counting access times.
@@ -141,11 +149,11 @@ enum Origin {
     Read,
 }
 
-/// Whose changes an answer must not be older than.
+/// Whose changes make a reply stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeFilter {
     All,
-    /// The answer is that of our own change.
+    /// Only other clients' changes, because this is the reply to a change by this mount.
     Others,
 }
 
@@ -190,7 +198,7 @@ impl Gate {
 }
 
 impl CacheTracker {
-    /// Nothing is kept before [`CacheTracker::subscribed`].
+    /// Creates a tracker. Every reply gets TTL 0 until [`CacheTracker::subscribed`] is called.
     pub(crate) fn new(keep: Duration, capacity: usize) -> Self {
         Self {
             keep,
@@ -208,7 +216,7 @@ impl CacheTracker {
         }
     }
 
-    // Each holder leaves what it locks whole, so a poisoned lock is as good as any.
+    // Every holder leaves the state consistent, so poisoning can be ignored.
     fn change(&self) -> RwLockWriteGuard<'_, Gate> {
         self.gate.write().unwrap_or_else(PoisonError::into_inner)
     }
@@ -229,17 +237,17 @@ impl CacheTracker {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The outcome of a change of our own is not known: it may even be still to come.
+    /// Records that a change by this mount has an unknown outcome. It may even be applied later.
     pub(crate) fn mark_in_doubt(&self) {
         self.doubted.store(true, Ordering::SeqCst);
     }
 
-    /// Something that this mount has done by itself did not come to be: the kernel must forget everything.
+    /// Requests the invalidation of everything, because a locally applied operation has failed.
     pub(crate) fn request_reset(&self) {
         self.mistaken.store(true, Ordering::SeqCst);
     }
 
-    /// Whether there was such a thing since the last call.
+    /// Whether a reset was requested since the last call.
     pub(crate) fn take_reset(&self) -> bool {
         self.mistaken.swap(false, Ordering::SeqCst)
     }
@@ -248,12 +256,12 @@ impl CacheTracker {
         self.doubted.load(Ordering::SeqCst)
     }
 
-    /// Whether there was such a change since the last call.
+    /// Whether a change had an unknown outcome since the last call.
     pub(crate) fn take_doubt(&self) -> bool {
         self.doubted.swap(false, Ordering::SeqCst)
     }
 
-    /// Attributes of a directory, if they are known as they are now.
+    /// Returns the cached attributes of a directory, if they are current.
     pub(crate) fn cached_directory(&self, directory: InodeId) -> Option<Attributes> {
         let gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
         let directories = self.directories();
@@ -263,27 +271,28 @@ impl CacheTracker {
             .then(|| attributes.clone())
     }
 
-    /// True if the kernel may have been told what a name means.
+    /// Whether the kernel may have cached an entry or a negative lookup for this name.
     pub(crate) fn has_name(&self, directory: InodeId, name: &[u8]) -> bool {
         self.entries().contains_key(&Key::name(directory, name))
     }
 
-    /// True if the attributes of an inode have not changed since they were asked for.
+    /// Whether an inode's attributes are unchanged since `seq`.
     pub(crate) fn is_unchanged(&self, seq: FeedSeq, inode: InodeId) -> bool {
         self.guard(seq).unchanged(&Key::attributes(inode))
     }
 
-    /// The cluster has answered with attributes of a directory.
+    /// Caches the attributes of a directory that were requested at `seq`.
     pub(crate) fn remember(&self, attributes: &Attributes, seq: FeedSeq) {
         self.guard(seq).remember(attributes);
     }
 
-    /// This mount is about to change a directory. Returns what was known of it.
+    /// Records that this mount is about to change a directory. Returns its cached attributes.
     pub(crate) fn begin_change(&self, directory: InodeId) -> Option<CachedDirectory> {
         self.directories().begin(directory)
     }
 
-    /// It has changed a directory, or tried to, and with it another inode perhaps: answers from before are not kept.
+    /// Records that this mount has changed a directory and perhaps another inode, or has tried to.
+    /// Replies to earlier requests for them get TTL 0.
     pub(crate) fn end_change(
         &self,
         directory: InodeId,
@@ -302,17 +311,18 @@ impl CacheTracker {
         self.directories().end(directory, after);
     }
 
-    /// To be called before the cluster is asked.
+    /// Returns the current feed position. Call this before sending a request to the cluster.
     pub(crate) fn seq(&self) -> FeedSeq {
         FeedSeq(self.noted.load(Ordering::SeqCst))
     }
 
-    /// For an answer to what was asked then. To be held until it is written, and never across a wait.
+    /// Returns the guard for the reply to a request made at `seq`. Hold it until the reply is
+    /// written, and never across a wait.
     pub(crate) fn guard(&self, seq: FeedSeq) -> ReplyGuard<'_> {
         self.guard_for(seq, ChangeFilter::All)
     }
 
-    /// The same for the answer to a change of this mount's own.
+    /// Like [`Self::guard`], for the reply to a change by this mount.
     pub(crate) fn change_guard(&self, seq: FeedSeq) -> ReplyGuard<'_> {
         self.guard_for(seq, ChangeFilter::Others)
     }
@@ -328,7 +338,7 @@ impl CacheTracker {
         }
     }
 
-    /// Changes are heard of from here on.
+    /// Records that the feed delivers all changes after this log index.
     pub(crate) fn subscribed(&self, index: u64) {
         let mut gate = self.change();
         gate.live = true;
@@ -338,7 +348,8 @@ impl CacheTracker {
         self.reached.send_replace(Some(index));
     }
 
-    /// Takes note of changes. Returns those that the kernel may have the former state of, with the time when it was told.
+    /// Records other clients' changes. Returns the keys that the kernel may have cached, each with
+    /// the time of its last reply.
     pub(crate) fn note(&self, changes: &[Key]) -> Vec<(Key, Instant)> {
         let mut gate = self.change();
         self.step(&mut gate);
@@ -355,23 +366,27 @@ impl CacheTracker {
         changes.iter().filter_map(known).collect()
     }
 
-    /// True if the kernel may have attributes of another version than the newest, though all changes up to it were heard of. That
-    /// happens if the kernel takes the answer to its first question about an inode after it was told to forget the inode, which it did
-    /// not know then: if it knew it, it would drop the answer itself.
+    /// Whether the kernel may cache attributes of another version than `newest`, although the feed
+    /// has delivered all changes up to it.
+    ///
+    /// This happens if the kernel processes the reply to its first lookup of an inode after an
+    /// invalidation of that inode. Had it already known the inode, it would have discarded the
+    /// reply.
     pub(crate) fn has_other_version(&self, newest: &Attributes) -> bool {
         let told = self.entries();
         let entry = told.get(&Key::attributes(InodeId(newest.inode)));
         entry.is_some_and(|entry| entry.version != newest.version)
     }
 
-    /// Somebody else may have changed the attributes of an inode: answers from before are not kept. True if anything was ever heard:
-    /// otherwise the kernel has nothing that it could keep.
+    /// Records that another client may have changed an inode's attributes, so that replies to
+    /// earlier requests get TTL 0. Returns whether the mount has ever subscribed to the feed. If
+    /// not, the kernel has nothing cached.
     pub(crate) fn note_unreported(&self, inode: InodeId) -> bool {
         self.note(&[Key::attributes(inode)]);
         self.subscriptions.load(Ordering::SeqCst) > 0
     }
 
-    /// What the kernel may know of the names in a directory.
+    /// Returns the names in a directory that the kernel may have cached.
     pub(crate) fn names_in(&self, directory: InodeId) -> Vec<Key> {
         let told = self.entries();
         let keys = told.range(Key::any_name(directory)..).map(|(key, _)| key);
@@ -380,7 +395,8 @@ impl CacheTracker {
             .collect()
     }
 
-    /// Nothing is heard any more: answers are not kept. Returns all that the kernel may have.
+    /// Records the loss of the feed, after which replies get TTL 0. Returns everything that the
+    /// kernel may have cached.
     pub(crate) fn lose(&self) -> Vec<Key> {
         self.reached.send_replace(None);
         let mut gate = self.change();
@@ -400,18 +416,19 @@ impl CacheTracker {
         told.into_keys().collect()
     }
 
-    /// What was lost so shortly after the kernel was told that it may take it after it was told to forget it.
+    /// Takes the keys whose replies came so shortly before the loss of the feed that the kernel may
+    /// have processed them after their invalidation.
     pub(crate) fn take_recently_lost(&self) -> Vec<Key> {
         std::mem::take(&mut *self.lost_lately())
     }
 
-    /// Takes a part away if there is hardly room for more: the kernel must forget it.
+    /// Evicts some keys if the tracker is nearly full. The caller must invalidate them.
     pub(crate) fn evict(&self) -> Vec<Key> {
         let mut told = self.entries();
         if told.len() < self.capacity / 4 * 3 {
             return Vec::new();
         }
-        // Where to cut does not matter; that it moves on does.
+        // Which keys are evicted does not matter, as long as eviction makes progress.
         let Some(middle) = told.keys().nth(self.capacity / 4).cloned() else {
             return Vec::new();
         };
@@ -424,24 +441,25 @@ impl CacheTracker {
         self.noted.store(gate.noted, Ordering::SeqCst);
     }
 
-    /// True while changes are heard of.
+    /// Whether the mount is subscribed to the feed.
     pub(crate) fn is_subscribed(&self) -> bool {
         self.reached.borrow().is_some()
     }
 
-    /// A number that stays the same for as long as no change is missed; `None` while some may be.
+    /// Returns a number that stays the same as long as no change is missed, or `None` while changes
+    /// may be missed.
     pub(crate) fn subscription(&self) -> Option<u64> {
         (self.is_subscribed() && !self.is_in_doubt())
             .then(|| self.subscriptions.load(Ordering::SeqCst))
     }
 
-    /// The kernel has been told of all changes up to this entry of the log.
+    /// Records that the invalidations up to this log index have reached the kernel.
     pub(crate) fn reach(&self, index: u64) {
         self.reached.send_replace(Some(index));
     }
 
-    /// Waits until the kernel has been told of all changes up to this entry; false if nothing is heard, or not in time.
-    /// Cancel-safe.
+    /// Waits until the invalidations up to this log index have reached the kernel. Returns false on
+    /// timeout or if the feed is lost. Cancel-safe.
     pub(crate) async fn wait_reached(&self, index: u64, limit: Duration) -> bool {
         let decided = |reached: &Option<u64>| reached.is_none_or(|reached| reached >= index);
         let mut reached = self.reached.subscribe();
@@ -453,8 +471,8 @@ impl CacheTracker {
         self.listings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that a read has changed an access time. Cached listings stay: the inode table adds the
-    /// new time to their attributes.
+    /// Records that a read has changed an access time. Cached listings stay: the inode table adds
+    /// the new time to their attributes.
     pub(crate) fn note_access(&self, inode: InodeId) {
         let mut gate = self.change();
         self.step(&mut gate);
@@ -471,7 +489,7 @@ impl CacheTracker {
     }
 }
 
-/// How long the kernel may keep the parts of one answer.
+/// Chooses the TTLs for the parts of one reply.
 pub(crate) struct ReplyGuard<'a> {
     tracker: &'a CacheTracker,
     gate: RwLockReadGuard<'a, Gate>,
@@ -480,7 +498,7 @@ pub(crate) struct ReplyGuard<'a> {
 }
 
 impl ReplyGuard<'_> {
-    /// Whether this mount has left an inode alone since the request.
+    /// Whether this mount has not changed an inode since the request.
     pub(crate) fn is_unchanged_by_self(&self, inode: InodeId) -> bool {
         let last = self.gate.recent.get(&Key::attributes(inode));
         self.gate.live
@@ -517,7 +535,7 @@ impl ReplyGuard<'_> {
         self.tracker.keep
     }
 
-    /// What a name means, or that it means nothing.
+    /// Returns the TTL of a directory entry or negative lookup.
     pub(crate) fn name(&self, directory: InodeId, name: &[u8]) -> Duration {
         if !self.unchanged(&Key::any_name(directory)) {
             return Duration::ZERO;
@@ -525,7 +543,7 @@ impl ReplyGuard<'_> {
         self.keep(Key::name(directory, name))
     }
 
-    /// Attributes of a directory.
+    /// Caches the attributes of a directory, unless they have changed since the request.
     pub(crate) fn remember(&self, attributes: &Attributes) {
         if self.unchanged(&Key::attributes(InodeId(attributes.inode))) {
             let remembered = (attributes.clone(), self.seq);
@@ -533,12 +551,13 @@ impl ReplyGuard<'_> {
         }
     }
 
-    /// Attributes of an inode, as of this version of it.
+    /// Returns the TTL of an inode's attributes at this version.
     pub(crate) fn attributes(&self, inode: InodeId, version: u64) -> Duration {
         self.keep_version(Key::attributes(inode), version)
     }
 
-    /// True if the pages that the kernel has of an inode were watched over ever since it read them. From now on they are.
+    /// Starts to track an inode's pages. Returns whether the pages that the kernel already has were
+    /// tracked ever since it read them.
     pub(crate) fn pages(&self, inode: InodeId) -> bool {
         let watched = self.tracker.entries().contains_key(&Key::pages(inode));
         let kept = self.keep(Key::pages(inode)) > Duration::ZERO;
@@ -579,7 +598,7 @@ mod tests {
             Duration::ZERO
         );
         tracker.subscribed(7);
-        // Asked when changes might have been missed.
+        // This request was made while changes could be missed.
         assert_eq!(
             tracker.guard(before).attributes(InodeId(1), 1),
             Duration::ZERO
@@ -702,7 +721,7 @@ mod tests {
                 .map(|known| known.inode),
             Some(1)
         );
-        // An answer from before our change.
+        // A reply from before this mount's change.
         tracker.begin_change(InodeId(1));
         tracker.end_change(InodeId(1), None, None);
         tracker.remember(&directory, early);
@@ -725,7 +744,7 @@ mod tests {
         let early = tracker.seq();
         assert!(!tracker.guard(early).pages(InodeId(1)));
         assert!(tracker.guard(early).pages(InodeId(1)));
-        // Told again and again: they may be read again at any time.
+        // Invalidated every time, because the kernel may read pages again at any time.
         assert_eq!(tracker.note(&[Key::pages(InodeId(1))]).len(), 1);
         assert_eq!(tracker.note(&[Key::pages(InodeId(1))]).len(), 1);
         assert!(!tracker.guard(early).pages(InodeId(1)));
@@ -798,7 +817,7 @@ mod tests {
         );
         tracker.guard(tracker.seq()).attributes(InodeId(1), 2);
         assert!(!tracker.has_other_version(&newest));
-        // What was asked before that is not kept.
+        // A reply to an earlier request gets TTL 0.
         let seq = tracker.seq();
         assert!(tracker.note_unreported(InodeId(1)));
         assert_eq!(tracker.guard(seq).attributes(InodeId(1), 2), Duration::ZERO);

@@ -1,4 +1,4 @@
-//! Numbers, flags and attributes between the kernel's form and ours.
+//! Converts numbers, flags and attributes between the kernel's types and the mount's.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,12 +15,12 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::LockSpace;
 use fuser::{LockOwner, Request};
 
-/// Nanoseconds since 1970.
+/// Converts nanoseconds since 1970 to a time.
 fn time(ns: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(ns)
 }
 
-/// Nanoseconds since 1970; times before that are 1970.
+/// Converts a time to nanoseconds since 1970. Earlier times become 0.
 pub(super) fn nanoseconds(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
@@ -42,7 +42,8 @@ pub(super) fn file_attr(attributes: &Attributes) -> FileAttr {
     let kind = file_type(attributes.kind);
     let mut blocks = attributes.allocated.div_ceil(512);
     if kind == FileType::RegularFile && attributes.size > 0 {
-        // The kernel may have bytes that a program has written to a map, and `tar -S` reads nothing of a file without a block.
+        // The kernel may hold data that was written through a mapping, and `tar -S` does not read a
+        // file without blocks.
         blocks = blocks.max(u64::from(BLOCK_BYTES / 512));
     }
     FileAttr {
@@ -64,7 +65,7 @@ pub(super) fn file_attr(attributes: &Attributes) -> FileAttr {
     }
 }
 
-/// What `l_type` of `fcntl` wishes for.
+/// Converts the `l_type` of `fcntl` to a lock mode.
 pub(super) fn lock_mode(kind: i32) -> Option<LockMode> {
     match kind {
         libc::F_RDLCK => Some(LockMode::Read),
@@ -74,7 +75,7 @@ pub(super) fn lock_mode(kind: i32) -> Option<LockMode> {
     }
 }
 
-/// And what it says of a lock that is there.
+/// Converts a lock mode to the `l_type` of `fcntl`.
 pub(super) fn lock_type(mode: LockMode) -> i32 {
     match mode {
         LockMode::Read => libc::F_RDLCK,
@@ -83,14 +84,16 @@ pub(super) fn lock_type(mode: LockMode) -> i32 {
     }
 }
 
-/// Whether a file that is opened with these flags bypasses the kernel's cache. Appends do, because the kernel may have an old size.
-/// A kernel before Linux 6.6 cannot map such a file (`maps_direct`), so there a readable one keeps the cache.
+/// Whether a file that is opened with these flags bypasses the page cache. Appends do, because the
+/// kernel may have a stale size. A kernel before Linux 6.6 cannot map such a file (`maps_direct`),
+/// so there a readable one keeps the cache.
 fn is_direct(flags: i32, maps_direct: bool) -> bool {
     flags & libc::O_APPEND != 0 && (maps_direct || flags & libc::O_ACCMODE == libc::O_WRONLY)
 }
 
-/// A number for a file that is opened with these flags. Its last bit says whether it bypasses the kernel's cache: that stays as it is, while
-/// programs set and clear `O_APPEND` as they like. The bit before says whether it is open for writing.
+/// Allocates a file handle for these open flags. Bit 0 says whether it bypasses the page cache,
+/// which stays fixed even if a program sets or clears `O_APPEND`. Bit 1 says whether it is open for
+/// writing.
 pub(super) fn new_handle(fs: &MountedFs, flags: i32, maps_direct: bool) -> FileHandle {
     let writes = flags & libc::O_ACCMODE != libc::O_RDONLY;
     FileHandle(
@@ -120,7 +123,7 @@ pub(super) fn open_flags(handle: FileHandle, unchanged: bool) -> FopenFlags {
     open
 }
 
-/// A value, or its length if there is room for nothing.
+/// Replies with a value, or with its length if the caller's buffer size is 0.
 pub(super) fn reply_xattr(reply: ReplyXattr, value: &[u8], room: u32) {
     match u32::try_from(value.len()) {
         Ok(length) if room == 0 => reply.size(length),
@@ -129,22 +132,23 @@ pub(super) fn reply_xattr(reply: ReplyXattr, value: &[u8], room: u32) {
     }
 }
 
-/// Who asks, if that is not said.
+/// The user and group id of a request that carries none.
 pub(super) const NOBODY: u32 = 65_534;
 
-/// Offsets 1 and 2 are behind the two entries that the cluster does not list.
+/// Converts a directory offset to an entry index. Offsets 1 and 2 follow `.` and `..`, which the
+/// cluster does not list.
 pub(super) fn entry_index(offset: u64) -> usize {
     usize::try_from(offset.saturating_sub(2)).unwrap_or(usize::MAX)
 }
 
-/// The offset behind the entry of this index.
+/// Returns the directory offset that follows the entry at this index.
 pub(super) fn cookie(index: usize) -> u64 {
     index as u64 + 3
 }
 
 pub(super) fn requester(request: &Request) -> Requester {
     Requester {
-        // The kernel leaves them out for mounts with mapped ids, which this one does not offer.
+        // The kernel omits the ids on id-mapped mounts, which this mount does not support.
         uid: request.uid().unwrap_or(NOBODY),
         gid: request.gid().unwrap_or(NOBODY),
         pid: request.pid(),
@@ -152,7 +156,7 @@ pub(super) fn requester(request: &Request) -> Requester {
     }
 }
 
-/// The same for one that makes something.
+/// Like [`requester`], with the umask of a request that creates an inode.
 pub(super) fn maker(request: &Request, umask: u32) -> Requester {
     Requester {
         umask: umask & 0o777,

@@ -19,7 +19,7 @@ use fuser::{
     Request,
 };
 
-/// Replies that can say no.
+/// A reply that can carry an error.
 pub(super) trait Refuse: Send + 'static {
     fn refuse(self, errno: fuser::Errno);
 }
@@ -47,8 +47,8 @@ refuse!(
 );
 
 impl Adapter {
-    /// Begins at once, in this thread: what needs no wait is answered here. The rest is a task, which does not wait for the cluster any more
-    /// once the program that asked is being ended.
+    /// Starts a request on this thread, and completes it here unless it has to wait. Otherwise it
+    /// continues as a task, which stops waiting for the cluster once the calling program is killed.
     pub(super) fn run(
         &self,
         request: &Request,
@@ -56,7 +56,7 @@ impl Adapter {
     ) {
         let _runtime = self.runtime.enter();
         let mut answered = Box::pin(until(Thread(request.pid()).killed(), answered));
-        // Whoever waits is polled again as a task, which is then the one to wake.
+        // A pending future is polled again as a task, which registers the real waker.
         let mut context = Context::from_waker(Waker::noop());
         if answered.as_mut().poll(&mut context).is_pending() {
             self.tasks.spawn(answered);
@@ -66,14 +66,15 @@ impl Adapter {
         }
     }
 
-    /// Bytes of a replica on this machine, read by this thread: a few may wait for the disk, the others go on.
+    /// Reads from a local replica on this thread. Only some threads may block on the disk, so that
+    /// the others keep serving requests.
     pub(super) fn read_here(&self, inode: INodeNo, offset: u64, length: usize) -> Option<Bytes> {
         let _runtime = self.runtime.enter();
         self.workers
             .with_disk(|| self.fs.read_here(InodeId(inode.0), offset, length))
     }
 
-    /// Answers when `work` is done.
+    /// Replies when `work` is done.
     pub(super) fn answer<R: Refuse, T: Send>(
         &self,
         request: &Request,
@@ -81,7 +82,7 @@ impl Adapter {
         work: impl Future<Output = Outcome<T>> + Send + 'static,
         accept: impl FnOnce(R, T) + Send + 'static,
     ) {
-        // Each future that it is moved into would hold it twice, and copy it.
+        // Without the box, each enclosing future would hold it twice and copy it.
         let work = Box::pin(work);
         let answered = async move {
             match work.await {
@@ -92,7 +93,8 @@ impl Adapter {
         self.run(request, answered);
     }
 
-    /// Locks or unlocks. With `waits`, a conflict blocks the caller until it gets the lock or a signal.
+    /// Locks or unlocks. With `waits`, a conflict blocks the caller until it gets the lock or a
+    /// signal.
     pub(super) fn answer_lock(
         &self,
         request: &Request,
@@ -109,7 +111,7 @@ impl Adapter {
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
-    /// Answers with a new file, open with these flags of `open(2)`.
+    /// Replies with a new file that is open with these flags of `open(2)`.
     pub(super) fn answer_created(
         &self,
         request: &Request,
@@ -131,5 +133,5 @@ impl Adapter {
     }
 }
 
-/// A file that was made, and in which directory under which name.
+/// A new file's attributes, and its directory and name if it has a name.
 pub(super) type CreatedFile = (Attributes, Option<(InodeId, Vec<u8>)>);

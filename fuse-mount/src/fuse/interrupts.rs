@@ -1,5 +1,5 @@
-//! Requests that the kernel may interrupt: waits for locks. A signal does not end any other request, because programs do
-//! not expect `EINTR` from a file.
+//! Tracks the requests that the kernel may interrupt: waits for locks. A signal does not interrupt
+//! any other request, because programs do not expect `EINTR` from a file.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,8 @@ impl Interrupts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Call this before the request's handler returns: fuser repeats an earlier interrupt only at that point.
+    /// Makes a request interruptible. Call this before the request's handler returns, because fuser
+    /// repeats an earlier interrupt only at that point.
     pub(super) fn register(&self, RequestId(request): RequestId) -> Registration {
         let interrupted = CancellationToken::new();
         self.lock().insert(request, interrupted.clone());

@@ -1,7 +1,8 @@
-//! The kernel's requests and replies. Translates numbers, flags and names; everything else is in `fs.rs`.
+//! Translates the kernel's FUSE requests into calls of [`MountedFs`], which has all the logic.
 //!
-//! What needs no wait is answered by the thread that took the request. Any other is answered by a task of its own, counted by a tracker, so
-//! that a slow one holds nobody up. A request's future is copied before it runs, so here and in `fs` the rare ways through frequent requests are boxed.
+//! The thread that receives a request replies to it unless it has to wait. Such a request continues
+//! as a tracked task, so that a slow one blocks no other. A request's future is copied before it
+//! runs, so here and in `fs` the rare paths of frequent requests are boxed.
 
 mod convert;
 mod dispatch;
@@ -50,16 +51,16 @@ use fuser::{
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
-/// Largest request, and what the kernel can put into one.
+/// The largest write request, which is also the kernel's limit.
 const REQUEST_BYTES_MAX: u32 = 1 << 20;
 
-/// Block size that programs are told.
+/// The block size that is reported to programs.
 const BLOCK_BYTES: u32 = 4096;
 
-/// Requests that the kernel sends on its own account before it waits for answers.
+/// Most background requests that the kernel has in flight.
 const BACKGROUND_MAX: u16 = 64;
 
-/// Inode numbers are never used again.
+/// Constant, because inode numbers are never reused.
 const GENERATION: Generation = Generation(0);
 
 /// One mount, as fuser sees it.
@@ -74,7 +75,8 @@ pub(crate) struct Adapter {
     pub(crate) maps_direct: bool,
 }
 
-/// Entries from an offset on, and the directory itself if its own two entries are still to come.
+/// Returns the entries from an offset on, and the directory's attributes if `.` or `..` is still to
+/// be listed.
 async fn read_directory(
     fs: &MountedFs,
     inode: INodeNo,
@@ -96,7 +98,7 @@ async fn read_directory(
 
 impl Filesystem for Adapter {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Each is a refinement that an older kernel may lack.
+        // Each is optional, because an older kernel may lack it.
         let wanted = [
             InitFlags::FUSE_DO_READDIRPLUS,
             InitFlags::FUSE_READDIRPLUS_AUTO,
@@ -104,22 +106,26 @@ impl Filesystem for Adapter {
             InitFlags::FUSE_MAX_PAGES,
             // File handles, for an NFS export: the kernel looks up "." and ".." to decode one.
             InitFlags::FUSE_EXPORT_SUPPORT,
-            // Without these the kernel would grant locks by itself, to its own processes alone.
+            // Without these the kernel would grant locks itself, valid only among its own
+            // processes.
             InitFlags::FUSE_POSIX_LOCKS,
             InitFlags::FUSE_FLOCK_LOCKS,
-            // The kernel checks access control lists, and the cluster keeps them in step with modes; a umask counts only in
-            // directories that have no default list, and only the cluster knows which these are.
+            // The kernel checks ACLs, and the cluster keeps them consistent with modes. A umask
+            // applies only in directories without a default ACL, and only the cluster knows which
+            // those are.
             InitFlags::FUSE_POSIX_ACL,
             InitFlags::FUSE_DONT_MASK,
-            // A target never changes, and inode numbers are not used again.
+            // A target never changes, and inode numbers are not reused.
             InitFlags::FUSE_CACHE_SYMLINKS,
-            // Else it asks for security.capability before each write. `fs` takes the bits away.
+            // Otherwise the kernel requests security.capability before each write. `fs` clears the
+            // set-ID bits.
             InitFlags::FUSE_HANDLE_KILLPRIV_V2,
         ];
         for flag in wanted {
             let _ = config.add_capabilities(flag);
         }
-        // For handles that append; it then also keeps their pages in step with other handles'.
+        // For handles that append. The kernel then also keeps their pages coherent with other
+        // handles.
         self.maps_direct = config
             .add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP)
             .is_ok();
@@ -145,7 +151,7 @@ impl Filesystem for Adapter {
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
-        // Without a rest: one request may name thousands.
+        // No call of `rest`, because one request may name thousands of inodes.
         self.fs.inodes.forget_lookups(InodeId(inode.0), lookups);
     }
 
@@ -169,8 +175,9 @@ impl Filesystem for Adapter {
         });
     }
 
-    /// Would tell the time of creation, for which every program in Rust asks with everything else. The kernel has no cache for that, and
-    /// answers from its own once this is refused.
+    /// Not supported. It would add the creation time, which every Rust program requests with the
+    /// other attributes, and which the kernel does not cache. After this refusal the kernel serves
+    /// `statx` from its attribute cache.
     fn statx(
         &self,
         _request: &Request,
@@ -225,7 +232,8 @@ impl Filesystem for Adapter {
         self.answer_attr(request, reply, CacheTracker::change_guard, async move {
             let attributes = fs.set_attributes(who, InodeId(inode.0), new).await?;
             match size {
-                // It writes no page back meanwhile, so it could drop none that is dirty.
+                // The kernel suspends write-back during a resize, so it could not drop a dirty
+                // page.
                 Some(_) => fs.note_resized(InodeId(inode.0), attributes.size),
                 None => fs.before_reply(&attributes).await,
             }
@@ -397,7 +405,7 @@ impl Filesystem for Adapter {
         });
     }
 
-    /// `O_TMPFILE`. `link` gives the file a name, with a program's `linkat(2)`.
+    /// Implements `O_TMPFILE`. A program's `linkat(2)` names the file through `link`.
     fn tmpfile(
         &self,
         request: &Request,
@@ -484,7 +492,7 @@ impl Filesystem for Adapter {
         let (fs, bytes) = (self.fs.clone(), Bytes::copy_from_slice(data));
         // Never more than REQUEST_BYTES_MAX.
         let length = data.len() as u32;
-        // Pages of a memory map go where they were, however the file was opened.
+        // Mapped pages are written at their own offset, however the file was opened.
         let from_cache = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         if from_cache {
             fs.openers.note_mapped(InodeId(inode.0));
@@ -533,7 +541,7 @@ impl Filesystem for Adapter {
                 true => fs.sync_before_close(InodeId(inode.0), handle.0).await,
                 false => Ok(()),
             };
-            // In any case: locks end with it.
+            // Flush even if the sync failed, because the close releases locks.
             synced.and(fs.flush_for(InodeId(inode.0), handle.0, owner.0).await)
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
@@ -714,7 +722,7 @@ impl Filesystem for Adapter {
                     cursor.advance(index + count, full);
                     let all_gone = entries.iter().all(|entry| entry.attributes.is_none());
                     if own.is_none() && count > 0 && all_gone {
-                        // An empty answer would be the end of the directory.
+                        // An empty reply would mean the end of the directory.
                         offset += count as u64;
                         continue;
                     }
@@ -854,7 +862,8 @@ impl Filesystem for Adapter {
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
-    /// There are none for files: answered without a word, because terminals are asked for wherever something is opened.
+    /// Refuses every ioctl without logging, because programs test most files they open for a
+    /// terminal.
     fn ioctl(
         &self,
         _request: &Request,
@@ -869,7 +878,7 @@ impl Filesystem for Adapter {
         reply.error(fuser::Errno::ENOTTY);
     }
 
-    /// Files are always ready; the kernel does not ask again.
+    /// Files are always ready. After this refusal the kernel does not ask again.
     fn poll(
         &self,
         _request: &Request,

@@ -1,4 +1,4 @@
-//! Threads that write invalidations to the kernel.
+//! Runs the threads that write invalidations to the kernel.
 
 use std::ffi::OsStr;
 use std::os::fd::OwnedFd;
@@ -10,8 +10,9 @@ use super::size::raise_size;
 use crate::coherence::invalidate::{Invalidation, InvalidationQueue, InvalidationRequest};
 use fuser::{INodeNo, Notifier};
 
-/// Passes on what the kernel must forget, until nobody can ask any more. Names and sizes go their own ways, and so does each part of a file:
-/// `tell` may wait with one until it is done with what was asked for later, or until a page has been read.
+/// Dispatches invalidations until every invalidator is dropped. Names, sizes and each file range
+/// have their own threads, because `notify` may block until a later invalidation is done or a page
+/// has been read.
 pub(crate) fn pass_on(mut forgets: InvalidationQueue, notify: impl Fn(InvalidationRequest) + Sync) {
     let (names, of_names) = mpsc::channel::<InvalidationRequest>();
     let (sizes, of_sizes) = mpsc::channel::<InvalidationRequest>();
@@ -25,7 +26,7 @@ pub(crate) fn pass_on(mut forgets: InvalidationQueue, notify: impl Fn(Invalidati
         scope.spawn(move || of_names.iter().for_each(notify));
         scope.spawn(move || of_sizes.iter().for_each(notify));
         while let Some(forget) = forgets.next_blocking() {
-            // They end after these senders.
+            // The receiving threads outlive these senders, so a send cannot fail.
             match forget.what {
                 Invalidation::Name { .. } => drop(names.send(forget)),
                 Invalidation::SmallerSize { .. } => drop(sizes.send(forget)),
@@ -47,17 +48,18 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
         Invalidation::PagesOf { inode, from, to } => {
             let length = to.saturating_sub(*from);
             match (i64::try_from(*from), i64::try_from(length)) {
-                // A length of 0 would mean all.
+                // A length of 0 would mean the rest of the file.
                 (Ok(from), Ok(length @ 1..)) => {
                     notifier.inval_inode(INodeNo((*inode).0), from, length)
                 }
                 _ => Ok(()),
             }
         }
-        // No pages lie before the first.
+        // A negative offset invalidates no pages.
         Invalidation::Attributes { inode } => notifier.inval_inode(INodeNo((*inode).0), -1, 0),
-        // Looked up again when it is used next. To drop it would take the path from a program that works in that directory, also if the
-        // name means the same as before. Kernels before 6.2 know nothing else.
+        // Expire the entry, so that its next use looks it up again. Dropping it would take the path
+        // away from a program whose working directory it is, even if the name still refers to the
+        // same inode. Kernels before 6.2 can only drop it.
         Invalidation::Name { parent, name } => {
             let (parent, name) = (INodeNo((*parent).0), OsStr::from_bytes(name));
             match notifier.expire_entry(parent, name) {
@@ -67,7 +69,7 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
                 told => told,
             }
         }
-        // By now the file may have been cut here.
+        // This mount may have truncated the file by now.
         Invalidation::SmallerSize { .. } if !forget.is_wanted() => Ok(()),
         Invalidation::SmallerSize { inode, size } => raise_size(device, (*inode).0, *size),
     };
@@ -96,7 +98,7 @@ mod tests {
         let kernel = tokio::task::spawn_blocking(move || {
             pass_on(forgets, |forget| {
                 if let Invalidation::Pages { .. } = forget.what {
-                    // Somebody reads one who waits for a datanode.
+                    // Simulates a read of one of the pages that waits for a datanode.
                     let waited = is_told.lock().unwrap();
                     let waited = waited.recv_timeout(Duration::from_secs(60));
                     waited.expect("the part is told meanwhile");
@@ -123,7 +125,7 @@ mod tests {
         let kernel = tokio::task::spawn_blocking(move || {
             pass_on(forgets, |forget| {
                 match forget.what {
-                    // Somebody works in the directory who waits for the pages.
+                    // Simulates an operation in the directory that waits for the pages.
                     Invalidation::Name { .. } => {
                         let waited = are_gone.lock().unwrap();
                         let waited = waited.recv_timeout(Duration::from_secs(60));

@@ -1,4 +1,4 @@
-//! Answers that the kernel may keep: each says for how long.
+//! Writes the replies that the kernel may cache, each with its TTL.
 
 use std::ffi::OsStr;
 use std::future::Future;
@@ -20,11 +20,11 @@ use crate::errno::{Errno, Outcome};
 use crate::fs::{GONE, MountedFs};
 use cairn_protocol::ids::InodeId;
 
-/// Most entries of one answer whose attributes have to be asked for one by one.
+/// Most entries in one reply whose attributes are fetched individually.
 const ASKED_MAX: usize = 64;
 
 impl Adapter {
-    /// Answers with what a name means that this mount has made.
+    /// Replies with a directory entry that this mount has created.
     pub(super) fn answer_entry(
         &self,
         request: &Request,
@@ -47,7 +47,7 @@ impl Adapter {
         self.run(request, answered);
     }
 
-    /// Answers with attributes.
+    /// Replies with attributes.
     pub(super) fn answer_attr(
         &self,
         request: &Request,
@@ -78,7 +78,7 @@ fn reply_entry(
     reply.entry_with_ttls(&keep, &keep_name, &file_attr(attributes), GENERATION);
 }
 
-/// A new file that is open as this handle, with these flags of `open(2)`; without a name if it was made so.
+/// Replies with a new file that is open as this handle. `name` is `None` for an unnamed file.
 pub(super) fn reply_created(
     reply: ReplyCreate,
     fs: &MountedFs,
@@ -88,7 +88,7 @@ pub(super) fn reply_created(
     name: Option<(InodeId, &[u8])>,
 ) {
     fs.opened_as(InodeId(attributes.inode), handle.0);
-    // New, so the kernel has no pages of it.
+    // The file is new, so the kernel has no pages of it.
     answer.pages(InodeId(attributes.inode));
     let mut keep = fs.keep_attributes(answer, attributes);
     if let Some((parent, name)) = name {
@@ -99,7 +99,7 @@ pub(super) fn reply_created(
     reply.created(&keep, &attr, GENERATION, handle, open);
 }
 
-/// What a name means, or that it means nothing: the kernel keeps that, too.
+/// Replies to a lookup. The kernel caches a negative lookup too.
 pub(super) fn reply_lookup(
     reply: ReplyEntry,
     fs: &MountedFs,
@@ -118,7 +118,7 @@ pub(super) fn reply_lookup(
     }
 }
 
-/// Answers at once if it is known that a name means nothing; else returns the reply.
+/// Replies at once if the name is known to be absent. Otherwise returns the unused reply.
 pub(super) fn reply_if_nothing(
     reply: ReplyEntry,
     fs: &MountedFs,
@@ -134,7 +134,7 @@ pub(super) fn reply_if_nothing(
     None
 }
 
-/// Number 0 says that a name means nothing.
+/// Inode number 0 marks a negative lookup.
 const NOTHING: FileAttr = FileAttr {
     ino: INodeNo(0),
     size: 0,
@@ -153,8 +153,9 @@ const NOTHING: FileAttr = FileAttr {
     flags: 0,
 };
 
-/// Asks for attributes of those that have none. Entries that are gone since they were listed stay without; those for which it
-/// would take too long are cut off, and the kernel asks again from there.
+/// Fetches the attributes of the entries that lack them. Entries that were removed since the
+/// listing stay without. The list is cut after [`ASKED_MAX`] fetches, and the kernel continues from
+/// there.
 pub(super) async fn with_attributes(
     fs: &MountedFs,
     directory: INodeNo,
@@ -171,15 +172,16 @@ pub(super) async fn with_attributes(
         }
         asked += 1;
         let entry = &mut entries[index];
-        // By name: it may mean another inode by now, and the kernel keeps what it is told here.
+        // By name, because it may refer to another inode by now and the kernel caches this reply.
         let found = match fs.lookup(InodeId(directory.0), &entry.name).await {
-            // A directory that may be read and not searched.
+            // The directory is readable but not searchable.
             Err(Errno::EACCES) => fs.attributes(InodeId(entry.inode)).await,
             found => found,
         };
         entry.attributes = match found {
             Err(Errno::ENOENT | Errno::ESTALE) => None,
-            // Only its name and kind may be known. The kernel must be told something, and keeps nothing that has no time of change.
+            // The caller may know only the name and the kind. The kernel needs some attributes, and
+            // those without a change time are not cached.
             Err(Errno::EACCES) => Some(Attributes {
                 inode: entry.inode,
                 kind: entry.kind,
@@ -195,8 +197,9 @@ pub(super) async fn with_attributes(
     Ok(entries)
 }
 
-/// Fills an answer with a directory's own two entries, if they are still to come, and its others. Returns how many of these
-/// it took, and whether there was no room for another one; nothing if it came to none.
+/// Fills a reply with `.` and `..`, if they are still due, and then with `entries`. Returns how
+/// many of `entries` it consumed and whether the reply is full, or `None` if it was full before the
+/// first of them.
 pub(super) fn add_entries(
     reply: &mut ReplyDirectoryPlus,
     fs: &MountedFs,
@@ -207,7 +210,7 @@ pub(super) fn add_entries(
 ) -> Option<(usize, bool)> {
     let zero = Duration::ZERO;
     if let Some(own) = own {
-        // The kernel takes nothing but the number from these two.
+        // The kernel uses only the inode number of these two.
         let mut attr = file_attr(own);
         if offset == 0 && reply.add(attr.ino, 1, ".", &zero, &attr, GENERATION) {
             return None;
@@ -219,7 +222,7 @@ pub(super) fn add_entries(
     }
     let first = entry_index(offset);
     for (count, entry) in entries.iter().enumerate() {
-        // Gone since it was listed: a name that has no inode is not told.
+        // Skip an entry that was removed since the listing.
         let Some(attributes) = &entry.attributes else {
             continue;
         };

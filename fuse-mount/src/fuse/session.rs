@@ -12,13 +12,14 @@ use fuser::{Config, MountOption, Session, SessionACL};
 use rustix::io::Errno;
 use rustix::mount::MountFlags;
 
-/// What the table of mounts says of ours.
+/// The file system type in the mount table.
 pub(crate) const KIND: &str = "fuse.cairn";
 
-/// Mounts, and greets the kernel. Who may not mount asks `fusermount3`, which may.
+/// Mounts the file system and performs the FUSE handshake. A process that may not mount uses
+/// `fusermount3`.
 ///
 /// # Errors
-/// A sentence that says what to do.
+/// The message says what the user can do.
 pub(crate) fn mount(adapter: Adapter, config: &MountConfig) -> anyhow::Result<Session<Adapter>> {
     let shown = config.mountpoint.display();
     let session = match mount_directly(config) {
@@ -37,7 +38,8 @@ pub(crate) fn mount(adapter: Adapter, config: &MountConfig) -> anyhow::Result<Se
     })
 }
 
-/// Files of a cluster may have been made by anybody who reaches it: set-user-id and devices count only if that is asked for.
+/// Converts options to mount flags. Any client of the cluster may have created its files, so
+/// set-user-ID bits and devices take effect only on request.
 pub(crate) fn flags(read_only: bool, options: &[String]) -> MountFlags {
     let mut flags = MountFlags::NOSUID | MountFlags::NODEV;
     flags.set(MountFlags::RDONLY, read_only);
@@ -52,18 +54,18 @@ pub(crate) fn flags(read_only: bool, options: &[String]) -> MountFlags {
             "noatime" => flags.insert(MountFlags::NOATIME),
             "dirsync" => flags.insert(MountFlags::DIRSYNC),
             "sync" => flags.insert(MountFlags::SYNCHRONOUS),
-            // The caller knows only these.
+            // The caller accepts no other options.
             _ => {}
         }
     }
     flags
 }
 
-/// What somebody who may not mount can do about it.
+/// Returns advice for a user who may not mount.
 fn way_out(error: &io::Error) -> &'static str {
     let reason = error.to_string();
     if rustix::process::geteuid().is_root() {
-        // Not found is `fusermount3`, which root asks only after a refusal.
+        // `NotFound` refers to `fusermount3`, which root runs only after mount(2) was refused.
         let is_refused =
             error.kind() == io::ErrorKind::NotFound || reason.contains("Operation not permitted");
         return match is_refused {
@@ -88,7 +90,7 @@ fn way_out(error: &io::Error) -> &'static str {
     }
 }
 
-/// The kernel's end of the new mount; `None` if this process may not mount.
+/// Calls mount(2) and returns the FUSE device, or `None` if this process may not mount.
 fn mount_directly(config: &MountConfig) -> io::Result<Option<OwnedFd>> {
     if !rustix::process::geteuid().is_root() {
         return Ok(None);
@@ -118,7 +120,7 @@ fn mount_directly(config: &MountConfig) -> io::Result<Option<OwnedFd>> {
     );
     match mounted {
         Ok(()) => Ok(Some(device.into())),
-        // Root of a container, say.
+        // For example, root in a container.
         Err(Errno::PERM) => Ok(None),
         Err(error) => Err(error.into()),
     }

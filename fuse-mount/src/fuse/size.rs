@@ -1,8 +1,9 @@
-//! Tells the kernel that a file is larger than it may think, and nothing else.
+//! Raises the kernel's cached size of a file without changing its data.
 //!
-//! There is no message for that, but FUSE_NOTIFY_STORE raises the size before it takes the bytes over that come with it (`fs/fuse`,
-//! `fuse_notify_store`). Those must not arrive: another program may have written there, or be about to. So they are announced at an
-//! address where this process has none, and the kernel ends with EFAULT what it has begun by raising the size.
+//! FUSE has no message for that, but `FUSE_NOTIFY_STORE` raises the size before it copies its
+//! payload (`fuse_notify_store` in Linux's `fs/fuse`). The payload must not arrive, because another
+//! program may have written there or be about to. So the mount passes an unmapped address, and the
+//! kernel fails with `EFAULT` after it has raised the size.
 
 #![expect(
     unsafe_code,
@@ -18,10 +19,10 @@ const FUSE_NOTIFY_STORE: i32 = 4;
 /// `fuse_out_header` and `fuse_notify_store_out`.
 const MESSAGE_BYTES: usize = 16 + 24;
 
-/// The first page is nobody's (`vm.mmap_min_addr`, and a null pointer for Rust).
+/// An address in the first page, which is never mapped (`vm.mmap_min_addr`, and Rust's null).
 const NOWHERE: usize = 1;
 
-/// Blocks while a page at the end of the file is being read or written.
+/// Raises the size. Blocks while a page at the end of the file is being read or written.
 pub(super) fn raise_size(device: impl AsFd, inode: u64, size: u64) -> io::Result<()> {
     let Some(last) = size.checked_sub(1) else {
         return Ok(());
@@ -38,25 +39,25 @@ pub(super) fn raise_size(device: impl AsFd, inode: u64, size: u64) -> io::Result
         },
     ];
     let device = device.as_fd().as_raw_fd();
-    // SAFETY: the kernel only reads from these, and answers EFAULT where it cannot.
+    // SAFETY: the kernel only reads from these buffers, and returns EFAULT where it cannot.
     let written = unsafe { libc::writev(device, parts.as_ptr(), parts.len() as i32) };
     if written >= 0 {
         return Ok(());
     }
     match io::Error::last_os_error() {
-        // As it is meant to be; or the kernel does not know the inode, and will ask.
+        // EFAULT is intended. ENOENT means that the kernel has not cached the inode and will ask.
         error if [Some(libc::EFAULT), Some(libc::ENOENT)].contains(&error.raw_os_error()) => Ok(()),
         error => Err(error),
     }
 }
 
-/// One byte is to be stored at this offset.
+/// Builds a notification that stores one byte at this offset.
 fn message(inode: u64, offset: u64) -> [u8; MESSAGE_BYTES] {
     let mut message = [0; MESSAGE_BYTES];
     let fields: [&[u8]; 7] = [
         &(MESSAGE_BYTES as u32 + 1).to_ne_bytes(),
         &FUSE_NOTIFY_STORE.to_ne_bytes(),
-        // A notification answers no request.
+        // A notification has no request id.
         &0u64.to_ne_bytes(),
         &inode.to_ne_bytes(),
         &offset.to_ne_bytes(),

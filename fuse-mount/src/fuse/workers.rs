@@ -1,8 +1,9 @@
-//! The threads that take the kernel's requests, between two of them.
+//! Decides whether a FUSE worker thread polls, sleeps or blocks between two requests.
 //!
-//! Most of a small request's time goes to waking a thread on a CPU that has gone to sleep. So while requests follow each other closely, one
-//! thread looks for the next instead of sleeping, and those that are there only to wait for disks stay away: the kernel wakes a thread for
-//! each request as long as any waits at the device.
+//! Most of a small request's time goes to waking a thread on an idle CPU. So during a burst of
+//! requests, one thread polls for the next instead of blocking. The threads that exist only for
+//! disk reads sleep away from the device, because the kernel wakes a thread for each request as
+//! long as any is blocked on it.
 
 use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
@@ -13,37 +14,38 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::Semaphore;
 
-/// Threads that may stay away from the device: as many small reads of replicas on this machine are on their way at once.
+/// Most threads that may be away from the device. This also bounds the concurrent small reads of
+/// local replicas.
 const AWAY_MAX: usize = 16;
-/// Two are never away.
+/// Two threads are never away.
 pub(crate) const THREADS: usize = AWAY_MAX + 2;
 
-/// Answers that are closer than this are a burst, in which the next request is looked for.
+/// Replies that are closer together than this form a burst, during which a thread polls.
 const BURST: Duration = Duration::from_micros(400);
-/// For how long: as long as Linux polls before it halts a virtual CPU, where it does.
+/// How long a thread polls: as long as Linux polls before it halts a virtual CPU, where it does.
 const LOOK: Duration = Duration::from_micros(200);
-/// How long a thread stays away that is not needed. The end of a mount waits for it.
+/// How long a spare thread sleeps. An unmount waits for this.
 const NAP: Duration = Duration::from_millis(30);
-/// So long after a read from a disk all threads are needed.
+/// All threads are needed for this long after a disk read.
 const READING: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// The state that the worker threads share.
 #[derive(Debug)]
 pub(crate) struct Workers {
-    /// Not there before it is mounted, nor where there is one CPU, which the program needs.
+    /// The device to poll. Unset before the mount, and with a single CPU, which the program needs.
     device: OnceLock<OwnedFd>,
-    /// One permit for each thread that may wait for a disk, or nap.
+    /// One permit for each thread that may block on a disk or sleep.
     away: Semaphore,
     cpus: usize,
     is_looking: AtomicBool,
-    /// What the next two count from, in microseconds.
+    /// The origin of the next two fields, which are in microseconds.
     start: Instant,
     answered_at: AtomicU64,
     needed_until: AtomicU64,
 }
 
 impl Workers {
-    /// On a machine with so many CPUs.
+    /// Creates the state for a machine with this many CPUs.
     pub(crate) fn new(cpus: usize) -> Self {
         Self {
             device: OnceLock::new(),
@@ -56,14 +58,15 @@ impl Workers {
         }
     }
 
-    /// Where requests come from.
+    /// Sets the device to poll for requests.
     pub(crate) fn listen_at(&self, device: OwnedFd) {
         if self.cpus > 1 {
             self.device.get_or_init(|| device);
         }
     }
 
-    /// Lets this thread `read` from a disk, unless too few would be left to take requests. `None` as well if `read` finds nothing there.
+    /// Runs `read`, which may block on a disk. Returns `None` if too few threads would be left to
+    /// take requests, or if `read` finds nothing.
     pub(crate) fn with_disk<T>(&self, read: impl FnOnce() -> Option<T>) -> Option<T> {
         let read = self.away.try_acquire().ok().map(|_away| read());
         if !matches!(read, Some(None)) {
@@ -73,7 +76,8 @@ impl Workers {
         read.flatten()
     }
 
-    /// This thread has answered a request, and holds no lock. Returns when it is to take the next one. Blocks.
+    /// Blocks until this thread should take its next request. Call this after a reply, with no lock
+    /// held.
     pub(crate) fn rest(&self) {
         let now = micros(self.start.elapsed());
         let before = self.answered_at.swap(now, Ordering::Relaxed);
@@ -85,7 +89,7 @@ impl Workers {
         {
             return thread::sleep(NAP);
         }
-        // With reads from disks there is other work for the CPUs.
+        // Do not poll during disk reads, when the CPUs have other work.
         if let Some(device) = self.device.get()
             && !self.are_all_needed(now)
             && !self.is_looking.swap(true, Ordering::Relaxed)
@@ -99,7 +103,7 @@ impl Workers {
         now < self.needed_until.load(Ordering::Relaxed)
     }
 
-    /// One for each CPU stays.
+    /// Whether this thread is spare. One thread for each CPU stays at the device.
     fn is_one_too_many(&self, now: u64) -> bool {
         let there = THREADS - AWAY_MAX + self.away.available_permits();
         there > self.cpus && !self.are_all_needed(now)
@@ -110,7 +114,7 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Returns when a request is there, or none has come for [`LOOK`]. Whoever else wants this CPU gets it.
+/// Polls until a request arrives or [`LOOK`] has passed, yielding the CPU to any other thread.
 fn look_for_request(device: &OwnedFd) {
     let until = Instant::now() + LOOK;
     let mut requests = [PollFd::new(device, PollFlags::IN)];
@@ -123,7 +127,7 @@ fn look_for_request(device: &OwnedFd) {
 mod tests {
     use super::{AWAY_MAX, READING, THREADS, Workers, micros};
 
-    /// How many stay away if all that may do.
+    /// Counts the threads that sleep if all that may sleep do.
     fn napping(workers: &Workers, now: u64) -> usize {
         let nap = || {
             workers

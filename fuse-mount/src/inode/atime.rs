@@ -1,7 +1,10 @@
-//! When inodes were read, as `relatime` wants to know it: a read counts if the time of access is not later than the last change, or a day
-//! old. What counts is shown at once to whoever asks this mount, and told to the cluster later, many at a time.
+//! Tracks access times under the `relatime` rule.
 //!
-//! A note holds as long as the time of access is still the one that it was made from: whoever sets another one is right.
+//! A read counts if the access time is not later than the last change, or is a day old. The mount
+//! shows the new time at once, and flushes it to the cluster later, in batches.
+//!
+//! An update applies only while the inode still has the access time that it was based on, so a time
+//! that a program sets explicitly wins.
 
 use cairn_protocol::ids::InodeId;
 use std::collections::BTreeMap;
@@ -9,16 +12,17 @@ use std::collections::BTreeMap;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::ReadNote;
 
-/// After so long a read counts in any case.
+/// A read always counts if the access time is this old.
 const DAY_NS: u64 = 24 * 3600 * 1_000_000_000;
-/// Notes that are kept. Reads beyond are not noted until some are told.
+/// Most pending updates. Reads of further inodes are ignored until some updates are flushed.
 const NOTES_MAX: usize = 65_536;
 
-/// What decides whether a read counts.
+/// The times that decide whether a read counts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
     atime_ns: u64,
-    /// The last change of content or attributes. `None` if it is on its way, and so later than all else.
+    /// The last change of content or attributes. `None` if that change is uncommitted, and so later
+    /// than any other time.
     changed_ns: Option<u64>,
 }
 
@@ -34,12 +38,13 @@ impl Times {
         self.atime_ns
     }
 
-    /// It was changed here, nobody knows yet when.
+    /// Records a local change whose timestamp is not yet known.
     pub(crate) fn change(&mut self) {
         self.changed_ns = None;
     }
 
-    /// The new time of access, if a read now counts: later than the last change, whatever this machine's clock says.
+    /// Returns the new access time if a read counts now. It is later than the last change, even if
+    /// this machine's clock is behind.
     fn read(self, now_ns: u64) -> Option<u64> {
         let is_old = now_ns.saturating_sub(self.atime_ns) >= DAY_NS;
         let counts = self.changed_ns.is_none_or(|at| self.atime_ns <= at);
@@ -48,12 +53,13 @@ impl Times {
     }
 }
 
-/// Notes that are not told yet.
+/// Access time updates that are not yet flushed.
 #[derive(Debug, Default)]
 pub(crate) struct AtimeUpdates(BTreeMap<InodeId, ReadNote>);
 
 impl AtimeUpdates {
-    /// An inode with these times was read. True if that counts; the times are then the new ones.
+    /// Records a read of an inode with these times. If the read counts, updates `times` and returns
+    /// true.
     pub(crate) fn note(&mut self, inode: InodeId, times: &mut Times, now_ns: u64) -> bool {
         let Some(atime_ns) = times.read(now_ns) else {
             return false;
@@ -62,7 +68,7 @@ impl AtimeUpdates {
         if known.is_none() && self.0.len() >= NOTES_MAX {
             return false;
         }
-        // The cluster has heard of none of those before.
+        // The cluster has not seen the pending update, so keep the time that it was based on.
         let before_ns = known.filter(|known| known.atime_ns == times.atime_ns);
         let before_ns = before_ns.map_or(times.atime_ns, |known| known.before_ns);
         let note = ReadNote {
@@ -78,7 +84,7 @@ impl AtimeUpdates {
         true
     }
 
-    /// The cluster's attributes with what it is not told yet.
+    /// Applies the pending update, if any, to attributes from the cluster.
     pub(crate) fn show(&self, attributes: &mut Attributes) {
         if let Some(note) = self.0.get(&InodeId(attributes.inode))
             && note.before_ns == attributes.atime_ns
@@ -87,17 +93,18 @@ impl AtimeUpdates {
         }
     }
 
-    /// True if there was a note of this inode, which is not told any more.
+    /// Discards an inode's pending update. Returns whether there was one.
     pub(crate) fn forget(&mut self, inode: InodeId) -> bool {
         self.0.remove(&inode).is_some()
     }
 
-    /// So many that are to be told.
+    /// Returns up to `count` updates to flush.
     pub(crate) fn some(&self, count: usize) -> Vec<ReadNote> {
         self.0.values().take(count).copied().collect()
     }
 
-    /// These are told, or never will be. What was read again meanwhile is told once more.
+    /// Removes updates that were flushed or have failed for good. An inode that was read again in
+    /// the meantime keeps its newer update.
     pub(crate) fn told(&mut self, notes: &[ReadNote]) {
         for note in notes {
             match self.0.get_mut(&InodeId(note.inode)) {
@@ -167,7 +174,7 @@ mod tests {
         };
         assert_eq!(shown(&reads, 10), 90);
         assert_eq!(shown(&reads, 5), 5, "set by somebody");
-        // Read again while it is told.
+        // Another read arrives during the flush.
         let telling = reads.some(9);
         times.change();
         assert!(reads.note(InodeId(7), &mut times, now + 10));

@@ -1,8 +1,9 @@
-//! Numbers that the kernel holds for open directories, and what has been told of each.
+//! Tracks open directory handles and the entries returned through each.
 //!
-//! A handle keeps the names that it told, in that order: an offset means the same entry for as long as it is open, whatever
-//! others do to the directory, and what comes next is asked for after the last of them. Attributes are told only if they were
-//! asked for in the same request: older ones would undo in the kernel what has happened since.
+//! A handle keeps the names that it has returned, in order. So an offset refers to the same entry
+//! while the handle is open, however other clients change the directory, and the next fetch
+//! continues after the last name. Attributes are returned only if they were fetched for the same
+//! request, because older ones would undo later changes in the kernel.
 
 use cairn_protocol::messages::query::Listing;
 use std::cmp::max_by_key;
@@ -16,9 +17,9 @@ use cairn_client::Error;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::query::ListingEntry;
 
-/// Names that are asked for at once.
+/// Most names in one fetch.
 const NAMES_MAX: usize = 1000;
-/// Entries with attributes that are asked for at first; then as many as the kernel took.
+/// Entries in the first fetch with attributes. Later fetches adapt to how many the kernel took.
 const ENTRIES_FIRST: usize = 64;
 
 /// An open directory.
@@ -28,7 +29,7 @@ pub(crate) struct OpenDirectory {
     listed: tokio::sync::Mutex<Cursor>,
 }
 
-/// A name that the kernel has got. There may be millions, so it is no larger than it must be.
+/// An entry that was returned to the kernel. There may be millions, so it is kept small.
 #[derive(Clone, Debug)]
 struct ListedName {
     name: Box<[u8]>,
@@ -53,13 +54,13 @@ pub(crate) struct Cursor {
     returned: Vec<ListedName>,
     /// The longest pass before a rewind. Its positions stay valid for `seekdir`.
     earlier: Vec<ListedName>,
-    /// What came after them when it was last asked; nothing of it has been told.
+    /// Entries that were fetched but not yet returned. They follow `returned`.
     next: Vec<ListingEntry>,
-    /// There may be entries behind `next`.
+    /// There may be entries after `next`.
     more: bool,
-    /// How many entries with attributes the kernel took from an answer.
+    /// How many entries with attributes fit into one reply.
     fits: usize,
-    /// All names were known when it was read from the beginning.
+    /// The mount knew all entries when this pass began.
     known: bool,
 }
 
@@ -90,7 +91,7 @@ impl Cursor {
 }
 
 impl OpenDirectory {
-    /// It is read from the beginning; these are all entries, if they are known.
+    /// Starts a pass from the beginning. `known` holds all entries, if the mount knows them.
     pub(crate) async fn begin(&self, known: Option<Vec<ListingEntry>>) {
         let mut listed = self.listed.lock().await;
         let (returned, earlier) = (take(&mut listed.returned), take(&mut listed.earlier));
@@ -104,8 +105,9 @@ impl OpenDirectory {
         };
     }
 
-    /// Prepares a read at a position that this pass has not reached. The listing goes on after the name that had the position
-    /// before a rewind, and [`OpenDirectory::page`] counts entries from there.
+    /// Prepares a read at a position that this pass has not reached. The listing continues after
+    /// the name that had the position before a rewind, and [`OpenDirectory::page`] counts entries
+    /// from there.
     pub(crate) async fn seek(&self, index: usize) {
         let mut listed = self.listed.lock().await;
         if index <= listed.returned.len() {
@@ -119,7 +121,8 @@ impl OpenDirectory {
         (listed.known, listed.more) = (false, true);
     }
 
-    /// Others may change the directory by now: what has not been told is asked for.
+    /// Discards the known entries that were not yet returned, because other clients may now change
+    /// the directory. They will be fetched.
     pub(crate) async fn forget_known(&self) {
         let mut listed = self.listed.lock().await;
         if take(&mut listed.known) {
@@ -128,13 +131,13 @@ impl OpenDirectory {
         }
     }
 
-    /// True if all names were known when it was read from the beginning.
+    /// Whether the mount knew all entries when this pass began.
     pub(crate) async fn is_known(&self) -> bool {
         self.listed.lock().await.known
     }
 
-    /// Some entries from this index on; none at the end. Index 0 begins anew. Entries that were told before come without
-    /// attributes.
+    /// Returns some entries from this index on, or none at the end. Entries that were returned
+    /// before come without attributes.
     pub(crate) async fn page<F: Future<Output = Result<Listing, Error>>>(
         &self,
         list: impl Fn(Vec<u8>, u32, bool) -> F,
@@ -155,7 +158,8 @@ impl OpenDirectory {
             let skipped = listed.next.len();
             listed.advance(skipped);
         }
-        // What the kernel did not take then is asked for again, unless names are all it wants.
+        // Entries that the kernel did not take last time are fetched again, unless it wants only
+        // names.
         let aged = attributes && !listed.next.is_empty() && !listed.known;
         if aged || (listed.next.is_empty() && listed.more) {
             let limit = if attributes { listed.fits } else { NAMES_MAX };
@@ -169,18 +173,20 @@ impl OpenDirectory {
         Ok(listed.next[..some].to_vec())
     }
 
-    /// For saying what the kernel takes of what [`OpenDirectory::page`] returned. It may ask for what comes next as soon as it is
-    /// answered, so this is said before. Waits for those who do so at the same time.
+    /// Locks the cursor, to record how much of [`OpenDirectory::page`]'s result the kernel takes.
+    /// Record that before replying, because the kernel may request the next entries as soon as it
+    /// has the reply.
     pub(crate) async fn cursor(&self) -> CursorGuard<'_> {
         CursorGuard(self.listed.lock().await)
     }
 }
 
-/// See [`OpenDirectory::telling`].
+/// See [`OpenDirectory::cursor`].
 pub(crate) struct CursorGuard<'a>(tokio::sync::MutexGuard<'a, Cursor>);
 
 impl CursorGuard<'_> {
-    /// The kernel takes entries up to this index; `full` if it had no room for another one with attributes.
+    /// Records that the kernel takes the entries up to this index. `full` says that the reply had
+    /// no space for another entry with attributes.
     pub(crate) fn advance(mut self, to: usize, full: bool) {
         let listed = &mut *self.0;
         let count = to

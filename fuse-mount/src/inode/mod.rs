@@ -1,4 +1,4 @@
-//! What the mount knows of each inode, and the files and directories that are open.
+//! Holds the mount's state for each inode, and its open files and directories.
 
 pub(crate) mod atime;
 pub(crate) mod listing;

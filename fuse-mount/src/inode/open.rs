@@ -1,8 +1,12 @@
-//! Files that are open in this mount: an `OpenFile` for each open file, which is told of what went wrong with it, and one of the mount's own for each inode, whether the cluster keeps it for us after
-//! its last name is gone, and which version of it the kernel's page cache holds.
+//! Tracks the files that are open in this mount.
 //!
-//! The kernel believes what it is told last, so nothing may be told that is older than what this mount has done itself: an
-//! answer that was on its way while a commit of ours arrived is asked for again ([`InodeTable::see`]).
+//! Each file handle has its own `OpenFile`, which receives its write-back errors. For each inode
+//! the mount also keeps an `OpenFile` for itself, whether it has claimed the inode so that the
+//! cluster keeps it after its last unlink, and which version the kernel's page cache holds.
+//!
+//! The kernel trusts the latest reply, so no reply may be older than this mount's own changes.
+//! Attributes that were in flight during one of its commits are fetched again
+//! ([`InodeTable::see`]).
 
 use std::time::Duration;
 
@@ -15,16 +19,17 @@ use super::atime::Times;
 use super::table::{InodeTable, State};
 use cairn_protocol::ids::InodeId;
 
-/// Counts what is not committed yet as space, too, as local disks do: `tar -S` takes a file without any for a hole, and reads nothing of it.
+/// Counts uncommitted data as allocated space, as local file systems do. `tar -S` treats a file
+/// without blocks as one hole and does not read it.
 pub(crate) fn add_dirty(attributes: &mut Attributes, file: &OpenFile) {
     let most = attributes.size.max(attributes.allocated);
     attributes.allocated = (attributes.allocated + file.dirty_bytes()).min(most);
 }
 
-/// Shows the time that was promised for what is not committed yet, if there is one.
+/// Applies the modification time that was promised for uncommitted data, if there is one.
 fn add_pending_mtime(attributes: &mut Attributes, file: &OpenFile) {
     if let Some(mtime_ns) = file.pending_mtime_ns() {
-        // If more was written since, these may be the attributes after its commit already.
+        // If more was written since, these attributes may already include that commit.
         if file.has_promised(mtime_ns) || attributes.mtime_ns < mtime_ns {
             attributes.mtime_ns = mtime_ns;
         }
@@ -32,42 +37,43 @@ fn add_pending_mtime(attributes: &mut Attributes, file: &OpenFile) {
     }
 }
 
-/// What is remembered of a closed file.
+/// The versions that are remembered for a closed file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Versions {
-    /// When the kernel last read pages.
+    /// The version at which the kernel last read pages.
     cached: u64,
-    /// The newest that this mount knows of.
+    /// The newest version that this mount knows of.
     newest: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct OpenInode {
     file: OpenFile,
-    /// None left: bytes are still to be committed. While it is here the client goes on trying.
+    /// Open handles. An entry without any still has data to commit, which the client keeps retrying
+    /// while the entry exists.
     handles: u32,
     since: Instant,
     claimed: bool,
     /// It was created with `O_TMPFILE` and has never had a name.
     is_temporary: bool,
     mode: u32,
-    /// Others may have changed the mode since.
+    /// Another client may have changed the mode since it was fetched.
     mode_doubted: bool,
     times: Times,
     cached: u64,
-    /// How often bytes had been given up when the kernel last forgot its pages for that.
+    /// The file's loss count when its pages were last invalidated for lost data.
     losses: u64,
-    /// Writes of the kernel that were refused.
+    /// How many of the kernel's writes have failed.
     refused: u64,
-    /// Where a page of the kernel may go on with zeros that only stand for an end of the file.
+    /// The offset from which a cached page may hold zeros that only pad the end of the file.
     padded_from: Option<u64>,
-    /// How many reads have found an end.
+    /// How many reads have reached the end of the file.
     ends: Ends,
-    /// Mode, owner and group that the kernel was told last.
+    /// The mode, owner and group in the last reply to the kernel.
     kernel_access: (u32, u32, u32),
 }
 
-/// How many reads of an open file had found its end at some moment.
+/// A snapshot of how many reads of an open file have reached its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ends(u64);
 
@@ -75,29 +81,29 @@ fn access(attributes: &Attributes) -> (u32, u32, u32) {
     (attributes.mode, attributes.uid, attributes.gid)
 }
 
-/// What opening gave.
+/// The result of opening a file.
 #[derive(Debug)]
 pub(crate) struct OpenResult {
-    /// The file is as it was when the kernel cached it.
+    /// The file has not changed since the kernel cached it.
     pub(crate) unchanged: bool,
 }
 
-/// A file for the keeper to look after.
+/// An open file, as the keeper sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenSummary {
     pub(crate) inode: InodeId,
     pub(crate) claimed: bool,
-    /// Nobody has it open; bytes are still to be committed.
+    /// No program has it open, but it still has data to commit.
     pub(crate) closed: bool,
 }
 
-/// What a look found.
+/// The result of one sweep over the open files.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
     pub(crate) kept: Vec<OpenSummary>,
-    /// Closed for good, and claimed.
+    /// Claimed files that are now closed for good.
     pub(crate) claimed: Vec<InodeId>,
-    /// What the kernel has of their content may never become part of them.
+    /// Files that lost data. The kernel may have pages of them that will never be committed.
     pub(crate) lost: Vec<InodeId>,
 }
 
@@ -106,7 +112,7 @@ impl OpenInode {
         self.losses != self.file.losses()
     }
 
-    /// True if bytes were given up since it was last asked.
+    /// Whether data was lost since the last call.
     fn loses(&mut self) -> bool {
         let losses = self.file.losses();
         std::mem::replace(&mut self.losses, losses) != losses
@@ -114,8 +120,8 @@ impl OpenInode {
 }
 
 impl InodeTable {
-    /// One more handle of an inode with these attributes; `None` if they are older than what was known when it was closed,
-    /// and so must be asked for again.
+    /// Adds a handle to an inode with these attributes. Returns `None` if they are older than the
+    /// version known at the last close. The caller must then fetch them again.
     pub(crate) fn open(&self, fs: &FileSystem, attributes: &Attributes) -> Option<OpenResult> {
         let (inode, version) = (InodeId(attributes.inode), attributes.version);
         let mut state = self.lock();
@@ -140,10 +146,10 @@ impl InodeTable {
                 mode_doubted: false,
                 times,
                 cached: before,
-                // The kernel has nothing from before them: see `look`.
+                // The kernel has no pages from before these losses. See `look`.
                 losses: file.losses(),
                 refused: 0,
-                // It may have kept pages.
+                // The kernel may have kept pages from an earlier open.
                 padded_from: Some(file.size()).filter(|&size| size > 0),
                 ends: Ends::default(),
                 kernel_access: access(attributes),
@@ -160,28 +166,29 @@ impl InodeTable {
         Some(OpenResult { unchanged })
     }
 
-    /// True if the kernel may have a page in which an open file ends before this size.
+    /// Whether the kernel may have a page of an open file that is zero-padded before this size.
     pub(crate) fn is_padded_before(&self, inode: InodeId, size: u64) -> bool {
         let state = self.lock();
         let padded_from = state.open.get(&inode).and_then(|open| open.padded_from);
         padded_from.is_some_and(|from| from < size)
     }
 
-    /// The kernel is about to be told these attributes. True if they are of an open file and give it another mode, owner or group.
+    /// Records attributes that are about to be sent to the kernel. Returns whether they change the
+    /// mode, owner or group of an open file.
     pub(crate) fn changes_access(&self, attributes: &Attributes) -> bool {
         let (mut state, now) = (self.lock(), access(attributes));
         let open = state.open.get_mut(&InodeId(attributes.inode));
         open.is_some_and(|open| std::mem::replace(&mut open.kernel_access, now) != now)
     }
 
-    /// The kernel has made an open file so long itself, and seen to its pages.
+    /// Records that the kernel itself has extended an open file to this size and updated its pages.
     pub(crate) fn reaches(&self, inode: InodeId, size: u64) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
             open.padded_from = open.padded_from.map(|from| from.max(size));
         }
     }
 
-    /// A read for the kernel's cache found the end of an open file here.
+    /// Records that a read for the page cache reached the end of an open file at this size.
     pub(crate) fn ends_at(&self, inode: InodeId, size: u64) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
             open.padded_from = Some(size);
@@ -189,19 +196,20 @@ impl InodeTable {
         }
     }
 
-    /// For [`InodeTable::has_dropped`]; `None` if the file is not open.
+    /// Returns the snapshot for [`InodeTable::has_dropped`], or `None` if the file is not open.
     pub(crate) fn ends(&self, inode: InodeId) -> Option<Ends> {
         self.lock().open.get(&inode).map(|open| open.ends)
     }
 
-    /// Where a page of the kernel may go on with zeros, and the moment for [`InodeTable::has_dropped`]; `None` if none does.
+    /// Returns the offset from which a cached page may be zero-padded, and the snapshot for
+    /// [`InodeTable::has_dropped`]. Returns `None` if no page is padded.
     pub(crate) fn padding(&self, inode: InodeId) -> Option<(u64, Ends)> {
         let state = self.lock();
         let open = state.open.get(&inode)?;
         Some((open.padded_from?, open.ends))
     }
 
-    /// The kernel has dropped all pages that it had of an open file at that moment.
+    /// Records that the kernel has dropped all pages that it had of an open file at the snapshot.
     pub(crate) fn has_dropped(&self, inode: InodeId, then: Ends) {
         if let Some(open) = self.lock().open.get_mut(&inode)
             && open.ends == then
@@ -210,34 +218,37 @@ impl InodeTable {
         }
     }
 
-    /// A write to an open file was refused: the kernel lets go of the bytes.
+    /// Counts a failed write to an open file. The kernel discards the data of such a write.
     pub(crate) fn note_refused(&self, inode: InodeId) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
             open.refused += 1;
         }
     }
 
-    /// How many were, since it was opened.
+    /// Returns how many writes have failed since the file was opened.
     pub(crate) fn refused(&self, inode: InodeId) -> u64 {
         self.lock().open.get(&inode).map_or(0, |open| open.refused)
     }
 
-    /// One handle fewer; true if it was the last of an inode that is claimed. A file that could not be committed stays until it is, or
-    /// its bytes are given up: nobody is to take it for stored meanwhile, and what is written to it next does not overtake what was written before.
+    /// Removes a handle. Returns true if it was the last one of a claimed inode.
+    ///
+    /// A file with uncommitted data stays until the data is committed or discarded. This keeps the
+    /// file from counting as committed, and keeps later writes from overtaking earlier ones.
     pub(crate) fn close(&self, inode: InodeId) -> bool {
         let mut state = self.lock();
         let Some(open) = state.open.get_mut(&inode) else {
             return false;
         };
         open.handles = open.handles.saturating_sub(1);
-        // In this order: what is not dirty any more may be lost, and the keeper is to see that.
+        // The order matters: data that is no longer dirty may be lost, and the keeper must see
+        // that.
         if open.handles > 0 || open.file.is_dirty() || open.has_lost() {
             return false;
         }
         state.forget(inode)
     }
 
-    /// Files that nobody has open and whose bytes could not be stored when they were closed.
+    /// Returns the closed files that still have uncommitted data.
     pub(crate) fn left(&self) -> Vec<InodeId> {
         let state = self.lock();
         let open = state.open.iter();
@@ -246,8 +257,8 @@ impl InodeTable {
             .collect()
     }
 
-    /// Attributes that the cluster has answered with, as this mount has to see them: what is written and not committed is part
-    /// of them. `None` if they are older than what is known.
+    /// Merges this mount's uncommitted writes and access times into attributes from the cluster.
+    /// Returns `None` if the attributes are older than the known version.
     pub(crate) fn see(&self, mut attributes: Attributes) -> Option<Attributes> {
         let mut state = self.lock();
         state
@@ -261,7 +272,8 @@ impl InodeTable {
                 .is_none_or(|closed| closed.newest <= attributes.version)
                 .then_some(attributes);
         };
-        // In this order: if a commit has just taken the promise away, the attributes are found to be older.
+        // The order matters: if a commit has just cleared the promised time, `observe` then finds
+        // the attributes stale.
         add_pending_mtime(&mut attributes, &open.file);
         attributes.size = open.file.observe(&attributes)?;
         add_dirty(&mut attributes, &open.file);
@@ -270,7 +282,8 @@ impl InodeTable {
         Some(attributes)
     }
 
-    /// The same of attributes that are a little old: another commit is always on its way. At least the size is right.
+    /// Like [`Self::see`], but accepts slightly stale attributes, for a file that always has
+    /// another commit in flight. At least the size is correct.
     pub(crate) fn see_old(&self, mut attributes: Attributes) -> Attributes {
         if let Some(file) = self.file(InodeId(attributes.inode)) {
             add_pending_mtime(&mut attributes, &file);
@@ -280,14 +293,15 @@ impl InodeTable {
         attributes
     }
 
-    /// An open file was read; true if that counts.
+    /// Records a read of an open file. Returns whether it updates the access time.
     pub(crate) fn note_read(&self, inode: InodeId, now_ns: u64) -> bool {
         let State { open, reads, .. } = &mut *self.lock();
         open.get_mut(&inode)
             .is_some_and(|open| reads.note(inode, &mut open.times, now_ns))
     }
 
-    /// Something with these attributes, as this mount sees them, was read. True if that counts; they then say so.
+    /// Records a read of an inode with these attributes, as this mount sees them. If the read
+    /// counts, updates their access time and returns true.
     pub(crate) fn note_read_of(&self, attributes: &mut Attributes, now_ns: u64) -> bool {
         let mut times = Times::of(attributes);
         let inode = attributes.inode;
@@ -296,41 +310,42 @@ impl InodeTable {
         counts
     }
 
-    /// An open file is changed here: its next read counts.
+    /// Records a local change to an open file, so that its next read updates the access time.
     pub(crate) fn changes(&self, inode: InodeId) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
             open.times.change();
         }
     }
 
-    /// Times of an own file, which were set here.
+    /// Records the times that were set locally on an exclusive file.
     pub(crate) fn times_are(&self, attributes: &Attributes) {
         if let Some(open) = self.lock().open.get_mut(&InodeId(attributes.inode)) {
             open.times = Times::of(attributes);
         }
     }
 
-    /// Adds what was read to attributes that were not seen ([`InodeTable::see`]).
+    /// Applies the pending access time to attributes that did not pass through [`InodeTable::see`].
     pub(crate) fn show_read(&self, attributes: &mut Attributes) {
         self.lock().reads.show(attributes);
     }
 
-    /// True if a read was noted that is not to be told any more.
+    /// Discards an inode's pending access time. Returns whether there was one.
     pub(crate) fn forget_read(&self, inode: InodeId) -> bool {
         self.lock().reads.forget(inode)
     }
 
-    /// Reads to tell.
+    /// Returns up to `count` access time updates to flush.
     pub(crate) fn reads(&self, count: usize) -> Vec<ReadNote> {
         self.lock().reads.some(count)
     }
 
-    /// They are told, or never will be.
+    /// Removes access time updates that were flushed or have failed for good.
     pub(crate) fn atimes_flushed(&self, notes: &[ReadNote]) {
         self.lock().reads.told(notes);
     }
 
-    /// True if these attributes are the last ones: nothing is on its way here that will change them, or has changed them.
+    /// Whether these attributes are final: this mount has no uncommitted data for the file and
+    /// knows no newer version.
     pub(crate) fn is_settled(&self, attributes: &Attributes) -> bool {
         let state = self.lock();
         let (inode, version) = (InodeId(attributes.inode), attributes.version);
@@ -343,7 +358,7 @@ impl InodeTable {
         }
     }
 
-    /// True if bytes of a file were given up since this was last asked: the kernel may have them in its pages.
+    /// Whether data of a file was lost since the last call. The kernel's pages may still hold it.
     pub(crate) fn loses(&self, inode: InodeId) -> bool {
         self.lock()
             .open
@@ -351,33 +366,33 @@ impl InodeTable {
             .is_some_and(OpenInode::loses)
     }
 
-    /// Others have changed the content of a file: if it is open, what is known of it is asked for again.
+    /// Invalidates the client's cached state of an open file whose content another client changed.
     pub(crate) fn invalidate(&self, inode: InodeId) {
         if let Some(file) = self.file(inode) {
             file.invalidate();
         }
     }
 
-    /// Mode of an open file as last heard of.
+    /// Returns the last known mode of an open file.
     pub(crate) fn mode(&self, inode: InodeId) -> Option<u32> {
         self.lock().open.get(&inode).map(|open| open.mode)
     }
 
-    /// Others may have changed the mode of a file; that counts if it is open.
+    /// Records that another client may have changed a file's mode. Does nothing unless it is open.
     pub(crate) fn mark_mode_stale(&self, inode: InodeId) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
             open.mode_doubted = true;
         }
     }
 
-    /// True, once, if the mode of an open file is to be asked for.
+    /// Returns true, once, if the mode of an open file must be fetched again.
     pub(crate) fn take_stale_mode(&self, inode: InodeId) -> bool {
         let mut state = self.lock();
         let open = state.open.get_mut(&inode);
         open.is_some_and(|open| std::mem::take(&mut open.mode_doubted))
     }
 
-    /// True if somebody has it open.
+    /// Whether a program has the file open.
     pub(crate) fn is_open(&self, inode: InodeId) -> bool {
         self.lock()
             .open
@@ -385,19 +400,19 @@ impl InodeTable {
             .is_some_and(|open| open.handles > 0)
     }
 
-    /// True if it has been open for so long.
+    /// Whether the file has been open for at least this long.
     pub(crate) fn is_open_for(&self, inode: InodeId, time: Duration) -> bool {
         let state = self.lock();
         let open = state.open.get(&inode).filter(|open| open.handles > 0);
         open.is_some_and(|open| open.since.elapsed() >= time)
     }
 
-    /// The file, if it is open.
+    /// Returns the mount's own `OpenFile` of an inode, if it is open.
     pub(crate) fn file(&self, inode: InodeId) -> Option<OpenFile> {
         self.lock().open.get(&inode).map(|open| open.file.clone())
     }
 
-    /// Gives the open file that the kernel knows by this number an `OpenFile` of its own.
+    /// Gives one of the kernel's file handles its own `OpenFile`.
     pub(crate) fn open_as(&self, inode: InodeId, handle: u64) {
         let mut state = self.lock();
         if let Some(file) = state.open.get(&inode).map(|open| open.file.open_again()) {
@@ -405,16 +420,16 @@ impl InodeTable {
         }
     }
 
-    /// The open file with this number; the mount's own where there is none.
+    /// Returns the `OpenFile` of a file handle, or the mount's own if the handle has none.
     pub(crate) fn file_of(&self, inode: InodeId, handle: u64) -> Option<OpenFile> {
         let opened = self.lock().handles.get(&handle).cloned();
         opened.or_else(|| self.file(inode))
     }
 
-    /// The kernel forgets the number.
+    /// Drops the `OpenFile` of a file handle that the kernel has released.
     pub(crate) fn close_as(&self, handle: u64) {
         let closed = self.lock().handles.remove(&handle);
-        // Not under the lock: the last one of a file may begin to write.
+        // Not under the lock: dropping a file's last `OpenFile` may start a write.
         drop(closed);
     }
 
@@ -424,7 +439,8 @@ impl InodeTable {
         state.open.values().map(|open| open.file.clone()).collect()
     }
 
-    /// Forgets a file that is closed, whatever is left to be committed of it; whether it was claimed. `None` if it is not known, or open.
+    /// Drops a closed file and discards its uncommitted data. Returns whether it was claimed, or
+    /// `None` if it is unknown or still open.
     pub(crate) fn drop_closed(&self, inode: InodeId) -> Option<bool> {
         let mut state = self.lock();
         let open = state.open.get(&inode).filter(|open| open.handles == 0)?;
@@ -432,7 +448,7 @@ impl InodeTable {
         Some(state.forget(inode))
     }
 
-    /// An open inode need not be claimed any more.
+    /// Records that an open inode no longer needs its claim.
     pub(crate) fn disclaim(&self, inode: InodeId) {
         if let Some(open) = self.lock().open.get_mut(&inode) {
             open.claimed = false;
@@ -452,7 +468,7 @@ impl InodeTable {
             .is_some_and(|open| open.is_temporary)
     }
 
-    /// Marks an open inode as claimed; false if it is not open.
+    /// Marks an open inode as claimed. Returns false if it is not open.
     pub(crate) fn claim(&self, inode: InodeId) -> bool {
         match self.lock().open.get_mut(&inode) {
             Some(open) => {
@@ -463,21 +479,23 @@ impl InodeTable {
         }
     }
 
-    /// True if bytes of any file are still to be committed.
+    /// Whether any file has uncommitted data.
     pub(crate) fn is_anything_dirty(&self) -> bool {
         self.lock().open.values().any(|open| open.file.is_dirty())
     }
 
-    /// What the keeper has to look after. Closed files that nothing is left of go.
+    /// Sweeps the open files for the keeper, and drops closed files that have nothing left to
+    /// commit.
     pub(crate) fn look(&self) -> Sweep {
         let mut state = self.lock();
         let mut looked = Sweep::default();
         let mut gone = Vec::new();
         for (&inode, open) in &mut state.open {
-            // In this order: what is not dirty any more may be lost.
+            // The order matters: data that is no longer dirty may be lost.
             let dirty = open.file.is_dirty();
             let lost = open.loses();
-            // One that has lost something stays until the next look: by then that is known everywhere.
+            // A file that lost data stays until the next sweep, when the loss has been recorded
+            // everywhere.
             if open.handles == 0 && !dirty && !lost {
                 gone.push(inode);
             }
@@ -502,7 +520,7 @@ impl State {
         self.records.get(inode)?.versions
     }
 
-    /// The file is closed; true if it is claimed.
+    /// Drops the open state of a closed file. Returns whether it was claimed.
     fn forget(&mut self, inode: InodeId) -> bool {
         let Some(open) = self.open.remove(&inode) else {
             return false;

@@ -1,10 +1,13 @@
-//! Sizes of files that others change, as the kernel has them.
+//! Tracks the kernel's cached sizes of files that other clients change.
 //!
-//! Whoever reads or writes at the end of a file goes by the size that the kernel has. The kernel drops the answer to a question about
-//! attributes if it was told to forget the inode meanwhile, and goes on with the size that it had: a program would read too little, or
-//! write over what others have appended, whatever lock it holds. So before a program may count on the size (it opens the file, or is
-//! granted a lock) the kernel is told it in a way that it does not drop, if it may have a smaller one. There is no such way for a file that
-//! others have cut: so the kernel is told to forget nothing of a file in the moment after that, in which programs ask.
+//! A read or write at the end of a file uses the kernel's cached size. The kernel discards an
+//! attribute reply if the inode was invalidated in the meantime, and keeps the old size. A program
+//! would then read too little or overwrite another client's append, even under a lock.
+//!
+//! So before a program may rely on the size, at an open or a lock grant, the mount pushes a larger
+//! size in a way that the kernel cannot discard. There is no such way for a file that another
+//! client has truncated. The mount therefore holds back a file's invalidations for the following
+//! moment, in which programs ask for the size.
 
 use std::time::Duration;
 
@@ -63,7 +66,7 @@ impl InodeTable {
         records.update(inode).size = Some(KernelSize { epoch, size: None });
     }
 
-    /// Returns the epoch if the kernel may have another size than this one.
+    /// Returns the epoch if the kernel may have a different size.
     pub(crate) fn stale_size(&self, inode: InodeId, size: u64) -> Option<SizeEpoch> {
         let known = self.lock().records.get(inode)?.size?;
         (known.size != Some(size)).then_some(known.epoch)

@@ -1,4 +1,4 @@
-//! The inode table: one record for each inode that the mount has something to remember of.
+//! The inode table: one record for each inode about which the mount keeps state.
 //!
 //! A record is pinned while its file is open, and while the kernel refers to a directory or to an
 //! inode with a handle. The least recently used of the others are evicted at the table's capacity.
@@ -21,7 +21,7 @@ use super::sizes::KernelSize;
 /// The kernel retries an open within this time after `ESTALE`.
 const RETRY_WITHIN: Duration = Duration::from_secs(5);
 
-/// See the module. The lock is held briefly, and no other lock of the mount is taken under it.
+/// The per-inode state. The lock is held briefly, and no other mount lock is taken under it.
 #[derive(Debug)]
 pub(crate) struct InodeTable(Mutex<State>);
 
@@ -208,7 +208,8 @@ impl InodeTable {
         acl.is_some_and(|(_, has_acl)| !has_acl)
     }
 
-    /// Whether an open of a file without a name is to fail with `ESTALE`: true except for the retry.
+    /// Whether an open of a file without a name is to fail with `ESTALE`: true except for the
+    /// retry.
     pub(crate) fn is_first_stale_open(&self, inode: InodeId) -> bool {
         let mut state = self.lock();
         let stale_at = &mut state.records.update(inode).stale_at;

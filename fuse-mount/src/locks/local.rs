@@ -1,4 +1,4 @@
-//! The locks that this mount grants by itself, on files that it has locked whole in the cluster.
+//! Tracks the locks that this mount grants locally, under a cluster lock on the whole file.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,8 @@ use super::owners::{LockCall, Owner};
 /// Most locks on one file. A request for more goes to the cluster, which enforces its own limits.
 const LOCKS_MAX: usize = 64;
 
-/// The tables of all such files. An entry is added, removed or given a lock only in its turn.
+/// The lock tables of all such files. An entry is added, removed or given a lock only while its
+/// turn is held.
 #[derive(Debug, Default)]
 pub(crate) struct LocalLocks(Mutex<BTreeMap<(InodeId, LockSpace), LockTable>>);
 
@@ -19,12 +20,12 @@ pub(crate) struct LocalLocks(Mutex<BTreeMap<(InodeId, LockSpace), LockTable>>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LockTable {
     pub(crate) locks: Vec<LockCall>,
-    /// A lock was requested since the keeper last looked.
+    /// A lock was requested since the keeper's last sweep.
     is_active: bool,
 }
 
 impl LockTable {
-    /// The first lock of another owner that forbids this one.
+    /// Returns the first lock of another owner that conflicts with this one.
     pub(crate) fn conflict(&self, call: &LockCall) -> Option<LockCall> {
         let forbids = |held: &&LockCall| {
             let excludes = match call.mode {
@@ -41,7 +42,7 @@ impl LockTable {
             .copied()
     }
 
-    /// Whether the call gives up a part of its owner's write locks.
+    /// Whether the call releases or downgrades a part of its owner's write locks.
     pub(crate) fn ends_write_lock(&self, call: &LockCall) -> bool {
         let is_written = |held: &LockCall| {
             held.owner == call.owner && held.mode == LockMode::Write && held.overlaps(call)

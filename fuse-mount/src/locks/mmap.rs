@@ -1,8 +1,10 @@
-//! Whether programs may have written to a map of a file what this mount has not been told.
+//! Tracks which files may have dirty mapped pages that the kernel has not yet written back.
 //!
-//! The kernel tells that only when it is made to drop the pages, all of them, and a database would be read anew after each transaction. It
-//! also tells it whenever a map goes, so there is something only while a process has a shared map, and `/proc` shows those. It stops showing one
-//! a moment before that is told, so a file through which anything has come from a map counts as mapped until it is closed.
+//! The only way to force that write-back is to drop all of the file's pages, which would make a
+//! database reread its file after each transaction. The kernel also writes back when a mapping
+//! ends, so dirty pages exist only while a process has a shared mapping, and `/proc` shows those. A
+//! mapping disappears from `/proc` just before its write-back, so a file that has had any write
+//! from a mapping counts as mapped until it is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,10 +14,10 @@ use futures::StreamExt;
 
 use crate::caller::Thread;
 
-/// Stands for whoever has written to a map: nothing is seen of it, so it may have anything.
+/// Stands for an unknown writer to a mapping. `/proc` does not show it, so it may map any file.
 pub(crate) const MAPPER: Thread = Thread(0);
 
-/// Who has opened a file for writing, by inode and handle. Held for a look-up.
+/// The threads that opened files for writing, by inode and handle. The lock is held briefly.
 #[derive(Debug, Default)]
 pub(crate) struct Openers(Mutex<BTreeMap<(InodeId, u64), Thread>>);
 
@@ -24,19 +26,20 @@ impl Openers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A thread has opened a file for writing.
+    /// Records that a thread has opened a file for writing.
     pub(crate) fn note(&self, inode: InodeId, handle: u64, thread: Thread) {
         self.lock().insert((inode, handle), thread);
     }
 
-    /// A file counts as mapped until all who have it open now have closed it: the kernel tells a map's pages through any of their handles.
+    /// Marks a file as mapped until all its current handles are closed, because the kernel writes
+    /// back mapped pages through any of them.
     pub(crate) fn note_mapped(&self, inode: InodeId) {
         for (_, opener) in self.lock().range_mut((inode, 0)..=(inode, u64::MAX)) {
             *opener = MAPPER;
         }
     }
 
-    /// The file is closed, and has no map through this handle any more.
+    /// Records that a handle was released, so that no mapping uses it any more.
     pub(crate) fn forget(&self, inode: InodeId, handle: u64) {
         self.lock().remove(&(inode, handle));
     }

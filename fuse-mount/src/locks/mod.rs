@@ -1,4 +1,4 @@
-//! The state behind the locks of programs.
+//! Holds the state behind the file locks that programs take.
 
 pub(crate) mod local;
 pub(crate) mod mmap;

@@ -11,53 +11,54 @@ use futures::StreamExt;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Between two warnings of the same kind.
+/// The minimum time between two warnings of the same kind.
 pub(crate) const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
-/// One who locks: the kernel's number for a process or an open file.
+/// A lock owner: the kernel's id for a process or an open file.
 pub(crate) type Owner = (LockSpace, u64);
 
-/// What is known of locks in this mount.
+/// The lock owners of this mount.
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
     state: Mutex<State>,
-    /// The kernel has let go of the mount: nobody waits any more.
+    /// Cancelled when the kernel has released the mount, which ends every wait for a lock.
     pub(crate) ended: CancellationToken,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    /// Owners that may hold something, by file, with the open file through which they asked last.
+    /// Owners that may hold a lock, by file, each with the file handle of its last request.
     owners: BTreeMap<InodeId, BTreeMap<Owner, u64>>,
-    /// Owners that may hold a lock for writing, by file, with the first and the last byte of all such locks.
+    /// Owners that may hold a write lock, by file, each with the range that spans all those locks.
     writers: BTreeMap<(InodeId, Owner), (u64, u64)>,
-    /// Owners that are gone and are not released yet, by file.
+    /// Owners that are gone but whose locks are not yet released, by file.
     left: BTreeSet<(InodeId, Owner)>,
-    /// Held by whoever is granted locks for an owner or releases all of them, and never while somebody waits for a lock of others;
-    /// here while anybody has one. So what an owner left is released before it is granted anything anew, and not after.
+    /// An owner's *turn* is held while it is granted a lock or while all its locks are released,
+    /// and never during a wait for another owner's lock. So an owner's leftover locks are released
+    /// before a new grant, never after it. An entry stays while it is in use.
     turns: BTreeMap<(InodeId, Owner), Arc<tokio::sync::Mutex<()>>>,
-    /// When somebody was last told that memory cannot be shared.
+    /// When the mount last warned that memory cannot be shared between mounts.
     warned_at: Option<Instant>,
 }
 
-/// A lock as a program asks for it. Offsets are the kernel's: the last byte is included.
+/// A program's lock request. As in the kernel, the range includes its last byte.
 #[derive(Clone, Copy, Debug)]
 pub struct LockCall {
-    /// File.
+    /// The file.
     pub inode: InodeId,
-    /// The open file that it is asked through.
+    /// The file handle through which the lock is requested.
     pub handle: u64,
-    /// The kernel's owner.
+    /// The kernel's id of the lock owner.
     pub owner: u64,
     /// Whether it is an `flock` or an `fcntl` lock.
     pub space: LockSpace,
-    /// What is wished for.
+    /// The requested mode.
     pub mode: LockMode,
     /// First byte.
     pub start: u64,
     /// Last byte.
     pub end: u64,
-    /// Process, for people.
+    /// The process id, for display only.
     pub pid: u32,
 }
 
@@ -98,7 +99,8 @@ impl Locks {
         owners.insert((call.space, call.owner), call.handle);
     }
 
-    /// Some owners of a file are gone: nothing of what they hold stays. Returns them.
+    /// Marks the owners of a file that match `goes` as gone, and returns them. All their locks must
+    /// be released.
     pub(crate) fn leave(&self, inode: InodeId, goes: impl Fn(Owner, u64) -> bool) -> Vec<Owner> {
         let mut state = self.lock();
         let Some(owners) = state.owners.get_mut(&inode) else {
@@ -111,7 +113,7 @@ impl Locks {
         if owners.is_empty() {
             state.owners.remove(&inode);
         }
-        // All of them before any is released: that may take long, and they may lock again meanwhile.
+        // Mark all before releasing any: a release may be slow, and they may lock again meanwhile.
         state.left.extend(gone.iter().map(|&owner| (inode, owner)));
         gone
     }
@@ -130,7 +132,7 @@ impl Locks {
         state.writers.remove(&(inode, owner));
     }
 
-    /// Whether the owner may hold a lock for writing in this range.
+    /// Whether the owner may hold a write lock in this range.
     pub(crate) fn is_writer(&self, inode: InodeId, request: &LockRequest) -> bool {
         let key = (inode, (request.space, request.owner));
         self.lock()
@@ -146,7 +148,7 @@ impl Locks {
         *hull = (hull.0.min(request.start), hull.1.max(request.end));
     }
 
-    /// The owner is none any more, if all its locks for writing lie in this range.
+    /// Stops counting the owner as a writer if all its write locks lie in this range.
     pub(crate) fn forget_writer(&self, inode: InodeId, request: &LockRequest) {
         let mut state = self.lock();
         let key = (inode, (request.space, request.owner));
@@ -159,7 +161,7 @@ impl Locks {
         }
     }
 
-    /// Whether it is time again to say that memory cannot be shared: a program tries a hundred times.
+    /// Whether to warn again that memory cannot be shared. A program retries a hundred times.
     pub(crate) fn may_warn(&self) -> bool {
         let mut state = self.lock();
         let may = state
@@ -184,7 +186,7 @@ impl Locks {
         state.turns.entry((inode, owner)).or_default().clone()
     }
 
-    /// Ends every wait.
+    /// Ends every wait for a lock.
     pub(crate) fn end(&self) {
         self.ended.cancel();
     }

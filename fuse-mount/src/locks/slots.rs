@@ -1,4 +1,5 @@
-//! Who of this mount's programs holds which of the eight bytes that SQLite locks for its transactions.
+//! Tracks which local programs hold the *slots*: the eight bytes that SQLite locks for
+//! transactions.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -10,17 +11,17 @@ use super::owners::LockCall;
 /// `UNIX_SHM_BASE` and the `SQLITE_SHM_NLOCK` bytes from there, in SQLite's `os_unix.c`.
 pub(crate) const SLOTS: RangeInclusive<u64> = 120..=127;
 
-/// Mode and process, by byte and owner.
+/// The mode and process id of each lock, by byte and owner.
 #[derive(Debug, Default)]
 pub(crate) struct Slots(BTreeMap<(u64, u64), (LockMode, u32)>);
 
-/// True if a call is about nothing else.
+/// Whether a call's range lies entirely within the slots.
 pub(crate) fn is_within(call: &LockCall) -> bool {
     SLOTS.contains(&call.start) && SLOTS.contains(&call.end)
 }
 
 impl Slots {
-    /// The first byte of another owner that forbids a lock.
+    /// Returns the first slot lock of another owner that conflicts with this one.
     pub(crate) fn conflict(&self, call: &LockCall) -> Option<LockHolder> {
         let forbids = |mode| match call.mode {
             LockMode::Unlocked => false,
@@ -41,7 +42,8 @@ impl Slots {
         })
     }
 
-    /// Gives the owner that mode on all slots in the range; false, and nothing changes, if others forbid it.
+    /// Gives the owner this mode on all slots in the range. On a conflict, changes nothing and
+    /// returns false.
     pub(crate) fn set(&mut self, call: &LockCall) -> bool {
         if self.conflict(call).is_some() {
             return false;
@@ -55,7 +57,7 @@ impl Slots {
         true
     }
 
-    /// Lets go of all that an owner holds.
+    /// Releases all slots of an owner.
     pub(crate) fn release(&mut self, gone: u64) {
         self.0.retain(|&(_, owner), _| owner != gone);
     }

@@ -1,4 +1,4 @@
-//! The SQLite shared-memory files that this mount has locked.
+//! Tracks the SQLite shared-memory files that this mount has locked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,12 +12,13 @@ use tokio::sync::Notify;
 use super::owners::LockCall;
 use super::slots::{Slots, is_within};
 
-/// The files of that kind that this mount has, or had when its session ended.
+/// The shared-memory files that this mount holds, or held when its session ended.
 #[derive(Debug, Default)]
 pub(crate) struct SharedMemory {
-    /// Held for a look-up. An entry is made and removed only in the turn of [`MOUNT`].
+    /// Held briefly. An entry is added or removed only in the turn of the mount's own lock owner
+    /// (`MOUNT` in `fs/sqlite_shm.rs`).
     files: Mutex<BTreeMap<InodeId, ShmFile>>,
-    /// Somebody may have let go of a slot.
+    /// Notified when a slot may have been released.
     pub(crate) freed: Notify,
 }
 
@@ -26,7 +27,7 @@ impl SharedMemory {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `None` if the slots of the file are not granted here.
+    /// Runs `work` on a file's slots. Returns `None` if this mount does not grant them.
     pub(crate) fn with_slots<T>(
         &self,
         inode: InodeId,
@@ -35,24 +36,26 @@ impl SharedMemory {
         self.lock().get_mut(&inode)?.slots.as_mut().map(work)
     }
 
-    /// A lock that is in the way of this one, if any is; `None` if the cluster has to be asked.
+    /// Returns the lock that conflicts with this one, if any. The outer `None` means that the
+    /// caller must ask the cluster.
     pub(crate) fn test(&self, call: &LockCall) -> Option<Option<LockHolder>> {
         self.with_slots(call.inode, |slots| slots.conflict(call))
             .filter(|_| is_within(call))
     }
 
-    /// An owner has closed the file.
+    /// Releases the slots of an owner that has closed the file.
     pub(crate) fn release(&self, inode: InodeId, owner: u64) {
         self.with_slots(inode, |slots| slots.release(owner));
         self.freed.notify_waiters();
     }
 }
 
-/// One of them.
+/// One shared-memory file.
 #[derive(Debug, Default)]
 pub(crate) struct ShmFile {
-    /// Owners that have locked the switch or a slot, and not closed the file. Without any the cluster is still to be told.
+    /// Owners that have locked the dead-man switch (`UNIX_SHM_DMS`) or a slot, and have not closed
+    /// the file. If this is empty, the mount's cluster lock is still to be released.
     pub(crate) users: BTreeSet<u64>,
-    /// `None` if the cluster grants them.
+    /// `None` if the cluster grants the slots.
     pub(crate) slots: Option<Slots>,
 }

@@ -1,8 +1,9 @@
-//! Gives working directories their new paths after others have renamed them, or a directory above.
+//! Updates the paths of working directories after another client renames them or an ancestor.
 //!
-//! The kernel cannot be told of a rename, but moves a directory in its tree when a look-up finds it under another name. That look-up
-//! is made by a child process: a thread of ours that waits for our own answer would outlive `kill -9`, and keep the device open. It is
-//! made only for a directory in which a program works, so the mount is busy anyway. Nobody waits for any of this.
+//! FUSE cannot notify the kernel of a rename, but the kernel moves a directory in its tree when a
+//! lookup finds it under another name. A child process makes that lookup, because a thread that
+//! waits for its own mount's reply would outlive `kill -9` and keep the device open. Only working
+//! directories are looked up, so the mount is busy anyway. No request waits for any of this.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -23,18 +24,19 @@ use crate::fs::MountedFs;
 
 /// The first argument of the child.
 const LOOK_UP: &str = "--look-up-in-mount";
-/// Tells it the path below the mount point: arguments are there for every user to read.
+/// Passes the child the path below the mount point. Arguments would be visible to every user.
 const PATH_VARIABLE: &str = "CAIRN_LOOK_UP";
-/// Looks after a rename: the kernel moves nothing while somebody holds the old parent, and a program may be just on its way in.
+/// Scans after a rename. The kernel moves nothing while a process holds the old parent, and a
+/// program may be just entering the directory.
 const ROUNDS: u32 = 4;
-/// After each, however much is renamed.
+/// The pause after each scan, however many renames arrive.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A child that takes longer is ended.
+/// A child that takes longer is killed.
 const CHILD_WITHIN: Duration = Duration::from_secs(5);
-/// No path that the kernel shows has more names.
+/// No path that the kernel shows has more components.
 const DEPTH_MAX: usize = 2048;
 
-/// Runs for as long as the mount is up. `device`: as in the table of mounts.
+/// Follows renames for as long as the mount is up. `device` is as in the mount table.
 pub(super) async fn follow(fs: &MountedFs, mountpoint: &Path, device: &str) {
     loop {
         fs.directory_moved.notified().await;
@@ -53,7 +55,8 @@ pub(super) async fn follow(fs: &MountedFs, mountpoint: &Path, device: &str) {
     }
 }
 
-/// Inodes in which programs work, with the paths below the mount point that the kernel has. Blocks, but sends the mount no request.
+/// Returns the working directories in this mount by inode, each with the kernel's path below the
+/// mount point. Blocks, but sends the mount no request.
 fn working_directories(mountpoint: &Path, device: &str) -> BTreeMap<u64, PathBuf> {
     let of = |process: std::fs::DirEntry| {
         let link = process.path().join("cwd");
@@ -67,7 +70,8 @@ fn working_directories(mountpoint: &Path, device: &str) -> BTreeMap<u64, PathBuf
     processes.flatten().filter_map(of).collect()
 }
 
-/// Name by name, so that a symbolic link from the old name to the new one does not count.
+/// Whether a path resolves to this inode. Resolves each component separately, so that a symbolic
+/// link from the old name to the new one does not count.
 async fn leads_to(fs: &FileSystem, path: &Path, inode: u64) -> bool {
     let mut at = InodeId::ROOT;
     for name in path {
@@ -79,7 +83,8 @@ async fn leads_to(fs: &FileSystem, path: &Path, inode: u64) -> bool {
     at.0 == inode
 }
 
-/// The names from the root down to a directory, which knows its parent but not its name.
+/// Returns the names from the root down to a directory. A directory records its parent but not its
+/// name, so each parent is listed.
 async fn names_to(fs: &FileSystem, mut directory: InodeId) -> anyhow::Result<Vec<OsString>> {
     let mut names = Vec::new();
     while directory != InodeId::ROOT {
@@ -99,10 +104,10 @@ async fn names_to(fs: &FileSystem, mut directory: InodeId) -> anyhow::Result<Vec
     Ok(names)
 }
 
-/// Has a child look a directory up where it is now.
+/// Has a child process look up a directory at its current path.
 async fn show_anew(fs: &FileSystem, mountpoint: &Path, inode: u64) -> anyhow::Result<()> {
     let names = names_to(fs, InodeId(inode)).await?;
-    // Not by `current_dir`: until its `exec` the child has the device open, too.
+    // Not with `current_dir`, because the child also has the device open until its `exec`.
     let mut child = Command::new("/proc/self/exe")
         .arg(LOOK_UP)
         .arg(mountpoint)
@@ -113,7 +118,7 @@ async fn show_anew(fs: &FileSystem, mountpoint: &Path, inode: u64) -> anyhow::Re
         .kill_on_drop(true)
         .spawn()?;
     let Ok(status) = timeout(CHILD_WITHIN, child.wait()).await else {
-        // Waits for its end: there is never more than one.
+        // This waits for the child to exit, so there is never more than one.
         child.kill().await?;
         bail!("the look-up took too long");
     };
@@ -121,14 +126,14 @@ async fn show_anew(fs: &FileSystem, mountpoint: &Path, inode: u64) -> anyhow::Re
     Ok(())
 }
 
-/// A program that mounts calls this first of all, and ends if it gets a status: it was started by its own mount then, to look up a
-/// directory there. Blocks.
+/// Looks up a directory if a mount started this process for that purpose. A program that mounts
+/// must call this first, and exit if it returns a status. Blocks.
 pub fn look_up_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     if arguments.next()? != LOOK_UP {
         return None;
     }
-    // Anybody may have put a symbolic link in the place of a name by now.
+    // Any user may have replaced a component with a symbolic link by now.
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW;
     let top = openat(CWD, arguments.next()?, flags, Mode::empty());
     let path = PathBuf::from(std::env::var_os(PATH_VARIABLE)?);

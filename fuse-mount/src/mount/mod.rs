@@ -1,4 +1,4 @@
-//! The life of a mount: what is checked before, how it comes up, and how it ends with everything committed.
+//! Runs the life cycle of a mount: the checks, the start, and a shutdown that commits everything.
 
 mod cwd;
 mod mountinfo;
@@ -31,35 +31,35 @@ use tokio_util::task::TaskTracker;
 /// What the kernel reads ahead of a sequential reader.
 const READ_AHEAD_KIB: u32 = 1024;
 
-/// How long reads wait for others to be told with them.
+/// How long access time updates linger, so that they are flushed in batches.
 const READS_PAUSE: Duration = Duration::from_secs(10);
 
-/// A mount that has failed tries for so long to store what it can, also where programs wait for ever.
+/// How long a failed mount tries to commit what it can, even if programs would wait forever.
 const LAST_TRY: Duration = Duration::from_secs(30);
 
-/// A mount that is up.
+/// A running mount.
 pub struct Mount {
     fs: Arc<MountedFs>,
-    /// Takes the kernel's requests, until the folder is unmounted.
+    /// Serves the kernel's requests until the file system is unmounted.
     session: thread::JoinHandle<()>,
     tasks: TaskTracker,
-    /// Looks after open files, and listens to changes; ended by [`Mount::finish`].
+    /// Maintains open files and follows the change feed. [`Mount::finish`] stops these tasks.
     keepers: Tasks,
-    /// Tells the cluster what is done in delegated directories; ended after all is given back.
+    /// Flushes pending operations. It is stopped after all delegations are returned.
     flusher: Tasks,
-    /// `None` if whoever unmounts cannot be told.
+    /// Reports the final result to the process that unmounts. `None` if it could not be bound.
     exit_socket: Option<ExitSocket>,
-    /// What the table of mounts said of it at first.
+    /// The mount's entry in the mount table at the start.
     entry: Option<Entry>,
     config: MountConfig,
 }
 
 impl Mount {
-    /// Mounts. When this returns, the folder can be used. Blocks, so it is for a thread of its own.
-    /// The program must begin with [`look_up_if_asked`].
+    /// Mounts the file system, which is usable when this returns. Blocks, so call it on its own
+    /// thread. The program must begin with [`look_up_if_asked`].
     ///
     /// # Errors
-    /// A sentence that says what to do.
+    /// The message says what the user can do.
     pub fn start(fs: FileSystem, config: MountConfig, runtime: Handle) -> anyhow::Result<Self> {
         check_mountpoint(&config.mountpoint)?;
         let mountpoint = config.mountpoint.clone();
@@ -127,12 +127,13 @@ impl Mount {
         })
     }
 
-    /// True when somebody has unmounted it.
+    /// Whether the file system has been unmounted.
     pub fn has_ended(&self) -> bool {
         self.session.is_finished()
     }
 
-    /// True if a part of it is dead, and what is done there would not last: it is to be finished, though it is mounted.
+    /// Whether a background task has died, so that changes would not be durable. The caller must
+    /// then finish the mount, although it is still mounted.
     pub fn has_failed(&self) -> bool {
         let parts = [&self.keepers, &self.flusher];
         parts
@@ -140,10 +141,11 @@ impl Mount {
             .any(|part| part.shutdown_token().is_cancelled())
     }
 
-    /// Takes the folder away from new users; those who are in it may finish. Blocks while the kernel flushes.
+    /// Unmounts lazily: programs that already use the mount may finish. Blocks while the kernel
+    /// flushes.
     ///
     /// # Errors
-    /// The system's reason.
+    /// The mount point no longer shows this mount, or the system refused the unmount.
     pub fn detach(&self) -> anyhow::Result<()> {
         // After `umount -l` another mount may have taken the place.
         anyhow::ensure!(
@@ -155,16 +157,17 @@ impl Mount {
             .with_context(|| format!("unmount {}", self.config.mountpoint.display()))
     }
 
-    /// Commits what is left, once [`Mount::has_ended`] or [`Mount::has_failed`], and ends the session with the cluster.
+    /// Commits what is left and ends the session with the cluster. Call this once
+    /// [`Mount::has_ended`] or [`Mount::has_failed`] is true.
     ///
     /// # Errors
-    /// The first thing that could not be committed, or why it has failed.
+    /// The first commit that failed, or the reason why the mount failed.
     pub async fn finish(self) -> anyhow::Result<()> {
         self.fs.stop_waiting();
         let failed = failure(&[&self.keepers, &self.flusher]).await;
         let committed = match failed {
             Some(reason) => {
-                // What needs the part that is dead waits for ever.
+                // Work that needs the dead task would wait forever.
                 let _ = timeout(LAST_TRY, self.fs.shut_down()).await;
                 Err(reason)
             }
@@ -185,7 +188,7 @@ impl Mount {
     }
 }
 
-/// What a mount does besides answering: without any of it, it is of no use.
+/// Starts the background tasks. The mount cannot work without any one of them.
 fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (Tasks, Tasks) {
     let delegations = config.delegations;
     let _runtime = runtime.enter();
@@ -208,7 +211,7 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
     }
     flusher.component("teller of changes", |stop| async move {
         if delegations {
-            // Ends where nothing is delegated.
+            // Runs until the task is killed.
             tells.run_write_behind().await;
         }
         stop.cancelled().await;
@@ -217,7 +220,7 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
     (keepers, flusher)
 }
 
-/// Why one of these has come to an end by itself.
+/// Returns the error of the first task group that has stopped by itself.
 async fn failure(parts: &[&Tasks]) -> Option<anyhow::Error> {
     for part in parts {
         if part.shutdown_token().is_cancelled() {
@@ -227,7 +230,7 @@ async fn failure(parts: &[&Tasks]) -> Option<anyhow::Error> {
     None
 }
 
-/// Looks after open files for as long as the mount is up.
+/// Maintains open files, leftover locks and access times for as long as the mount is up.
 async fn look_after(fs: Arc<MountedFs>) {
     let open_files = async {
         loop {
@@ -235,7 +238,7 @@ async fn look_after(fs: Arc<MountedFs>) {
             fs.look_after_open_files().await;
         }
     };
-    // What waits for the cluster does not hold up the others.
+    // Separate loops, so that one that waits for the cluster does not delay the others.
     let left_locks = async {
         loop {
             sleep(fs.keeper_pause()).await;
@@ -251,8 +254,9 @@ async fn look_after(fs: Arc<MountedFs>) {
     tokio::join!(open_files, left_locks, reads);
 }
 
-/// The kernel starts with 128 KiB, which makes eight requests of one. `device` comes from the mount
-/// table, because a thread that stats its own mount can outlive `kill -9`.
+/// Raises the kernel's read-ahead from its default of 128 KiB, which splits one request into eight.
+/// `device` comes from the mount table, because a thread that stats its own mount can outlive
+/// `kill -9`.
 fn raise_read_ahead(device: &str) {
     let setting = format!("/sys/class/bdi/{device}/read_ahead_kb");
     if let Err(error) = std::fs::write(&setting, READ_AHEAD_KIB.to_string()) {

@@ -1,35 +1,36 @@
-//! Reads the kernel's table of mounts.
+//! Reads the kernel's mount table.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::fuse::session::KIND;
 
-/// A table of the kernel, in which anybody may have put a name that is not UTF-8.
+/// Reads a kernel table, in which any user may have put a name that is not UTF-8.
 pub(crate) fn read_table(path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
 }
 
-/// Whether a cluster is mounted there, be its process alive or not.
+/// Whether a cluster is mounted there, even if the mount's process is dead.
 pub fn is_mount(mountpoint: &Path) -> bool {
     mounted_at(mountpoint).is_some_and(|found| found.kind == KIND)
 }
 
-/// What the kernel's table of mounts says of one.
+/// One entry of the mount table.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     /// `fuse.cairn`, `ext4`, ….
     pub(crate) kind: String,
     /// Major and minor number, as `0:51`.
     pub(crate) device: String,
-    /// Who mounted it, if it is one in user space.
+    /// The user who mounted it, if it is a FUSE mount.
     pub(crate) user: Option<u32>,
 }
 
-/// What is mounted there, if anything is. Does not ask the mount itself, which may be dead or keep others out.
+/// Returns what is mounted there, if anything. Does not depend on the mount itself, which may be
+/// dead or deny access to other users.
 pub(crate) fn mounted_at(mountpoint: &Path) -> Option<Entry> {
     let path = std::fs::canonicalize(mountpoint).or_else(|_| {
-        // The directory above can be asked for its real path.
+        // The parent directory can still be resolved.
         let path = std::path::absolute(mountpoint)?;
         match (path.parent(), path.file_name()) {
             (Some(above), Some(name)) => Ok(std::fs::canonicalize(above)?.join(name)),
@@ -40,9 +41,9 @@ pub(crate) fn mounted_at(mountpoint: &Path) -> Option<Entry> {
     find(&table, &path.ok()?.to_string_lossy())
 }
 
-/// The last mount on a path hides those before it.
+/// Finds the last mount on a path, which hides the earlier ones.
 fn find(table: &str, path: &str) -> Option<Entry> {
-    // As the kernel escapes them, see getmntent(3).
+    // Escape the path as the kernel does. See getmntent(3).
     let path = ['\\', ' ', '\t', '\n']
         .into_iter()
         .fold(path.to_owned(), |path, special| {
@@ -63,7 +64,7 @@ fn find(table: &str, path: &str) -> Option<Entry> {
     table.lines().filter_map(entry).next_back()
 }
 
-/// Where this machine has a mount of the same source already.
+/// Returns where this machine already has a mount of the same source.
 pub fn mounted_before(source: &str) -> Option<PathBuf> {
     let table = read_table("/proc/self/mountinfo").ok()?;
     find_source(&table, source)

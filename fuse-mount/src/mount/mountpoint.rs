@@ -13,10 +13,11 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_remount, unmount};
 
-/// Checks that something can be mounted there, and clears away what a killed mount process left behind.
+/// Checks that a directory can serve as a mount point, and clears what a killed mount process left
+/// behind.
 ///
 /// # Errors
-/// A sentence that says what to do.
+/// The message says what the user can do.
 pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
     let shown = mountpoint.display();
     if !Path::new("/dev/fuse").exists() {
@@ -25,7 +26,7 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
         );
     }
     release_killed(mountpoint)?;
-    // The kernel answers for a while with the attributes that it has, but nobody else knows of the space.
+    // The kernel serves `stat` from its cache for a while, but `statfs` always needs the process.
     if rustix::fs::statfs(mountpoint).is_err_and(|error| error == Errno::NOTCONN) {
         if let Some(found) = mounted_at(mountpoint)
             && found.kind.starts_with("fuse.")
@@ -53,14 +54,15 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
     let path = std::fs::canonicalize(mountpoint).with_context(|| format!("look at {shown}"))?;
     let above = path.parent().map(std::fs::metadata).transpose();
     let above = above.with_context(|| format!("look above {shown}"))?;
-    // A subvolume of btrfs is another device and no mount, and an automounter's mount is there to be covered by ours.
+    // A btrfs subvolume is another device but not a mount, and an autofs mount is meant to be
+    // covered by this one.
     let is_mounted = mounted_at(&path).is_some_and(|found| found.kind != "autofs");
     if is_mounted && above.is_none_or(|above| above.dev() != metadata.dev()) {
         bail!(
             "{shown} is mounted already; unmount it with `dfs umount {shown}`, or name another directory"
         );
     }
-    // As `fusermount3` sees it, which mounts for others than root.
+    // The same checks as in `fusermount3`, which mounts for users other than root.
     let user = rustix::process::geteuid();
     let is_sticky = metadata.mode() & libc::S_ISVTX != 0;
     if !user.is_root() {
@@ -81,17 +83,18 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// If the process of a mount was killed and cannot end, has the kernel give up what waits for it: all who look there would wait, too.
+/// Aborts the requests to a mount whose process was killed but cannot exit. Otherwise every process
+/// that accesses the mount point would hang too.
 ///
 /// # Errors
-/// A sentence that says what to do.
+/// The message says what the user can do.
 pub fn release_killed(mountpoint: &Path) -> anyhow::Result<()> {
     let ours = mounted_at(mountpoint).filter(|found| found.kind == KIND);
     if !ours.is_some_and(|found| was_killed(&found)) {
         return Ok(());
     }
     match unmount(mountpoint, UnmountFlags::FORCE) {
-        // Programs are in it, which get errors from now on.
+        // `EBUSY` means that programs still use the mount. They get errors from now on.
         Ok(()) | Err(Errno::BUSY) => Ok(()),
         Err(error) => Err(error).with_context(|| {
             let shown = mountpoint.display();
@@ -100,7 +103,7 @@ pub fn release_killed(mountpoint: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// As `umount -l`. Who may not unmount asks `fusermount3`, which may.
+/// Unmounts lazily, like `umount -l`. A process that may not unmount uses `fusermount3`.
 pub(super) fn detach(mountpoint: &Path) -> anyhow::Result<()> {
     match unmount(mountpoint, UnmountFlags::DETACH) {
         Err(Errno::PERM) => {}
@@ -119,12 +122,12 @@ pub(super) fn detach(mountpoint: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Changes whether a mount is read-only, and what the kernel checks there.
+/// Changes whether a mount is read-only, and its other kernel options.
 ///
 /// # Errors
-/// No cluster is mounted there, or the system's reason.
+/// No cluster is mounted there, or the system refused the change.
 pub fn remount(mountpoint: &Path, read_only: bool, options: &[String]) -> anyhow::Result<()> {
-    // The kernel would change any other file system just as well, and make it nosuid.
+    // The kernel would remount any other file system too, and make it nosuid.
     if !is_mount(mountpoint) {
         bail!(
             "{} is not where a cluster is mounted; `findmnt -t {KIND}` lists those, and without `remount` one is mounted",

@@ -1,7 +1,10 @@
-//! How whoever unmounts hears that all is stored: the kernel lets go of a mount before its process has stored the rest.
+//! Reports the result of a mount's final commits to the process that unmounts it.
 //!
-//! The process listens on an abstract socket, whose name says which device the mount is. Whoever unmounts connects before, and reads
-//! afterwards: nothing but the end if all was stored, else why it was not. If the process dies the connection breaks.
+//! The kernel releases a mount before the mount's process has committed the remaining data. That
+//! process listens on an abstract socket whose name includes the mount's device. The unmounting
+//! process connects before the unmount and reads afterwards. It gets just the end of the stream if
+//! everything was committed, and otherwise the error. If the mount's process dies, the connection
+//! breaks.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -16,24 +19,26 @@ use tokio::io::AsyncReadExt;
 
 use super::mountinfo::{Entry, mounted_at, read_table};
 
-/// Tells a file system from later ones with the same device. `None` once no mount of any namespace shows it, or without sysfs.
+/// Distinguishes a file system from later ones with the same device number. Returns `None` once no
+/// mount in any namespace shows it, or without sysfs.
 fn instance(device: &str) -> Option<u64> {
     let found = std::fs::metadata(format!("/sys/class/bdi/{device}"));
     found.ok().map(|found| found.ino())
 }
 
-/// The process of an earlier mount with the same device may still be storing, and is not this one's. The number of the process is behind this.
+/// Returns the socket name up to the process id. It includes the instance, because the process of
+/// an earlier mount with the same device may still be committing.
 fn prefix(mounted: &Entry) -> String {
     let instance = instance(&mounted.device).unwrap_or(0);
     format!("cairn-mount-{}-{instance}-", mounted.device)
 }
 
-/// The end of the mount's process.
+/// The mount process's end of the socket.
 #[derive(Debug)]
 pub(crate) struct ExitSocket(UnixListener);
 
 impl ExitSocket {
-    /// Of what is mounted there by this process.
+    /// Binds the socket for the file system that this process has mounted there.
     pub(crate) fn of(mountpoint: &Path) -> io::Result<Self> {
         let mounted = mounted_at(mountpoint).ok_or(io::ErrorKind::NotFound)?;
         let name = format!("{}{}", prefix(&mounted), std::process::id());
@@ -42,16 +47,17 @@ impl ExitSocket {
         Ok(Self(listener))
     }
 
-    /// Tells all who wait what could not be stored; an empty word if nothing.
+    /// Sends every waiting process the commit error, or an empty string on success.
     pub(crate) fn say(&self, word: &str) {
         while let Ok((mut waiting, _)) = self.0.accept() {
-            // Whoever has gone does not miss it.
+            // The process may have stopped waiting.
             let _ = waiting.write_all(word.as_bytes());
         }
     }
 }
 
-/// Sockets of the processes that listen for a mount: the kernel lists one for each who waits already, too.
+/// Returns the names of the sockets that listen for a mount. The kernel repeats a name for each
+/// waiting connection, hence the set.
 fn sockets_of(mounted: &Entry) -> io::Result<BTreeSet<String>> {
     let prefix = format!("@{}", prefix(mounted));
     let sockets = read_table("/proc/net/unix")?;
@@ -60,15 +66,16 @@ fn sockets_of(mounted: &Entry) -> io::Result<BTreeSet<String>> {
     Ok(ours.map(|name| name[1..].to_owned()).collect())
 }
 
-/// Whether a mount's process was killed and cannot end: a thread of it waits for a directory that a program holds, which waits for this
-/// process. The kernel believes then that it may still answer.
+/// Whether a mount's process was killed but cannot exit. One of its threads then waits for a
+/// directory that a program holds, and that program waits for the mount. The kernel still expects a
+/// reply.
 pub(crate) fn was_killed(mounted: &Entry) -> bool {
     let prefix = prefix(mounted);
     let sockets = sockets_of(mounted).unwrap_or_default();
     let names = sockets.iter().filter_map(|name| name.strip_prefix(&prefix));
     let mut processes = names
         .filter_map(|name| name.parse::<u32>().ok())
-        // Anybody can take such a name.
+        // Check the owner, because any user can bind such a name.
         .filter(|process| {
             let owner = std::fs::metadata(format!("/proc/{process}")).map(|found| found.uid());
             owner.is_ok_and(|owner| owner == 0 || Some(owner) == mounted.user)
@@ -86,26 +93,28 @@ pub(crate) fn was_killed(mounted: &Entry) -> bool {
         })
 }
 
-/// The end of whoever unmounts.
+/// The unmounting process's end of the socket.
 #[derive(Debug)]
 pub struct Unmounting {
     processes: Vec<UnixStream>,
-    /// Who mounted it.
+    /// The user who mounted it.
     user: Option<u32>,
-    /// As `0:51`.
+    /// The device number, as in `0:51`.
     device: String,
-    /// What [`instance`] said while it was mounted.
+    /// The result of [`instance`] while it was mounted.
     instance: Option<u64>,
 }
 
 impl Unmounting {
-    /// To be called while it is mounted.
+    /// Connects to the mount's process. Call this before the unmount.
     ///
     /// # Errors
-    /// The system's reason. A process in another network namespace is not found, which is no error.
+    /// Nothing is mounted there, or a system call failed. A process in another network namespace is
+    /// not found, which is not an error.
     pub fn of(mountpoint: &Path) -> io::Result<Self> {
         let mounted = mounted_at(mountpoint).ok_or(io::ErrorKind::NotFound)?;
-        // One that has ended since has nothing left to store, and one that lets us wait is none of ours: anybody can take such a name.
+        // Failed connections are ignored. A process that has exited has nothing left to commit, and
+        // a socket that would block is not a mount's: any user can bind such a name.
         let sockets = sockets_of(&mounted)?;
         let reached = sockets.iter().filter_map(|name| reach(name).ok());
         Ok(Self {
@@ -116,22 +125,23 @@ impl Unmounting {
         })
     }
 
-    /// Whether the same is still mounted somewhere else, as after `mount --bind` or in a container: its process does not end then.
+    /// Whether the file system is still mounted elsewhere, as after `mount --bind` or in a
+    /// container. Its process does not exit in that case.
     pub fn goes_on(&self) -> bool {
         self.instance.is_some() && instance(&self.device) == self.instance
     }
 
-    /// Returns when all is stored that was done there. To be called when it is unmounted.
+    /// Waits until the mount has committed everything. Call this after the unmount.
     ///
     /// # Errors
-    /// What could not be stored.
+    /// A commit failed, or the mount's process died first.
     pub async fn wait(self) -> anyhow::Result<()> {
         let own = rustix::process::getuid().as_raw();
         for stream in self.processes {
             let mut stream = tokio::net::UnixStream::from_std(stream)?;
             let process = stream.peer_cred()?.uid();
             if process != 0 && process != own && Some(process) != self.user {
-                // Somebody else's, who has no say in it.
+                // The socket belongs to an unrelated user, so its result does not count.
                 continue;
             }
             let mut word = String::new();

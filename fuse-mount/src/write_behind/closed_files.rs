@@ -1,4 +1,4 @@
-//! Files that were closed before their data was committed.
+//! Tracks files whose data is committed in the background: closed files and local appends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,31 +7,34 @@ use futures::StreamExt;
 
 use super::{Phase, WriteBehind};
 
-/// See the module.
+/// The files that still have data to commit, and those whose data was lost.
 #[derive(Debug, Default)]
 pub(super) struct ClosedFiles {
     /// Files with appends whose offsets this mount chose. They are committed before a return.
     pub(super) appended: BTreeSet<InodeId>,
-    /// Those whose commit did not succeed by then. Another client may have appended since, so their
-    /// next commit fails.
+    /// Appended files that were still uncommitted at the return. Another client may have appended
+    /// since, so their next commit fails.
     abandoned: BTreeSet<InodeId>,
-    /// Files with data still to commit, and how many losses each had before.
+    /// Closed files with data still to commit, and the loss count of each at its close.
     pub(super) closing: BTreeMap<InodeId, u64>,
-    /// Those whose commit has not begun.
+    /// Files whose background commit has not begun.
     closed: BTreeSet<InodeId>,
-    /// Those that got another name locally.
+    /// Files in `closing` that were hard-linked locally.
     pub(super) linked: BTreeSet<InodeId>,
     /// Linked files whose data was lost, until a rename reports that.
     pub(super) linked_lost: BTreeSet<InodeId>,
-    /// Files whose data may be lost. None of them replaces another file before that is reported.
+    /// Files whose data may be lost. None of them replaces another file before the loss is
+    /// reported.
     pub(super) lost: BTreeSet<InodeId>,
 }
 
-/// Files whose bytes were lost that are remembered.
+/// Most files whose data loss is remembered.
 pub(super) const LOST_MAX: usize = 65_536;
 
 impl WriteBehind {
-    /// A file is closed: its bytes are stored soon. False if it is not an own one, or if that cannot wait.
+    /// Schedules the commit of a file that is being closed. Returns false if the caller must commit
+    /// now: the file is not exclusive, was not created locally or has local appends, or a return
+    /// has been requested.
     pub(crate) fn close_soon(&self, inode: InodeId, losses: u64) -> bool {
         let mut state = self.lock();
         let is_new = state.own.get(&inode).is_some_and(|own| own.made_here);
@@ -50,38 +53,39 @@ impl WriteBehind {
         soon
     }
 
-    /// Files that were closed lately, for somebody who begins to store them.
+    /// Takes the files whose background commit is due. The caller begins those commits.
     pub(crate) fn take_closed(&self) -> BTreeSet<InodeId> {
         std::mem::take(&mut self.lock().closed_files.closed)
     }
 
-    /// Files that were closed before their bytes were stored.
+    /// Returns the closed files whose data is not yet committed.
     pub(crate) fn closing(&self) -> Vec<InodeId> {
         self.lock().closed_files.closing.keys().copied().collect()
     }
 
-    /// True, once, if bytes of a linked file were lost.
+    /// Returns true, once, if data of a hard-linked file was lost.
     pub(crate) fn take_linked_lost(&self) -> bool {
         !std::mem::take(&mut self.lock().closed_files.linked_lost).is_empty()
     }
 
-    /// Files that were linked here, and closed before their bytes were stored.
+    /// Returns the closed, uncommitted files that were hard-linked locally.
     pub(crate) fn linked(&self) -> BTreeSet<InodeId> {
         self.lock().closed_files.linked.clone()
     }
 
-    /// True if the bytes of a file are still to be stored though it was closed.
+    /// Whether a file is closed but still has data to commit.
     pub(crate) fn is_closing(&self, inode: InodeId) -> bool {
         self.lock().closed_files.closing.contains_key(&inode)
     }
 
-    /// True if any closed file has bytes that are to be stored, or were lost with nobody told.
+    /// Whether any closed file has uncommitted data or an unreported loss.
     pub(crate) fn is_anything_left(&self) -> bool {
         let state = self.lock();
         !state.closed_files.closing.is_empty() || !state.closed_files.lost.is_empty()
     }
 
-    /// Nothing is left to be stored of a file; `losses`: how often bytes of it have been lost by now, if that is known.
+    /// Records that a file has nothing left to commit. `losses` is its current loss count, if
+    /// known. A count that differs from the one at the close is a write-back error.
     pub(crate) fn closed(&self, inode: InodeId, losses: Option<u64>) {
         let mut state = self.lock();
         let before = state.closed_files.closing.remove(&inode);
@@ -101,12 +105,12 @@ impl WriteBehind {
         self.settled.notify_waiters();
     }
 
-    /// True, once, if bytes of a file may have been lost after it was closed.
+    /// Returns true, once, if data of a file may have been lost after it was closed.
     pub(crate) fn take_lost(&self, inode: InodeId) -> bool {
         self.lock().closed_files.lost.remove(&inode)
     }
 
-    /// The same, and it is still to be heard of.
+    /// Like [`Self::take_lost`], but leaves the loss to be reported.
     pub(crate) fn is_lost(&self, inode: InodeId) -> bool {
         self.lock().closed_files.lost.contains(&inode)
     }
@@ -139,7 +143,7 @@ impl WriteBehind {
             .extend(appended.into_iter().filter(|&inode| is_dirty(inode)));
     }
 
-    /// True, once, if a file's uncommitted data was abandoned.
+    /// Returns true, once, if a file's uncommitted data was abandoned.
     pub(crate) fn take_abandoned(&self, inode: InodeId) -> bool {
         self.lock().closed_files.abandoned.remove(&inode)
     }

@@ -13,19 +13,21 @@ use tokio::time::Instant;
 use super::log::FlushError;
 use super::{Directory, Dirent, ExclusiveInode, Phase, State, WriteBehind, describe};
 
-/// So long after a change of unknown outcome there may be strays.
+/// How long unidentified strays may exist after a request whose outcome is unknown.
 pub(super) const UNSURE: Duration = Duration::from_secs(600);
 
-/// Strays that are given back at once.
+/// Most strays that are returned in one request.
 pub(super) const STRAYS_MAX: usize = 1024;
 
 impl WriteBehind {
-    /// A directory was made and delegated in this session: it is empty. False if it is not kept: then it is to be given back.
+    /// Records the delegation of a new, empty directory. If this returns false, the mount does not
+    /// use the delegation and the caller must return it.
     pub(crate) fn begin(&self, tenure: Tenure, made: &Attributes) -> bool {
         self.adopt(tenure, made, BTreeMap::new())
     }
 
-    /// A directory is delegated in this session, and has these names. False if it is not kept: then it is to be given back.
+    /// Records the delegation of a directory with these entries. If this returns false, the mount
+    /// does not use the delegation and the caller must return it.
     pub(crate) fn adopt(
         &self,
         tenure: Tenure,
@@ -33,7 +35,7 @@ impl WriteBehind {
         names: BTreeMap<Box<[u8]>, Dirent>,
     ) -> bool {
         let mut state = self.lock();
-        // Numbers of sessions grow.
+        // Session ids increase, so a smaller one belongs to a session that has ended.
         if state.works.is_none()
             || state.phase == Phase::Returning
             || tenure.session < state.tenure.session
@@ -53,11 +55,11 @@ impl WriteBehind {
             state.tenure = tenure;
         }
         if state.tenure != tenure {
-            // What is known here is to be given back first.
+            // The delegations of the other round must be returned first.
             return false;
         }
         if state.strays.contains(&InodeId(made.inode)) {
-            // It is just being given back.
+            // The mount is returning this directory as a stray.
             return false;
         }
         state.set_clock(made.ctime_ns);
@@ -81,11 +83,13 @@ impl WriteBehind {
         true
     }
 
-    /// Somebody else waits for one of these inodes, if it is a delegated directory; true if any is.
+    /// Treats remote changes to these inodes as recalls. Returns whether any of them is a delegated
+    /// directory.
     pub(crate) fn note_recalls(&self, inodes: &BTreeSet<InodeId>) -> bool {
         let mut state = self.lock();
         if state.unsure.is_some_and(|until| Instant::now() < until) {
-            // Whatever others have "changed" may be one of them. To give back what one has not got does no harm.
+            // Any of these changes may be the recall of a stray. Returning a directory that the
+            // session does not hold is harmless.
             let strange: Vec<InodeId> = inodes
                 .iter()
                 .copied()
@@ -113,7 +117,7 @@ impl WriteBehind {
         wanted
     }
 
-    /// Everything is to be given back; false if that is done.
+    /// Requests the return of all delegations. Returns false if the mount holds none.
     pub(crate) fn request_return(&self) -> bool {
         let mut state = self.lock();
         let any = state.tenure.session != 0;
@@ -125,17 +129,17 @@ impl WriteBehind {
         any
     }
 
-    /// To whom something is delegated; to session 0 if nothing is.
+    /// Returns the holder of the delegations. Its session is 0 if there are none.
     pub(crate) fn tenure(&self) -> Tenure {
         self.lock().tenure
     }
 
-    /// The session that something is delegated to; 0 if nothing is.
+    /// Returns the session that holds the delegations, or 0 if there are none.
     pub(crate) fn session(&self) -> u64 {
         self.lock().tenure.session
     }
 
-    /// How long nothing has been done here; `None` if nothing is delegated.
+    /// Returns when the delegations were last used, or `None` if there are none.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let state = self.lock();
         (state.tenure.session != 0)
@@ -143,7 +147,8 @@ impl WriteBehind {
             .flatten()
     }
 
-    /// A directory may be delegated to the session, and is not known here: it is given back. `None`: which one is not known.
+    /// Schedules the return of a stray: a directory that may be delegated to the session although
+    /// the mount has no record of it. `None` means that its inode number is unknown.
     pub(crate) fn stray(&self, directory: Option<u64>) {
         let mut state = self.lock();
         match directory {
@@ -154,24 +159,25 @@ impl WriteBehind {
         self.wanted_back.notify_one();
     }
 
-    /// Directories that may be delegated without being known.
+    /// Returns the next strays to return.
     pub(crate) fn strays(&self) -> Vec<InodeId> {
         let state = self.lock();
         state.strays.iter().copied().take(STRAYS_MAX).collect()
     }
 
-    /// They are given back.
+    /// Records that these strays have been returned.
     pub(crate) fn strays_returned(&self, strays: &[InodeId]) {
         let mut state = self.lock();
         state.strays.retain(|stray| !strays.contains(stray));
     }
 
-    /// True for a directory whose names are this mount's alone.
+    /// Whether the mount holds an exclusive delegation of a directory.
     pub(crate) fn is_delegated(&self, directory: InodeId) -> bool {
         self.lock().delegated.contains_key(&directory)
     }
 
-    /// Begins to give everything back, if that is wanted: in which session.
+    /// Begins to return all delegations, if that was requested. Returns the session that holds
+    /// them.
     pub(crate) fn begin_return(&self) -> Option<u64> {
         let mut state = self.lock();
         if state.phase == Phase::Active || state.tenure.session == 0 {
@@ -182,7 +188,7 @@ impl WriteBehind {
         Some(state.tenure.session)
     }
 
-    /// The directories to give back, all being told, in the order of their numbers.
+    /// Lists the directories to return, by inode number. Call this after the log has been flushed.
     pub(crate) fn directories(&self, session: u64) -> Vec<InodeId> {
         let state = self.lock();
         if state.tenure.session != session {
@@ -192,7 +198,8 @@ impl WriteBehind {
         directories.into_iter().collect()
     }
 
-    /// The directories are given back. False if there is something new to tell: that comes first.
+    /// Records that the directories have been returned. Returns false if there are new pending
+    /// operations, which the caller must flush first.
     pub(crate) fn finish_return(&self, session: u64) -> bool {
         let mut state = self.lock();
         if state.tenure.session == session {
@@ -206,15 +213,17 @@ impl WriteBehind {
         true
     }
 
-    /// A directory is gone, removed by the cluster.
+    /// Drops a directory that the cluster has removed.
     pub(crate) fn forget_directory(&self, inode: InodeId) {
         let mut state = self.lock();
         state.take(inode);
         state.own.remove(&inode);
     }
 
-    /// The session is over, and nothing is delegated any more. What was not told is lost: how much that was, and what was not on its way
-    /// yet. `None` if another one has begun meanwhile.
+    /// Drops all delegations because their session has ended. The pending operations are lost.
+    ///
+    /// Returns how many were lost and a description of those not yet taken into a batch, or `None`
+    /// if `session` is not the current holder.
     pub(crate) fn end(&self, session: u64) -> Option<(u64, String)> {
         let mut state = self.lock();
         if state.tenure.session != session {
@@ -233,12 +242,12 @@ impl WriteBehind {
         Some((lost, names))
     }
 
-    /// Numbers for new inodes.
+    /// Stores a range of inode numbers that the session has reserved for new inodes.
     pub(crate) fn reserve(&self, session: u64, range: Range<u64>) {
         self.lock().reserved = (session, range);
     }
 
-    /// The session, if there is no number left for a new inode.
+    /// Returns the session if it has no reserved inode number left.
     pub(crate) fn needs_numbers(&self) -> Option<u64> {
         let state = self.lock();
         let (session, range) = &state.reserved;
@@ -272,14 +281,14 @@ impl WriteBehind {
         state.phase == Phase::Active && state.covered.contains(&inode)
     }
 
-    /// A file is about to get a name that the delegations may not cover.
+    /// Records that a file is about to get a name that the delegations may not cover.
     pub(crate) fn uncover(&self, inode: InodeId) {
         self.lock().covered.remove(&inode);
     }
 }
 
 impl State {
-    /// A directory is delegated with all these names.
+    /// Adds a delegated directory with all its entries.
     pub(super) fn insert(&mut self, inode: InodeId, directory: Directory) {
         self.names += directory.names.len();
         if let Some(former) = self.delegated.insert(inode, directory) {
@@ -287,14 +296,14 @@ impl State {
         }
     }
 
-    /// It is not, or is gone.
+    /// Drops a directory that was removed or is no longer delegated.
     pub(super) fn take(&mut self, inode: InodeId) {
         if let Some(directory) = self.delegated.remove(&inode) {
             self.names -= directory.names.len();
         }
     }
 
-    /// A name in a delegated directory has this meaning now, or none; what it meant before.
+    /// Sets or removes an entry of a delegated directory, and returns the previous entry.
     pub(super) fn name(
         &mut self,
         directory: InodeId,
@@ -311,7 +320,7 @@ impl State {
         meant
     }
 
-    /// Nothing is delegated any more.
+    /// Drops all delegations and fails the operations that are still queued.
     pub(super) fn forget(&mut self) {
         for told in self.log.pending.drain(..).filter_map(|it| it.completion) {
             let _ = told.send(Err(FlushError::NotSent));

@@ -1,12 +1,12 @@
-//! What was done, in words: for the log, when it is lost.
+//! Describes lost operations in words, for log messages.
 
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{OperationKind, Step};
 
-/// Steps that are named; of the others only the number is told.
+/// Most operations that are described. The rest are only counted.
 const NAMED_MAX: usize = 20;
 
-/// Changes by name, the first of many.
+/// Describes the first operations and counts the rest.
 pub(crate) fn of_all<'a>(mut steps: impl Iterator<Item = &'a Step>) -> String {
     let mut words: Vec<String> = steps.by_ref().take(NAMED_MAX).map(of).collect();
     let more = steps.count();
@@ -16,7 +16,7 @@ pub(crate) fn of_all<'a>(mut steps: impl Iterator<Item = &'a Step>) -> String {
     words.join("; ")
 }
 
-/// One change.
+/// Describes one operation.
 fn of(step: &Step) -> String {
     let (what, place) = match &step.operation.kind {
         Some(OperationKind::Create(create)) => ("make", &create.location),

@@ -1,4 +1,5 @@
-//! Files and directories of which a change was lost after the call that made it had returned: their next fsync fails.
+//! Records write-back errors: inodes that lost a change after its system call had returned. The
+//! next fsync of such an inode fails.
 
 use cairn_protocol::ids::InodeId;
 use std::collections::BTreeSet;
@@ -15,12 +16,12 @@ const FAILED_MAX: usize = 1 << 18;
 pub(super) struct Errors {
     /// How many operations and commits have failed.
     pub(super) failures: u64,
-    /// How many of those a caller has been notified of.
+    /// How many of those failures have been reported to a caller.
     pub(super) failures_reported: u64,
     pub(super) failed_inodes: FailedInodes,
 }
 
-/// Their inodes. Beyond [`FAILED_MAX`] the lowest are forgotten.
+/// The inodes with an unreported error. Beyond [`FAILED_MAX`], the lowest numbers are evicted.
 #[derive(Debug, Default)]
 pub(super) struct FailedInodes(BTreeSet<InodeId>);
 
@@ -32,7 +33,7 @@ impl FailedInodes {
         self.0.insert(inode);
     }
 
-    /// What a step would have made or changed.
+    /// Adds the inodes that an operation would have created or changed.
     pub(super) fn insert_step(&mut self, step: &Step) {
         let place = match &step.operation.kind {
             Some(OperationKind::Create(create)) => &create.location,
@@ -61,7 +62,7 @@ impl FailedInodes {
 }
 
 impl State {
-    /// All steps after this one are lost.
+    /// Records an error for each inode with an operation after this sequence number.
     pub(super) fn fail_after(&mut self, told: u64) {
         let directories = self.delegated.iter().map(|(inode, it)| (inode, &it.step));
         let own = self.own.iter().map(|(inode, it)| (inode, &it.step));
@@ -74,7 +75,7 @@ impl State {
 }
 
 impl WriteBehind {
-    /// True, once, if a change of this inode was lost.
+    /// Returns true, once, if a change to this inode was lost.
     pub(crate) fn take_error(&self, inode: InodeId) -> bool {
         self.lock().errors.failed_inodes.0.remove(&inode)
     }

@@ -1,7 +1,7 @@
-//! Decides whether the cluster is likely to accept what the mount acknowledges before it is stored.
+//! Predicts whether the cluster will accept what the mount acknowledges before it is committed.
 //!
-//! `mv` deletes its source once `close` has succeeded. Near a full cluster the mount therefore commits before it replies,
-//! so that the program gets the error.
+//! `mv` deletes its source once `close` has succeeded. When the cluster is nearly full, the mount
+//! therefore commits before it replies, so that the program gets the error.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,7 +31,8 @@ pub(crate) struct Estimate {
     requested_at: Option<Instant>,
     /// The count of written bytes when the report arrived.
     written_at_report: u64,
-    /// The count at the report before. A report lags behind the writes, so only these are taken to be in it.
+    /// The count at the previous report. A report lags behind the writes, so only these bytes are
+    /// assumed to be included in it.
     written_and_reported: u64,
 }
 
@@ -71,7 +72,8 @@ impl FreeSpace {
             .is_some_and(|it| it.namenodes_full)
     }
 
-    /// `dirty` is what the file still has to store, which may have been written long ago.
+    /// Whether a file's data is likely to fit. `dirty` is what the file still has to commit, which
+    /// may have been written long ago.
     pub(crate) fn accepts_data(&self, replication: u32, dirty: u64) -> bool {
         let estimate = self.lock();
         let Some(report) = estimate.report.as_ref().filter(|it| !it.namenodes_full) else {

@@ -1,4 +1,4 @@
-//! Inodes whose attributes this mount holds and changes locally.
+//! Holds the attributes of exclusive inodes and changes them locally.
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Location;
@@ -11,11 +11,13 @@ use tokio::sync::oneshot;
 use super::log::FlushError;
 use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind};
 
-/// Inodes that are not own ones, and were changed here.
+/// Most non-exclusive inodes whose last operation is tracked. Beyond that, the mount returns its
+/// delegations.
 pub(super) const COMMON_MAX: usize = 65_536;
 
 impl WriteBehind {
-    /// The cluster has changed an inode, so the attributes held here are stale.
+    /// Drops the attributes of a delegated directory or an adopted file, because the cluster has
+    /// changed the inode.
     pub(crate) fn changed_elsewhere(&self, inode: InodeId) {
         let mut state = self.lock();
         if let Some(directory) = state.delegated.get_mut(&inode) {
@@ -49,7 +51,7 @@ impl WriteBehind {
         let truncate = Truncate {
             location: Location::inode(inode),
             size: 0,
-            // If this comes late, it must not remove what another client has written since.
+            // If this arrives late, it must not remove what another client has written since.
             written_ms: now / 1_000_000,
         };
         let step = state.push(
@@ -65,19 +67,19 @@ impl WriteBehind {
         Some(attributes)
     }
 
-    /// Attributes of an own inode.
+    /// Returns the attributes of an exclusive inode.
     pub(crate) fn attributes(&self, inode: InodeId) -> Option<Attributes> {
         let state = self.lock();
         state.own.get(&inode).map(|own| own.attributes.clone())
     }
 
-    /// True for an own inode that has no extended attributes, because it was made here.
+    /// Whether an inode is exclusive and was created locally, and so has no extended attributes.
     pub(crate) fn is_bare(&self, inode: InodeId) -> bool {
         let state = self.lock();
         state.own.get(&inode).is_some_and(|own| own.made_here)
     }
 
-    /// Returns when all is told that was done to an inode that is not an own one. Cancel-safe.
+    /// Waits until the pending operations on a non-exclusive inode are flushed. Cancel-safe.
     pub(crate) async fn wait_pending(&self, inode: InodeId) {
         let step = self.lock().common.get(&inode).copied();
         if let Some(step) = step {
@@ -85,24 +87,25 @@ impl WriteBehind {
         }
     }
 
-    /// True if something was done to an inode that is not an own one, and is not told yet.
+    /// Whether a non-exclusive inode has pending operations.
     pub(crate) fn has_pending(&self, inode: InodeId) -> bool {
         let step = self.lock().common.get(&inode).copied();
         step.is_some_and(|step| *self.flushed.borrow() < step)
     }
 
-    /// True for a file that lost its last name here, while nobody had it open.
+    /// Whether an exclusive file lost its last name locally while no program had it open.
     pub(crate) fn is_gone(&self, inode: InodeId) -> bool {
         self.lock().gone.contains(&inode)
     }
 
-    /// True for an own inode whose bytes are not all here.
+    /// Whether an exclusive inode has had a commit or a truncation since it became exclusive.
     pub(crate) fn is_committed(&self, inode: InodeId) -> bool {
         let state = self.lock();
         state.own.get(&inode).is_some_and(|own| own.committed)
     }
 
-    /// Makes an inode one like any other, once all that was done to it is told. Cancel-safe.
+    /// Flushes an inode's pending operations and makes the namenodes authoritative for it again.
+    /// Cancel-safe.
     pub(crate) async fn release_inode(&self, inode: InodeId) {
         loop {
             let step = {
@@ -121,7 +124,8 @@ impl WriteBehind {
         }
     }
 
-    /// Returns when the names of a delegated directory are told; how often it had changed before. Cancel-safe.
+    /// Waits until the pending changes to a delegated directory's entries are flushed. Returns the
+    /// directory's change count from before the wait. Cancel-safe.
     pub(crate) async fn wait_names(&self, directory: InodeId) -> Option<u64> {
         let (step, changes) = {
             let state = self.lock();
@@ -132,7 +136,8 @@ impl WriteBehind {
         Some(changes)
     }
 
-    /// Attributes of a delegated directory that were asked for after so many changes: if there are no more, they are as they are.
+    /// Makes a delegated directory an exclusive inode again. The attributes were fetched at change
+    /// count `changes`, and are ignored if the directory has changed since.
     pub(crate) fn reacquire(&self, attributes: &Attributes, changes: u64) {
         let mut state = self.lock();
         let inode = attributes.inode;
@@ -155,7 +160,7 @@ impl WriteBehind {
             });
     }
 
-    /// The cluster was told of a read.
+    /// Applies an access time that was sent to the cluster.
     pub(crate) fn read(&self, note: &ReadNote) {
         if let Some(own) = self.lock().own.get_mut(&InodeId(note.inode))
             && own.attributes.atime_ns == note.before_ns
@@ -164,7 +169,7 @@ impl WriteBehind {
         }
     }
 
-    /// Bytes were written to a file: its times are those of now.
+    /// Sets the modification and change times of an exclusive file after a write.
     pub(crate) fn written(&self, inode: InodeId) {
         let mut state = self.lock();
         let now = state.now();
@@ -175,7 +180,8 @@ impl WriteBehind {
         }
     }
 
-    /// Puts a commit among what is to be told; `None` if the inode is not an own one. The answer comes when it is told.
+    /// Appends a commit to the log, or returns `None` if the inode is not exclusive. The receiver
+    /// gets the result of the flush.
     pub(crate) fn commit(
         &self,
         mut commit: Commit,
@@ -186,10 +192,10 @@ impl WriteBehind {
         let attributes = &mut own.attributes;
         attributes.size = attributes.size.max(size_after(&commit));
         let added: u64 = commit.extents.iter().map(|extent| extent.length).sum();
-        // Close enough: bytes that are written over are counted twice until the cluster is asked.
+        // An estimate: overwritten bytes count twice until the attributes are fetched again.
         attributes.allocated = attributes.allocated.saturating_add(added);
         own.committed = true;
-        // 0 would mean now, and is what many archives say.
+        // 0 would mean "now", and many archives contain that time.
         commit.mtime_ns = attributes.mtime_ns.max(1);
         let (at_ns, attributes) = (attributes.ctime_ns, attributes.clone());
         let (told, answer) = oneshot::channel();
@@ -206,7 +212,7 @@ impl WriteBehind {
         Some((answer, attributes))
     }
 
-    /// Changes attributes of an own inode.
+    /// Changes the attributes of an exclusive inode.
     pub(crate) fn set_attributes(&self, set: SetAttributes) -> LocalCreate {
         let mut state = self.lock();
         if state.phase == Phase::Returning {
@@ -222,7 +228,7 @@ impl WriteBehind {
         const SET_IDS: u32 = libc::S_ISUID | libc::S_ISGID;
         let owner = set.uid.is_some() || set.gid.is_some();
         let is_link = attributes.kind == InodeKind::Symlink as i32;
-        // What becomes of these bits depends on more than is known here.
+        // The result of these changes depends on more than the mount knows.
         if set.mode.unwrap_or(0) & SET_IDS != 0
             || (owner && attributes.mode & SET_IDS != 0)
             || set.replication.is_some()
@@ -260,7 +266,8 @@ impl WriteBehind {
         LocalCreate::Done(changed)
     }
 
-    /// What a commit of a file leaves that lost its name before: nothing is told of it. `None` for any other.
+    /// Returns the attributes after a commit to a file that has lost its last name. Such a commit
+    /// is not sent. Returns `None` for any other file.
     pub(crate) fn commit_to_gone(&self, inode: InodeId, size: u64) -> Option<Attributes> {
         let gone = self.lock().gone.contains(&inode);
         gone.then(|| Attributes {
@@ -273,7 +280,7 @@ impl WriteBehind {
     }
 }
 
-/// How large a file is at least after a commit.
+/// Returns the minimum size of a file after a commit.
 pub(crate) fn size_after(commit: &Commit) -> u64 {
     let extents = commit.extents.iter();
     let ends = extents.map(|extent| extent.offset_in_file.saturating_add(extent.length));
@@ -287,7 +294,7 @@ impl State {
         }
     }
 
-    /// Something was done to an inode that is not an own one.
+    /// Records a pending operation on an inode, unless the inode is exclusive.
     pub(super) fn note_common(&mut self, inode: InodeId, step: u64) {
         if self.own.contains_key(&inode) {
             return;

@@ -24,37 +24,39 @@ pub(super) struct Log {
     in_flight_since: Option<Instant>,
 }
 
-/// Steps that are told at once.
+/// Most operations in one batch.
 pub(super) const BATCH_MAX: usize = 512;
 
-/// Steps that wait. Beyond that nothing more is done here until some are told.
+/// Most queued operations. Beyond that, local changes wait until some are flushed.
 pub(crate) const PENDING_MAX: usize = 8192;
 
-/// Why a step was not told.
+/// Why the flush of an operation failed.
 #[derive(Debug)]
 pub(crate) enum FlushError {
-    /// It was refused.
+    /// The namenode refused the operation.
     Refused(Error),
-    /// The session ended before it was sent.
+    /// The session ended before the operation was sent.
     NotSent,
-    /// The session ended after it was sent, and it happened or not: in an entry of the log after this one.
+    /// The session ended after the operation was sent. If it was applied, its Raft log index is
+    /// greater than `after`.
     Unknown { after: u64 },
 }
 
-/// Hears what became of a step. Dropped without a word, that is not known.
+/// Receives the result of flushing one operation. If it is dropped, the outcome is unknown.
 pub(super) type Completion = oneshot::Sender<Result<(), FlushError>>;
 
-/// Something that was done and is to be told.
+/// An operation that was applied locally and is not yet flushed.
 #[derive(Debug)]
 pub(super) struct PendingOp {
     number: u64,
     pub(super) step: Step,
     pub(super) completion: Option<Completion>,
-    /// Directories in which later steps count on this one: that a name is free, or that a file has another one.
+    /// Directories in which later operations depend on this one, because it frees a name or gives a
+    /// file another one.
     sources: Vec<InodeId>,
 }
 
-/// Somebody waits.
+/// Keeps the flusher from lingering while a caller waits.
 pub(crate) struct FlushNow<'a>(&'a WriteBehind);
 
 impl Drop for FlushNow<'_> {
@@ -63,7 +65,7 @@ impl Drop for FlushNow<'_> {
     }
 }
 
-/// Steps for one message.
+/// The operations that are flushed in one request.
 pub(crate) struct Batch {
     pub(crate) session: u64,
     pub(crate) steps: Vec<Step>,
@@ -71,15 +73,16 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Whether somebody hears what becomes of the first step, and sees to it.
+    /// Whether a caller waits for the result of the first operation, and so handles its failure.
     pub(crate) fn has_waiter(&self) -> bool {
         self.waiting
             .first()
             .is_some_and(|it| it.completion.is_some())
     }
 
-    /// Directories in which no name may be taken away any more if these steps are refused so: it may be the last one of a file that
-    /// has not got its new one, or mean another file than was thought.
+    /// Returns the directories in which no more names may be removed if the batch fails with
+    /// `refusal`. Such a name may be the last one of a file that did not get its new name, or refer
+    /// to another file than the mount assumed.
     pub(crate) fn sources(&self, refusal: ErrorCode) -> BTreeSet<InodeId> {
         let is_as_wanted = |it: &PendingOp| {
             let unlinks = matches!(it.step.operation.kind, Some(OperationKind::Unlink(_)));
@@ -89,7 +92,7 @@ impl Batch {
         missed.flat_map(|it| &it.sources).copied().collect()
     }
 
-    /// Keeps the first half of the steps.
+    /// Keeps the first half of the operations and returns the rest.
     pub(crate) fn split_off_rest(&mut self) -> Self {
         let half = self.steps.len() / 2;
         Self {
@@ -101,19 +104,19 @@ impl Batch {
 }
 
 impl WriteBehind {
-    /// Until it is dropped nothing waits for company.
+    /// Keeps the flusher from lingering until the guard is dropped.
     pub(crate) fn flush_now(&self) -> FlushNow<'_> {
         self.hurried.fetch_add(1, Ordering::SeqCst);
         self.hurry.notify_one();
         FlushNow(self)
     }
 
-    /// True if somebody waits, or if there is enough to tell.
+    /// Whether a caller waits for a flush or a full batch is pending.
     pub(crate) fn is_flush_due(&self) -> bool {
         self.hurried.load(Ordering::SeqCst) > 0 || self.lock().log.pending.len() >= BATCH_MAX
     }
 
-    /// The next steps to tell, in order; `None` if there are none.
+    /// Takes the next operations to flush, in order. Returns `None` if there are none.
     pub(crate) fn take_batch(&self) -> Option<Batch> {
         let mut state = self.lock();
         let count = state.log.pending.len().min(BATCH_MAX);
@@ -129,30 +132,31 @@ impl WriteBehind {
         })
     }
 
-    /// The cluster is told something, or (`false`) has answered.
+    /// Records that a batch was sent (`true`) or that its reply has arrived (`false`).
     pub(crate) fn set_in_flight(&self, tells: bool) {
         self.lock().log.in_flight_since = tells.then(Instant::now);
     }
 
-    /// Since when the cluster does not answer to what it is told; `None` if nothing is on its way.
+    /// Returns when the batch in flight was sent, or `None` if there is none.
     pub(crate) fn in_flight_since(&self) -> Option<Instant> {
         self.lock().log.in_flight_since
     }
 
-    /// A batch has happened.
+    /// Records that the cluster has applied a batch.
     pub(crate) fn flushed(&self, batch: Batch) {
         let mut last = 0;
         for waiting in batch.waiting {
             last = waiting.number;
             if let Some(told) = waiting.completion {
-                // Whoever has gone does not miss the answer.
+                // The caller may have stopped waiting.
                 let _ = told.send(Ok(()));
             }
         }
         self.mark_flushed(last);
     }
 
-    /// One step of a batch has not happened, and will not.
+    /// Records that a batch has failed for good. Each operation's error goes to the caller that
+    /// waits for it, or else becomes a write-back error.
     pub(crate) fn failed(&self, batch: Batch, error: &Error) {
         let mut last = 0;
         for (waiting, step) in batch.waiting.into_iter().zip(&batch.steps) {
@@ -171,8 +175,8 @@ impl WriteBehind {
         self.mark_flushed(last);
     }
 
-    /// The session that a batch was for is over ([`WriteBehind::end`]): it was not sent, or nobody knows what became of it (`sent_after`: the last
-    /// entry of the log that was known then).
+    /// Fails a batch whose session has ended ([`WriteBehind::end`]). If the batch was sent, its
+    /// outcome is unknown, and `sent_after` is the last Raft log index known at that time.
     pub(crate) fn lost(&self, batch: Batch, sent_after: Option<u64>) {
         for told in batch.waiting.into_iter().filter_map(|it| it.completion) {
             let untold = match sent_after {
@@ -192,8 +196,8 @@ impl WriteBehind {
         self.settled.notify_waiters();
     }
 
-    /// Returns when all that was done before is told; false if something could not be, of which nobody was told before.
-    /// Cancel-safe.
+    /// Waits until all earlier operations are flushed. Returns false if there is a failure that had
+    /// not been reported before the call. Cancel-safe.
     pub(crate) async fn wait_flushed(&self) -> bool {
         let (last, heard) = {
             let state = self.lock();
@@ -201,12 +205,12 @@ impl WriteBehind {
         };
         self.wait_step(last).await;
         let mut state = self.lock();
-        // All who wait at the same time hear of it.
+        // All concurrent waiters see the failure.
         state.errors.failures_reported = state.errors.failures;
         state.errors.failures == heard
     }
 
-    /// The same for those whom a failure does not concern. Cancel-safe.
+    /// Like [`Self::wait_flushed`], but leaves failures for another caller to report. Cancel-safe.
     pub(crate) async fn wait_all_flushed(&self) {
         let last = self.lock().log.last;
         self.wait_step(last).await;
@@ -250,7 +254,7 @@ impl State {
         number
     }
 
-    /// A step that changes the names of a file; see [`Batch::sources`].
+    /// Appends an operation that changes the names of a file. See [`Batch::sources`].
     pub(super) fn push_naming(
         &mut self,
         operation: OperationKind,
@@ -264,7 +268,8 @@ impl State {
         number
     }
 
-    /// Makes one change of attributes of two in a row.
+    /// Merges an attribute change into the last queued operation, if that sets attributes of the
+    /// same inode. Returns whether it did.
     pub(super) fn merge(&mut self, set: &SetAttributes, at_ns: u64) -> bool {
         let Some(PendingOp { step, .. }) = self.log.pending.back_mut() else {
             return false;
@@ -278,7 +283,7 @@ impl State {
         before.mode = set.mode.or(before.mode);
         before.uid = set.uid.or(before.uid);
         before.gid = set.gid.or(before.gid);
-        // Both as they are known here: "now" was when it was said.
+        // Keep both times as they were applied locally: "now" is the time of the call that set it.
         if set.atime_now || set.atime_ns.is_some() {
             (before.atime_now, before.atime_ns) = (set.atime_now, set.atime_ns);
         } else if before.atime_now {

@@ -1,16 +1,18 @@
-//! Directories whose names are this mount's alone: what is done in them is done here, at once, and told to the cluster later, in
-//! order and many things at a time. Nobody can see the difference: whoever else needs such a directory waits until it is given back,
-//! and that is after all has been told.
+//! Holds the write-behind state of the directories that are delegated exclusively to this mount.
 //!
-//! | | |
-//! |---|---|
-//! | *delegated* | a directory whose names are all known here, and are changed by this mount alone |
-//! | *own* | an inode whose attributes are known here, and are changed by this mount alone: what was made in a delegated directory, and such directories |
-//! | *step* | something that was done here and is still to be told |
+//! The mount applies an operation in such a directory locally and at once, and flushes it later, in
+//! order and in batches. Other clients cannot see the difference: one that needs the directory
+//! waits for its return, and the mount flushes before it returns.
 //!
-//! An inode stays its own until something is done to it that is not done here (a name elsewhere, a lock, an attribute): then all steps are
-//! told first, and it is an inode like any other. The session that the directories are delegated to is the condition of it all: if
-//! it ends, nothing of this counts any more.
+//! - A *delegated directory* is one whose entries the mount knows in full and alone changes.
+//! - An *exclusive inode* is one whose attributes the mount knows and alone changes: a delegated
+//!   directory, an inode created in one, or an existing file adopted with its directory.
+//! - A *pending operation* was applied locally and is not yet flushed.
+//!
+//! An inode stays exclusive until it needs an operation that the mount cannot apply locally, such
+//! as a link in an undelegated directory or an extended attribute. The mount then flushes its
+//! pending operations, and the namenodes are authoritative again. All this state depends on the
+//! session that holds the delegations, and is void once that session ends.
 
 mod closed_files;
 mod delegations;
@@ -45,7 +47,7 @@ use self::log::{Log, PENDING_MAX};
 pub(crate) use self::namespace::{LocalChange, LocalCreate, NewInode};
 use self::policy::Policy;
 
-/// Whether the delegations are in use or on their way back.
+/// Whether the delegations are in use or being returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     /// Operations are applied locally.
@@ -57,46 +59,47 @@ enum Phase {
     Returning,
 }
 
-/// Of own inodes. The cluster's are numbers of log entries, and larger.
+/// The version of a locally created inode. The cluster's versions are log indexes, and larger.
 const LOCAL_VERSION: u64 = 1;
 
 /// A delegated directory.
 #[derive(Debug, Default)]
 struct Directory {
-    /// All names in it.
+    /// All its entries.
     names: BTreeMap<Box<[u8]>, Dirent>,
-    /// The last step that changed them.
+    /// Sequence number of the last operation that changed the entries.
     step: u64,
-    /// Grows with every change of the directory, whoever made it.
+    /// Counts the changes to the directory, whether applied locally or by the cluster.
     changes: u64,
 }
 
-/// What a name means.
+/// The inode that a name refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Dirent {
     pub(crate) inode: InodeId,
     pub(crate) kind: i32,
 }
 
-/// An own inode.
+/// An inode whose attributes this mount holds and alone changes.
 #[derive(Clone, Debug)]
 struct ExclusiveInode {
     attributes: Attributes,
-    /// Bytes of it are committed: to read them the cluster must be asked.
+    /// It has had a commit or a truncation since it became exclusive, so a read may need the
+    /// cluster.
     committed: bool,
-    /// Made here, so that it has no extended attributes.
+    /// It was created locally, so it has no extended attributes.
     made_here: bool,
-    /// Of anything but a directory: where its names are, one for each.
+    /// The parent directory of each of its names. Empty for a directory.
     directories: Vec<InodeId>,
-    /// The last step about it.
+    /// Sequence number of the last operation on it.
     step: u64,
 }
 
-/// In whose name things can be done here, as the cluster has shown.
+/// The identity under which the mount flushes operations, as confirmed by the cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Actor {
     pub(crate) caller: Caller,
-    /// The mount's token stands for one user, in whose name the cluster does everything.
+    /// The mount's token is bound to one user, as whom the cluster performs every operation.
     pub(crate) is_bound: bool,
 }
 
@@ -107,61 +110,62 @@ struct State {
     capacity: usize,
     /// Files that the delegations cover: no other client can use one without a recall.
     covered: HashSet<InodeId>,
-    /// In whose name things are done here; nothing is delegated while there is nobody who tells.
+    /// The identity for flushes. `None` while no flusher runs, and then no delegation is accepted.
     works: Option<Actor>,
-    /// Session 0: nothing is delegated.
+    /// The holder of the delegations. Its session is 0 if there are none.
     tenure: Tenure,
     delegated: HashMap<InodeId, Directory>,
-    /// Of all delegated directories.
+    /// The number of entries in all delegated directories.
     names: usize,
     own: HashMap<InodeId, ExclusiveInode>,
-    /// Own files that lost their name here, and that nobody has open: what was written to them need not arrive.
+    /// Exclusive files that lost their last name while not open. Their data need not be committed.
     gone: HashSet<InodeId>,
     log: Log,
     /// Inode numbers, and the session that has reserved them.
     reserved: (u64, Range<u64>),
-    /// The cluster's time at some instant, never later than that.
+    /// A lower bound of the cluster's time at an instant.
     clock: Option<(u64, Instant)>,
     latest_ns: u64,
     phase: Phase,
     errors: Errors,
     closed_files: ClosedFiles,
-    /// Directories that may be delegated to this session without being known here: to be given back.
+    /// Directories that may be delegated to this session although the mount has no record of them.
+    /// They must be returned.
     strays: BTreeSet<InodeId>,
-    /// Until then there may be strays of which not even the number is known.
+    /// Until this time there may be strays whose inode numbers are unknown.
     unsure: Option<Instant>,
-    /// Last steps about inodes that are not own ones.
+    /// Sequence number of the last operation on each non-exclusive inode.
     common: HashMap<InodeId, u64>,
     policy: Policy,
     used_at: Option<Instant>,
 }
 
-/// See the module.
+/// The mount's exclusive delegations, its exclusive inodes and its log of pending operations.
 #[derive(Debug)]
 pub(crate) struct WriteBehind {
     state: Mutex<State>,
-    /// There is something to tell.
+    /// Wakes the flusher when there is something to flush.
     pub(crate) work: Notify,
-    /// Somebody waits, or there is much to tell.
+    /// Ends the flusher's linger.
     pub(crate) hurry: Notify,
-    /// Those who wait.
+    /// The number of callers that wait for a flush.
     hurried: AtomicUsize,
-    /// There is something to give back.
+    /// Notified when delegations or strays are to be returned.
     pub(crate) wanted_back: Notify,
-    /// Steps up to this number are told, or never will be.
+    /// Operations up to this sequence number are flushed or have failed for good.
     flushed: watch::Sender<u64>,
-    /// Woken when things have been given back.
+    /// Notified when a flush, a return or the commit of a closed file ends.
     pub(crate) settled: Notify,
 }
 
-/// How an operation finds the directory or inode that it is about.
+/// Who is authoritative for the directory or inode of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Authority {
-    /// Not this mount's alone.
+    /// The namenodes are.
     Cluster,
-    /// This mount's alone, as long as this holds: then things are done here.
+    /// This mount is, for as long as this holder keeps its delegations. It operates locally.
     Local(Tenure),
-    /// It is being given back, or too much waits: to be asked again in a moment.
+    /// A return is in progress or the log is full. The caller retries shortly.
     Busy,
 }
 
@@ -181,23 +185,24 @@ impl WriteBehind {
         }
     }
 
-    // Each holder leaves what it locks whole, so a poisoned lock is as good as any.
+    // Every holder leaves the state consistent, so poisoning can be ignored.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on there is somebody who tells, in this name, or nobody any more.
+    /// Sets the identity for flushes when the flusher starts, or clears it when the flusher stops.
     pub(crate) fn set_actor(&self, works: Option<Actor>) {
         self.lock().works = works;
     }
 
-    /// Whether directories that are made from now on may be delegated.
+    /// Whether the mount accepts delegations of new directories.
     pub(crate) fn accepts_delegations(&self) -> bool {
         let state = self.lock();
         state.works.is_some() && state.phase == Phase::Active
     }
 
-    /// How things stand with an inode: as a directory, or by itself. `changes`: something is to be done to it.
+    /// Returns who is authoritative for an inode's entries or attributes. `changes` says that the
+    /// caller is about to modify it.
     pub(crate) fn authority(&self, inode: InodeId, changes: bool) -> Authority {
         let state = self.lock();
         if state.tenure.session == 0 {
@@ -231,7 +236,7 @@ impl State {
         }
     }
 
-    /// The cluster's time as far as it is known: not later than it really is, and never the same twice.
+    /// Estimates the cluster's time. The result is never ahead of it, and never repeats.
     fn now(&mut self) -> u64 {
         let now = self.clock.map_or(0, |(stamp_ns, at)| {
             let since = u64::try_from(at.elapsed().as_nanos()).unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! Names in delegated directories: found, made, linked, removed and moved here.
+//! Looks up, creates, links, removes and renames entries of delegated directories locally.
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::NAME_BYTES_MAX;
@@ -11,12 +11,12 @@ use cairn_protocol::messages::query::ListingEntry;
 use super::{Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, State, WriteBehind};
 use crate::errno::Errno;
 
-/// Files without a name that are remembered. What was written to others arrives for nothing.
+/// Most deleted files that are remembered. The data of any other is committed needlessly.
 const GONE_MAX: usize = 65_536;
-/// Names of an own file. Further ones are made by the cluster, which knows their limit.
+/// Most links to an exclusive file. The cluster creates further ones, because it knows the limit.
 pub(super) const LINKS_MAX: u32 = 16;
 
-/// Something to make.
+/// An inode to create.
 #[derive(Clone, Debug)]
 pub(crate) struct NewInode<'a> {
     pub(crate) parent: InodeId,
@@ -25,44 +25,45 @@ pub(crate) struct NewInode<'a> {
     /// Permission bits, umask applied.
     pub(crate) mode: u32,
     pub(crate) rdev: u64,
-    /// Of a symbolic link.
+    /// The target, if it is a symbolic link.
     pub(crate) target: &'a [u8],
-    /// Replicas of a file where the directory does not say.
+    /// The replication of a file, unless its directory sets one.
     pub(crate) replication: u32,
     /// The cluster's delegations cover files.
     pub(crate) is_covered: bool,
 }
 
-/// What came of it.
+/// The result of a local create, link or attribute change.
 #[derive(Debug)]
 pub(crate) enum LocalCreate {
-    /// These are its attributes.
+    /// It succeeded, and these are the inode's attributes.
     Done(Attributes),
-    /// The name means something.
+    /// The name already exists.
     Exists,
-    /// No number is left for it.
+    /// No reserved inode number is left.
     NoNumber,
-    /// All is being given back: to be asked again.
+    /// The delegations are being returned. The caller retries.
     Busy,
-    /// That is not done here.
+    /// The operation must go to the cluster.
     NotLocal,
 }
 
-/// What came of removing or moving a name.
+/// The result of a local removal or rename.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum LocalChange {
-    /// Done; the inode whose name it was.
+    /// It succeeded, and the name referred to this inode.
     Done(InodeId),
-    /// This is the error.
+    /// It failed with this error.
     Refused(Errno),
-    /// All is being given back: to be asked again.
+    /// The delegations are being returned. The caller retries.
     Busy,
-    /// That is not done here.
+    /// The operation must go to the cluster.
     NotLocal,
 }
 
 impl WriteBehind {
-    /// What a name in a delegated directory means; `None` if the directory is not delegated.
+    /// Looks up a name in a delegated directory. `Some(None)` is a negative lookup. `None` means
+    /// that the directory is not delegated or the name is too long.
     pub(crate) fn find(&self, parent: InodeId, name: &[u8]) -> Option<Option<Dirent>> {
         let state = self.lock();
         let directory = state.delegated.get(&parent)?;
@@ -72,7 +73,7 @@ impl WriteBehind {
         Some(directory.names.get(name).copied())
     }
 
-    /// All names of a delegated directory, with the attributes of own inodes.
+    /// Lists a delegated directory. Only the entries of exclusive inodes have attributes.
     pub(crate) fn list(&self, directory: InodeId) -> Option<Vec<ListingEntry>> {
         let state = self.lock();
         let names = &state.delegated.get(&directory)?.names;
@@ -90,7 +91,7 @@ impl WriteBehind {
         Some(entries.collect())
     }
 
-    /// Makes something with a new inode in a delegated directory.
+    /// Creates an inode in a delegated directory.
     pub(crate) fn make(&self, who: &Caller, new: &NewInode<'_>) -> LocalCreate {
         let mut state = self.lock();
         if state.phase == Phase::Returning {
@@ -110,7 +111,8 @@ impl WriteBehind {
         if !fits || above.has_acl || new.mode & (libc::S_ISGID | libc::S_ISUID) != 0 {
             return LocalCreate::NotLocal;
         }
-        // The kernel may have let it pass for a capability, of which the cluster knows nothing: the program must hear the refusal.
+        // The kernel may have allowed this because of a capability, which the cluster does not know
+        // about. The program must get the cluster's refusal.
         if !may_make(who, &above) {
             return LocalCreate::NotLocal;
         }
@@ -150,7 +152,8 @@ impl WriteBehind {
         LocalCreate::Done(attributes)
     }
 
-    /// Gives an own inode, but no directory, another name in a delegated directory. `who`: the mount, in whose name that is told.
+    /// Links a locally created exclusive inode, other than a directory, into a delegated directory.
+    /// `who` is the mount's identity, under which the link is flushed.
     pub(crate) fn link(
         &self,
         who: &Caller,
@@ -202,7 +205,7 @@ impl WriteBehind {
         LocalCreate::Done(attributes)
     }
 
-    /// Removes a name of anything but a directory. `is_open` says of an inode that somebody has it open.
+    /// Removes an entry other than a directory. `is_open` says whether a program has an inode open.
     pub(crate) fn unlink(
         &self,
         parent: InodeId,
@@ -265,7 +268,8 @@ impl WriteBehind {
         LocalChange::Done(named.inode)
     }
 
-    /// Moves a name of anything but a directory to where nothing is, or such a thing.
+    /// Renames an entry, replacing any target that is not a directory. A directory is renamed
+    /// locally only to a free name in the same parent.
     pub(crate) fn rename(
         &self,
         (parent, name): (InodeId, &[u8]),
@@ -329,10 +333,11 @@ impl WriteBehind {
         LocalChange::Done(source.inode)
     }
 
-    /// The cluster has given a name in a directory a meaning, or taken it away, after all that was done here was told.
+    /// Records that the cluster has added, replaced or removed an entry. The pending operations
+    /// were flushed before that.
     pub(crate) fn note_name(&self, directory: InodeId, name: &[u8], named: Option<Dirent>) {
         let mut state = self.lock();
-        // Its attributes are other ones now.
+        // The directory's attributes have changed too.
         state.own.remove(&directory);
         let Some(Directory { changes, .. }) = state.delegated.get_mut(&directory) else {
             return;
@@ -354,7 +359,8 @@ impl State {
         }
     }
 
-    /// In whose name a step is told; the outer `None` if it cannot be.
+    /// Returns the caller to attach to an operation: `Some(None)` for the mount's own identity, and
+    /// `None` if the mount cannot act for `who`.
     fn caller(&self, who: &Caller) -> Option<Option<Caller>> {
         let Caller { uid, gid, .. } = self.works.as_ref()?.caller;
         if (who.uid, who.gid) == (uid, gid) {
@@ -369,10 +375,10 @@ impl State {
         }
     }
 
-    /// A file that nobody has open has one name fewer.
+    /// Removes one link of a file that is not open.
     fn drop_link(&mut self, inode: InodeId, (now, step): (u64, u64)) {
         match self.own.get_mut(&inode) {
-            // Somebody may know another name, and wait for its bytes.
+            // Another client may know another name of the file and wait for its data.
             None => self.note_common(inode, step),
             Some(own) if own.attributes.nlink > 1 => {
                 own.attributes.nlink -= 1;
@@ -383,7 +389,7 @@ impl State {
         }
     }
 
-    /// An own file has no name any more.
+    /// Drops an exclusive file that has lost its last name.
     fn bury(&mut self, inode: InodeId) {
         self.covered.remove(&inode);
         self.closed_files.appended.remove(&inode);
@@ -427,7 +433,7 @@ impl State {
         });
     }
 
-    /// `at`: the time, and the step that says so.
+    /// Applies a change to a directory, with the time and the sequence number of its operation.
     fn change_directory(
         &mut self,
         directory: InodeId,
@@ -448,7 +454,7 @@ impl State {
 }
 
 impl NewInode<'_> {
-    /// As the cluster will make them.
+    /// Computes the attributes that the cluster will give the inode.
     fn attributes(&self, who: &Caller, above: &Attributes, inode: InodeId, now: u64) -> Attributes {
         let directory = self.kind == InodeKind::Directory;
         let inherits = above.mode & libc::S_ISGID != 0;
@@ -510,7 +516,7 @@ impl NewInode<'_> {
     }
 }
 
-/// Whether a directory's mode lets somebody write and search.
+/// Whether a directory's mode grants the caller write and search permission.
 fn may_make(who: &Caller, directory: &Attributes) -> bool {
     let needed = if who.uid == directory.uid {
         0o300

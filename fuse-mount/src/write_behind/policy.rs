@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Phase, State, WriteBehind};
 
-/// See the module.
+/// The recent activity on which requests for delegations are based.
 #[derive(Debug, Default)]
 pub(super) struct Policy {
     /// When the last delegation was granted, and the log's sequence number at that time.
@@ -19,19 +19,20 @@ pub(super) struct Policy {
     pub(super) contended: HashMap<InodeId, Instant>,
 }
 
-/// Changes in a directory, within [`WORKED_IN`], after which it is asked for.
+/// The mount requests a directory after this many changes in it within [`WORKED_IN`].
 pub(super) const WORKED_IN_OFTEN: u32 = 3;
 
 pub(super) const WORKED_IN: Duration = Duration::from_secs(10);
 
-/// So long a directory is not asked for that somebody else wanted.
+/// How long the mount does not request a directory that another client needed.
 pub(super) const CONTENDED: Duration = Duration::from_secs(30);
 
-/// Directories that are watched for this.
+/// Most directories in each of the policy's maps.
 pub(super) const WORKED_IN_MAX: usize = 16_384;
 
 impl WriteBehind {
-    /// This mount changes a name in a directory that is not delegated. True if it has done so often that it is worth asking for it.
+    /// Counts a change by this mount to an entry of a directory that is not delegated. Returns
+    /// whether a delegation is now worth requesting.
     pub(crate) fn note_change_in(&self, directory: InodeId) -> bool {
         let mut state = self.lock();
         let busy = state.phase != Phase::Active || state.strays.contains(&directory);
@@ -68,14 +69,14 @@ impl WriteBehind {
         often
     }
 
-    /// It cannot be had, or only now: it is not asked for again soon.
+    /// Records that a directory is unavailable, so that the mount does not request it again soon.
     pub(crate) fn contend(&self, directory: InodeId) {
         self.lock().contend([directory]);
     }
 }
 
 impl State {
-    /// Somebody else works in these directories.
+    /// Records that another client uses these directories.
     pub(super) fn contend(&mut self, directories: impl IntoIterator<Item = InodeId>) {
         let now = Instant::now();
         for directory in directories {

@@ -1,4 +1,4 @@
-//! Contents of small files: those that this mount has just written, and those that it prefetched.
+//! Caches the contents of small files that this mount has just written or has prefetched.
 //!
 //! Written content is valid while the inode is exclusive, and is kept only if the file was written
 //! from start to end. Prefetched content is valid for one version of the file.
@@ -9,12 +9,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 
-/// Largest content.
+/// Largest content that is recorded from writes.
 const FILE_BYTES_MAX: usize = 256 << 10;
-/// Most files, for those that are empty or almost so.
+/// Most files. This bounds the cache when the files are empty or nearly so.
 const FILES_MAX: usize = 65_536;
 
-/// See the module.
+/// The contents of small files, by inode.
 #[derive(Debug)]
 pub(crate) struct SmallFileCache(Mutex<State>);
 
@@ -23,7 +23,7 @@ struct State {
     contents: HashMap<InodeId, Content>,
     /// Most bytes of all contents. Beyond that the oldest are evicted.
     capacity: usize,
-    /// In the order of their first bytes; may name some that are gone.
+    /// In the order of insertion. May include files that were already evicted.
     order: VecDeque<InodeId>,
     bytes: usize,
 }
@@ -43,7 +43,7 @@ impl SmallFileCache {
         }))
     }
 
-    // Each holder leaves it whole.
+    // Every holder leaves the state consistent, so poisoning can be ignored.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -77,7 +77,7 @@ impl SmallFileCache {
         }
     }
 
-    /// Bytes are written to a file.
+    /// Records a write. Evicts the file unless the write extends written content within the limit.
     pub(crate) fn write(&self, inode: InodeId, offset: u64, bytes: &[u8]) {
         let mut state = self.lock();
         let Some(Content {
@@ -120,7 +120,7 @@ impl SmallFileCache {
         Some(Bytes::copy_from_slice(&content[start..end]))
     }
 
-    /// Nothing is this mount's alone any more.
+    /// Evicts everything. Call this when the mount no longer holds its delegations.
     pub(crate) fn clear(&self) {
         let mut state = self.lock();
         *state = State {
@@ -129,7 +129,7 @@ impl SmallFileCache {
         };
     }
 
-    /// Something else is done to a file, or it is gone.
+    /// Evicts a file that was deleted, or changed other than by a write.
     pub(crate) fn evict(&self, inode: InodeId) {
         self.lock().evict(inode);
     }

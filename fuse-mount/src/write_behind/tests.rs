@@ -1,3 +1,4 @@
+//! Tests the write-behind state without a cluster or a kernel.
 use cairn_protocol::ids::InodeId;
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ fn directory(inode: InodeId) -> Attributes {
     }
 }
 
-/// With one delegated directory, of these names.
+/// Returns a state with one delegated directory that has these entries.
 fn delegate(names: &[(&str, u64)]) -> WriteBehind {
     let write_behind = WriteBehind::new(CAPACITY);
     write_behind.set_actor(Some(Actor::default()));
@@ -154,7 +155,7 @@ fn names_are_counted_and_when_there_are_too_many_all_are_given_back() {
         });
         let many: BTreeMap<Box<[u8]>, Dirent> = many.collect();
         total += many.len();
-        // Once more: then it is the same.
+        // Adopting a directory again does not count its names twice.
         assert!(write_behind.adopt(TENURE, &directory(inode), many.clone()));
         write_behind.forget_directory(inode);
         assert!(write_behind.adopt(TENURE, &directory(inode), many.clone()));
