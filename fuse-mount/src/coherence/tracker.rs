@@ -84,7 +84,7 @@ struct CacheEntry {
 
 /// The feed position of a request: how many changes were recorded before it went to the cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FeedSeq(pub(super) u64);
+pub(crate) struct FeedSeq(pub(crate) u64);
 
 /// What the kernel may have cached, and what has changed recently.
 #[derive(Debug)]

@@ -99,7 +99,7 @@ impl MountedFs {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, count = notes.len(), "reads not told");
+                    tracing::debug!(%error, count = notes.len(), "access times not flushed");
                     if error.code().is_retryable() {
                         return;
                     }

@@ -94,10 +94,11 @@ impl MountedFs {
     }
 
     pub(super) async fn give_back(&self, session: u64) {
-        tracing::debug!("directories are given back");
+        tracing::debug!("returning the delegations");
         // The recalling client must see the data of closed files. If that cannot be stored within
         // the timeout, the return goes ahead without it.
-        let _ = timeout(self.client.patience(), self.store_closed()).await;
+        let closing = self.write_behind.closing().into_iter().collect();
+        let _ = timeout(self.client.patience(), self.store_all(closing)).await;
         // Commit open files too, so that their data keeps its locally assigned times.
         drop(self.appends.write().await);
         let open = self.inodes.files().into_iter().filter(OpenFile::is_dirty);
@@ -126,7 +127,7 @@ impl MountedFs {
                 if !self.client.session_may_live(session) {
                     return self.lose(session, &error);
                 }
-                tracing::debug!(%error, "directories not given back yet");
+                tracing::debug!(%error, "directories not returned yet");
                 sleep(PAUSE).await;
             }
         }
@@ -149,7 +150,7 @@ impl MountedFs {
         while let Err(error) = give_back().await
             && self.client.session_may_live(session)
         {
-            tracing::debug!(%error, "directories not given back yet");
+            tracing::debug!(%error, "directories not returned yet");
             sleep(PAUSE).await;
         }
     }
@@ -162,7 +163,7 @@ impl MountedFs {
         let some = strays.clone();
         match self.client.delegate(session, Vec::new(), some).await {
             Ok(()) => self.write_behind.strays_returned(&strays),
-            Err(error) => tracing::debug!(%error, "directories not given back yet"),
+            Err(error) => tracing::debug!(%error, "directories not returned yet"),
         }
     }
 

@@ -65,7 +65,7 @@ impl MountedFs {
                     self.invalidator.invalidate(self.everything()).await;
                     self.invalidate_again().await;
                 }
-                Err(error) => tracing::debug!(%error, "changes of others are not heard"),
+                Err(error) => tracing::debug!(%error, "cannot subscribe to the change feed"),
             }
             sleep(PAUSE).await;
         }

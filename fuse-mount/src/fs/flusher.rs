@@ -108,7 +108,7 @@ impl MountedFs {
             match self.actor().await {
                 Ok(actor) => break actor,
                 Err(error) => {
-                    tracing::debug!(%error, "not told yet as whom the cluster sees this mount");
+                    tracing::debug!(%error, "cannot learn this mount's identity yet");
                 }
             }
             sleep(PAUSE).await;
@@ -178,7 +178,7 @@ impl MountedFs {
                 return self.write_behind.lost(batch, unknown.then_some(sent_after));
             }
             if code.is_retryable() || code == ErrorCode::SessionExpired {
-                tracing::debug!(%error, "changes not told yet");
+                tracing::debug!(%error, "changes not flushed yet");
                 sleep(PAUSE).await;
                 continue;
             }

@@ -127,9 +127,13 @@ impl MountedFs {
     pub async fn append(&self, inode: InodeId, expected: u64, bytes: Bytes) -> Outcome<u64> {
         let end = expected.saturating_add(bytes.len() as u64);
         let appended = self.put_at_end(inode, bytes).await?;
-        self.invalidator
-            .invalidate_pages(inode, expected.min(appended))
-            .await;
+        // Only another handle can have cached pages, and the kernel's size is right.
+        let is_alone = self.inodes.is_opened_once(inode) && self.write_behind.is_exclusive(inode);
+        if !is_alone || appended != expected {
+            self.invalidator
+                .invalidate_pages(inode, expected.min(appended))
+                .await;
+        }
         self.inodes.note_written_to(inode, end);
         self.inodes.reaches(inode, end);
         Ok(appended)

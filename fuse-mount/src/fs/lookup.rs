@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::MountedFs;
 use super::{ASKS_MAX, entry};
-use crate::coherence::tracker::ReplyGuard;
+use crate::coherence::tracker::{FeedSeq, ReplyGuard};
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::inode::add_dirty;
 use crate::write_behind::{Authority, Dirent};
@@ -57,10 +57,12 @@ impl MountedFs {
     pub(super) async fn ask(&self, place: Place) -> Outcome<Attributes> {
         let mut asks = 0;
         loop {
+            let seq = self.tracker.seq();
             let attributes = Box::pin(self.client.stat_link(&place))
                 .await
                 .map_err(to_errno)?;
             asks += 1;
+            self.inodes.note_fetched(&attributes, seq.0);
             match self.inodes.see(attributes.clone()) {
                 Some(seen) => return Ok(seen),
                 None if asks == ASKS_MAX => return Ok(self.inodes.see_old(attributes)),
@@ -212,6 +214,14 @@ impl MountedFs {
         let asked = self.tracker.seq();
         self.downgrade(inode).await?;
         self.decide_times(inode).await;
+        // The kernel cannot cache these while a program writes, but they are as current as its cache.
+        if let Some((fetched, seq)) = self.inodes.fetched_while_dirty(inode)
+            && !self.tracker.is_in_doubt()
+            && self.tracker.is_unchanged(FeedSeq(seq), inode)
+            && let Some(seen) = self.inodes.see(fetched)
+        {
+            return Ok(seen);
+        }
         let attributes = self.ask(inode.into()).await?;
         if attributes.kind == InodeKind::Directory as i32 {
             self.tracker.remember(&attributes, asked);

@@ -75,7 +75,7 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
     };
     if let Err(error) = told {
         // The mount is gone, and all caches with it.
-        tracing::debug!(what = ?forget.what, %error, "kernel not told");
+        tracing::debug!(what = ?forget.what, %error, "cannot notify the kernel");
     }
     forget.done();
 }

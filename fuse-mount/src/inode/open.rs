@@ -53,6 +53,10 @@ pub(super) struct OpenInode {
     /// while the entry exists.
     handles: u32,
     since: Instant,
+    /// How many handles it has had.
+    opens: u64,
+    /// The cluster's last attributes, and the feed sequence number at which they were requested.
+    fetched: Option<(Attributes, u64)>,
     claimed: bool,
     /// It was created with `O_TMPFILE` and has never had a name.
     is_temporary: bool,
@@ -120,6 +124,29 @@ impl OpenInode {
 }
 
 impl InodeTable {
+    /// Whether an open file has had only one handle.
+    pub(crate) fn is_opened_once(&self, inode: InodeId) -> bool {
+        self.lock().open.get(&inode).is_some_and(|it| it.opens == 1)
+    }
+
+    /// Keeps the cluster's attributes of a file, if it is open.
+    pub(crate) fn note_fetched(&self, attributes: &Attributes, seq: u64) {
+        if let Some(open) = self.lock().open.get_mut(&InodeId(attributes.inode)) {
+            open.fetched = Some((attributes.clone(), seq));
+        }
+    }
+
+    /// The last [`Self::note_fetched`] of a file that has uncommitted data.
+    pub(crate) fn fetched_while_dirty(&self, inode: InodeId) -> Option<(Attributes, u64)> {
+        let state = self.lock();
+        state
+            .open
+            .get(&inode)
+            .filter(|it| it.file.is_dirty())?
+            .fetched
+            .clone()
+    }
+
     /// Adds a handle to an inode with these attributes. Returns `None` if they are older than the
     /// version known at the last close. The caller must then fetch them again.
     pub(crate) fn open(&self, fs: &FileSystem, attributes: &Attributes) -> Option<OpenResult> {
@@ -140,6 +167,8 @@ impl InodeTable {
             OpenInode {
                 handles: 0,
                 since: Instant::now(),
+                opens: 0,
+                fetched: None,
                 claimed: false,
                 is_temporary: false,
                 mode: attributes.mode,
@@ -157,6 +186,7 @@ impl InodeTable {
             }
         });
         open.handles += 1;
+        open.opens += 1;
         let unchanged = open.cached == version;
         open.cached = version;
         if open.file.observe(attributes).is_some() {
