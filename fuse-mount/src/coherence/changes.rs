@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
-use futures::StreamExt;
 use tokio::time::Instant;
 
 use super::invalidate::Invalidation;

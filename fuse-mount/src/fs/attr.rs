@@ -155,6 +155,7 @@ impl MountedFs {
         inode: InodeId,
         size: u64,
     ) -> Outcome<Option<Attributes>> {
+        self.check_locks(inode).await?;
         let (Some(before), Some(file)) = (self.own_attributes(inode), self.inodes.file(inode))
         else {
             return Ok(None);
@@ -189,6 +190,7 @@ impl MountedFs {
     /// Empties an open exclusive file, as `O_TRUNC` does. Returns `None` if that cannot be done
     /// locally.
     async fn truncate_locally(&self, inode: InodeId) -> Outcome<Option<Attributes>> {
+        self.check_locks(inode).await?;
         let (Some(before), Some(file)) = (self.own_attributes(inode), self.inodes.file(inode))
         else {
             return Ok(None);

@@ -5,7 +5,6 @@ use std::future::Future;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
-use futures::StreamExt;
 
 use super::MountedFs;
 use crate::coherence::directories::{Effect, attributes_after};

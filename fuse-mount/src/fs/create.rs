@@ -4,7 +4,6 @@ use cairn_client::{FileSystem, Tenure};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{IfExists, Mkdir, OperationKind, OutcomeKind, Step};
-use futures::StreamExt;
 
 use super::MountedFs;
 use super::entry;
@@ -147,7 +146,11 @@ impl MountedFs {
             let linked = self.client.link(inode, entry(parent, name)).await;
             linked.map_err(to_errno)
         };
-        let linked = self.change_name(parent, Effect::Made, link).await?;
+        let linked = self.change_name(parent, Effect::Made, link).await;
+        // The file's directory may have been adopted while it still had one name.
+        self.write_behind.uncover(inode);
+        self.note_cluster_change(inode);
+        let linked = linked?;
         self.inodes.set_temporary(inode, false);
         self.note_made(parent, name, &linked);
         self.seen(linked).await
@@ -191,6 +194,7 @@ impl MountedFs {
         self.note_made(parent, name, &attributes);
         // The file is new, so the mount cannot have newer attributes.
         self.inodes.open(&self.client, &attributes);
+        self.attach_custodian_if_adopted(InodeId(attributes.inode));
         Ok(attributes)
     }
 

@@ -101,15 +101,14 @@ impl MountedFs {
         let _ = timeout(self.client.patience(), self.store_all(closing)).await;
         // Commit open files too, so that their data keeps its locally assigned times.
         drop(self.appends.write().await);
-        let open = self.inodes.files().into_iter().filter(OpenFile::is_dirty);
+        let open = self.inodes.files().into_iter();
         let own = open.filter(|file| {
             self.write_behind.is_exclusive(file.inode())
                 || self.write_behind.has_appends(file.inode())
         });
         let hurry = self.write_behind.flush_now();
-        let stored = stream::iter(own).for_each_concurrent(FILES_MAX, |file| async move {
-            file.try_commit().await;
-        });
+        let stored =
+            stream::iter(own).for_each_concurrent(FILES_MAX, |file| self.commit_for_return(file));
         let _ = timeout(self.client.patience(), stored).await;
         drop(hurry);
         self.write_behind
@@ -270,12 +269,17 @@ impl MountedFs {
     /// Counts a change in a directory that is not delegated, and requests the directory if this
     /// mount works in it. True if it is delegated now.
     async fn request_exclusive(&self, directory: InodeId) -> bool {
-        if !self.tracker.is_subscribed() || !self.write_behind.note_change_in(directory) {
+        let tree = self.top_level(directory);
+        if !self.tracker.is_subscribed() || !self.write_behind.note_change_in(directory, tree) {
             return false;
         }
         let Ok(_grant) = self.with_timeout(self.grants.lock()).await else {
             return false;
         };
+        // Its return could overtake this request.
+        if self.write_behind.is_stray(directory) {
+            return false;
+        }
         let tenure = self.client.tenure();
         if tenure.session == 0 || self.write_behind.is_delegated(directory) {
             // Another request may have got it in the meantime.
@@ -298,7 +302,18 @@ impl MountedFs {
         if adopted == Adoption::Refused {
             self.write_behind.contend(directory);
         }
+        if adopted == Adoption::Done {
+            self.write_behind.note_grant(tree);
+        }
         adopted == Adoption::Done
+    }
+
+    /// The highest known ancestor of a directory below the root, or the directory itself.
+    fn top_level(&self, directory: InodeId) -> InodeId {
+        let above = |&below: &InodeId| self.inodes.parent(below).filter(|&it| it != InodeId::ROOT);
+        // Renames by other clients can leave a cycle in the known parents.
+        let ancestors = std::iter::successors(Some(directory), above).take(64);
+        ancestors.last().unwrap_or(directory)
     }
 
     /// Whether delegations of this cluster cover the files in a directory.
@@ -347,6 +362,9 @@ impl MountedFs {
             entries.append(&mut page.entries);
         }
         self.lose_former(tenure.session);
+        // The directory's own times may be of any age.
+        self.write_behind
+            .advance_clock(self.client.cluster_time_ms().saturating_mul(1_000_000));
         let owner = self.write_behind.actor().map(|actor| actor.caller.uid);
         let mut names = BTreeMap::new();
         let mut files = Vec::new();
@@ -389,5 +407,18 @@ impl MountedFs {
             }
         }
         Ok(Adoption::Done)
+    }
+
+    /// Commits an open file. Local appends are retried, because they cannot be committed later.
+    async fn commit_for_return(&self, file: OpenFile) {
+        if !self.write_behind.has_appends(file.inode()) {
+            return file.try_commit().await;
+        }
+        // A handle of its own, so that the program's handle still reports any loss.
+        let file = file.open_again();
+        while file.flush().await.is_err() && file.is_dirty() {
+            sleep(PAUSE).await;
+        }
+        self.write_behind.appends_committed(file.inode());
     }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use cairn_client::{Watch, WatchEvent, WatchOptions, WatchScope};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::feed::{ChangeKind, ChangeSet};
-use futures::StreamExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::MountedFs;

@@ -6,7 +6,6 @@ use cairn_client::OpenFile;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockSpace;
-use futures::StreamExt;
 use tokio::time::timeout;
 
 use super::ASKS_MAX;
@@ -287,7 +286,7 @@ impl MountedFs {
     }
 
     /// The file's directory may have been delegated while the file was being opened.
-    fn attach_custodian_if_adopted(&self, inode: InodeId) {
+    pub(super) fn attach_custodian_if_adopted(&self, inode: InodeId) {
         if self.write_behind.is_exclusive(inode) {
             self.attach_custodian(inode);
         }

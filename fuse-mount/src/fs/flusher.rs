@@ -10,7 +10,6 @@ use cairn_client::{Custodian, Error, InCustody};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::Commit;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use cairn_client::{OpenFile, SMALL_FILE_BYTES_MAX};
 use cairn_protocol::ids::InodeId;
-use futures::StreamExt;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -126,7 +125,10 @@ impl MountedFs {
     /// there on.
     pub async fn append(&self, inode: InodeId, expected: u64, bytes: Bytes) -> Outcome<u64> {
         let end = expected.saturating_add(bytes.len() as u64);
-        let appended = self.put_at_end(inode, bytes).await?;
+        let appended = match self.append_locally(inode, &bytes).await? {
+            Some(offset) => offset,
+            None => self.put_at_end(inode, bytes).await?,
+        };
         // Only another handle can have cached pages, and the kernel's size is right.
         let is_alone = self.inodes.is_opened_once(inode) && self.write_behind.is_exclusive(inode);
         if !is_alone || appended != expected {
@@ -144,6 +146,7 @@ impl MountedFs {
     /// until the reply, so this must not wait for their invalidation.
     pub async fn append_cached(&self, inode: InodeId, expected: u64, bytes: Bytes) -> Outcome<()> {
         let end = expected.saturating_add(bytes.len() as u64);
+        // Never local: that can wait for a return, which can wait for the pages that the kernel holds.
         let appended = self.put_at_end(inode, bytes).await?;
         if appended == expected {
             self.inodes.reaches(inode, end);
@@ -157,9 +160,7 @@ impl MountedFs {
 
     pub(super) async fn put_at_end(&self, inode: InodeId, bytes: Bytes) -> Outcome<u64> {
         self.check_locks(inode).await?;
-        if let Some(offset) = self.append_locally(inode, &bytes).await? {
-            return Ok(offset);
-        }
+
         self.downgrade(inode).await?;
         let appended = self.file(inode)?.append(bytes).await.map_err(to_errno);
         self.note_cluster_change(inode);
@@ -211,6 +212,7 @@ impl MountedFs {
     /// Appends to an exclusive file, whose size only this mount changes. Returns the offset, or
     /// `None` if the cluster has to choose it. The kernel serializes the writes of a file.
     async fn append_locally(&self, inode: InodeId, bytes: &Bytes) -> Outcome<Option<u64>> {
+        self.check_locks(inode).await?;
         let file = self.file(inode)?;
         let is_small = file.dirty_bytes() + bytes.len() as u64 <= LOCAL_APPEND_BYTES_MAX;
         if !is_small || !self.can_change_file(inode).await? || !self.expects_room_for(inode).await {

@@ -44,14 +44,23 @@ impl MountedFs {
     ) -> Outcome<Route> {
         let LockCall { inode, space, .. } = *call;
         let is_unlock = call.mode == LockMode::Unlocked;
+        if !is_unlock {
+            // After a silence this waits until the delegations are returned and the caches dropped.
+            self.is_local(inode, false).await?;
+        }
         let _turn = self.delegation_turn(inode).await?;
-        let may_be_local = !is_switch(call) && self.write_behind.covers(inode);
+        let is_covered = || {
+            self.write_behind.covers(inode) && self.write_behind.tenure() == self.client.tenure()
+        };
+        let may_be_local = !is_switch(call) && is_covered();
         let table = || self.local_locks.with(inode, space, |table| table.clone());
         if may_be_local && !is_unlock && table().is_none() {
             self.take_delegation_lock(inode, space).await?;
         }
-        let is_local = is_unlock || (may_be_local && self.write_behind.covers(inode));
-        if let Some(table) = table().filter(|it| is_local && (is_unlock || !it.is_full())) {
+        let is_local = is_unlock || (may_be_local && is_covered());
+        if let Some(table) =
+            table().filter(|it| is_local && !it.is_publishing && (is_unlock || !it.is_full()))
+        {
             let conflict = table.conflict(call);
             if conflict.is_some() && !waits {
                 return Err(Errno::EAGAIN);
@@ -145,6 +154,8 @@ impl MountedFs {
             };
             for lock in &locks {
                 self.check_locks(inode).await?;
+                self.local_locks
+                    .with(inode, space, |it| it.is_publishing = true);
                 if !self.grant(lock, lock.request()).await? {
                     return Err(Errno::EIO);
                 }

@@ -10,11 +10,10 @@
 use super::local_locks::Route;
 use std::future::Future;
 
-use cairn_client::{Custodian, LockRequest, OpenFile};
+use cairn_client::{LockRequest, OpenFile};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::lock::{LockHolder, LockMode, LockSpace};
-use futures::StreamExt;
 use tokio_util::sync::CancellationToken;
 
 use super::MountedFs;

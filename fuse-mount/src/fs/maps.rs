@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::InodeId;
-use futures::StreamExt;
 use tokio::time::timeout;
 
 use super::MountedFs;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::query::ListingEntry;
-use futures::StreamExt;
 
 use super::MountedFs;
 use crate::errno::{Errno, Outcome, to_errno};

@@ -7,7 +7,6 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{Create, OperationKind, OutcomeKind, Rename, RenameMode};
 use cairn_protocol::{ErrorCode, Failure};
-use futures::StreamExt;
 
 use super::MountedFs;
 use super::entry;

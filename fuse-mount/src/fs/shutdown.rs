@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cairn_client::{Error, Subject};
 use cairn_protocol::{ErrorCode, Failure};
-use futures::StreamExt;
 use tokio::time::timeout;
 
 use super::MountedFs;

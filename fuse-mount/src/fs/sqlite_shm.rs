@@ -14,7 +14,6 @@ use std::pin::pin;
 use cairn_client::LockRequest;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::{LockMode, LockSpace};
-use futures::StreamExt;
 use tokio_util::sync::CancellationToken;
 
 use super::MountedFs;

@@ -2,7 +2,6 @@
 
 use cairn_client::Error;
 use cairn_protocol::ids::InodeId;
-use futures::StreamExt;
 
 use super::MountedFs;
 use crate::errno::{Errno, Outcome, to_errno};

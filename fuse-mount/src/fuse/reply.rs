@@ -234,6 +234,8 @@ pub(super) fn add_entries(
             return Some((count, true));
         }
         fs.inodes.note_named(attributes);
+        fs.inodes
+            .note_parent(InodeId(attributes.inode), InodeId(directory.0));
     }
     Some((entries.len(), false))
 }

@@ -20,6 +20,8 @@ pub(crate) struct LocalLocks(Mutex<BTreeMap<(InodeId, LockSpace), LockTable>>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LockTable {
     pub(crate) locks: Vec<LockCall>,
+    /// Some of the locks may be in the cluster too, so no request is decided locally any more.
+    pub(crate) is_publishing: bool,
     /// A lock was requested since the keeper's last sweep.
     is_active: bool,
 }

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cairn_protocol::ids::InodeId;
-use futures::StreamExt;
 
 use crate::caller::Thread;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use cairn_client::LockRequest;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::{LockMode, LockSpace};
-use futures::StreamExt;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -3,10 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use cairn_client::Custodian;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::LockHolder;
-use futures::StreamExt;
 use tokio::sync::Notify;
 
 use super::owners::LockCall;

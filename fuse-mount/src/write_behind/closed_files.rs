@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::ids::InodeId;
-use futures::StreamExt;
 
 use super::{Phase, WriteBehind};
 
@@ -32,6 +31,11 @@ pub(super) struct ClosedFiles {
 pub(super) const LOST_MAX: usize = 65_536;
 
 impl WriteBehind {
+    /// Records that a file's local appends are committed.
+    pub(crate) fn appends_committed(&self, inode: InodeId) {
+        self.lock().closed_files.appended.remove(&inode);
+    }
+
     /// Schedules the commit of a file that is being closed. Returns false if the caller must commit
     /// now: the file is not exclusive, was not created locally or has local appends, or a return
     /// has been requested.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use cairn_client::Tenure;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
-use futures::StreamExt;
 use tokio::time::Instant;
 
 use super::log::FlushError;
@@ -20,6 +19,16 @@ pub(super) const UNSURE: Duration = Duration::from_secs(600);
 pub(super) const STRAYS_MAX: usize = 1024;
 
 impl WriteBehind {
+    /// Moves the clock of local operations forward to the cluster's time.
+    pub(crate) fn advance_clock(&self, now_ns: u64) {
+        self.lock().set_clock(now_ns);
+    }
+
+    /// Whether a directory is about to be returned because it could not be adopted.
+    pub(crate) fn is_stray(&self, directory: InodeId) -> bool {
+        self.lock().strays.contains(&directory)
+    }
+
     /// Records the delegation of a new, empty directory. If this returns false, the mount does not
     /// use the delegation and the caller must return it.
     pub(crate) fn begin(&self, tenure: Tenure, made: &Attributes) -> bool {
@@ -77,8 +86,7 @@ impl WriteBehind {
             changes: 0,
         };
         state.insert(InodeId(made.inode), directory);
-        let last = state.log.last;
-        state.policy.last_grant = Some((Instant::now(), last));
+
         state.touch();
         true
     }

@@ -8,7 +8,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cairn_protocol::messages::query::FilesystemSpace;
-use futures::StreamExt;
 use tokio::time::Instant;
 
 /// An older report is refreshed before it is used.

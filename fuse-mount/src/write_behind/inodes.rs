@@ -5,7 +5,6 @@ use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::Truncate;
 use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes};
-use futures::StreamExt;
 use tokio::sync::oneshot;
 
 use super::log::FlushError;

@@ -8,7 +8,6 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::{OperationKind, SetAttributes, Step};
-use futures::StreamExt;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -230,7 +230,8 @@ impl State {
 
     fn touch(&mut self) {
         self.used_at = Some(Instant::now());
-        let inodes = self.own.len() + self.delegated.len();
+        let files = self.own.len().max(self.covered.len());
+        let inodes = files.max(self.closed_files.appended.len()) + self.delegated.len();
         if inodes > self.capacity || self.names > 4 * self.capacity {
             self.phase = self.phase.max(Phase::Recalled);
         }

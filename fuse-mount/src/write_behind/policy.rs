@@ -11,12 +11,21 @@ use super::{Phase, State, WriteBehind};
 /// The recent activity on which requests for delegations are based.
 #[derive(Debug, Default)]
 pub(super) struct Policy {
-    /// When the last delegation was granted, and the log's sequence number at that time.
-    pub(super) last_grant: Option<(Instant, u64)>,
+    last_grant: Option<Grant>,
     /// Recent changes in directories that are not delegated: how many, and since when.
     worked_in: HashMap<InodeId, (u32, Instant)>,
     /// Directories that another client needed, and when.
     pub(super) contended: HashMap<InodeId, Instant>,
+}
+
+/// The last request that was granted.
+#[derive(Debug, Clone, Copy)]
+struct Grant {
+    /// The top-level directory that contains the delegated one.
+    tree: InodeId,
+    at: Instant,
+    /// The log's sequence number at that time.
+    seq: u64,
 }
 
 /// The mount requests a directory after this many changes in it within [`WORKED_IN`].
@@ -32,8 +41,8 @@ pub(super) const WORKED_IN_MAX: usize = 16_384;
 
 impl WriteBehind {
     /// Counts a change by this mount to an entry of a directory that is not delegated. Returns
-    /// whether a delegation is now worth requesting.
-    pub(crate) fn note_change_in(&self, directory: InodeId) -> bool {
+    /// whether a delegation is now worth requesting. `tree` is its top-level directory.
+    pub(crate) fn note_change_in(&self, directory: InodeId, tree: InodeId) -> bool {
         let mut state = self.lock();
         let busy = state.phase != Phase::Active || state.strays.contains(&directory);
         if state.works.is_none() || busy {
@@ -50,11 +59,11 @@ impl WriteBehind {
             state.policy.worked_in.clear();
         }
         // A program that works through a tree gets each directory at its first change.
-        let last_grant = state
-            .policy
-            .last_grant
-            .filter(|(at, _)| now < *at + WORKED_IN);
-        if last_grant.is_some_and(|(_, seq)| state.log.last > seq) {
+        if let Some(grant) = state.policy.last_grant
+            && grant.tree == tree
+            && now < grant.at + WORKED_IN
+            && state.log.last > grant.seq
+        {
             return true;
         }
         let (count, since) = state.policy.worked_in.entry(directory).or_insert((0, now));
@@ -67,6 +76,13 @@ impl WriteBehind {
             state.policy.worked_in.remove(&directory);
         }
         often
+    }
+
+    /// Records that a request for a directory in `tree` was granted.
+    pub(crate) fn note_grant(&self, tree: InodeId) {
+        let mut state = self.lock();
+        let (at, seq) = (Instant::now(), state.log.last);
+        state.policy.last_grant = Some(Grant { tree, at, seq });
     }
 
     /// Records that a directory is unavailable, so that the mount does not request it again soon.

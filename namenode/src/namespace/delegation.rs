@@ -141,6 +141,31 @@ pub(super) fn check_late_link(
     Ok(())
 }
 
+/// From level 3, fails if a step sets attributes of a file that has changed since its client fell
+/// silent: the older change must not undo the newer one.
+pub(super) fn check_late_attributes(
+    txn: &Txn,
+    ctx: &Context,
+    session: &SessionRecord,
+    step: &OperationKind,
+) -> Result<(), OpError> {
+    let is_late = session.silenced_ms > ctx.stamp.at_ns / 1_000_000;
+    if let OperationKind::SetAttributes(set) = step
+        && is_late
+        && txn.cluster().feature_level >= level::DELEGATIONS
+        && let Some(file) = store::inode::get(txn, InodeId(set.location.inode))?
+        && !inode::is_directory(&file)
+        && inode::ctime_ns(&file) / 1_000_000 >= session.silenced_ms
+    {
+        let message = format!(
+            "another client has changed inode {} since this client fell silent",
+            set.location.inode
+        );
+        return Err(OpError::new(ErrorCode::PreconditionFailed, message));
+    }
+    Ok(())
+}
+
 /// The names that a step removes, moves or replaces.
 fn names_taken(step: &OperationKind) -> impl Iterator<Item = &Location> {
     let places = match step {

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use cairn_client::{FileSystem, SMALL_FILE_BYTES_MAX, WriteOptions};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::{ErrorCode, level};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 
 const PAGE: usize = 4096;
@@ -19,11 +18,6 @@ async fn started() -> (MiniCluster, FileSystem) {
     let mut cluster = MiniCluster::start(options).await.unwrap();
     let fs = cluster.client().await.unwrap();
     (cluster, fs)
-}
-
-async fn raise_level(cluster: &MiniCluster, fs: &FileSystem) {
-    cluster.wait_healthy(fs).await.unwrap();
-    fs.raise_level(level::DELEGATIONS).await.unwrap();
 }
 
 /// Writes a file and overwrites every second page of it.
@@ -97,18 +91,15 @@ async fn small_files_arrive_whole_and_only_if_they_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn defragmenting_needs_its_level_and_changes_only_the_extents() {
+async fn defragmenting_changes_only_the_extents() {
     let (cluster, fs) = started().await;
     let (inode, mut model) = fragmented(&fs, "/file").await;
     let hole = 100 * PAGE;
     let punched = fs.punch_hole(inode, hole as u64, PAGE as u64, false).await;
     punched.unwrap();
     model[hole..][..PAGE].fill(0);
-    let refused = fs.defragment(inode).await.unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::NotSupported);
     assert!(is_fragmented(&fs, inode).await);
 
-    raise_level(&cluster, &fs).await;
     let before = fs.stat(inode).await.unwrap();
     let earlier = fs.open(inode).await.unwrap();
     assert!(fs.defragment(inode).await.unwrap());
@@ -123,7 +114,6 @@ async fn defragmenting_needs_its_level_and_changes_only_the_extents() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn defragmenting_never_loses_a_concurrent_write() {
     let (mut cluster, fs) = started().await;
-    raise_level(&cluster, &fs).await;
     let writer = cluster.client().await.unwrap();
     let (inode, mut model) = fragmented(&fs, "/file").await;
     for round in 0..8 {

@@ -1087,7 +1087,9 @@ fn modified_at(mtime_ns: u64) -> NewAttributes {
 async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_without_its_bytes() {
     let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
     let fs = cluster.client().await.unwrap();
-    let a = Delegate::start(cluster.client().await.unwrap()).await;
+    // The holder's own queries recall nothing.
+    let holder = cluster.client().await.unwrap();
+    let a = Delegate::start(holder.clone()).await;
     let mount = &a.mount;
     let top = a.directory("top").await;
     // Whatever waited for the cluster would wait for the file's bytes.
@@ -1112,7 +1114,7 @@ async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_witho
     for &inode in &files {
         let told = async {
             loop {
-                match fs.stat(InodeId(inode.0)).await {
+                match holder.stat(inode).await {
                     Ok(told) if told.mtime_ns == 7 => break told,
                     _ => tokio::time::sleep(Duration::from_millis(5)).await,
                 }

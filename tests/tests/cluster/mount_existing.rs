@@ -298,3 +298,40 @@ async fn an_inode_and_its_parent_are_found_by_number() {
     assert_eq!(found(file, b".").await, Err(Errno::ENOENT));
     scene.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_local_change_does_not_get_the_age_of_its_directory() {
+    let scene = Scene::start().await;
+    let created_ns = scene.other.stat("/d").await.unwrap().ctime_ns;
+    sleep(Duration::from_secs(5)).await;
+    scene.take().await;
+    let log = scene.inode("1").await.unwrap();
+    scene.mount.open(log).await.unwrap();
+    scene.mount.append(log, 9, "+".into()).await.unwrap();
+    assert!(scene.other.stat(log).await.unwrap().mtime_ns > created_ns + 2_000_000_000);
+    scene.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_go_on_during_a_recall_survive_an_earlier_local_append() {
+    let scene = Scene::start().await;
+    scene.take().await;
+    let (mount, file) = (&scene.mount, scene.inode("1").await.unwrap());
+    mount.open(file).await.unwrap();
+    mount.append(file, 9, "+".into()).await.unwrap();
+    let writes = async {
+        while mount.is_delegated(scene.directory) {
+            mount.write(file, 0, "C".into()).await.unwrap();
+            sleep(Duration::from_micros(100)).await;
+        }
+        mount.write(file, 1, "O".into()).await.unwrap();
+    };
+    let (recalled, ()) = tokio::join!(scene.other.stat("/d/0"), writes);
+    recalled.unwrap();
+    mount.release(file).await.unwrap();
+    assert_eq!(
+        scene.other.read_file(file).await.unwrap()[1..],
+        b"Ontent 1+"[..]
+    );
+    scene.stop().await;
+}

@@ -233,7 +233,9 @@ fn a_mount_killed_while_programs_wait_for_it_is_taken_over() {
     let folder = mounted.path().to_owned();
     shell(&folder, "mkdir d; echo here > d/here; sync d/here; ls -l d");
     cluster.kill_all();
-    let mut waiting = start_waiting(&folder, "stat d/nobody-has-looked-for-it");
+    // The mount answers from its cache until its delegation's lease expires.
+    let look = "for ((n = 0; ; n++)); do LC_ALL=C stat d/$n 2>&1 | grep -q 'No such' || exit; done";
+    let mut waiting = start_waiting(&folder, look);
     // The mount has heard nothing for a while, and has the kernel forget names: that waits for who looks for one in the directory.
     let threads = format!("/proc/{}/task", mounted.pid());
     eventually("a thread waits for the directory", || {

@@ -7,7 +7,6 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use crate::mounted::{Mounted, Unmount, can_mount, has, is_mounted, shell, tool};
 use crate::program::{Cluster, Running, dfs, eventually, finish, signal};
@@ -524,13 +523,10 @@ fn programs_wait_for_a_cluster_that_comes_back_and_fail_if_it_does_not() {
         .current_dir(&work);
     let waiting = Running::start(&mut command);
     // Meanwhile more time passes than the hard mount's timeout, which does not count.
-    let asked = Instant::now();
     let late = fs::read(soft.path().join("kept")).expect_err("the cluster is away");
     assert_eq!(late.raw_os_error(), Some(libc::EIO));
-    assert!(
-        asked.elapsed() >= Duration::from_secs(2),
-        "before its timeout"
-    );
+    let log = soft.log();
+    assert!(log.contains("no answer within 2s"), "{log}");
     let cluster = Cluster::up(&work, &[]);
     let waited = waiting.finish();
     assert_eq!((waited.status, waited.out), (Some(0), b"kept\n".to_vec()));

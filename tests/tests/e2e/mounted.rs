@@ -90,7 +90,10 @@ impl Mounted {
 
     /// The same by a command that ends in `mount -f`.
     pub(crate) fn start(mut command: Command, folder: PathBuf, options: &[&str]) -> Self {
-        fs::create_dir_all(&folder).expect("make the mount point");
+        // A killed mount can still cover the mount point.
+        if !is_mounted(&folder) {
+            fs::create_dir_all(&folder).expect("make the mount point");
+        }
         let log = folder.with_extension("log");
         let log = fs::File::create(log).expect("make a log");
         command.args(options).arg(&folder);

@@ -80,6 +80,7 @@ fn take(
     if let Some(kind) = &step.operation.kind {
         delegation::check_late(txn, &ctx, kind)?;
         delegation::check_late_link(txn, &ctx, session, kind)?;
+        delegation::check_late_attributes(txn, &ctx, session, kind)?;
     }
     let outcome = transaction::apply_one(txn, &step.operation, &ctx)?;
     if let (Some(OperationKind::Mkdir(_)), Some(OutcomeKind::Inode(made))) =

@@ -37,6 +37,7 @@ pub(super) fn query(
         // A symbolic link resolves to another inode.
         let size = file.attributes.size;
         if file.attributes.inode == inode
+            && file.attributes.nlink > 0
             && !file.more
             && size <= SMALL_FILE_BYTES_MAX.min(bytes_left)
         {

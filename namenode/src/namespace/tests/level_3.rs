@@ -6,7 +6,7 @@ use cairn_protocol::messages::lock::{DELEGATION_LOCK_OWNER, LockMode, SetLock, T
 use cairn_protocol::messages::operation::{
     ClaimInode, CloneRange, Commit, Delegate, Link, NoteReads, OperationKind as Op, OutcomeKind,
     Precondition, ReadNote, ReleaseInode, Rename, Rmdir, SetAttributes, SetXattr, Share, Shared,
-    Transaction, Truncate, Unlink,
+    Step, Transaction, Truncate, Unlink, WriteBehind,
 };
 use cairn_protocol::messages::query::{Extents, List, ListXattrs, QueryKind, QueryResult, Stat};
 use cairn_protocol::{ErrorCode, level};
@@ -530,5 +530,40 @@ fn from_level_3_on_the_delegation_lock_owner_conflicts_only_with_other_sessions(
             assert_eq!(it.lock(it.a, second), level == level::DELEGATIONS);
             assert!(!it.lock(it.a, 2));
         }
+    }
+}
+
+#[test]
+fn a_late_change_of_attributes_does_not_undo_another_clients() {
+    for is_changed_meanwhile in [false, true] {
+        let mut fixture = Fixture::new();
+        let (a, b, file) = (fixture.a, fixture.b, fixture.file);
+        let chmod = |mode| {
+            Op::SetAttributes(SetAttributes {
+                location: at(file),
+                mode: Some(mode),
+                ..SetAttributes::default()
+            })
+        };
+        let step = Step {
+            operation: chmod(0o644).into(),
+            at_ns: fixture.world.now_ns,
+            ..Step::default()
+        };
+        fixture.world.now_ns += SECOND_NS;
+        fixture
+            .world
+            .command(CommandKind::EndDelegations(EndDelegations { session: a }));
+        fixture.world.now_ns += SECOND_NS;
+        if is_changed_meanwhile {
+            assert_eq!(fixture.send(b, chmod(0o600)).code, 0);
+        }
+        let late = fixture.send(a, Op::WriteBehind(WriteBehind { steps: vec![step] }));
+        let expected = if is_changed_meanwhile {
+            ErrorCode::PreconditionFailed as u32
+        } else {
+            0
+        };
+        assert_eq!(late.code, expected);
     }
 }

@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore};
 use tokio::time::sleep;
 
-use super::mounted::{Mounted, PROGRAM, ROOT_INODE};
+use super::mounted::{Mounted, PROGRAM};
 use super::names::{Hand, Round, act};
 use super::tree::{Content, State, Thing, Tree, join, split, thing_of};
 use super::{Held, ROOT};
@@ -135,17 +135,19 @@ impl Holder {
         let name = self.new_name(prefix);
         let parent = mounted
             .mount
-            .lookup(ROOT_INODE, &ROOT.as_bytes()[1..])
+            .lookup(InodeId::ROOT, &ROOT.as_bytes()[1..])
             .await;
         let parent = parent.ok()?.inode;
-        let made = mounted.mount.mkdir(PROGRAM, parent, name.as_bytes(), 0o755);
+        let made = mounted
+            .mount
+            .mkdir(PROGRAM, InodeId(parent), name.as_bytes(), 0o755);
         let made = made.await.ok()?;
         if !self.sync_names(mounted).await {
             return None;
         }
         let path = format!("{ROOT}/{name}");
         self.held.note_inode(made.inode, &path, &self.trace);
-        let delegated = mounted.mount.is_delegated(made.inode);
+        let delegated = mounted.mount.is_delegated(InodeId(made.inode));
         self.say(&format!("makes {path}, delegated {delegated}"));
         Some((path, made.inode))
     }
@@ -309,30 +311,35 @@ impl Holder {
         match deed {
             Deed::Make(path) => {
                 let (parent, name) = at(path);
-                let made = mount.create(PROGRAM, parent, &name, 0o644, true).await;
+                let made = mount
+                    .create(PROGRAM, InodeId(parent), &name, 0o644, true)
+                    .await;
                 made.map(Some)
             }
             Deed::Link(path, target) => {
                 let (parent, name) = at(path);
-                let made = mount.symlink(PROGRAM, parent, &name, target.as_bytes());
+                let made = mount.symlink(PROGRAM, InodeId(parent), &name, target.as_bytes());
                 made.await.map(Some)
             }
             Deed::Mkdir(path) => {
                 let (parent, name) = at(path);
-                mount.mkdir(PROGRAM, parent, &name, 0o755).await.map(Some)
+                mount
+                    .mkdir(PROGRAM, InodeId(parent), &name, 0o755)
+                    .await
+                    .map(Some)
             }
             Deed::Remove(path) => {
                 let (parent, name) = at(path);
-                mount.unlink(parent, &name).await.map(|()| None)
+                mount.unlink(InodeId(parent), &name).await.map(|()| None)
             }
             Deed::Rmdir(path) => {
                 let (parent, name) = at(path);
-                mount.rmdir(parent, &name).await.map(|()| None)
+                mount.rmdir(InodeId(parent), &name).await.map(|()| None)
             }
             Deed::Move(from, to) => {
                 let ((parent, name), (new_parent, new_name)) = (at(from), at(to));
-                let target = (new_parent, new_name.as_slice());
-                let moved = mount.rename((parent, &name), target, RenameMode::Replace);
+                let target = (InodeId(new_parent), new_name.as_slice());
+                let moved = mount.rename((InodeId(parent), &name), target, RenameMode::Replace);
                 moved.await.map(|()| None)
             }
             Deed::Chmod(path, mode) => {
@@ -344,7 +351,7 @@ impl Holder {
                     },
                     ..NewAttributes::default()
                 };
-                let set = mount.set_attributes(PROGRAM, inode, new).await;
+                let set = mount.set_attributes(PROGRAM, InodeId(inode), new).await;
                 set.map(|_| None)
             }
         }
@@ -366,7 +373,7 @@ impl Holder {
             return;
         };
         let inode = inode_of(&tree.borrow(), &path);
-        match mounted.mount.open(inode).await {
+        match mounted.mount.open(InodeId(inode)).await {
             Ok(_) => self.write(mounted, tree, inode).await,
             Err(errno) => {
                 self.judge(mounted, tree, &format!("open {path}"), errno)
@@ -388,7 +395,7 @@ impl Holder {
     async fn write(&mut self, mounted: &Mounted, tree: &SharedTree, inode: u64) {
         let mount = &mounted.mount;
         let handle = mount.new_handle();
-        mount.opened_as(inode, handle);
+        mount.opened_as(InodeId(inode), handle);
         let mut lossy = false;
         for _ in 0..self.rng.random_range(0..3) {
             let most = if self.rng.random_bool(0.9) {
@@ -406,7 +413,7 @@ impl Holder {
                 content.append(&bytes, since);
                 offset
             };
-            let written = mount.write(inode, offset as u64, Bytes::from(bytes));
+            let written = mount.write(InodeId(inode), offset as u64, Bytes::from(bytes));
             if let Err(errno) = written.await {
                 lossy = true;
                 self.judge(mounted, tree, "write", errno).await;
@@ -418,11 +425,11 @@ impl Holder {
         if self.rng.random_bool(0.25) {
             lossy |= !self.sync(mounted, tree, (inode, handle)).await;
         }
-        if let Err(errno) = mount.flush_for(inode, handle, 0).await {
+        if let Err(errno) = mount.flush_for(InodeId(inode), handle, 0).await {
             lossy = true;
             self.judge(mounted, tree, "flush", errno).await;
         }
-        if let Err(errno) = mount.release_for(inode, handle).await {
+        if let Err(errno) = mount.release_for(InodeId(inode), handle).await {
             lossy = true;
             self.judge(mounted, tree, "release", errno).await;
         }
@@ -435,7 +442,7 @@ impl Holder {
     async fn sync(&self, mounted: &Mounted, tree: &SharedTree, file: (u64, u64)) -> bool {
         let (inode, handle) = file;
         let done = tree.borrow().states.acknowledged();
-        if let Err(errno) = mounted.mount.sync_for(inode, handle).await {
+        if let Err(errno) = mounted.mount.sync_for(InodeId(inode), handle).await {
             self.judge(mounted, tree, "fsync", errno).await;
             return false;
         }
@@ -475,7 +482,7 @@ impl Holder {
         };
         let (directory, name) = split(&path);
         let parent = inode_of(&tree.borrow(), directory);
-        let found = mounted.mount.lookup(parent, name.as_bytes()).await;
+        let found = mounted.mount.lookup(InodeId(parent), name.as_bytes()).await;
         if !self.is_alive(mounted, tree).await {
             return;
         }

@@ -10,9 +10,6 @@ use tokio::time::sleep;
 
 use super::super::cluster::connect;
 
-/// The inode of `/`.
-pub(crate) const ROOT_INODE: u64 = 1;
-
 /// Whoever asks a holder for something.
 pub(crate) const PROGRAM: Requester = Requester {
     uid: 0,

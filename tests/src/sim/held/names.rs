@@ -144,22 +144,33 @@ async fn ask(fs: &FileSystem, directory: &str, deed: Deed) -> Result<Seen, Error
 async fn carry_out(mount: &MountedFs, directory: u64, deed: Deed) -> Result<Seen, Errno> {
     let rename = async |from, to, mode| {
         let (from, to) = (name_of(from), name_of(to));
-        let target = (directory, to.as_bytes());
+        let target = (InodeId(directory), to.as_bytes());
         mount
-            .rename((directory, from.as_bytes()), target, mode)
+            .rename((InodeId(directory), from.as_bytes()), target, mode)
             .await
     };
     match deed {
         Deed::Look(name) => {
-            let found = mount.lookup(directory, name_of(name).as_bytes()).await?;
+            let found = mount
+                .lookup(InodeId(directory), name_of(name).as_bytes())
+                .await?;
             return Ok(value_of(&found.symlink_target));
         }
         Deed::Put(name, value, _) => {
             let (name, target) = (name_of(name), value.to_string());
-            let made = mount.symlink(PROGRAM, directory, name.as_bytes(), target.as_bytes());
+            let made = mount.symlink(
+                PROGRAM,
+                InodeId(directory),
+                name.as_bytes(),
+                target.as_bytes(),
+            );
             made.await?;
         }
-        Deed::Remove(name) => mount.unlink(directory, name_of(name).as_bytes()).await?,
+        Deed::Remove(name) => {
+            mount
+                .unlink(InodeId(directory), name_of(name).as_bytes())
+                .await?
+        }
         Deed::Rename(from, to) => rename(from, to, RenameMode::Replace).await?,
         Deed::Exchange(a, b) => rename(a, b, RenameMode::Exchange).await?,
     }

@@ -11,7 +11,7 @@ use cairn_protocol::ids::InodeId;
 use tokio::time::sleep;
 
 use super::super::cluster::connect;
-use super::super::held::mounted::{Mounted, PROGRAM, ROOT_INODE};
+use super::super::held::mounted::{Mounted, PROGRAM};
 use super::stage::Stage;
 
 /// The mount's machine.
@@ -45,19 +45,20 @@ async fn remove_and_sync(
 ) -> anyhow::Result<()> {
     let directory = delegated_directory(mount).await?;
     let (kept, kept_handle) = write(mount, directory, b"kept").await?;
-    os(mount.sync_for(kept, kept_handle).await)?;
+    os(mount.sync_for(InodeId(kept), kept_handle).await)?;
     for datanode in datanodes {
         turmoil::hold(HOLDER, datanode.as_str());
     }
     let (removed, handle) = write(mount, directory, b"removed").await?;
-    os(mount.release_for(removed, handle).await)?;
-    os(mount.unlink(directory, b"removed").await)?;
+    os(mount.release_for(InodeId(removed), handle).await)?;
+    os(mount.unlink(InodeId(directory), b"removed").await)?;
     let meanwhile = async {
         // The keeper forgets the file while the fsync waits for it, so the directory does not wait for its bytes.
         mount.look_after_open_files().await;
         // It is answered when the directory is given back.
         ensure!(visitor.list_all("/work").await?.len() == 1, "not removed");
-        while mount.is_delegated(directory) || visitor.stat(InodeId(removed)).await.is_ok() {
+        while mount.is_delegated(InodeId(directory)) || visitor.stat(InodeId(removed)).await.is_ok()
+        {
             sleep(PAUSE).await;
         }
         ensure!(fs.is_dirty(InodeId(removed)), "nothing is on its way");
@@ -66,33 +67,36 @@ async fn remove_and_sync(
         }
         Ok(())
     };
-    let (synced, staged) = tokio::join!(mount.sync_for(kept, kept_handle), meanwhile);
+    let (synced, staged) = tokio::join!(mount.sync_for(InodeId(kept), kept_handle), meanwhile);
     staged?;
     os(synced).context("fsync of the file that is kept")?;
     let file = visitor.open_file(InodeId(kept)).await?;
     ensure!(file.read(0, 100).await? == CONTENT, "other bytes");
-    Ok(os(mount.release_for(kept, kept_handle).await)?)
+    Ok(os(mount.release_for(InodeId(kept), kept_handle).await)?)
 }
 
 /// Makes `/work`. Nothing is delegated to a mount before it hears of changes.
 async fn delegated_directory(mount: &MountedFs) -> io::Result<u64> {
     loop {
         sleep(10 * PAUSE).await;
-        let made = os(mount.mkdir(PROGRAM, ROOT_INODE, b"work", 0o755).await)?;
-        if mount.is_delegated(made.inode) {
+        let made = os(mount.mkdir(PROGRAM, InodeId::ROOT, b"work", 0o755).await)?;
+        if mount.is_delegated(InodeId(made.inode)) {
             return Ok(made.inode);
         }
-        os(mount.rmdir(ROOT_INODE, b"work").await)?;
+        os(mount.rmdir(InodeId::ROOT, b"work").await)?;
     }
 }
 
 /// Makes a file with bytes and leaves it open: its inode and handle.
 async fn write(mount: &MountedFs, directory: u64, name: &[u8]) -> io::Result<(u64, u64)> {
-    let inode = os(mount.create(PROGRAM, directory, name, 0o644, true).await)?.inode;
+    let inode = os(mount
+        .create(PROGRAM, InodeId(directory), name, 0o644, true)
+        .await)?
+    .inode;
     let handle = mount.new_handle();
-    mount.opened_as(inode, handle);
+    mount.opened_as(InodeId(inode), handle);
     let bytes = Bytes::from_static(CONTENT);
-    os(mount.write(inode, 0, bytes).await)?;
+    os(mount.write(InodeId(inode), 0, bytes).await)?;
     Ok((inode, handle))
 }
 
