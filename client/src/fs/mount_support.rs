@@ -23,10 +23,10 @@ use crate::session::{Answer, Fence, MutateError, Tenure};
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl FileSystem {
-    /// The cluster's time as this client estimates it, in ms since 1970.
+    /// A time that the cluster's clock has just passed, in ms since 1970.
     #[doc(hidden)]
-    pub fn cluster_time_ms(&self) -> u64 {
-        self.core().namenode.cluster_time_ms()
+    pub fn past_cluster_time_ms(&self) -> u64 {
+        self.core().namenode.past_cluster_time_ms()
     }
 
     /// The holder of this client's delegations, as last reported. Session 0 if the lease may have

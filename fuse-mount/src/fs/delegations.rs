@@ -364,7 +364,7 @@ impl MountedFs {
         self.lose_former(tenure.session);
         // The directory's own times may be of any age.
         self.write_behind
-            .advance_clock(self.client.cluster_time_ms().saturating_mul(1_000_000));
+            .advance_clock(self.client.past_cluster_time_ms().saturating_mul(1_000_000));
         let owner = self.write_behind.actor().map(|actor| actor.caller.uid);
         let mut names = BTreeMap::new();
         let mut files = Vec::new();

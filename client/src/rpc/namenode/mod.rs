@@ -49,6 +49,8 @@ pub(crate) struct Namenode {
     members: Mutex<Members>,
     /// The last cluster information, and when it was requested.
     info: Mutex<Option<(ClusterInfo, Moment)>>,
+    /// The cluster time in that reply, in ms, and when the reply arrived.
+    reported_time: Mutex<Option<(u64, Instant)>>,
     pub(crate) feed: FeedPosition,
     pub(crate) handles: InodeHandles,
     /// The log entry that the known members come from.
@@ -88,6 +90,7 @@ impl Namenode {
             randomness: Randomness::new(config.seed),
             members: Mutex::new(members),
             info: Mutex::new(None),
+            reported_time: Mutex::new(None),
             feed: FeedPosition::default(),
             handles: InodeHandles::default(),
             members_index: AtomicU64::new(0),
@@ -130,6 +133,7 @@ impl Namenode {
                 members.leader = leader;
             }
         }
+        *lock(&self.reported_time) = Some((info.time_ms, Instant::now()));
         *lock(&self.info) = Some((info, asked_at));
         Ok(())
     }
@@ -162,6 +166,13 @@ impl Namenode {
             .as_ref()
             .map(|(info, at)| info.time_ms.saturating_add(at.elapsed().as_millis() as u64))
             .unwrap_or_default()
+    }
+
+    /// Like [`Self::cluster_time_ms`], but behind the true time instead of ahead of it.
+    pub(crate) fn past_cluster_time_ms(&self) -> u64 {
+        lock(&self.reported_time).map_or(0, |(time_ms, at)| {
+            time_ms.saturating_add(at.elapsed().as_millis() as u64)
+        })
     }
 
     /// Sends one query.
