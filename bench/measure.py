@@ -47,7 +47,9 @@ def publishable(settings: Settings, done: list[Job]) -> list[str]:
     """The suites whose published results a run in which these jobs started may replace."""
     if settings.smoke or settings.out is not None:
         return []
-    return [suite for suite in SUITES if all(job in done for job in plan([suite], list(SYSTEMS), all_sections()))]
+    return [
+        suite for suite in SUITES if all(job in done for job in plan([suite], list(SYSTEMS), all_sections()))
+    ]
 
 
 def isolate_environment() -> None:
@@ -90,7 +92,9 @@ def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
         Results(origin, results.systems, rows).write(PUBLISHED / f"{suite}.json")
         say(f"wrote bench-results/{suite}.json; bench/report updates the performance page")
     if not published:
-        say("bench-results/ is unchanged: only a complete suite at full scale, without OUT, replaces its file")
+        say(
+            "bench-results/ is unchanged: only a complete suite at full scale, without OUT, replaces its file"
+        )
     return done == jobs and not any(isinstance(row.values.get("cairn"), str) for row in results.rows)
 
 
