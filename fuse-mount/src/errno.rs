@@ -84,16 +84,16 @@ pub type Outcome<T> = Result<T, Errno>;
 /// Returns false if this error is the one last logged, within [`LOG_AGAIN_AFTER`]. A program may
 /// retry hundreds of times a second.
 fn is_news(error: &Error) -> bool {
-    static TOLD: Mutex<Option<(Instant, String)>> = Mutex::new(None);
+    static LAST_LOGGED: Mutex<Option<(Instant, String)>> = Mutex::new(None);
     let text = error.to_string();
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_told = told
+    let mut logged = LAST_LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_repeat = logged
         .as_ref()
         .is_some_and(|(at, last)| *last == text && at.elapsed() < LOG_AGAIN_AFTER);
-    if !is_told {
-        *told = Some((Instant::now(), text));
+    if !is_repeat {
+        *logged = Some((Instant::now(), text));
     }
-    !is_told
+    !is_repeat
 }
 
 pub(crate) fn to_errno(error: Error) -> Errno {

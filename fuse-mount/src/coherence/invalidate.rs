@@ -239,13 +239,13 @@ mod tests {
             caches.invalidate_soon(attributes(InodeId(inode)));
         }
         drop(caches);
-        let mut told = Vec::new();
+        let mut invalidated = Vec::new();
         while let Some(forget) = queue.next().await {
-            told.push(forget.what);
+            invalidated.push(forget.what);
         }
-        told.sort_unstable();
+        invalidated.sort_unstable();
         assert_eq!(
-            told,
+            invalidated,
             Vec::from_iter((0..count).map(InodeId).map(attributes))
         );
     }

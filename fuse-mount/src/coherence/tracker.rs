@@ -361,8 +361,8 @@ impl CacheTracker {
             }
         }
         gate.forget_oldest();
-        let told = self.entries();
-        let known = |key: &Key| told.get(key).map(|entry| (key.clone(), entry.at));
+        let entries = self.entries();
+        let known = |key: &Key| entries.get(key).map(|entry| (key.clone(), entry.at));
         changes.iter().filter_map(known).collect()
     }
 
@@ -373,8 +373,8 @@ impl CacheTracker {
     /// invalidation of that inode. Had it already known the inode, it would have discarded the
     /// reply.
     pub(crate) fn has_other_version(&self, newest: &Attributes) -> bool {
-        let told = self.entries();
-        let entry = told.get(&Key::attributes(InodeId(newest.inode)));
+        let entries = self.entries();
+        let entry = entries.get(&Key::attributes(InodeId(newest.inode)));
         entry.is_some_and(|entry| entry.version != newest.version)
     }
 
@@ -388,8 +388,10 @@ impl CacheTracker {
 
     /// Returns the names in a directory that the kernel may have cached.
     pub(crate) fn names_in(&self, directory: InodeId) -> Vec<Key> {
-        let told = self.entries();
-        let keys = told.range(Key::any_name(directory)..).map(|(key, _)| key);
+        let entries = self.entries();
+        let keys = entries
+            .range(Key::any_name(directory)..)
+            .map(|(key, _)| key);
         keys.take_while(|key| key.inode == directory)
             .cloned()
             .collect()
@@ -406,14 +408,14 @@ impl CacheTracker {
         gate.order.clear();
         self.directories().clear();
         self.listings().clear();
-        let told = std::mem::take(&mut *self.entries());
+        let entries = std::mem::take(&mut *self.entries());
         let now = Instant::now();
-        let lately = told
+        let lately = entries
             .iter()
             .filter(|(_, entry)| now < entry.at + SETTLING)
             .map(|(key, _)| key.clone());
         self.lost_lately().extend(lately);
-        told.into_keys().collect()
+        entries.into_keys().collect()
     }
 
     /// Takes the keys whose replies came so shortly before the loss of the feed that the kernel may
@@ -424,16 +426,16 @@ impl CacheTracker {
 
     /// Evicts some keys if the tracker is nearly full. The caller must invalidate them.
     pub(crate) fn evict(&self) -> Vec<Key> {
-        let mut told = self.entries();
-        if told.len() < self.capacity / 4 * 3 {
+        let mut entries = self.entries();
+        if entries.len() < self.capacity / 4 * 3 {
             return Vec::new();
         }
         // Which keys are evicted does not matter, as long as eviction makes progress.
-        let Some(middle) = told.keys().nth(self.capacity / 4).cloned() else {
+        let Some(middle) = entries.keys().nth(self.capacity / 4).cloned() else {
             return Vec::new();
         };
-        let rest = told.split_off(&middle);
-        std::mem::replace(&mut *told, rest).into_keys().collect()
+        let rest = entries.split_off(&middle);
+        std::mem::replace(&mut *entries, rest).into_keys().collect()
     }
 
     fn step(&self, gate: &mut Gate) {
@@ -526,12 +528,12 @@ impl ReplyGuard<'_> {
         if !self.unchanged(&key) {
             return Duration::ZERO;
         }
-        let mut told = self.tracker.entries();
-        if told.len() >= self.tracker.capacity && !told.contains_key(&key) {
+        let mut entries = self.tracker.entries();
+        if entries.len() >= self.tracker.capacity && !entries.contains_key(&key) {
             return Duration::ZERO;
         }
         let at = Instant::now();
-        told.insert(key, CacheEntry { at, version });
+        entries.insert(key, CacheEntry { at, version });
         self.tracker.keep
     }
 
@@ -638,7 +640,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_names_what_the_kernel_was_told() {
+    fn a_change_invalidates_only_what_the_kernel_has_cached() {
         let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         let answer = tracker.guard(tracker.seq());
@@ -654,8 +656,8 @@ mod tests {
             Key::attributes(InodeId(6)),
             Key::pages(InodeId(5)),
         ];
-        let told_before = [Key::name(InodeId(5), b"a"), Key::attributes(InodeId(6))];
-        assert_eq!(keys(tracker.note(&changes)), told_before);
+        let cached_before = [Key::name(InodeId(5), b"a"), Key::attributes(InodeId(6))];
+        assert_eq!(keys(tracker.note(&changes)), cached_before);
         // Pages may be read again at any time.
         assert_eq!(keys(tracker.note(&changes)).len(), 2);
         assert_eq!(
@@ -804,7 +806,7 @@ mod tests {
         };
         assert!(
             !tracker.note_unreported(InodeId(1)),
-            "it was never told to keep anything"
+            "it never cached anything"
         );
         tracker.subscribed(7);
         assert!(!tracker.has_other_version(&newest));
@@ -829,7 +831,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_told_shortly_before_everything_is_lost_is_told_of_again() {
+    async fn entries_cached_shortly_before_a_reset_are_invalidated_again() {
         let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         tracker.subscribed(7);
         tracker.guard(tracker.seq()).attributes(InodeId(1), 1);
@@ -842,7 +844,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_changes_waits_until_the_kernel_is_told() {
+    async fn a_wait_for_changes_ends_after_the_invalidation() {
         let tracker = CacheTracker::new(KEEP, ENTRIES_MAX);
         assert!(!tracker.wait_reached(1, SHORT).await);
         tracker.subscribed(7);

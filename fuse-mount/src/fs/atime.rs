@@ -72,10 +72,10 @@ impl MountedFs {
     pub(super) async fn forget_read(&self, inode: InodeId) {
         if self.inodes.forget_read(inode) {
             // A flush in progress may already contain it.
-            let told = self.atime_flush.lock();
+            let turn = self.atime_flush.lock();
             tokio::select! {
                 biased;
-                _turn = told => {}
+                _turn = turn => {}
                 () = given_up() => {}
             }
         }

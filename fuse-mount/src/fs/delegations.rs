@@ -250,7 +250,7 @@ impl MountedFs {
     /// Flushes the inode's pending operations and makes the namenode authoritative for it again.
     /// Call this before an operation that the mount cannot apply locally.
     pub(super) async fn downgrade(&self, inode: InodeId) -> Outcome<()> {
-        let told = async {
+        let downgraded = async {
             // Commit data first: a later commit would overwrite times that were set after the
             // write.
             if self.write_behind.attributes(inode).is_some()
@@ -263,7 +263,7 @@ impl MountedFs {
             self.small_files.evict(inode);
             self.write_behind.wait_pending(inode).await;
         };
-        self.with_timeout(told).await
+        self.with_timeout(downgraded).await
     }
 
     /// Counts a change in a directory that is not delegated, and requests the directory if this

@@ -93,10 +93,10 @@ impl MountedFs {
     /// Marks the subscription as lost and returns invalidations for everything that the kernel may
     /// cache. The kernel caches no further replies until the next subscription.
     pub(super) fn everything(&self) -> Vec<Invalidation> {
-        let told = self.tracker.lose();
+        let cached = self.tracker.lose();
         self.small_files.evict_fetched(None);
         let mut everything = self.open_files();
-        everything.extend(told.into_iter().map(invalidation_of));
+        everything.extend(cached.into_iter().map(invalidation_of));
         self.mark_sizes_stale(&everything);
         everything
     }
@@ -217,13 +217,13 @@ impl MountedFs {
         let by_others = sets.iter().filter(|set| !self.client.is_own_change(set));
         self.write_behind
             .note_recalls(&RemoteChanges::of(by_others).attributes);
-        let told = self.tracker.note(&changed.keys());
+        let cached = self.tracker.note(&changed.keys());
         for &inode in &changed.pages {
             self.small_files.evict_fetched(Some(inode));
         }
         let now = Instant::now();
-        let mut forget = Vec::with_capacity(told.len());
-        for (key, at) in told {
+        let mut forget = Vec::with_capacity(cached.len());
+        for (key, at) in cached {
             let what = invalidation_of(key);
             if now < at + SETTLING && !self.knows_itself(&what) {
                 again.0.push((now + SETTLING, what.clone()));

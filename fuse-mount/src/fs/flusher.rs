@@ -62,8 +62,8 @@ impl Custodian for LogCustodian {
                 return Some(InCustody::Failed(error));
             }
             let size = size_after(&commit);
-            if let Some((told, attributes)) = self.write_behind.commit(commit) {
-                return Some(match told.await {
+            if let Some((completion, attributes)) = self.write_behind.commit(commit) {
+                return Some(match completion.await {
                     Ok(Ok(())) => InCustody::Committed(self.at_known_version(attributes)),
                     Ok(Err(FlushError::Refused(error))) => InCustody::Failed(error),
                     Ok(Err(FlushError::NotSent)) => InCustody::Failed(session_over(self.inode)),
@@ -163,8 +163,8 @@ impl MountedFs {
         loop {
             let steps = batch.steps.clone();
             let sent_after = self.client.applied_index();
-            let told = self.client.write_behind(batch.session, steps).await;
-            let error = match told {
+            let flushed = self.client.write_behind(batch.session, steps).await;
+            let error = match flushed {
                 Ok(()) => return self.write_behind.flushed(batch),
                 Err(error) => error,
             };
@@ -229,11 +229,11 @@ impl MountedFs {
     /// Commits closed files and flushes all pending operations, for a caller that needs durability.
     /// Fails with `EIO` on a write-back error that has not been reported yet.
     pub async fn sync_names(&self) -> Outcome<()> {
-        let told = async {
+        let flushed = async {
             let stored = self.store_closed().await;
             (stored, self.write_behind.wait_flushed().await)
         };
-        match self.with_timeout(told).await? {
+        match self.with_timeout(flushed).await? {
             (stored, true) => stored,
             (_, false) => Err(Errno::EIO),
         }

@@ -68,7 +68,7 @@ impl MountedFs {
     pub async fn seek(&self, inode: InodeId, offset: u64, data: bool) -> Outcome<u64> {
         let file = self.file(inode)?;
         self.downgrade(inode).await?;
-        let mut told_to = 0;
+        let mut done_to = 0;
         loop {
             let begin = if data {
                 offset
@@ -80,7 +80,7 @@ impl MountedFs {
             let hole = begin..end.unwrap_or_else(|| file.size());
             // The kernel may have dirty mapped pages in the hole. Invalidating the range makes it
             // write them back.
-            if hole.is_empty() || hole.end <= told_to {
+            if hole.is_empty() || hole.end <= done_to {
                 return if data {
                     end.ok_or(Errno::ENXIO)
                 } else {
@@ -88,7 +88,7 @@ impl MountedFs {
                 };
             }
             self.write_back(inode, hole.start, hole.end).await?;
-            told_to = hole.end;
+            done_to = hole.end;
         }
     }
 

@@ -19,17 +19,17 @@ impl MountedFs {
         if self.is_unanswered() {
             return Err(Errno::EIO);
         }
-        let told = self.sync_names().await;
-        if told.is_ok() {
+        let synced = self.sync_names().await;
+        if synced.is_ok() {
             // Best effort: only access times can be lost, and the cluster revokes the delegations
             // when the session ends.
-            let exit_socket = async {
+            let cleanup = async {
                 self.flush_access_times().await;
                 self.return_all().await
             };
-            let _ = timeout(RETURN_TIMEOUT, exit_socket).await;
+            let _ = timeout(RETURN_TIMEOUT, cleanup).await;
         }
-        told
+        synced
     }
 
     /// Commits everything and ends the session. The kernel must have released the mount.
@@ -39,16 +39,16 @@ impl MountedFs {
     pub async fn shut_down(self: Arc<Self>) -> Result<(), Error> {
         let _hurry = self.write_behind.flush_now();
         let mut first = Ok(());
-        let mut told = Ok(());
+        let mut synced = Ok(());
         for file in self.inodes.files() {
             match self.while_answered(file.inode(), file.flush()).await {
                 Ok(flushed) => first = first.and(flushed.map(drop)),
-                Err(errno) => told = Err(errno),
+                Err(errno) => synced = Err(errno),
             }
         }
-        told = told.and(self.flush_the_rest().await);
-        if told.is_err() {
-            let message = "what was done last could not be told to the cluster";
+        synced = synced.and(self.flush_the_rest().await);
+        if synced.is_err() {
+            let message = "the last changes could not be flushed to the cluster";
             let failure = Failure::new(ErrorCode::OutcomeUnknown, message);
             let subject = Subject::Cluster;
             first = first.and(Err(Error::Refused { subject, failure }));

@@ -40,7 +40,7 @@ pub(crate) fn pass_on(mut forgets: InvalidationQueue, notify: impl Fn(Invalidati
 }
 
 pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &OwnedFd) {
-    let told = match &forget.what {
+    let sent = match &forget.what {
         Invalidation::Pages { inode, from } => {
             let from = i64::try_from(*from).unwrap_or(i64::MAX);
             notifier.inval_inode(INodeNo(inode.0), from, 0)
@@ -66,14 +66,14 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
                 Err(error) if error.raw_os_error() == Some(libc::ENOTSUP) => {
                     notifier.inval_entry(parent, name)
                 }
-                told => told,
+                sent => sent,
             }
         }
         // This mount may have truncated the file by now.
         Invalidation::SmallerSize { .. } if !forget.is_wanted() => Ok(()),
         Invalidation::SmallerSize { inode, size } => raise_size(device, inode.0, *size),
     };
-    if let Err(error) = told {
+    if let Err(error) = sent {
         // The mount is gone, and all caches with it.
         tracing::debug!(what = ?forget.what, %error, "cannot notify the kernel");
     }
@@ -93,17 +93,17 @@ mod tests {
     #[tokio::test]
     async fn who_looks_for_data_does_not_wait_for_pages_of_other_files() {
         let (caches, forgets) = Invalidator::new();
-        let (told, is_told) = mpsc::channel();
-        let is_told = std::sync::Mutex::new(is_told);
+        let (sender, receiver) = mpsc::channel();
+        let receiver = std::sync::Mutex::new(receiver);
         let kernel = tokio::task::spawn_blocking(move || {
             pass_on(forgets, |forget| {
                 if let Invalidation::Pages { .. } = forget.what {
                     // Simulates a read of one of the pages that waits for a datanode.
-                    let waited = is_told.lock().unwrap();
+                    let waited = receiver.lock().unwrap();
                     let waited = waited.recv_timeout(Duration::from_secs(60));
-                    waited.expect("the part is told meanwhile");
+                    waited.expect("the range is invalidated meanwhile");
                 } else {
-                    told.send(()).unwrap();
+                    sender.send(()).unwrap();
                 }
                 forget.done();
             });

@@ -105,7 +105,7 @@ impl AtimeUpdates {
 
     /// Removes updates that were flushed or have failed for good. An inode that was read again in
     /// the meantime keeps its newer update.
-    pub(crate) fn told(&mut self, notes: &[ReadNote]) {
+    pub(crate) fn mark_flushed(&mut self, notes: &[ReadNote]) {
         for note in notes {
             match self.0.get_mut(&InodeId(note.inode)) {
                 Some(known) if known == note => {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_is_shown_until_it_is_told_or_somebody_knows_better() {
+    fn an_access_time_is_shown_until_it_is_flushed_or_superseded() {
         let (mut reads, now) = (AtimeUpdates::default(), 90);
         let cluster = attributes(10, 20, 20);
         let mut times = Times::of(&cluster);
@@ -173,16 +173,16 @@ mod tests {
             shown.atime_ns
         };
         assert_eq!(shown(&reads, 10), 90);
-        assert_eq!(shown(&reads, 5), 5, "set by somebody");
+        assert_eq!(shown(&reads, 5), 5, "set explicitly");
         // Another read arrives during the flush.
-        let telling = reads.some(9);
+        let in_flight = reads.some(9);
         times.change();
         assert!(reads.note(InodeId(7), &mut times, now + 10));
         assert_eq!(reads.some(9)[0].before_ns, 10);
-        reads.told(&telling);
+        reads.mark_flushed(&in_flight);
         assert_eq!(shown(&reads, 90), 100);
-        let telling = reads.some(9);
-        reads.told(&telling);
+        let in_flight = reads.some(9);
+        reads.mark_flushed(&in_flight);
         assert_eq!(reads.some(9), []);
         assert_eq!(shown(&reads, 90), 90);
         assert!(!reads.forget(InodeId(7)));

@@ -371,7 +371,7 @@ impl InodeTable {
 
     /// Removes access time updates that were flushed or have failed for good.
     pub(crate) fn atimes_flushed(&self, notes: &[ReadNote]) {
-        self.lock().reads.told(notes);
+        self.lock().reads.mark_flushed(notes);
     }
 
     /// Whether these attributes are final: this mount has no uncommitted data for the file and

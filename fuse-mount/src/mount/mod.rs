@@ -193,13 +193,13 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
     let delegations = config.delegations;
     let _runtime = runtime.enter();
     let (keepers, flusher) = (Tasks::new(), Tasks::new());
-    let (looks, listens, tells) = (fs.clone(), fs.clone(), fs.clone());
+    let (keeper_fs, feed_fs, flusher_fs) = (fs.clone(), fs.clone(), fs.clone());
     keepers.component("keeper of open files", |_| async move {
-        look_after(looks).await;
+        look_after(keeper_fs).await;
         anyhow::Ok(())
     });
-    keepers.component("listener to changes", |_| async move {
-        listens.follow_changes().await;
+    keepers.component("change feed", |_| async move {
+        feed_fs.follow_changes().await;
         anyhow::Ok(())
     });
     if !config.read_only {
@@ -209,10 +209,10 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
             anyhow::Ok(())
         });
     }
-    flusher.component("teller of changes", |stop| async move {
+    flusher.component("flusher", |stop| async move {
         if delegations {
             // Runs until the task is killed.
-            tells.run_write_behind().await;
+            flusher_fs.run_write_behind().await;
         }
         stop.cancelled().await;
         anyhow::Ok(())
@@ -278,9 +278,11 @@ mod tests {
             anyhow::Ok(())
         });
         assert!(failure(&[&sound, &dead]).await.is_none());
-        dead.component("tell", |_| async { panic!("a bug") as anyhow::Result<()> });
+        dead.component("flusher", |_| async {
+            panic!("a bug") as anyhow::Result<()>
+        });
         dead.shutdown_token().cancelled().await;
         let reason = failure(&[&sound, &dead]).await.expect("there is one");
-        assert_eq!(reason.to_string(), "tell panicked: a bug");
+        assert_eq!(reason.to_string(), "flusher panicked: a bug");
     }
 }

@@ -87,7 +87,7 @@ mod tests {
     use super::{Entry, find, find_source};
 
     #[test]
-    fn the_table_of_mounts_tells_ours_from_others() {
+    fn the_mount_table_distinguishes_cairn_mounts() {
         let table = "25 1 8:1 / / rw,relatime shared:1 - ext4 /dev/vda rw\n\
             90 25 0:50 / /mnt/a rw - fuse.sshfs host:/ rw\n\
             91 25 0:51 / /mnt/a rw,nosuid - fuse.cairn host:9000 rw,user_id=0\n\

@@ -330,8 +330,8 @@ impl State {
 
     /// Drops all delegations and fails the operations that are still queued.
     pub(super) fn forget(&mut self) {
-        for told in self.log.pending.drain(..).filter_map(|it| it.completion) {
-            let _ = told.send(Err(FlushError::NotSent));
+        for completion in self.log.pending.drain(..).filter_map(|it| it.completion) {
+            let _ = completion.send(Err(FlushError::NotSent));
         }
         self.delegated.clear();
         self.names = 0;

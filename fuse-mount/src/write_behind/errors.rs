@@ -63,11 +63,11 @@ impl FailedInodes {
 
 impl State {
     /// Records an error for each inode with an operation after this sequence number.
-    pub(super) fn fail_after(&mut self, told: u64) {
+    pub(super) fn fail_after(&mut self, flushed: u64) {
         let directories = self.delegated.iter().map(|(inode, it)| (inode, &it.step));
         let own = self.own.iter().map(|(inode, it)| (inode, &it.step));
         for (inode, step) in directories.chain(own).chain(&self.common) {
-            if *step > told {
+            if *step > flushed {
                 self.errors.failed_inodes.insert(*inode);
             }
         }

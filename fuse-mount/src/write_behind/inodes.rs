@@ -197,13 +197,13 @@ impl WriteBehind {
         // 0 would mean "now", and many archives contain that time.
         commit.mtime_ns = attributes.mtime_ns.max(1);
         let (at_ns, attributes) = (attributes.ctime_ns, attributes.clone());
-        let (told, answer) = oneshot::channel();
+        let (completion, answer) = oneshot::channel();
         let step = state.push(
             OperationKind::Commit(commit),
             InodeId(0),
             at_ns,
             None,
-            Some(told),
+            Some(completion),
         );
         state.note_step(InodeId(inode), step);
         drop(state);

@@ -132,8 +132,8 @@ impl WriteBehind {
     }
 
     /// Records that a batch was sent (`true`) or that its reply has arrived (`false`).
-    pub(crate) fn set_in_flight(&self, tells: bool) {
-        self.lock().log.in_flight_since = tells.then(Instant::now);
+    pub(crate) fn set_in_flight(&self, is_in_flight: bool) {
+        self.lock().log.in_flight_since = is_in_flight.then(Instant::now);
     }
 
     /// Returns when the batch in flight was sent, or `None` if there is none.
@@ -146,9 +146,9 @@ impl WriteBehind {
         let mut last = 0;
         for waiting in batch.waiting {
             last = waiting.number;
-            if let Some(told) = waiting.completion {
+            if let Some(completion) = waiting.completion {
                 // The caller may have stopped waiting.
-                let _ = told.send(Ok(()));
+                let _ = completion.send(Ok(()));
             }
         }
         self.mark_flushed(last);
@@ -161,8 +161,8 @@ impl WriteBehind {
         for (waiting, step) in batch.waiting.into_iter().zip(&batch.steps) {
             last = waiting.number;
             match waiting.completion {
-                Some(told) => {
-                    let _ = told.send(Err(FlushError::Refused(error.clone())));
+                Some(completion) => {
+                    let _ = completion.send(Err(FlushError::Refused(error.clone())));
                 }
                 None => {
                     let mut state = self.lock();
@@ -177,19 +177,19 @@ impl WriteBehind {
     /// Fails a batch whose session has ended ([`WriteBehind::end`]). If the batch was sent, its
     /// outcome is unknown, and `sent_after` is the last Raft log index known at that time.
     pub(crate) fn lost(&self, batch: Batch, sent_after: Option<u64>) {
-        for told in batch.waiting.into_iter().filter_map(|it| it.completion) {
-            let untold = match sent_after {
+        for completion in batch.waiting.into_iter().filter_map(|it| it.completion) {
+            let error = match sent_after {
                 Some(after) => FlushError::Unknown { after },
                 None => FlushError::NotSent,
             };
-            let _ = told.send(Err(untold));
+            let _ = completion.send(Err(error));
         }
     }
 
     pub(super) fn mark_flushed(&self, last: u64) {
-        self.flushed.send_if_modified(|told| {
-            let grows = *told < last;
-            *told = (*told).max(last);
+        self.flushed.send_if_modified(|flushed| {
+            let grows = *flushed < last;
+            *flushed = (*flushed).max(last);
             grows
         });
         self.settled.notify_waiters();
@@ -219,9 +219,9 @@ impl WriteBehind {
         if *self.flushed.borrow() < step {
             let _hurry = self.flush_now();
             self.work.notify_one();
-            let mut told = self.flushed.subscribe();
+            let mut flushed = self.flushed.subscribe();
             // The sender lives in self.
-            let _ = told.wait_for(|&told| told >= step).await;
+            let _ = flushed.wait_for(|&flushed| flushed >= step).await;
         }
     }
 }

@@ -103,11 +103,14 @@ fn whoever_committed_hears_whether_that_was_sent_before_the_session_ended() {
 fn a_session_that_ends_before_a_batch_is_sent_leaves_no_doubt() {
     let write_behind = delegate(&[]);
     let file = make(&write_behind, "file");
-    let mut told = commit(&write_behind, file);
+    let mut completion = commit(&write_behind, file);
     let batch = write_behind.take_batch().expect("two steps");
     write_behind.end(SESSION);
     write_behind.lost(batch, None);
-    assert!(matches!(told.try_recv(), Ok(Err(FlushError::NotSent))));
+    assert!(matches!(
+        completion.try_recv(),
+        Ok(Err(FlushError::NotSent))
+    ));
 }
 
 #[test]
@@ -180,7 +183,7 @@ fn directories_that_others_want_are_remembered_within_bounds() {
 }
 
 #[test]
-fn what_is_done_to_an_inode_of_others_is_untold_until_it_is_told() {
+fn a_change_to_a_shared_inode_is_pending_until_it_is_flushed() {
     let write_behind = delegate(&[("a", 50)]);
     assert!(!write_behind.has_pending(InodeId(50)));
     assert_eq!(

@@ -37,10 +37,10 @@ struct Delegate {
 impl Delegate {
     async fn start(fs: FileSystem) -> Self {
         let mut started = Self::listen(fs);
-        let tells = started.mount.clone();
+        let flusher_fs = started.mount.clone();
         started
             .tasks
-            .spawn(async move { tells.run_write_behind().await });
+            .spawn(async move { flusher_fs.run_write_behind().await });
         started
     }
 
@@ -1019,9 +1019,10 @@ async fn a_kernel_that_is_held_up_keeps_nobody_out_of_a_directory() {
             }
         }
     });
-    let (listens, tells) = (a.mount.clone(), a.mount.clone());
+    let (listens, flusher_fs) = (a.mount.clone(), a.mount.clone());
     a.tasks.spawn(async move { listens.follow_changes().await });
-    a.tasks.spawn(async move { tells.run_write_behind().await });
+    a.tasks
+        .spawn(async move { flusher_fs.run_write_behind().await });
     let top = a.directory("top").await;
     a.put(top, "mine", "abc").await;
     a.mount.open(inode).await.unwrap();
@@ -1212,7 +1213,7 @@ async fn writes_that_replace_too_many_extents_together_are_all_stored_in_parts()
     let fs = cluster.client().await.unwrap();
     let a = Delegate::listen(cluster.client().await.unwrap());
     let mount = &a.mount;
-    let mut tells = Box::pin(mount.run_write_behind());
+    let mut flusher = Box::pin(mount.run_write_behind());
     let prepare = Box::pin(async {
         let top = a.directory("top").await;
         let first = scatter(mount, top, b"first", EXTENTS).await;
@@ -1220,7 +1221,7 @@ async fn writes_that_replace_too_many_extents_together_are_all_stored_in_parts()
     });
     let files = tokio::select! {
         files = prepare => files,
-        () = &mut tells => unreachable!("it goes on telling"),
+        () = &mut flusher => unreachable!("the flusher never returns"),
     };
     // Nobody tells meanwhile, so both commits are in one batch.
     let new = Bytes::from(vec![b'n'; 2 * EXTENTS as usize]);
@@ -1246,6 +1247,6 @@ async fn writes_that_replace_too_many_extents_together_are_all_stored_in_parts()
     });
     tokio::select! {
         () = check => {}
-        () = &mut tells => unreachable!("it goes on telling"),
+        () = &mut flusher => unreachable!("the flusher never returns"),
     }
 }

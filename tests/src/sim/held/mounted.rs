@@ -1,4 +1,4 @@
-//! A mount without a kernel on a simulated machine: `fuse-mount`'s own code, with whom it tells and hears.
+//! A mount without a kernel on a simulated machine: `fuse-mount`'s own code, with its background tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +29,8 @@ pub(crate) struct Mounted {
     pub(crate) mount: Arc<MountedFs>,
     /// What hears of changes and looks after open files.
     keepers: JoinSet<()>,
-    /// What tells, and gives back.
-    teller: JoinSet<()>,
+    /// Flushes pending operations and returns delegations.
+    flusher: JoinSet<()>,
 }
 
 impl Mounted {
@@ -38,7 +38,7 @@ impl Mounted {
         let fs = connect(config, 10).await?;
         let (caches, mut forgets) = Invalidator::new();
         let mount = Arc::new(MountedFs::new(fs.clone(), caches, KEEP));
-        let (mut keepers, mut teller) = (JoinSet::new(), JoinSet::new());
+        let (mut keepers, mut flusher) = (JoinSet::new(), JoinSet::new());
         keepers.spawn(async move {
             while let Some(forget) = forgets.next().await {
                 forget.done();
@@ -60,13 +60,13 @@ impl Mounted {
                 releases.release_left_locks().await;
             }
         });
-        let tells = mount.clone();
-        teller.spawn(async move { tells.run_write_behind().await });
+        let flusher_fs = mount.clone();
+        flusher.spawn(async move { flusher_fs.run_write_behind().await });
         Ok(Self {
             fs,
             mount,
             keepers,
-            teller,
+            flusher,
         })
     }
 
@@ -74,14 +74,14 @@ impl Mounted {
     pub(crate) async fn leave(mut self) -> bool {
         self.keepers.shutdown().await;
         let left = self.mount.shut_down().await;
-        self.teller.shutdown().await;
+        self.flusher.shutdown().await;
         left.is_ok()
     }
 
-    /// The process dies: nobody tells anything any more, or gives anything back.
+    /// The process dies without flushing or returning anything.
     pub(crate) async fn die(mut self) {
         self.keepers.shutdown().await;
-        self.teller.shutdown().await;
+        self.flusher.shutdown().await;
     }
 
     /// In whose name changes are made now, if that was this one. Waits while nobody knows.
