@@ -117,6 +117,11 @@ fn the_logs_of_level_2_replay_to_the_recorded_states() {
     replay(2);
 }
 
+#[test]
+fn the_logs_of_level_3_replay_to_the_recorded_states() {
+    replay(3);
+}
+
 fn replay(level: u32) {
     for log in recording(level).logs {
         let mut world = World::unfounded();
