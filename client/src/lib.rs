@@ -77,9 +77,11 @@ pub use fs::blocks::{BlockLocation, BlockLocations};
 pub use fs::copy::{CopyOptions, StagedCopy};
 pub use fs::founding::{belong_to_no_cluster, found_cluster};
 pub use fs::locks::LockRequest;
+pub use fs::objects::Object;
 pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
+pub use fs::staged_object::StagedObject;
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};

@@ -16,6 +16,7 @@ pub mod method;
 pub mod names;
 pub mod net;
 pub mod rpc;
+pub mod s3_key;
 pub mod token;
 pub mod trace;
 pub mod user_token;

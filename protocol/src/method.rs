@@ -118,6 +118,10 @@ methods! {
     ReadBackup = 87;
     /// Completes a backup, or releases its hold.
     EndBackup = 88;
+    /// Issues a token as an S3 key.
+    IssueS3Key = 130;
+    /// Gives an S3 gateway the secret of an S3 key.
+    FetchS3Key = 131;
 
     // Namenode to namenode.
     /// Identity and health of a namenode.

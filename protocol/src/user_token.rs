@@ -123,7 +123,7 @@ impl UserTokenKey {
         id.map_err(|_| refuse("token of an unknown kind"))
     }
 
-    fn mac(&self, signed: &[u8]) -> Hmac<Sha256> {
+    pub(crate) fn mac(&self, signed: &[u8]) -> Hmac<Sha256> {
         let mut mac =
             Hmac::<Sha256>::new_from_slice(&self.secret).expect("HMAC takes keys of any length");
         mac.update(DOMAIN);

@@ -8,6 +8,7 @@
 //! | `copy`, `summary` | atomic copies of files, and totals of a tree |
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
+//! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
@@ -25,8 +26,10 @@ mod maintenance;
 mod mount_support;
 mod names;
 mod namespace;
+pub(crate) mod objects;
 pub(crate) mod query;
 pub(crate) mod small_files;
+pub(crate) mod staged_object;
 pub(crate) mod summary;
 pub(crate) mod tokens;
 pub(crate) mod watch;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::object::{FetchS3KeyRequest, S3Key};
 use cairn_protocol::messages::user_token::{
     ChangeTokenReply, ChangeTokenRequest, IssueTokenReply, IssueTokenRequest, ListTokensReply,
     ListTokensRequest, TokenInfo, WhoAmIReply, WhoAmIRequest,
@@ -44,14 +45,7 @@ fn milliseconds(duration: Duration) -> u64 {
 impl FileSystem {
     /// A new token. The superuser gets one for anybody, others for themselves. Issued again if the answer is lost.
     pub async fn issue_token(&self, wish: TokenWish) -> Result<(UserToken, TokenInfo)> {
-        let request = IssueTokenRequest {
-            caller: self.asker(),
-            user: wish.user,
-            bearer: wish.bearer,
-            lifetime_ms: milliseconds(wish.lifetime),
-            renewable_ms: milliseconds(wish.renewable),
-            acts_for_others: wish.acts_for_others,
-        };
+        let request = self.token_request(wish);
         let reply: IssueTokenReply = self.ask(Method::IssueToken, &request).await?;
         let malformed = |failure: Failure| Error::Refused {
             subject: Subject::Cluster,
@@ -59,6 +53,32 @@ impl FileSystem {
         };
         let token = UserToken::try_from(reply.token).map_err(malformed)?;
         Ok((token, reply.info))
+    }
+
+    /// A new token in the form of an S3 key. Needs feature level 8.
+    pub async fn issue_s3_key(&self, wish: TokenWish) -> Result<S3Key> {
+        self.ask(Method::IssueS3Key, &self.token_request(wish))
+            .await
+    }
+
+    /// The secret of an S3 key, for a node whose certificate has the role `s3`.
+    ///
+    /// # Errors
+    /// `NotFound` if there is no such key, or if it has expired or was revoked.
+    pub async fn fetch_s3_key(&self, id: u64) -> Result<S3Key> {
+        self.ask(Method::FetchS3Key, &FetchS3KeyRequest { id })
+            .await
+    }
+
+    fn token_request(&self, wish: TokenWish) -> IssueTokenRequest {
+        IssueTokenRequest {
+            caller: self.asker(),
+            user: wish.user,
+            bearer: wish.bearer,
+            lifetime_ms: milliseconds(wish.lifetime),
+            renewable_ms: milliseconds(wish.renewable),
+            acts_for_others: wish.acts_for_others,
+        }
     }
 
     /// One page of tokens, and where the next one begins, if there is one: all for the superuser, else the caller's own.

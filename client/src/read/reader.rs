@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::READ_RANGES_MAX;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::query::LocatedExtents;
 use cairn_protocol::{ErrorCode, Failure};
 use futures::FutureExt;
 use futures::future::{BoxFuture, WeakShared};
@@ -63,6 +64,8 @@ struct Inner {
     inode: InodeId,
     /// Held for a look-up or an exchange.
     pages: Mutex<Pages>,
+    /// The file whose content is to be read, if no other content will do.
+    expected: Option<Attributes>,
 }
 
 /// Where the bytes of a range are, all as of one version of the file.
@@ -179,6 +182,22 @@ impl Reader {
                 subject,
                 inode,
                 pages,
+                expected: None,
+            }),
+        })
+    }
+
+    /// A reader of the content whose first extents these are. It fails once that content is
+    /// overwritten, instead of going on with the new one.
+    pub(crate) fn pinned(fs: &Context, subject: Subject, first: LocatedExtents) -> Result<Self> {
+        let page = ExtentPage::new(0, first).ok_or_else(|| Error::unexpected(&subject))?;
+        Ok(Self {
+            inner: Arc::new(Inner {
+                fs: fs.clone(),
+                subject,
+                inode: InodeId(page.attributes.inode),
+                expected: Some(page.attributes.clone()),
+                pages: Mutex::new(Pages::new(page)),
             }),
         })
     }
@@ -193,6 +212,7 @@ impl Reader {
                 subject: Subject::Inode(inode),
                 inode,
                 pages,
+                expected: None,
             }),
         }
     }
@@ -652,6 +672,16 @@ impl Reader {
             Error::Refused { failure, .. } => Error::refused(&self.inner.subject, failure),
             other => other,
         })?;
+        // The version also grows with `chmod` and with the loss of a name.
+        if let Some(expected) = &self.inner.expected
+            && !page.holds_for(expected.version)
+            && (page.attributes.mtime_ns, page.attributes.size)
+                != (expected.mtime_ns, expected.size)
+        {
+            let message = "the file was overwritten while it was read";
+            let failure = Failure::new(ErrorCode::PreconditionFailed, message);
+            return Err(Error::refused(&self.inner.subject, failure));
+        }
         let page = Arc::new(page);
         let mut pages = lock(&self.inner.pages);
         if pages.generation == generation {

@@ -69,6 +69,8 @@ pub struct Writer {
     failed: Option<Error>,
     /// Held so that the client keeps it: see [`Attributes::handle`].
     inode_handle: Bytes,
+    /// The stream takes a fresh chunk, and not any that has room.
+    wants_whole_chunk: bool,
 }
 
 /// What a flush has done.
@@ -128,7 +130,14 @@ impl Writer {
             stream,
             failed,
             inode_handle: Bytes::new(),
+            wants_whole_chunk: true,
         }
+    }
+
+    /// The same writer for about `size` bytes. Less than a chunk would leave a fresh one mostly empty.
+    pub(crate) fn with_size_hint(mut self, size: u64) -> Self {
+        self.wants_whole_chunk = size >= self.context.settings().chunk_size;
+        self
     }
 
     pub(crate) fn is_append(&self) -> bool {
@@ -522,7 +531,7 @@ impl Writer {
             lease: 0,
         };
         let window = self.context.core().config.write_window_bytes;
-        let placement = Placement::new(replication, true, window);
+        let placement = Placement::new(replication, self.wants_whole_chunk, window);
         let handle = dedicated_chunk::start(self.context.core(), target, placement, None);
         Ok(Large {
             inode,

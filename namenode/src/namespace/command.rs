@@ -131,8 +131,9 @@ impl CommandKind {
             Self::RevokeShared(_) => level::DELEGATIONS,
             Self::RegisterNames(_) => level::HDFS,
             Self::ExpireLease(_) => level::HDFS,
+            Self::IssueUserToken(token) if token.is_s3_key => level::S3,
             Self::Client(client) if client.inherits_group || !client.request_key.is_empty() => {
-                level::HDFS
+                level::HDFS.max(operation_level(&client.operation))
             }
             Self::Client(client) => operation_level(&client.operation),
             _ => level::FIRST,
@@ -150,6 +151,11 @@ fn operation_level(operation: &Operation) -> u32 {
             | OperationKind::EndLease(_),
         ) => Some(level::HDFS),
         Some(OperationKind::Commit(it)) if it.lease != 0 => Some(level::HDFS),
+        Some(
+            OperationKind::StageObject(_)
+            | OperationKind::PutObject(_)
+            | OperationKind::DeleteObject(_),
+        ) => Some(level::S3),
         Some(OperationKind::Transaction(it)) => it.operations.iter().map(operation_level).max(),
         Some(OperationKind::WriteBehind(it)) => {
             let operations = it.steps.iter().map(|step| &step.operation);
@@ -464,6 +470,9 @@ pub struct IssueUserToken {
     /// The token that it is asked for with; 0 if with none.
     #[prost(uint64, tag = "8")]
     pub parent: u64,
+    /// It is an S3 key. Level 8.
+    #[prost(bool, tag = "50")]
+    pub is_s3_key: bool,
 }
 
 impl std::fmt::Debug for IssueUserToken {

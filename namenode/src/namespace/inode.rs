@@ -205,6 +205,7 @@ fn store_changed(
     mtime_ns: u64,
 ) -> Result<(), OpError> {
     delegation::note_content(txn, ctx, &mut node.inode)?;
+    node.inode.object_record.clear();
     touch_content(&mut node.inode, ctx.stamp, mtime_ns);
     store::inode::note_content(txn, node.id, &node.inode);
     store::inode::put(txn, node.id, &node.inode);

@@ -5,6 +5,7 @@
 //! apply      a batch into outcomes: a savepoint per command
 //! retry      (session, sequence) makes each mutation happen exactly once (I6)
 //! path       from a location to an inode, with search permission on the way
+//! object     from a bucket and a key to an object, without following links
 //! reach      the same permission for who names an inode by number
 //! permission mode bits, sticky directories, who may change what
 //! inode      attributes, times, versions
@@ -31,6 +32,7 @@ mod internal;
 pub mod invariants;
 mod lease;
 pub mod locks;
+mod object;
 mod ops;
 mod path;
 mod permission;

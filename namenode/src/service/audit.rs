@@ -7,6 +7,7 @@ use cairn_daemon::Clock;
 use cairn_daemon::audit::{AuditLog, milliseconds};
 use cairn_protocol::messages::admin::SlowRequest;
 use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::messages::object::ObjectLocation;
 use cairn_protocol::messages::operation::{
     Commit, CommitExtent, Operation, OperationKind, SetAttributes,
 };
@@ -151,6 +152,13 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
         destination: Some(place(to)),
         ..one(operation, from, details)
     };
+    let object = |operation, object: &ObjectLocation| Change {
+        operation,
+        path: place(&object.location()),
+        destination: None,
+        details: String::new(),
+        uid,
+    };
     let none = String::new;
     changes.push(match kind {
         OperationKind::Mkdir(mkdir) => {
@@ -171,6 +179,8 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
             let target = String::from_utf8_lossy(&link.target);
             one("symlink", &link.location, format!("target={target}"))
         }
+        OperationKind::PutObject(put) => object("put object", &put.object),
+        OperationKind::DeleteObject(delete) => object("delete object", &delete.object),
         OperationKind::Link(link) => two("link", &link.source, &link.location, none()),
         OperationKind::Rename(rename) => two("rename", &rename.source, &rename.target, none()),
         OperationKind::Unlink(unlink) => one("unlink", &unlink.location, none()),
@@ -219,6 +229,7 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
         OperationKind::AllocateChunk(_)
         | OperationKind::ReturnChunk(_)
         | OperationKind::SealChunk(_)
+        | OperationKind::StageObject(_)
         | OperationKind::ClaimInode(_)
         | OperationKind::ReleaseInode(_)
         | OperationKind::CloseSession(_)

@@ -470,6 +470,12 @@ impl NamenodeService {
                 let order = |id| self.controllers.order_replicas(&snapshot, id);
                 grants::complete_files(&snapshot, self.group.clock(), located, order)?;
             }
+            QueryResult::ObjectStatus(status) => {
+                if let Some(located) = &mut status.extents {
+                    let order = |id| self.controllers.order_replicas(&snapshot, id);
+                    grants::complete_extents(&snapshot, self.group.clock(), located, order)?;
+                }
+            }
             QueryResult::Space(space) => {
                 let all = self.controllers.space()?;
                 space.capacity_bytes = all.capacity_bytes;
@@ -480,6 +486,7 @@ impl NamenodeService {
             }
             QueryResult::Attributes(_)
             | QueryResult::Listing(_)
+            | QueryResult::TreeListing(_)
             | QueryResult::Value(_)
             | QueryResult::LockTest(_)
             | QueryResult::LockListing(_)

@@ -19,6 +19,7 @@ mod names;
 pub(crate) mod principal;
 mod recall;
 mod rewrite;
+mod s3_keys;
 mod slow;
 mod status;
 mod tokens;
@@ -222,6 +223,8 @@ impl NamenodeService {
             Method::Fsck => self.fsck(principal, request).await,
             Method::Metrics => self.metrics(),
             Method::IssueToken => self.issue_token(principal, request).await,
+            Method::IssueS3Key => self.issue_s3_key(principal, request).await,
+            Method::FetchS3Key => self.fetch_s3_key(principal, request).await,
             Method::ListTokens => self.list_tokens(principal, request).await,
             Method::ChangeToken => self.change_token(principal, request).await,
             Method::WhoAmI => self.who_am_i(principal, request).await,

@@ -4,6 +4,7 @@
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net::{Proof, Role};
 use cairn_protocol::rpc::{Hello, Peer, RpcError};
+use cairn_protocol::s3_key::is_gateway_token;
 use cairn_protocol::user_token::UserTokenKey;
 use cairn_protocol::{ErrorCode, Failure, Method};
 
@@ -79,6 +80,7 @@ fn needed_role(method: Method) -> Option<Role> {
         | Method::RaftSnapshot
         | Method::RaftTransfer
         | Method::ReadIndex => Some(Role::Namenode),
+        Method::FetchS3Key => Some(Role::S3),
         _ => None,
     }
 }
@@ -207,7 +209,11 @@ impl NamenodeService {
         let Some(key) = user_token_key(&cluster) else {
             return Ok(Known::Nothing);
         };
-        let id = key.verify(token)?;
+        let now_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
+        let id = match is_gateway_token(token) {
+            true => key.verify_for_gateway(token, now_ms)?,
+            false => key.verify(token)?,
+        };
         let Some(record) = user_token::get(&snapshot, id).map_err(internal)? else {
             return Ok(Known::Nothing);
         };
@@ -229,7 +235,7 @@ impl NamenodeService {
                 None => return Ok(Known::Nothing),
             }
         }
-        if grants::cluster_time_ms(self.group.clock(), &cluster) >= record.expires_at_ms {
+        if now_ms >= record.expires_at_ms {
             return Ok(Known::Expired(id));
         }
         Ok(Known::Good(id, record))
@@ -283,6 +289,7 @@ impl NamenodeService {
                 | Method::BeginBackup
                 | Method::EndBackup
                 | Method::IssueToken
+                | Method::IssueS3Key
                 | Method::ChangeToken
                 | Method::RegisterNames
         );

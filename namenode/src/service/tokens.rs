@@ -7,6 +7,7 @@ use cairn_protocol::messages::user_token::{
     ListTokensRequest, TokenInfo, WhoAmIReply, WhoAmIRequest,
 };
 use cairn_protocol::rpc::{Reply, Request, RpcError};
+use cairn_protocol::user_token::UserTokenKey;
 
 use super::principal::{Principal, user_token_key};
 use super::{NamenodeService, internal, outcome_failure};
@@ -21,7 +22,7 @@ const PAGE_MAX: usize = 1_000;
 const LIFETIME_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 
 /// Fails where everybody is believed: whoever could get tokens there would have them still when nobody is any more.
-fn check_proved(principal: &Principal) -> Result<(), RpcError> {
+pub(super) fn check_proved(principal: &Principal) -> Result<(), RpcError> {
     match principal {
         Principal::Believed => Err(RpcError::new(
             ErrorCode::NotSupported,
@@ -31,15 +32,40 @@ fn check_proved(principal: &Principal) -> Result<(), RpcError> {
     }
 }
 
+/// A gateway must not turn its short-lived token of an S3 key into a lasting one.
+fn check_not_s3_key(shown: Option<&(u64, UserTokenRecord)>) -> Result<(), RpcError> {
+    if shown.is_some_and(|(_, record)| record.is_s3_key) {
+        let message = "an S3 key cannot issue or change tokens";
+        return Err(RpcError::new(ErrorCode::NotPermitted, message));
+    }
+    Ok(())
+}
+
 impl NamenodeService {
     pub(super) async fn issue_token(
         &self,
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: IssueTokenRequest = request.decode()?;
+        let (key, info) = self.issue(principal, request.decode()?, false).await?;
+        let token = key.mint(info.id).bytes().to_vec();
+        Ok(Reply::new(&IssueTokenReply { token, info }))
+    }
+
+    /// Commits a new token. Returns it with the key from which its secret is derived.
+    pub(super) async fn issue(
+        &self,
+        principal: &Principal,
+        request: IssueTokenRequest,
+        is_s3_key: bool,
+    ) -> Result<(UserTokenKey, TokenInfo), RpcError> {
         check_proved(principal)?;
         let (caller, shown) = self.identify(principal, request.caller).await?;
+        check_not_s3_key(shown.as_ref())?;
+        if is_s3_key && request.acts_for_others {
+            let message = "an S3 key cannot act for other users";
+            return Err(RpcError::new(ErrorCode::InvalidArgument, message));
+        }
         self.group.require_leader()?;
         super::client::check_caller(&request.bearer)?;
         if request.lifetime_ms == 0 || request.lifetime_ms > LIFETIME_MS_MAX {
@@ -78,16 +104,14 @@ impl NamenodeService {
             until_ms,
             secret: secret.to_vec(),
             parent,
+            is_s3_key,
         });
         let id = self.change(command).await?;
         audit("issued", id, &self.token_info(id)?, uid, parent);
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         let key = user_token_key(&cluster).ok_or_else(|| internal("no key of tokens"))?;
-        Ok(Reply::new(&IssueTokenReply {
-            token: key.mint(id).bytes().to_vec(),
-            info: self.token_info(id)?,
-        }))
+        Ok((key, self.token_info(id)?))
     }
 
     async fn change(&self, command: CommandKind) -> Result<u64, RpcError> {
@@ -143,6 +167,7 @@ impl NamenodeService {
         let request: ChangeTokenRequest = request.decode()?;
         check_proved(principal)?;
         let (caller, shown) = self.identify(principal, request.caller).await?;
+        check_not_s3_key(shown.as_ref())?;
         self.group.require_leader()?;
         self.group.linearize().await?;
         let id = if request.token.is_empty() {
@@ -204,7 +229,7 @@ fn audit(what: &str, id: u64, info: &TokenInfo, by_uid: u32, by_token: u64) {
     );
 }
 
-fn info(id: u64, record: UserTokenRecord) -> TokenInfo {
+pub(super) fn info(id: u64, record: UserTokenRecord) -> TokenInfo {
     TokenInfo {
         id,
         user: record.user,
@@ -214,5 +239,6 @@ fn info(id: u64, record: UserTokenRecord) -> TokenInfo {
         expires_at_ms: record.expires_at_ms,
         renewable_until_ms: record.renewable_until_ms,
         revoked: record.revoked,
+        is_s3_key: record.is_s3_key,
     }
 }

@@ -131,6 +131,12 @@ pub struct InodeRecord {
     /// The block size that HDFS clients see; 0 for the chunk size. Level 4.
     #[prost(uint64, tag = "34")]
     pub block_size: u64,
+    /// Describes the content that `PutObject` published; dropped when the content changes. Level 8.
+    #[prost(bytes = "vec", tag = "50")]
+    pub object_record: Vec<u8>,
+    /// A directory that exists only for the objects below it, and goes with the last one. Level 8.
+    #[prost(bool, tag = "51")]
+    pub is_implicit: bool,
 }
 
 /// One grant of a shared delegation.
@@ -538,6 +544,9 @@ pub struct UserTokenRecord {
     /// The token that it was issued with, without which it is not good; 0 if with none.
     #[prost(uint64, tag = "8")]
     pub parent: u64,
+    /// S3 gateways may fetch its secret. Level 8.
+    #[prost(bool, tag = "50")]
+    pub is_s3_key: bool,
 }
 
 /// What the state reflects; in the batch of each entry.

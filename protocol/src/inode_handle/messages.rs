@@ -58,6 +58,8 @@ impl NamesInodes for QueryKind {
             Self::ListLocks(it) => it.location.add_inodes(inodes),
             Self::TestLock(it) => it.lock.add_inodes(inodes),
             Self::SmallFiles(it) => inodes.extend(&it.inodes),
+            Self::StatObject(it) => it.object.bucket.add_inodes(inodes),
+            Self::ListTree(it) => it.bucket.add_inodes(inodes),
             Self::Statfs(_) => {}
         }
     }
@@ -89,6 +91,12 @@ impl NamesInodes for OperationKind {
             Self::CreateLeased(it) => it.create.location.add_inodes(inodes),
             Self::AcquireLease(it) => it.location.add_inodes(inodes),
             Self::EndLease(it) => it.location.add_inodes(inodes),
+            Self::StageObject(it) => it.object.bucket.add_inodes(inodes),
+            Self::DeleteObject(it) => it.object.bucket.add_inodes(inodes),
+            Self::PutObject(it) => {
+                it.object.bucket.add_inodes(inodes);
+                inodes.insert(it.staged);
+            }
             Self::Commit(it) => it.location.add_inodes(inodes),
             Self::Link(it) => add_all([&it.source, &it.location], inodes),
             Self::Rename(it) => add_all([&it.source, &it.target], inodes),
@@ -150,6 +158,17 @@ impl TellsInodes for QueryResult {
             }
             // Entries have attributes only for those who may search their directory.
             Self::Listing(it) => {
+                for entry in &mut it.entries {
+                    entry.attributes.visit_handles(visit);
+                }
+            }
+            Self::ObjectStatus(it) => {
+                it.attributes.visit_handles(visit);
+                if let Some(located) = &mut it.extents {
+                    located.attributes.visit_handles(visit);
+                }
+            }
+            Self::TreeListing(it) => {
                 for entry in &mut it.entries {
                     entry.attributes.visit_handles(visit);
                 }

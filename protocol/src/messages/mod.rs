@@ -10,6 +10,7 @@ pub mod lease;
 pub mod lock;
 pub mod maintenance;
 pub mod names;
+pub mod object;
 pub mod operation;
 pub mod query;
 pub mod session;

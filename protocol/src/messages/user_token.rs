@@ -73,6 +73,9 @@ pub struct TokenInfo {
     /// It is good no more.
     #[prost(bool, tag = "8")]
     pub revoked: bool,
+    /// It is an S3 key.
+    #[prost(bool, tag = "50")]
+    pub is_s3_key: bool,
 }
 
 /// One page of tokens: all for the superuser, else the caller's own.

@@ -30,11 +30,13 @@ pub enum Role {
     Datanode,
     /// A person or tool that acts as the superuser, and in anybody's name.
     Operator,
+    /// A node that serves S3: it may fetch the secrets of S3 keys, and act as their users.
+    S3,
 }
 
 impl Role {
     /// Every role.
-    pub const ALL: [Role; 3] = [Role::Namenode, Role::Datanode, Role::Operator];
+    pub const ALL: [Role; 4] = [Role::Namenode, Role::Datanode, Role::Operator, Role::S3];
 
     /// As hellos and people say it.
     pub fn name(self) -> &'static str {
@@ -42,6 +44,7 @@ impl Role {
             Self::Namenode => "namenode",
             Self::Datanode => "datanode",
             Self::Operator => "operator",
+            Self::S3 => "s3",
         }
     }
 
@@ -56,6 +59,7 @@ impl Role {
             Self::Namenode => "namenode.role.cairn.internal",
             Self::Datanode => "datanode.role.cairn.internal",
             Self::Operator => "operator.role.cairn.internal",
+            Self::S3 => "s3.role.cairn.internal",
         }
     }
 }

@@ -9,6 +9,9 @@ use cairn_namenode::namespace::invariants::check_all;
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::lease::{AcquireLease, CreateLeased, EndLease};
 use cairn_protocol::messages::lock::SetLock;
+use cairn_protocol::messages::object::{
+    DeleteObject, ObjectLocation, ObjectXattr, Publication, PutObject, StageObject,
+};
 use cairn_protocol::messages::operation::{
     AllocateChunk, ChunkGrant, ClaimInode, CloneRange, CloseSession, Commit, CommitExtent, Concat,
     Create, Delegate, Link, Mkdir, NoteReads, Operation, OperationKind, OutcomeKind, Precondition,
@@ -358,6 +361,29 @@ impl Imagination {
                 number: 0,
                 size: None,
             }),
+            Kind::StageObject(_) => Kind::StageObject(StageObject {
+                object: self.object(),
+                mode: self.small(),
+            }),
+            Kind::PutObject(_) => Kind::PutObject(Box::new(PutObject {
+                object: self.object(),
+                publication: Publication {
+                    if_absent: self.chance(0.2),
+                    if_version: None,
+                    record: self.name(),
+                    xattrs: self.some(|it| ObjectXattr {
+                        name: String::from_utf8_lossy(&it.attribute()).into_owned(),
+                        value: it.name(),
+                    }),
+                },
+                mode: self.number() as u32,
+                staged: self.maybe(Self::inode).unwrap_or(0),
+                extents: Vec::new(),
+            })),
+            Kind::DeleteObject(_) => Kind::DeleteObject(DeleteObject {
+                object: self.object(),
+                if_version: None,
+            }),
             Kind::Share(_) => Kind::Share(Share {
                 take: self.some(Self::inode),
                 give_back: self.some(Self::inode),
@@ -373,6 +399,14 @@ impl Imagination {
                     atime_ns: it.number(),
                 }),
             }),
+        }
+    }
+
+    fn object(&mut self) -> ObjectLocation {
+        let key = [self.name(), self.name()].join(&b'/');
+        ObjectLocation {
+            bucket: self.maybe(Self::location).unwrap_or_default(),
+            key: String::from_utf8_lossy(&key).into_owned(),
         }
     }
 

@@ -67,6 +67,7 @@ pub(super) fn apply(
             .min(until_ms),
         revoked: false,
         parent: cmd.parent,
+        is_s3_key: cmd.is_s3_key,
     };
     user_token::put(txn, id, &record);
     token_of_user::put(txn, uid, id);

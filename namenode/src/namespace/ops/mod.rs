@@ -20,11 +20,13 @@ mod concat;
 mod create;
 mod create_leased;
 mod delegate;
+mod delete_object;
 mod end_lease;
 mod link;
 mod mkdir;
 mod note_reads;
 mod punch_hole;
+mod put_object;
 mod release_inode;
 mod remove_tree;
 mod remove_xattr;
@@ -38,6 +40,7 @@ mod set_attributes;
 mod set_lock;
 mod set_xattr;
 mod share;
+mod stage_object;
 mod symlink;
 mod transaction;
 mod truncate;
@@ -55,6 +58,8 @@ fn needs_room(kind: &OperationKind) -> bool {
         | OperationKind::Create(_)
         | OperationKind::CreateLeased(_)
         | OperationKind::Symlink(_)
+        | OperationKind::StageObject(_)
+        | OperationKind::PutObject(_)
         | OperationKind::Link(_)
         | OperationKind::SetXattr(_)
         | OperationKind::Commit(_)
@@ -64,6 +69,7 @@ fn needs_room(kind: &OperationKind) -> bool {
         OperationKind::Rename(_)
         | OperationKind::Unlink(_)
         | OperationKind::Rmdir(_)
+        | OperationKind::DeleteObject(_)
         | OperationKind::RemoveTree(_)
         | OperationKind::SetAttributes(_)
         | OperationKind::Truncate(_)
@@ -101,6 +107,9 @@ pub(super) fn apply(
         OperationKind::Create(cmd) => create::apply(txn, cmd, ctx),
         OperationKind::Symlink(cmd) => symlink::apply(txn, cmd, ctx),
         OperationKind::Link(cmd) => link::apply(txn, cmd, ctx),
+        OperationKind::StageObject(cmd) => stage_object::apply(txn, cmd, ctx),
+        OperationKind::PutObject(cmd) => put_object::apply(txn, cmd, ctx),
+        OperationKind::DeleteObject(cmd) => delete_object::apply(txn, cmd, ctx),
         OperationKind::Rename(cmd) => rename::apply(txn, cmd, ctx),
         OperationKind::Unlink(cmd) => unlink::apply(txn, cmd, ctx),
         OperationKind::Rmdir(cmd) => rmdir::apply(txn, cmd, ctx),

@@ -10,12 +10,15 @@ use crate::store::Read;
 mod access;
 mod changes;
 mod extents;
+mod key_order;
 mod list;
+mod list_tree;
 mod lock;
 mod paths;
 mod remove_tree;
 mod small_files;
 mod stat;
+mod stat_object;
 mod statfs;
 mod xattr;
 
@@ -35,6 +38,13 @@ pub fn query(read: &impl Read, caller: &Caller, kind: &QueryKind) -> Result<Quer
         }
         QueryKind::SmallFiles(query) => {
             small_files::query(read, caller, query).map(QueryResult::LocatedFiles)
+        }
+        QueryKind::StatObject(query) => {
+            let status = stat_object::query(read, caller, query)?;
+            Ok(QueryResult::ObjectStatus(Box::new(status)))
+        }
+        QueryKind::ListTree(query) => {
+            list_tree::query(read, caller, query).map(QueryResult::TreeListing)
         }
         QueryKind::GetXattr(query) => xattr::get(read, caller, query).map(QueryResult::Value),
         QueryKind::ListXattrs(query) => xattr::list(read, caller, query).map(QueryResult::Names),

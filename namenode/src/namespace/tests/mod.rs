@@ -18,6 +18,7 @@ mod level_3;
 mod locks;
 mod model;
 mod name_table;
+mod objects;
 mod queries;
 mod reads;
 mod recorded;

@@ -1,0 +1,156 @@
+//! From a bucket and a key to an object. Unlike a path, a key follows no symbolic link, so it never
+//! leaves its bucket.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::messages::object::{InodeVersion, ObjectLocation, XATTRS_MAX, check_key};
+
+use super::error::OpError;
+use super::path::{self, Node};
+use super::permission::{self, EXECUTE};
+use super::{delegation, inode, tree};
+use crate::store::records::InodeRecord;
+use crate::store::{self, Read};
+
+/// How far a key leads in its bucket.
+pub(super) struct KeyWalk<'a> {
+    /// The components of the key; at least one.
+    pub names: Vec<&'a str>,
+    /// The bucket, and the directories that exist on the way. The one at index `i` is the parent of
+    /// `names[i]`, and has been searched.
+    pub parents: Vec<Node>,
+    /// The entry at which the walk ended, in the last of `parents`.
+    pub found: Option<Node>,
+    /// The key ends in a slash.
+    pub is_directory: bool,
+    /// The key below its bucket, for messages.
+    pub shown: Location,
+}
+
+impl<'a> KeyWalk<'a> {
+    /// Fails with `NotFound` only if the bucket does not exist.
+    pub(super) fn new(
+        read: &impl Read,
+        caller: &Caller,
+        object: &'a ObjectLocation,
+    ) -> Result<Self, OpError> {
+        check_key(&object.key)?;
+        let trimmed = object.key.strip_suffix('/');
+        let mut walk = Self {
+            names: trimmed.unwrap_or(&object.key).split('/').collect(),
+            parents: vec![bucket(read, caller, &object.bucket)?],
+            found: None,
+            is_directory: trimmed.is_some(),
+            shown: object.location(),
+        };
+        loop {
+            let parent = walk.parent();
+            if !permission::allows(caller, &parent.inode, EXECUTE) {
+                return Err(walk.failure(ErrorCode::PermissionDenied));
+            }
+            delegation::check(read, caller, parent)?;
+            let Some(dirent) = store::dirent::get(read, parent.id, walk.name().as_bytes())? else {
+                return Ok(walk);
+            };
+            let node = path::load(read, dirent)?;
+            if walk.is_complete() || !inode::is_directory(&node.inode) {
+                delegation::check(read, caller, &node)?;
+                walk.found = Some(node);
+                return Ok(walk);
+            }
+            walk.parents.push(node);
+        }
+    }
+
+    /// The deepest directory on the way that exists.
+    pub(super) fn parent(&self) -> &Node {
+        self.parents.last().expect("the bucket is always there")
+    }
+
+    /// The component that is looked up in [`Self::parent`].
+    pub(super) fn name(&self) -> &'a str {
+        self.names[self.parents.len() - 1]
+    }
+
+    /// That component as a location.
+    pub(super) fn entry(&self) -> Location {
+        Location::entry(self.parent().id, self.name())
+    }
+
+    /// Whether all parents of the key exist.
+    pub(super) fn is_complete(&self) -> bool {
+        self.parents.len() == self.names.len()
+    }
+
+    /// The inode at the key, if it is of the kind that the key asks for.
+    pub(super) fn target(&self) -> Option<&Node> {
+        let fits = |node: &&Node| match self.is_directory {
+            true => inode::is_directory(&node.inode),
+            false => inode::is_file(&node.inode),
+        };
+        let found = self.found.as_ref().filter(|_| self.is_complete());
+        found.filter(fits)
+    }
+
+    /// The object at the key.
+    pub(super) fn object(&self) -> Option<&Node> {
+        self.target().filter(|node| is_object(&node.inode))
+    }
+
+    /// Fails if an entry of another kind keeps the key from having an object.
+    pub(super) fn check_unobstructed(&self) -> Result<(), OpError> {
+        match &self.found {
+            Some(node) if self.target().is_none() => {
+                Err(self.failure(match inode::is_directory(&node.inode) {
+                    true => ErrorCode::IsADirectory,
+                    false => ErrorCode::NotADirectory,
+                }))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails with `PreconditionFailed` unless the key has the expected object.
+    pub(super) fn check_version(&self, expected: Option<InodeVersion>) -> Result<(), OpError> {
+        let found = self.object().map(|node| InodeVersion {
+            inode: node.id.0,
+            version: node.inode.version,
+        });
+        if expected.is_some() && expected != found {
+            return Err(self.failure(ErrorCode::PreconditionFailed));
+        }
+        Ok(())
+    }
+
+    pub(super) fn failure(&self, code: ErrorCode) -> OpError {
+        path::failure(code, &self.shown)
+    }
+}
+
+/// The directory of a bucket. Anything else at that location counts as missing.
+pub(super) fn bucket(
+    read: &impl Read,
+    caller: &Caller,
+    location: &Location,
+) -> Result<Node, OpError> {
+    let node = path::resolve(read, caller, location, true)?;
+    if !inode::is_directory(&node.inode) || node.inode.nlink == 0 {
+        return Err(path::failure(ErrorCode::NotFound, location));
+    }
+    Ok(node)
+}
+
+/// Whether an inode is an object.
+pub(super) fn is_object(record: &InodeRecord) -> bool {
+    inode::is_file(record)
+        || (inode::is_directory(record) && (!record.is_implicit || tree::is_empty(record)))
+}
+
+/// Bounds the extended attributes of one request.
+pub(super) fn check_xattr_count(count: usize) -> Result<(), OpError> {
+    if count > XATTRS_MAX {
+        let message = format!("{count} extended attributes, at most {XATTRS_MAX} are allowed");
+        return Err(OpError::new(ErrorCode::TooLarge, message));
+    }
+    Ok(())
+}

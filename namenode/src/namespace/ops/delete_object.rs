@@ -1,0 +1,61 @@
+//! Deletes an object, and in the same step the implicit parents that this leaves empty. A
+//! concurrent `PutObject` therefore either keeps those parents or creates them again.
+
+use cairn_protocol::level;
+use cairn_protocol::messages::object::DeleteObject;
+use cairn_protocol::messages::operation::{Done, OutcomeKind, OutcomeValue, Rmdir, Unlink};
+
+use super::{rmdir, unlink};
+use crate::namespace::context::Context;
+use crate::namespace::error::OpError;
+use crate::namespace::object::KeyWalk;
+use crate::namespace::{inode, require_level, tree};
+use crate::store::{self, Txn};
+
+pub(super) fn apply(
+    txn: &mut Txn,
+    cmd: &DeleteObject,
+    ctx: &Context,
+) -> Result<OutcomeValue, OpError> {
+    require_level(txn.cluster(), level::S3)?;
+    let done = Ok(OutcomeKind::Done(Done {}).into());
+    let walk = KeyWalk::new(txn, &ctx.caller, &cmd.object)?;
+    walk.check_version(cmd.if_version)?;
+    let Some(mut node) = walk.object().cloned() else {
+        return done;
+    };
+    tree::check_may_remove(&ctx.caller, &walk.shown, walk.parent(), &node.inode)?;
+    let location = walk.entry();
+    if !walk.is_directory {
+        unlink::apply(txn, &Unlink { location }, ctx)?;
+    } else if tree::is_empty(&node.inode) {
+        rmdir::apply(txn, &Rmdir { location }, ctx)?;
+    } else {
+        node.inode.is_implicit = true;
+        node.inode.object_record.clear();
+        inode::touch(&mut node.inode, ctx.stamp);
+        store::inode::put(txn, node.id, &node.inode);
+        return done;
+    }
+    prune(txn, ctx, walk)?;
+    done
+}
+
+/// Removes empty implicit parents, as far as the caller may. The bucket stays.
+fn prune(txn: &mut Txn, ctx: &Context, mut walk: KeyWalk) -> Result<(), OpError> {
+    while walk.parents.len() > 1
+        && let Some(directory) = walk.parents.pop()
+    {
+        // The walk saw each directory before it lost its entry.
+        let record = &directory.inode;
+        let is_unused = record.is_implicit && record.entry_count == 1;
+        if !is_unused
+            || tree::check_may_remove(&ctx.caller, &walk.shown, walk.parent(), record).is_err()
+        {
+            break;
+        }
+        let location = walk.entry();
+        rmdir::apply(txn, &Rmdir { location }, ctx)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,204 @@
+//! One page of a bucket in the byte order of keys: a depth-first walk that can start at any key.
+//!
+//! A page costs about its entries times their depth, wherever it starts. A directory that the caller
+//! may not read fails the query, because a listing with gaps would make a sync delete files.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::limits::{HEADER_BYTES_MAX, PATH_BYTES_MAX};
+use cairn_protocol::messages::common::{Caller, InodeKind};
+use cairn_protocol::messages::object::{
+    ListTree, ObjectLocation, TreeEntry, TreeListing, check_key,
+};
+use prost::Message;
+
+use super::key_order::{Child, KeyOrder};
+use crate::namespace::error::OpError;
+use crate::namespace::object::{self, KeyWalk};
+use crate::namespace::path::{self, Node};
+use crate::namespace::permission::{self, EXECUTE, READ};
+use crate::namespace::{delegation, inode};
+use crate::store::Read;
+
+const LIMIT_MAX: usize = 2_000;
+
+/// Directory entries that one query examines, whether they are objects or not.
+const EXAMINED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
+
+/// Leaves room for the last entry, and for the handles that the service adds.
+const PAGE_BYTES_MAX: usize = HEADER_BYTES_MAX / 2;
+
+/// No key contains this byte, so a prefix followed by it is above all keys with that prefix.
+const ABOVE_UTF8: u8 = 0xFF;
+
+pub(super) fn query(
+    read: &impl Read,
+    caller: &Caller,
+    query: &ListTree,
+) -> Result<TreeListing, OpError> {
+    let mut scan = Scan {
+        read,
+        caller,
+        query,
+        listing: TreeListing::default(),
+        examined: 0,
+        bytes: 0,
+    };
+    let Some((top_key, top)) = scan.top()? else {
+        return Ok(scan.listing);
+    };
+    if !top_key.is_empty() && top_key == query.prefix {
+        scan.add_object(top_key, &top);
+    }
+    let after = match scan.common_prefix(&query.after) {
+        Some(common) => past(common),
+        None => query.after.clone().into_bytes(),
+    };
+    let start = after.max(query.cursor.clone());
+    let mut start = Some(start.max(query.prefix.clone().into_bytes()));
+    while let Some(from) = start.filter(|from| from.starts_with(query.prefix.as_bytes())) {
+        start = scan.walk(top_key, &top, &from)?;
+    }
+    Ok(scan.listing)
+}
+
+fn past(prefix: &str) -> Vec<u8> {
+    [prefix.as_bytes(), &[ABOVE_UTF8]].concat()
+}
+
+struct Scan<'a, R> {
+    read: &'a R,
+    caller: &'a Caller,
+    query: &'a ListTree,
+    listing: TreeListing,
+    examined: usize,
+    bytes: usize,
+}
+
+impl<'a, R: Read> Scan<'a, R> {
+    /// The deepest directory that the prefix names, with its key.
+    fn top(&self) -> Result<Option<(&'a str, Node)>, OpError> {
+        let query = self.query;
+        let bucket = object::bucket(self.read, self.caller, &query.bucket)?;
+        let Some(slash) = query.prefix.rfind('/') else {
+            return Ok(Some(("", bucket)));
+        };
+        let key = &query.prefix[..=slash];
+        if check_key(key).is_err() || key.split('/').next() == Some(query.hidden.as_str()) {
+            return Ok(None);
+        }
+        let location = self.location(key);
+        let walk = KeyWalk::new(self.read, self.caller, &location)?;
+        Ok(walk.target().map(|node| (key, node.clone())))
+    }
+
+    /// Walks from `start` on. Returns where to start again, if it has to skip a common prefix.
+    fn walk(
+        &mut self,
+        top_key: &str,
+        top: &Node,
+        start: &[u8],
+    ) -> Result<Option<Vec<u8>>, OpError> {
+        if self.is_full() {
+            self.listing.cursor = Some(start.to_vec());
+            return Ok(None);
+        }
+        let mut stack = vec![(top_key.to_owned(), self.enter(top_key, top, start)?)];
+        while let Some((directory, order)) = stack.last_mut() {
+            let Some(child) = order.next(self.read)? else {
+                stack.pop();
+                continue;
+            };
+            let position = [directory.as_bytes(), &child.key].concat();
+            if !position.starts_with(self.query.prefix.as_bytes()) {
+                break;
+            }
+            // Entries on the way to `start` are free, so that every query makes progress.
+            self.examined += usize::from(position.as_slice() > start);
+            if let Some(key) = self.key_of(directory, &child, &position) {
+                if let Some(common) = self.common_prefix(key) {
+                    self.add(common, None);
+                    if !child.is_directory() || common != key {
+                        return Ok(Some(past(common)));
+                    }
+                } else {
+                    let node = path::load(self.read, child.dirent)?;
+                    delegation::check(self.read, self.caller, &node)?;
+                    self.add_object(key, &node);
+                    if child.is_directory() && !self.is_full() {
+                        stack.push((key.to_owned(), self.enter(key, &node, start)?));
+                    }
+                }
+            }
+            if self.is_full() {
+                self.listing.cursor = Some(position);
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    /// The key of an entry, unless it can neither be nor contain an object.
+    fn key_of<'k>(&self, directory: &str, child: &Child, position: &'k [u8]) -> Option<&'k str> {
+        let is_hidden = directory.is_empty() && child.name() == self.query.hidden.as_bytes();
+        let is_file = child.dirent.kind == InodeKind::File as i32;
+        let key = str::from_utf8(position).ok();
+        key.filter(|_| !is_hidden && (is_file || child.is_directory()))
+    }
+
+    fn enter(&self, key: &str, directory: &Node, start: &[u8]) -> Result<KeyOrder, OpError> {
+        let failure = |code| path::failure(code, &self.location(key).location());
+        if key.len() > PATH_BYTES_MAX {
+            return Err(failure(ErrorCode::NameTooLong));
+        }
+        if !permission::allows(self.caller, &directory.inode, READ | EXECUTE) {
+            return Err(failure(ErrorCode::PermissionDenied));
+        }
+        delegation::check(self.read, self.caller, directory)?;
+        let start = start.strip_prefix(key.as_bytes()).unwrap_or_default();
+        Ok(KeyOrder::seek(self.read, directory.id, start)?)
+    }
+
+    /// The key up to and including the first delimiter after the prefix.
+    fn common_prefix<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let (prefix, delimiter) = (&self.query.prefix, &self.query.delimiter);
+        let rest = key.strip_prefix(prefix.as_str())?;
+        let at = rest
+            .find(delimiter.as_str())
+            .filter(|_| !delimiter.is_empty())?;
+        Some(&key[..prefix.len() + at + delimiter.len()])
+    }
+
+    fn add_object(&mut self, key: &str, node: &Node) {
+        if object::is_object(&node.inode) {
+            self.add(key, Some(node));
+        }
+    }
+
+    /// Adds an object or a common prefix, unless an earlier page or entry covers it.
+    fn add(&mut self, key: &str, node: Option<&Node>) {
+        let last = self.listing.entries.last();
+        if key <= last.map_or(&self.query.after, |entry| &entry.key).as_str() {
+            return;
+        }
+        let entry = TreeEntry {
+            key: key.to_owned(),
+            attributes: node.map(|node| inode::attributes(node.id, &node.inode)),
+            record: node.map_or_else(Vec::new, |node| node.inode.object_record.clone()),
+        };
+        self.bytes += entry.encoded_len();
+        self.listing.entries.push(entry);
+    }
+
+    fn is_full(&self) -> bool {
+        self.listing.entries.len() >= (self.query.limit as usize).clamp(1, LIMIT_MAX)
+            || self.examined >= EXAMINED_MAX
+            || self.bytes >= PAGE_BYTES_MAX
+    }
+
+    fn location(&self, key: &str) -> ObjectLocation {
+        ObjectLocation {
+            bucket: self.query.bucket.clone(),
+            key: key.to_owned(),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! One object with its record, its extended attributes and its first extents, from one snapshot.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::messages::object::{ObjectStatus, ObjectXattr, StatObject};
+use cairn_protocol::messages::query::Extents;
+
+use super::extents;
+use crate::namespace::error::OpError;
+use crate::namespace::object::{self, KeyWalk};
+use crate::namespace::permission::{self, READ};
+use crate::namespace::{inode, xattr};
+use crate::store::{self, Read};
+
+pub(super) fn query(
+    read: &impl Read,
+    caller: &Caller,
+    query: &StatObject,
+) -> Result<ObjectStatus, OpError> {
+    object::check_xattr_count(query.xattrs.len())?;
+    let walk = KeyWalk::new(read, caller, &query.object)?;
+    let Some(node) = walk.object() else {
+        return Ok(ObjectStatus::default());
+    };
+    if !permission::allows(caller, &node.inode, READ) {
+        return Err(walk.failure(ErrorCode::PermissionDenied));
+    }
+    let mut status = ObjectStatus {
+        attributes: Some(inode::attributes(node.id, &node.inode)),
+        record: node.inode.object_record.clone(),
+        ..ObjectStatus::default()
+    };
+    for name in query.xattrs.iter().filter(|_| node.inode.xattr_count > 0) {
+        xattr::check_read(caller, &walk.shown, &node.inode, name.as_bytes())?;
+        if let Some(value) = store::xattr::get(read, node.id, name.as_bytes())? {
+            let name = name.clone();
+            status.xattrs.push(ObjectXattr { name, value });
+        }
+    }
+    if query.locate && !walk.is_directory {
+        let first = Extents {
+            location: Location::inode(node.id),
+            length: u64::MAX,
+            ..Extents::default()
+        };
+        status.extents = Some(extents::query(read, caller, &first)?);
+    }
+    Ok(status)
+}
