@@ -9,6 +9,7 @@ mod hdfs;
 pub mod mode;
 mod number;
 pub mod preflight;
+mod s3;
 mod size;
 
 pub use gateway::{BadGatewaySetting, GatewayAuth, GatewayFollower, GatewaySettings};

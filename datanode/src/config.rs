@@ -148,8 +148,9 @@ impl DatanodeConfig {
             return bad(format!("`disk_timeout` is {limit}, 1s to 1h are allowed"));
         }
         let gateway = self.gateway.check().and_then(|()| {
-            self.gateway
-                .check_hdfs(self.security.auth == cairn_protocol::config::Auth::Tokens)
+            let uses_tokens = self.security.auth == cairn_protocol::config::Auth::Tokens;
+            self.gateway.check_hdfs(uses_tokens)?;
+            self.gateway.check_s3(uses_tokens)
         });
         gateway.map_err(|error| DatanodeError::Config(error.to_string()))?;
         let tracing = self.tracing.check();
@@ -229,6 +230,7 @@ impl DatanodeConfig {
             &self.http,
             &self.gateway.hdfs_rpc,
             &self.gateway.hdfs_data,
+            &self.gateway.s3,
         ] {
             if !address.is_empty() {
                 preflight::listen(address).map_err(|source| DatanodeError::Listen {

@@ -19,7 +19,15 @@ pub enum GatewayError {
         /// Why not.
         source: io::Error,
     },
-    /// The same for a port of `hdfs://`.
+    /// The file with the shared secret of S3 cannot be used.
+    #[error("gateway.s3_secret_file {path}: {source}")]
+    S3Secret {
+        /// Which.
+        path: String,
+        /// Why not.
+        source: io::Error,
+    },
+    /// A port of `hdfs://` cannot be listened on.
     #[error("listen on {address} for hdfs://: {source}")]
     ListenForHdfs {
         /// Where.

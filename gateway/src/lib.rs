@@ -17,6 +17,7 @@
 //! | `connections` | accepts connections, within limits |
 //! | `webhdfs`, `api` | operations |
 //! | `hdfs` | Hadoop RPC and the data transfer protocol, on ports of their own |
+//! | `s3` | the S3 API, on a port of its own |
 //! | `hadoop` | Hadoop's rules, which `webhdfs` and `hdfs` share |
 //! | `console` | the page; what it shows comes from `overview`, `lookout`, `slow`, `status`, `traffic` |
 //! | `who`, `params`, `origin` | who asks, for what, and from which page |
@@ -42,6 +43,7 @@ mod overview;
 mod params;
 mod rates;
 mod record;
+mod s3;
 mod server;
 mod slow;
 mod status;

@@ -17,6 +17,7 @@ pub(crate) struct Metrics {
     pub(crate) connections: Gauge,
     pub(crate) refused: Counter,
     pub(crate) hdfs: HdfsMetrics,
+    pub(crate) s3: S3Metrics,
 }
 
 /// The counters of `hdfs://`.
@@ -82,6 +83,44 @@ impl HdfsMetrics {
     }
 }
 
+/// The counters of S3. Its connections count among those of HTTP.
+pub(crate) struct S3Metrics {
+    requests: Family<Label, Counter>,
+    errors: Family<Label, Counter>,
+    durations: Family<Label, Histogram>,
+    pub(crate) received: Counter,
+    pub(crate) sent: Counter,
+}
+
+impl S3Metrics {
+    fn new(registry: &Registry) -> Self {
+        Self {
+            requests: registry.counters("s3_requests", "", "S3 requests, by operation"),
+            errors: registry.counters("s3_errors", "", "S3 requests that failed, by code"),
+            durations: registry.seconds_by(
+                "s3_request",
+                "Time until the S3 response started, by operation",
+            ),
+            received: registry.counter("s3_received", "bytes", "Bytes of objects uploaded"),
+            sent: registry.counter("s3_sent", "bytes", "Bytes of objects downloaded"),
+        }
+    }
+
+    /// One request, with its error code if it failed.
+    pub(crate) fn request(&self, operation: &str, failed: Option<&str>, took: std::time::Duration) {
+        let label = [("operation", operation.to_owned())];
+        self.requests.get_or_create(&label).inc();
+        self.durations
+            .get_or_create(&label)
+            .observe(took.as_secs_f64());
+        if let Some(code) = failed {
+            self.errors
+                .get_or_create(&[("code", code.to_owned())])
+                .inc();
+        }
+    }
+}
+
 impl Metrics {
     pub(crate) fn new(registry: Registry) -> Self {
         Self {
@@ -100,6 +139,7 @@ impl Metrics {
                 "Connections refused by a connection limit",
             ),
             hdfs: HdfsMetrics::new(&registry),
+            s3: S3Metrics::new(&registry),
             registry,
         }
     }

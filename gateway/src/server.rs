@@ -39,7 +39,7 @@ use crate::slow::SlowRequests;
 use crate::traced::traced;
 use crate::webhdfs::BriefTokens;
 use crate::who::Tokens;
-use crate::{api, connections, console, jmx, origin, record, webhdfs};
+use crate::{api, connections, console, jmx, origin, record, s3, webhdfs};
 
 /// A cluster that takes longer to answer is not ready.
 const READY_WITHIN: Duration = Duration::from_secs(2);
@@ -112,10 +112,11 @@ pub struct Listeners {
     /// WebHDFS, the API and the console.
     pub http: Option<HttpListener>,
     hdfs: Vec<(Port, TcpListener, SocketAddr)>,
+    s3: Option<(HttpListener, Option<s3::Secret>)>,
 }
 
 impl Listeners {
-    /// Opens the HDFS ports of `settings`, and replaces port 0 there with the port that was bound.
+    /// Opens the HDFS and S3 ports of `settings`, and replaces an HDFS port 0 there with the port that was bound.
     pub async fn new(
         http: Option<HttpListener>,
         settings: &mut GatewaySettings,
@@ -137,7 +138,25 @@ impl Listeners {
             *address = format!("{host}:{}", bound.port());
             hdfs.push((port, listener, bound));
         }
-        Ok(Self { http, hdfs })
+        let s3 = Self::open_s3(settings).await?;
+        Ok(Self { http, hdfs, s3 })
+    }
+
+    async fn open_s3(
+        settings: &GatewaySettings,
+    ) -> Result<Option<(HttpListener, Option<s3::Secret>)>, GatewayError> {
+        if settings.s3.is_empty() {
+            return Ok(None);
+        }
+        let path = settings.s3_secret_file.clone();
+        let secret = cairn_daemon::blocking(move || {
+            let secret = (!path.is_empty()).then(|| s3::Secret::read(&path));
+            secret
+                .transpose()
+                .map_err(|source| GatewayError::S3Secret { path, source })
+        });
+        let secret = secret.await?;
+        Ok(Some((HttpListener::on(&settings.s3).await?, secret)))
     }
 }
 
@@ -340,6 +359,7 @@ impl Gateway {
             Listeners {
                 http,
                 hdfs: Vec::new(),
+                s3: None,
             },
             options,
             tasks,
@@ -349,26 +369,34 @@ impl Gateway {
 
     /// Serves all open ports in `tasks`. With an HDFS port, `hdfs_data_advertise` must be set.
     pub fn serve(listeners: Listeners, options: GatewayOptions, tasks: &Tasks) {
-        let Listeners { http, hdfs } = listeners;
+        let Listeners { http, hdfs, s3 } = listeners;
         let first = http.as_ref().map(HttpListener::bound);
+        let first = first.or(s3.as_ref().map(|(listener, _)| listener.bound));
         let Some(first) = first.or(hdfs.first().map(|(_, _, bound)| *bound)) else {
             return;
         };
         let shared = Arc::new(Shared::new(options, first, tasks));
+        let serve = |listener, router| {
+            connections::serve(
+                listener,
+                router,
+                shared.settings().clone(),
+                Arc::clone(&shared.metrics),
+                shared.options.cluster.tls.clone(),
+                tasks.clone(),
+            )
+        };
         let serving_http = http.map(|HttpListener { listener, bound }| {
             let looking = Arc::clone(&shared);
             tasks.component("http lookout", |stop| Lookout::keep(looking, stop));
             let keeping = Arc::clone(&shared);
             tasks.component("http leases", |stop| Leases::keep(keeping, stop));
             tracing::info!(%bound, "HTTP listens");
-            connections::serve(
-                listener,
-                router(Arc::clone(&shared)),
-                shared.settings().clone(),
-                Arc::clone(&shared.metrics),
-                shared.options.cluster.tls.clone(),
-                tasks.clone(),
-            )
+            serve(listener, router(Arc::clone(&shared)))
+        });
+        let serving_s3 = s3.map(|(HttpListener { listener, bound }, secret)| {
+            tracing::info!(%bound, "S3 listens");
+            serve(listener, s3::router(Arc::clone(&shared), secret))
         });
         let serving_hdfs =
             futures::future::join_all(hdfs.into_iter().map(|(port, listener, bound)| {
@@ -376,11 +404,13 @@ impl Gateway {
                 hdfs::serve(listener, port, Arc::clone(&shared))
             }));
         tasks.component("http", |stop| async move {
-            let (served, _) = tokio::join!(
+            let (served, served_s3, _) = tokio::join!(
                 futures::future::OptionFuture::from(serving_http),
+                futures::future::OptionFuture::from(serving_s3),
                 serving_hdfs
             );
             served.transpose()?;
+            served_s3.transpose()?;
             // Requests end before this is cancelled, and those that we stand on end after us.
             stop.cancelled().await;
             if let Some(fs) = shared.fs.get() {

@@ -286,8 +286,9 @@ impl NamenodeConfig {
             self.balance_threshold,
         )?;
         let gateway = self.gateway.check().and_then(|()| {
-            self.gateway
-                .check_hdfs(self.security.auth == cairn_protocol::config::Auth::Tokens)
+            let uses_tokens = self.security.auth == cairn_protocol::config::Auth::Tokens;
+            self.gateway.check_hdfs(uses_tokens)?;
+            self.gateway.check_s3(uses_tokens)
         });
         gateway.map_err(|error| bad(error.key, error.rule, error.found))?;
         let tracing = self.tracing.check();
@@ -347,6 +348,7 @@ impl NamenodeConfig {
             &self.http,
             &self.gateway.hdfs_rpc,
             &self.gateway.hdfs_data,
+            &self.gateway.s3,
         ] {
             if !address.is_empty() {
                 preflight::listen(address).with_context(|| format!("listen on {address}"))?;

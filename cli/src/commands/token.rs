@@ -8,6 +8,7 @@ use anyhow::Context;
 use cairn_client::{TokenName, TokenWish};
 use cairn_daemon::config::duration;
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::object::S3Key;
 use cairn_protocol::messages::user_token::TokenInfo;
 use cairn_protocol::names::UNREGISTERED_ID;
 use clap::{Args, Subcommand};
@@ -42,6 +43,9 @@ enum TokenCommand {
         /// Allow the bearer to act as any user, as a mount that serves all users of a machine must.
         #[arg(long)]
         acts_for_others: bool,
+        /// Issue an S3 key instead: an access key and its secret, as variables for a shell.
+        #[arg(long, conflicts_with = "acts_for_others")]
+        s3: bool,
         /// Write the token to this file, readable only by you, instead of printing it.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
@@ -78,6 +82,7 @@ impl Token {
                 lifetime,
                 renewable,
                 acts_for_others,
+                s3,
                 out,
             } => {
                 let bearer = match bearer {
@@ -91,7 +96,17 @@ impl Token {
                     renewable,
                     acts_for_others,
                 };
-                let (token, info) = session.fs.issue_token(wish).await?;
+                let (token, info) = if s3 {
+                    let S3Key { info, secret, .. } = session.fs.issue_s3_key(wish).await?;
+                    let id = info.id;
+                    (
+                        format!("export AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={secret}"),
+                        info,
+                    )
+                } else {
+                    let (token, info) = session.fs.issue_token(wish).await?;
+                    (token.to_string(), info)
+                };
                 match out {
                     Some(file) => {
                         write_key(&file, &format!("{token}\n"))?;
@@ -213,6 +228,7 @@ fn state(info: &TokenInfo) -> String {
     match (info.revoked, info.acts_for_others) {
         (true, _) => "revoked".to_owned(),
         (false, true) => "acts for others".to_owned(),
+        (false, false) if info.is_s3_key => "S3 key".to_owned(),
         (false, false) => String::new(),
     }
 }
@@ -229,6 +245,7 @@ fn object(info: &TokenInfo) -> Value {
         "expires_at_ms": info.expires_at_ms,
         "renewable_until_ms": info.renewable_until_ms,
         "revoked": info.revoked,
+        "s3": info.is_s3_key,
     })
 }
 

@@ -33,6 +33,14 @@ pub(super) async fn choose(asked: Option<u16>, layout: &Layout) -> anyhow::Resul
         }
         _ => return Ok(Vec::new()),
     };
+    free_or_other(preferred, layout).await
+}
+
+/// The preferred addresses, with any free port in place of each that is taken.
+pub(super) async fn free_or_other(
+    preferred: Vec<String>,
+    layout: &Layout,
+) -> anyhow::Result<Vec<String>> {
     // All stay open until the end, so that none is given twice.
     let mut listeners = Vec::new();
     for address in preferred {

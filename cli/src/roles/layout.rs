@@ -70,6 +70,9 @@ pub(crate) struct Layout {
     /// The Hadoop RPC port of each namenode this time; empty for none.
     #[serde(skip)]
     pub(super) hdfs: Vec<String>,
+    /// The S3 port of each namenode this time; empty for none.
+    #[serde(skip)]
+    pub(super) s3: Vec<String>,
     /// Where traces go this time.
     #[serde(skip)]
     pub(super) tracing: TracingSettings,
@@ -99,6 +102,7 @@ pub(super) async fn layout(up: &Up, folder: &Path) -> anyhow::Result<Layout> {
         }
     };
     layout.hdfs = super::hdfs_ports::choose(up.hdfs, &layout).await?;
+    layout.s3 = super::s3_ports::choose(up.s3, &layout).await?;
     let mut taken = BTreeSet::new();
     for address in layout.addresses() {
         if !taken.insert(address.clone()) {
@@ -214,6 +218,7 @@ async fn new_layout(up: &Up) -> anyhow::Result<Layout> {
             founded: false,
             secure: up.secure,
             hdfs: Vec::new(),
+            s3: Vec::new(),
             tracing: TracingSettings::default(),
         });
     }
@@ -246,6 +251,7 @@ async fn new_layout(up: &Up) -> anyhow::Result<Layout> {
         founded: false,
         secure: up.secure,
         hdfs: Vec::new(),
+        s3: Vec::new(),
         tracing: TracingSettings::default(),
     })
 }
@@ -278,6 +284,7 @@ impl Layout {
         let all = self.namenodes.iter().chain(&self.datanodes).cloned();
         all.chain(http)
             .chain(self.hdfs.clone())
+            .chain(self.s3.clone())
             .filter(|address| !address.is_empty())
     }
 
@@ -290,7 +297,7 @@ impl Layout {
     }
 
     /// Everybody on this machine is believed, as with the other ports of the cluster: they listen on 127.0.0.1 only.
-    fn gateway_config(&self, folder: &Path, name: &str, hdfs_rpc: Option<&String>) -> toml::Value {
+    fn gateway_config(&self, folder: &Path, name: &str, namenode: Option<usize>) -> toml::Value {
         let mut gateway = toml::Table::new();
         gateway.insert("auth".to_owned(), "simple".into());
         let audit = folder.join("logs").join(format!("{name}.audit.log"));
@@ -299,8 +306,15 @@ impl Layout {
             // Any free port: the namenodes name it to clients.
             gateway.insert("hdfs_data".to_owned(), loopback(0).into());
         }
-        if let Some(address) = hdfs_rpc {
+        if let Some(address) = namenode.and_then(|index| self.hdfs.get(index)) {
             gateway.insert("hdfs_rpc".to_owned(), address.clone().into());
+        }
+        if let Some(address) = namenode.and_then(|index| self.s3.get(index)) {
+            gateway.insert("s3".to_owned(), address.clone().into());
+            if !self.secure {
+                let file = super::s3_ports::secret_file(folder).display().to_string();
+                gateway.insert("s3_secret_file".to_owned(), file.into());
+            }
         }
         gateway.into()
     }
@@ -349,7 +363,7 @@ impl Layout {
         let name = format!("namenode-{}", index + 1);
         file.insert(
             "gateway".to_owned(),
-            self.gateway_config(folder, &name, self.hdfs.get(index)),
+            self.gateway_config(folder, &name, Some(index)),
         );
         if self.secure {
             let changes = folder.join("logs").join(format!("{name}.changes.log"));
@@ -437,6 +451,7 @@ mod tests {
     fn up(dir: &Path) -> Up {
         Up {
             hdfs: Some(0),
+            s3: Some(0),
             dir: dir.to_path_buf(),
             namenodes: None,
             datanodes: None,
@@ -541,6 +556,7 @@ mod tests {
             founded: true,
             secure: false,
             hdfs: Vec::new(),
+            s3: Vec::new(),
             tracing: TracingSettings::default(),
         };
         let folder = PathBuf::from("/a \"b\"\\c");
@@ -583,6 +599,7 @@ mod tests {
             founded: true,
             secure: false,
             hdfs: Vec::new(),
+            s3: Vec::new(),
             tracing: TracingSettings::default(),
         };
         let text = layout.namenode_config(0, Path::new("/x"), Sizes::of_disk(0));

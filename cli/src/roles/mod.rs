@@ -6,6 +6,7 @@ mod hdfs_ports;
 mod layout;
 pub(crate) mod namenode;
 pub(crate) mod processes;
+mod s3_ports;
 mod security;
 pub(crate) mod traces;
 pub(crate) mod up;
@@ -62,7 +63,7 @@ async fn serve(
     start: impl AsyncFnOnce(&Tasks) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     // Who is silent is told once by our own log, and not for each heartbeat.
-    init_logs("info,openraft=warn,openraft::core::heartbeat=error")?;
+    init_logs("info,openraft=warn,openraft::core::heartbeat=error,s3s=off")?;
     allow_open_files();
     let tasks = Tasks::new();
     tasks.shutdown_on_signals()?;

@@ -88,7 +88,7 @@ pub(super) fn prepare(folder: &Path) -> anyhow::Result<()> {
     }
     let hosts = ["127.0.0.1", "localhost", "::1"].map(str::to_owned);
     let wanted: [(&str, &[Role]); 2] = [
-        (NODE, &[Role::Namenode, Role::Datanode]),
+        (NODE, &[Role::Namenode, Role::Datanode, Role::S3]),
         (OPERATOR, &[Role::Operator]),
     ];
     for (name, roles) in wanted {

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::layout::{Layout, Role, layout, write_configs};
 use super::processes::Processes;
-use super::{SHUTDOWN_TIMEOUT, datanode, namenode, security, traces};
+use super::{SHUTDOWN_TIMEOUT, datanode, namenode, s3_ports, security, traces};
 use crate::cluster::client_config;
 use crate::commands::up::Up;
 
@@ -34,7 +34,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Runs the cluster until Ctrl-C, SIGTERM or a failure.
 pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
-    init_logs("warn,audit=info,openraft=error")?;
+    init_logs("warn,audit=info,openraft=error,s3s=off")?;
     super::allow_open_files();
     let began = Instant::now();
     let mut held = Folder::open(&up.dir)?;
@@ -54,6 +54,7 @@ pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
     if layout.secure {
         security::prepare(folder).context("make certificates")?;
     }
+    s3_ports::prepare(&layout, folder).context("make the secret of S3")?;
     let roles = write_configs(&layout, folder)?;
     let tasks = Tasks::new();
     tasks.shutdown_on_signals()?;
@@ -626,6 +627,7 @@ fn welcome(
                 .to_owned(),
         );
     }
+    lines.extend(s3_ports::instructions(layout, folder));
     lines.push(
         "  dfs put FILE_OR_DIRECTORY /     dfs ls -l /     dfs get /NAME .     dfs status"
             .to_owned(),

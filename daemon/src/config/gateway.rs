@@ -62,6 +62,14 @@ pub struct GatewaySettings {
     pub hdfs_data: String,
     /// `host:port` under which Hadoop clients reach `hdfs_data`. Default empty: the node's own host with that port.
     pub hdfs_data_advertise: String,
+    /// `host:port` to listen on for S3. Default empty: closed.
+    pub s3: String,
+    /// The directory whose subdirectories are the buckets. Default `/buckets`.
+    pub s3_root: String,
+    /// Without tokens: the file with the secret access key that all users share. Default empty.
+    pub s3_secret_file: String,
+    /// Domains in which a host name selects a bucket. Default `localhost`.
+    pub s3_domains: Vec<String>,
 }
 
 impl Default for GatewaySettings {
@@ -80,6 +88,10 @@ impl Default for GatewaySettings {
             hdfs_rpc: String::new(),
             hdfs_data: String::new(),
             hdfs_data_advertise: String::new(),
+            s3: String::new(),
+            s3_root: "/buckets".to_owned(),
+            s3_secret_file: String::new(),
+            s3_domains: vec!["localhost".to_owned()],
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) enum CaCommand {
         /// Name of the certificate's holder, such as a host name.
         name: String,
         /// Role that the holder may take; repeat for a machine with several roles. An operator acts
-        /// as the superuser.
+        /// as the superuser. A node that serves S3 also needs `s3`.
         #[arg(long = "role", value_name = "ROLE", required = true, value_parser = role)]
         roles: Vec<Role>,
         /// Host name or address at which the node is reached; may be repeated. Required for
@@ -72,7 +72,7 @@ pub(super) enum CaCommand {
 }
 
 fn role(text: &str) -> Result<Role, String> {
-    Role::from_name(text).ok_or_else(|| "namenode, datanode or operator".to_owned())
+    Role::from_name(text).ok_or_else(|| "namenode, datanode, operator or s3".to_owned())
 }
 
 impl CaCommand {

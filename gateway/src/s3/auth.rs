@@ -1,0 +1,201 @@
+//! From an access key to its secret and its user, and from a host name to a bucket.
+//!
+//! Without tokens, the access key is a user name and all users share one secret. With tokens, it is
+//! the number of a token, and a namenode supplies the secret. The namenode checks that token again
+//! with every request, so the cache here does not delay a revocation.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fs, io};
+
+use cairn_client::{Caller, ErrorCode};
+use cairn_protocol::messages::object::S3Key;
+use s3s::access::{S3Access, S3AccessContext};
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::host::{S3Host, VirtualHost};
+use s3s::{S3Result, s3_error};
+use tokio::time::Instant;
+
+use super::call::{Identity, bucket_path};
+use super::claims::Claims;
+use super::error::translate;
+use super::front::Exchange;
+use crate::server::Shared;
+use crate::who::Who;
+
+const KEY_TTL: Duration = Duration::from_secs(10);
+const KEYS_MAX: usize = 1024;
+const SECRET_CHARS_MIN: usize = 8;
+const UMASK: u32 = 0o022;
+
+/// Operations before which a user without an id gets one.
+const CREATING: [&str; 4] = [
+    "CreateBucket",
+    "PutObject",
+    "CopyObject",
+    "CreateMultipartUpload",
+];
+
+/// The secret that all users share on a cluster without tokens.
+#[derive(Clone, Debug)]
+pub(crate) struct Secret(SecretKey);
+
+impl Secret {
+    /// Reads a file with one line. Blocks.
+    pub(crate) fn read(path: &str) -> io::Result<Self> {
+        let text = fs::read_to_string(path)?;
+        let secret = text.trim_start_matches('\u{feff}').trim();
+        if secret.len() < SECRET_CHARS_MIN || !secret.bytes().all(|it| it.is_ascii_graphic()) {
+            let rule = format!("expected one word of at least {SECRET_CHARS_MIN} ASCII characters");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, rule));
+        }
+        Ok(Self(secret.into()))
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Authenticator {
+    shared: Arc<Shared>,
+    secret: Option<Secret>,
+    /// By access key, with the time of the fetch.
+    keys: Arc<Mutex<BTreeMap<u64, (Instant, S3Key)>>>,
+    claims: Claims,
+}
+
+impl Authenticator {
+    pub(super) fn new(shared: Arc<Shared>, secret: Option<Secret>) -> Self {
+        Self {
+            secret: secret.filter(|_| !shared.wants_tokens()),
+            shared,
+            keys: Arc::default(),
+            claims: Claims::default(),
+        }
+    }
+
+    async fn key(&self, access_key: &str) -> S3Result<S3Key> {
+        let unknown = || {
+            s3_error!(
+                InvalidAccessKeyId,
+                "the access key is unknown, expired or revoked: get one with `dfs token issue --s3`"
+            )
+        };
+        let id = access_key.parse().map_err(|_| unknown())?;
+        let keys = || self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((fetched, key)) = keys().get(&id)
+            && fetched.elapsed() < KEY_TTL
+        {
+            return Ok(key.clone());
+        }
+        let fs = self.shared.fs().await.map_err(translate)?;
+        let key = fs
+            .fetch_s3_key(id)
+            .await
+            .map_err(|error| match error.code() {
+                ErrorCode::NotFound => unknown(),
+                _ => translate(error),
+            })?;
+        let mut keys = keys();
+        if keys.len() >= KEYS_MAX {
+            keys.clear();
+        }
+        keys.insert(id, (Instant::now(), key.clone()));
+        Ok(key)
+    }
+
+    async fn who(&self, access_key: &str) -> S3Result<Who> {
+        let (name, caller) = if self.secret.is_some() {
+            let fs = self.shared.fs().await.map_err(translate)?;
+            let caller = self.shared.accounts().caller(fs, access_key).await;
+            (access_key.to_owned(), caller.map_err(translate)?)
+        } else {
+            let S3Key { info, token, .. } = self.key(access_key).await?;
+            (
+                info.user,
+                Caller {
+                    token,
+                    ..info.bearer
+                },
+            )
+        };
+        Ok(Who {
+            name,
+            caller,
+            by_proxy: false,
+        })
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Auth for Authenticator {
+    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+        match &self.secret {
+            Some(Secret(secret)) => Ok(secret.clone()),
+            None => Ok(self.key(access_key).await?.secret.into()),
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Access for Authenticator {
+    /// Runs after the signature is verified. Permissions are the namenode's to check.
+    async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
+        let credentials = context
+            .credentials()
+            .ok_or_else(|| s3_error!(AccessDenied))?;
+        let mut who = self.who(&credentials.access_key).await?;
+        let (shared, target) = (&self.shared, context.s3_path());
+        let mut path = bucket_path(shared, target.get_bucket_name().unwrap_or_default());
+        if let Some(key) = target.get_object_key() {
+            path = format!("{path}/{key}");
+        }
+        let operation = context.s3_op().name().to_owned();
+        let creates = CREATING.contains(&operation.as_str());
+        let exchange = context.extensions_mut().get::<Exchange>().cloned();
+        let exchange = exchange.unwrap_or_default();
+        exchange.with(|facts| {
+            facts.operation = Some(operation);
+            facts.user.clone_from(&who.name);
+            facts.path = Some(path.clone());
+        });
+        if shared.rates().admit(who.caller.uid).is_err() {
+            return Err(s3_error!(
+                SlowDown,
+                "too many requests (gateway.requests_per_second_max)"
+            ));
+        }
+        if creates {
+            let prepared = who.prepare_to_create(shared, path.as_bytes()).await;
+            prepared.map_err(translate)?;
+        }
+        let caller = Caller {
+            umask: UMASK,
+            ..who.caller
+        };
+        let fs = shared.fs().await.map_err(translate)?;
+        context.extensions_mut().insert(Identity {
+            shared: Arc::clone(shared),
+            claims: self.claims.clone(),
+            fs: fs.on_behalf_of(caller.clone()),
+            caller,
+            exchange,
+        });
+        Ok(())
+    }
+}
+
+impl S3Host for Authenticator {
+    /// Any host outside the configured domains has the bucket in its path.
+    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
+        let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
+        let name = name.to_ascii_lowercase();
+        let domains = self.shared.settings().s3_domains.iter();
+        let labels = domains.filter_map(|domain| name.strip_suffix(&domain.to_ascii_lowercase()));
+        let labels = labels.filter(|labels| labels.is_empty() || labels.ends_with('.'));
+        let bucket = labels.min_by_key(|labels| labels.len());
+        Ok(match bucket.and_then(|labels| labels.strip_suffix('.')) {
+            Some(bucket) => VirtualHost::new(host).with_bucket(bucket.to_owned()),
+            None => VirtualHost::new(host),
+        })
+    }
+}

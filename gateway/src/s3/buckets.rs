@@ -1,0 +1,199 @@
+//! Buckets: the directories in `s3_root`, and the symbolic links there that lead to a directory.
+
+use cairn_client::{Attributes, ErrorCode, InodeKind};
+use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::object::DeleteObject;
+use cairn_protocol::messages::operation::{OperationKind, Rmdir};
+use s3s::dto::{
+    Bucket, CreateBucketInput, CreateBucketOutput, DeleteBucketInput, DeleteBucketOutput,
+    GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
+    GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput, ListBucketsInput,
+    ListBucketsOutput,
+};
+use s3s::path::check_bucket_name;
+use s3s::{S3Response, S3Result, s3_error};
+
+use super::call::{Call, UPLOADS};
+use super::error::translate;
+use super::list::owner;
+use super::record::timestamp;
+use super::uploads;
+
+/// Requests may be signed for any region. This one is reported.
+const REGION: &str = "us-east-1";
+
+/// As in S3, a new bucket is private.
+const BUCKET_MODE: u32 = 0o700;
+const ROOT_MODE: u32 = 0o755;
+const READ_AND_SEARCH: u32 = 0o5;
+const BUCKETS_MAX: i32 = 10_000;
+
+fn is_directory(attributes: &Attributes) -> bool {
+    attributes.kind == InodeKind::Directory as i32
+}
+
+pub(super) async fn check_exists(call: &Call, bucket: &str) -> S3Result<()> {
+    match call
+        .fs
+        .stat(call.bucket_path(bucket))
+        .await
+        .map_err(translate)?
+    {
+        found if is_directory(&found) => Ok(()),
+        _ => Err(s3_error!(NoSuchBucket, "the bucket is not a directory")),
+    }
+}
+
+pub(super) async fn list_buckets(
+    call: &Call,
+    input: ListBucketsInput,
+) -> S3Result<S3Response<ListBucketsOutput>> {
+    let limit = input.max_buckets.unwrap_or(BUCKETS_MAX);
+    if !(1..=BUCKETS_MAX).contains(&limit) {
+        return Err(s3_error!(
+            InvalidArgument,
+            "max-buckets is 1 to {BUCKETS_MAX}"
+        ));
+    }
+    let after = input.continuation_token.unwrap_or_default();
+    let prefix = input.prefix.clone().unwrap_or_default();
+    let mut entries = call
+        .fs
+        .list(call.bucket_path(""), true)
+        .map_err(translate)?;
+    let (mut buckets, mut continuation_token) = (Vec::<Bucket>::new(), None);
+    loop {
+        let entry = match entries.next().await {
+            Err(error) if error.code() == ErrorCode::NotFound => None,
+            entry => entry.map_err(translate)?,
+        };
+        let Some(entry) = entry else { break };
+        let name = String::from_utf8_lossy(&entry.name).into_owned();
+        if name <= after || !name.starts_with(&prefix) || !check_bucket_name(&name) {
+            continue;
+        }
+        let directory = match entry.kind == InodeKind::Symlink as i32 {
+            true => call.fs.stat(call.bucket_path(&name)).await.ok(),
+            false => entry.attributes,
+        };
+        let Some(directory) = directory.filter(is_directory) else {
+            continue;
+        };
+        if buckets.len() == limit as usize {
+            continuation_token = buckets.last().and_then(|last| last.name.clone());
+            break;
+        }
+        buckets.push(Bucket {
+            bucket_region: Some(REGION.to_owned()),
+            creation_date: Some(timestamp(directory.btime_ns)),
+            name: Some(name),
+        });
+    }
+    Ok(S3Response::new(ListBucketsOutput {
+        buckets: Some(buckets),
+        continuation_token,
+        owner: Some(owner(call.caller.uid)),
+        prefix: input.prefix,
+    }))
+}
+
+pub(super) async fn create_bucket(
+    call: &Call,
+    input: CreateBucketInput,
+) -> S3Result<S3Response<CreateBucketOutput>> {
+    if input
+        .create_bucket_configuration
+        .is_some_and(|it| it.bucket.is_some() || it.location.is_some())
+    {
+        return Err(s3_error!(
+            NotImplemented,
+            "directory buckets are not supported"
+        ));
+    }
+    let path = call.bucket_path(&input.bucket);
+    let mut made = call.fs.mkdir(&path, BUCKET_MODE).await;
+    if made
+        .as_ref()
+        .is_err_and(|error| error.code() == ErrorCode::NotFound)
+    {
+        let root = call.fs.mkdir_all(call.bucket_path(""), ROOT_MODE).await;
+        root.map_err(translate)?;
+        made = call.fs.mkdir(&path, BUCKET_MODE).await;
+    }
+    if made
+        .as_ref()
+        .is_err_and(|error| error.code() == ErrorCode::AlreadyExists)
+    {
+        return Err(match call.fs.stat(&path).await {
+            Ok(found) if is_directory(&found) && found.uid == call.caller.uid => {
+                s3_error!(BucketAlreadyOwnedByYou, "you already have this bucket")
+            }
+            _ => s3_error!(BucketAlreadyExists, "the name is taken"),
+        });
+    }
+    made.map_err(translate)?;
+    Ok(S3Response::new(CreateBucketOutput {
+        location: Some(format!("/{}", input.bucket)),
+    }))
+}
+
+pub(super) async fn head_bucket(
+    call: &Call,
+    input: HeadBucketInput,
+) -> S3Result<S3Response<HeadBucketOutput>> {
+    check_exists(call, &input.bucket).await?;
+    let path = call.bucket_path(&input.bucket);
+    call.fs
+        .access(path, READ_AND_SEARCH)
+        .await
+        .map_err(translate)?;
+    Ok(S3Response::new(HeadBucketOutput {
+        bucket_region: Some(REGION.to_owned()),
+        ..HeadBucketOutput::default()
+    }))
+}
+
+/// One transaction, so that an upload or an object that arrives meanwhile keeps the bucket.
+pub(super) async fn delete_bucket(
+    call: &Call,
+    input: DeleteBucketInput,
+) -> S3Result<S3Response<DeleteBucketOutput>> {
+    uploads::sweep(call, &input.bucket).await;
+    let uploads = OperationKind::DeleteObject(DeleteObject {
+        object: call.locate_unchecked(&input.bucket, format!("{UPLOADS}/")),
+        if_version: None,
+    });
+    let location = Location::path(call.bucket_path(&input.bucket));
+    let operations = vec![uploads, OperationKind::Rmdir(Rmdir { location })];
+    let removed = call.fs.transaction(Vec::new(), operations).await;
+    removed.map_err(|error| match error.code() {
+        ErrorCode::NotEmpty => s3_error!(
+            BucketNotEmpty,
+            "the bucket has objects, other files, or multipart uploads"
+        ),
+        ErrorCode::NotADirectory => s3_error!(
+            InvalidBucketState,
+            "the bucket is a symbolic link: remove it with `dfs rm`"
+        ),
+        _ => translate(error),
+    })?;
+    Ok(S3Response::new(DeleteBucketOutput::default()))
+}
+
+/// An empty location stands for [`REGION`].
+pub(super) async fn get_bucket_location(
+    call: &Call,
+    input: GetBucketLocationInput,
+) -> S3Result<S3Response<GetBucketLocationOutput>> {
+    check_exists(call, &input.bucket).await?;
+    Ok(S3Response::new(GetBucketLocationOutput::default()))
+}
+
+/// An empty status says that versioning was never enabled.
+pub(super) async fn get_bucket_versioning(
+    call: &Call,
+    input: GetBucketVersioningInput,
+) -> S3Result<S3Response<GetBucketVersioningOutput>> {
+    check_exists(call, &input.bucket).await?;
+    Ok(S3Response::new(GetBucketVersioningOutput::default()))
+}

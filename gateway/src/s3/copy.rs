@@ -1,0 +1,234 @@
+//! CopyObject and UploadPartCopy. A copy shares the data of its source. Bytes are read only for a
+//! checksum that is requested and not stored.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use cairn_client::{InodeId, Object};
+use cairn_protocol::messages::object::ObjectLocation;
+use s3s::dto::{
+    self, CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource,
+    UploadPartCopyInput, UploadPartCopyOutput,
+};
+use s3s::{S3Response, S3Result, s3_error};
+
+use super::call::{Call, check_version, no_such_key};
+use super::checksum::{Algorithm, Checksum, Verifier, fields};
+use super::conditions::{self, ReadConditions, WriteConditions};
+use super::error::{changed, translate, translate_racing};
+use super::metadata::{self, HEADERS, PARTS, TAGS, xattr};
+use super::put::{self, Content, Draft};
+use super::record::{Record, timestamp};
+use super::uploads::Upload;
+use super::{get, parts, tags};
+
+macro_rules! source_conditions {
+    ($input:ident) => {
+        ReadConditions {
+            if_match: $input.copy_source_if_match,
+            if_none_match: $input.copy_source_if_none_match,
+            if_modified_since: $input.copy_source_if_modified_since,
+            if_unmodified_since: $input.copy_source_if_unmodified_since,
+        }
+    };
+}
+
+pub(super) async fn copy_object(
+    call: &Call,
+    input: CopyObjectInput,
+) -> S3Result<S3Response<CopyObjectOutput>> {
+    let at = call.locate(&input.bucket, &input.key)?;
+    let conditions = WriteConditions::of(&call.headers)?;
+    let algorithm = Algorithm::in_header(&call.headers, "x-amz-checksum-algorithm")?;
+    let source = Source::open(call, &input.copy_source, source_conditions!(input)).await?;
+    let headers = match replaces(call, "x-amz-metadata-directive")? {
+        true => metadata::of_request(&call.headers)?,
+        false if source.at == at && algorithm.is_none() => {
+            return Err(s3_error!(
+                InvalidRequest,
+                "a copy of an object to itself must replace its metadata"
+            ));
+        }
+        false => metadata::encode(&metadata::of_object(&source.object)),
+    };
+    let tags = match replaces(call, "x-amz-tagging-directive")? {
+        true => tags::of_request(call)?,
+        false => source.object.xattr(TAGS).to_vec(),
+    };
+    let mut xattrs = vec![xattr(HEADERS, headers), xattr(TAGS, tags)];
+    if !source.object.record.is_empty() {
+        xattrs.push(xattr(PARTS, source.object.xattr(PARTS).to_vec()));
+    }
+    let mut record = source.record.clone();
+    record.upload.clear();
+    if let Some(algorithm) = algorithm {
+        record.set_checksum(source.checksum(algorithm, source.whole()).await?);
+    }
+    let draft = Draft {
+        content: source.share(call, &at, source.whole()).await?,
+        record,
+        xattrs,
+        first: None,
+    };
+    let file = draft.publish(call, &at, &conditions).await?;
+    let mut result = CopyObjectResult {
+        e_tag: Some(draft.record.etag()),
+        last_modified: Some(timestamp(file.mtime_ns)),
+        ..CopyObjectResult::default()
+    };
+    if let Some(checksum) = draft.record.stored_checksum() {
+        checksum.fill(fields!(result));
+        result.checksum_type = Some(checksum.kind());
+    }
+    Ok(S3Response::new(CopyObjectOutput {
+        copy_object_result: Some(result),
+        ..CopyObjectOutput::default()
+    }))
+}
+
+pub(super) async fn upload_part_copy(
+    call: &Call,
+    input: UploadPartCopyInput,
+) -> S3Result<S3Response<UploadPartCopyOutput>> {
+    let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
+    let at = upload.part(input.part_number)?;
+    let source = Source::open(call, &input.copy_source, source_conditions!(input)).await?;
+    let range = match &input.copy_source_range {
+        Some(text) => source.range(text)?,
+        None => source.whole(),
+    };
+    let file = &source.object.attributes;
+    let mut record = Record::opaque(&[file.inode, file.version, range.start, range.end]);
+    if let Some(algorithm) = upload.algorithm() {
+        record.set_checksum(source.checksum(algorithm, range.clone()).await?);
+    }
+    let draft = Draft {
+        content: source
+            .share(call, &at, range)
+            .await
+            .map_err(parts::in_upload)?,
+        record,
+        xattrs: Vec::new(),
+        first: None,
+    };
+    let part = parts::publish(call, &at, &draft).await?;
+    let mut result = CopyPartResult {
+        e_tag: Some(draft.record.etag()),
+        last_modified: Some(timestamp(part.mtime_ns)),
+        ..CopyPartResult::default()
+    };
+    if let Some(checksum) = draft.record.stored_checksum() {
+        checksum.fill(fields!(result));
+    }
+    Ok(S3Response::new(UploadPartCopyOutput {
+        copy_part_result: Some(result),
+        ..UploadPartCopyOutput::default()
+    }))
+}
+
+fn replaces(call: &Call, directive: &str) -> S3Result<bool> {
+    match call.header(directive) {
+        "" | "COPY" => Ok(false),
+        "REPLACE" => Ok(true),
+        _ => Err(s3_error!(InvalidArgument, "{directive} is COPY or REPLACE")),
+    }
+}
+
+struct Source {
+    at: ObjectLocation,
+    object: Object,
+    record: Record,
+}
+
+impl Source {
+    async fn open(call: &Call, source: &CopySource, conditions: ReadConditions) -> S3Result<Self> {
+        let CopySource::Bucket {
+            bucket,
+            key,
+            version_id,
+        } = source
+        else {
+            return Err(s3_error!(NotImplemented, "access points are not supported"));
+        };
+        check_version(version_id.as_deref())?;
+        let details = format!("source={}/{key}", call.bucket_path(bucket));
+        call.exchange.with(|facts| facts.details = Some(details));
+        let at = call.locate(bucket, key)?;
+        let object = call.fs.open_object(&at, &[HEADERS, TAGS, PARTS]).await;
+        let object = object.map_err(translate)?.ok_or_else(no_such_key)?;
+        let record = Record::of(&object.attributes, &object.record);
+        if !conditions.check(&record.etag(), &timestamp(object.attributes.mtime_ns))? {
+            return Err(conditions::failed());
+        }
+        Ok(Self { at, object, record })
+    }
+
+    fn whole(&self) -> Range<u64> {
+        0..get::size(&self.object.attributes)
+    }
+
+    fn range(&self, text: &str) -> S3Result<Range<u64>> {
+        let Ok(dto::Range::Int {
+            first,
+            last: Some(last),
+        }) = dto::Range::parse(text)
+        else {
+            return Err(s3_error!(
+                InvalidArgument,
+                "x-amz-copy-source-range has the form bytes=FIRST-LAST"
+            ));
+        };
+        let size = self.whole().end;
+        if last >= size {
+            return Err(s3_error!(
+                InvalidRange,
+                "the range is outside the source's {size} bytes"
+            ));
+        }
+        Ok(first..last + 1)
+    }
+
+    async fn checksum(
+        &self,
+        algorithm: Algorithm,
+        range: Range<u64>,
+    ) -> S3Result<Option<Checksum>> {
+        let fits = |stored: &Checksum| {
+            stored.algorithm == algorithm && !stored.is_composite() && range == self.whole()
+        };
+        if let Some(stored) = self.record.stored_checksum().filter(fits) {
+            return Ok(Some(stored));
+        }
+        let mut verifier = Verifier::computing(Some(algorithm));
+        if let Some(reader) = &self.object.reader {
+            let mut pieces = reader.stream(range.start).up_to(range.end);
+            while let Some(piece) = pieces.next().await.map_err(translate_racing)? {
+                verifier = put::hash(verifier, piece).await;
+            }
+        }
+        Ok(verifier.finish(None)?.1)
+    }
+
+    /// Clones a range for publication at `target`. Fails if the source was written meanwhile.
+    async fn share(
+        &self,
+        call: &Call,
+        target: &ObjectLocation,
+        range: Range<u64>,
+    ) -> S3Result<Content> {
+        let length = range.end - range.start;
+        put::check_content_fits(target, length)?;
+        let Some(reader) = self.object.reader.as_ref().filter(|_| length > 0) else {
+            return Ok(Content::Small(Bytes::new()));
+        };
+        let staged = call.fs.stage_object(target).await.map_err(translate)?;
+        let sources = [(InodeId(self.object.attributes.inode), range)];
+        let cloned = staged.clone_from_ranges(&sources).await;
+        if cloned.map_err(translate_racing)? != length {
+            return Err(changed());
+        }
+        // The reader is pinned to the content that the record describes.
+        reader.refresh().await.map_err(translate_racing)?;
+        Ok(Content::Staged(Box::new(staged)))
+    }
+}

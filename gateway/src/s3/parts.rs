@@ -1,0 +1,153 @@
+//! The parts of a multipart upload: files in its directory, published like objects.
+
+use std::collections::BTreeMap;
+
+use cairn_client::Attributes;
+use cairn_protocol::messages::object::{ListTree, ObjectLocation};
+use prost::encoding::{decode_varint, encode_varint};
+use s3s::dto::{
+    self, ListPartsInput, ListPartsOutput, StorageClass, UploadPartInput, UploadPartOutput,
+};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
+
+use super::call::Call;
+use super::checksum::fields;
+use super::conditions::WriteConditions;
+use super::error::translate;
+use super::list::{owner, page_size};
+use super::put::{self, Draft};
+use super::record::{Record, timestamp};
+use super::uploads::{Upload, initiator, no_such_upload};
+
+pub(super) const PARTS_MAX: u32 = 10_000;
+
+pub(super) struct Part {
+    pub(super) file: Attributes,
+    pub(super) record: Record,
+}
+
+pub(super) fn check_number(number: i32) -> S3Result<u32> {
+    let valid = u32::try_from(number)
+        .ok()
+        .filter(|it| (1..=PARTS_MAX).contains(it));
+    valid.ok_or_else(|| s3_error!(InvalidArgument, "a part number is 1 to {PARTS_MAX}"))
+}
+
+/// Names sort like their numbers.
+pub(super) fn name(number: u32) -> String {
+    format!("{number:05}")
+}
+
+pub(super) fn encode_sizes(sizes: impl Iterator<Item = u64>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    sizes.for_each(|size| encode_varint(size, &mut bytes));
+    bytes
+}
+
+pub(super) fn decode_sizes(mut bytes: &[u8]) -> Vec<u64> {
+    std::iter::from_fn(|| decode_varint(&mut bytes).ok()).collect()
+}
+
+/// The bucket of a part is its upload.
+pub(super) fn in_upload(error: S3Error) -> S3Error {
+    match error.code() {
+        S3ErrorCode::NoSuchBucket => no_such_upload(),
+        _ => error,
+    }
+}
+
+pub(super) async fn publish(
+    call: &Call,
+    at: &ObjectLocation,
+    draft: &Draft,
+) -> S3Result<Attributes> {
+    let published = draft.publish(call, at, &WriteConditions::default()).await;
+    published.map_err(in_upload)
+}
+
+/// The first `limit` parts with numbers above `after`.
+pub(super) async fn list(
+    call: &Call,
+    upload: &Upload,
+    after: u32,
+    limit: u32,
+) -> S3Result<BTreeMap<u32, Part>> {
+    let query = ListTree {
+        bucket: upload.location(),
+        after: name(after.min(PARTS_MAX)),
+        limit,
+        ..ListTree::default()
+    };
+    let entries = call.fs.list_tree(query).await.map_err(translate);
+    let parts = entries.map_err(in_upload)?.into_iter().filter_map(|entry| {
+        let file = entry.attributes?;
+        let record = Record::of(&file, &entry.record);
+        Some((entry.key.parse().ok()?, Part { file, record }))
+    });
+    Ok(parts.collect())
+}
+
+pub(super) async fn upload_part(
+    call: &Call,
+    input: UploadPartInput,
+) -> S3Result<S3Response<UploadPartOutput>> {
+    let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
+    let at = upload.part(input.part_number)?;
+    let body = (input.body, input.content_length);
+    let draft = put::receive(call, &at, body, upload.algorithm()).await;
+    let draft = draft.map_err(in_upload)?;
+    publish(call, &at, &draft).await?;
+    let mut output = UploadPartOutput {
+        e_tag: Some(draft.record.etag()),
+        ..UploadPartOutput::default()
+    };
+    if let Some(checksum) = draft.record.stored_checksum() {
+        checksum.fill(fields!(output));
+    }
+    Ok(S3Response::new(output))
+}
+
+pub(super) async fn list_parts(
+    call: &Call,
+    input: ListPartsInput,
+) -> S3Result<S3Response<ListPartsOutput>> {
+    let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
+    let (size, marker) = (
+        page_size(input.max_parts)?,
+        input.part_number_marker.unwrap_or(0),
+    );
+    let after = u32::try_from(marker)
+        .map_err(|_| s3_error!(InvalidArgument, "part-number-marker is negative"))?;
+    let found = list(call, &upload, after, size as u32 + 1).await?;
+    let is_truncated = size > 0 && found.len() > size;
+    let describe = |(number, part): (u32, Part)| {
+        let mut listed = dto::Part {
+            part_number: Some(number.cast_signed()),
+            e_tag: Some(part.record.etag()),
+            last_modified: Some(timestamp(part.file.mtime_ns)),
+            size: Some(part.file.size.cast_signed()),
+            ..dto::Part::default()
+        };
+        if let Some(checksum) = part.record.stored_checksum() {
+            checksum.fill(fields!(listed));
+        }
+        listed
+    };
+    let parts: Vec<_> = found.into_iter().take(size).map(describe).collect();
+    Ok(S3Response::new(ListPartsOutput {
+        bucket: Some(input.bucket),
+        key: Some(input.key),
+        upload_id: Some(input.upload_id),
+        checksum_algorithm: upload.algorithm().map(Into::into),
+        checksum_type: upload.checksum_type(),
+        initiator: Some(initiator(call)),
+        owner: Some(owner(call.caller.uid)),
+        storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
+        max_parts: Some(size as i32),
+        part_number_marker: Some(marker),
+        next_part_number_marker: parts.last().and_then(|last| last.part_number),
+        is_truncated: Some(is_truncated),
+        parts: Some(parts),
+        ..ListPartsOutput::default()
+    }))
+}

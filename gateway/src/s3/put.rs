@@ -1,0 +1,239 @@
+//! PutObject, and the two steps that all writes share: storing a content, and publishing it.
+
+use axum::http::StatusCode;
+use bytes::{Bytes, BytesMut};
+use cairn_client::{Attributes, ErrorCode, StagedObject};
+use cairn_protocol::messages::object::{ObjectLocation, ObjectXattr, Publication};
+use cairn_protocol::messages::operation::OperationKind;
+use futures::StreamExt;
+use prost::Message;
+use s3s::dto::{PutObjectInput, PutObjectOutput, StreamingBlob};
+use s3s::{S3Error, S3Response, S3Result, s3_error};
+
+use super::body::Encoding;
+use super::call::Call;
+use super::checksum::{Algorithm, Verifier};
+use super::conditions::WriteConditions;
+use super::error::{changed, custom, translate, translate_racing};
+use super::metadata::{self, HEADERS, TAGS, xattr};
+use super::record::Record;
+use super::tags;
+
+/// S3's limit for one request.
+const BODY_BYTES_MAX: u64 = 5 << 30;
+
+/// Bodies are hashed and written in pieces of this size. One piece takes a single log entry.
+const PIECE_BYTES: u64 = 1 << 20;
+
+/// Up to this size, hashing costs less than handing the work to another thread.
+const INLINE_HASH_BYTES_MAX: usize = 32 << 10;
+
+/// A verified content that has no name yet.
+pub(super) enum Content {
+    Small(Bytes),
+    /// Synced.
+    Staged(Box<StagedObject>),
+}
+
+/// An object that is ready to be published.
+pub(super) struct Draft {
+    pub(super) content: Content,
+    pub(super) record: Record,
+    pub(super) xattrs: Vec<ObjectXattr>,
+    /// Applied first, in the same log entry. Only with a staged content.
+    pub(super) first: Option<OperationKind>,
+}
+
+pub(super) async fn put_object(
+    call: &Call,
+    input: PutObjectInput,
+) -> S3Result<S3Response<PutObjectOutput>> {
+    let at = call.locate(&input.bucket, &input.key)?;
+    let conditions = WriteConditions::of(&call.headers)?;
+    let xattrs = vec![
+        xattr(HEADERS, metadata::of_request(&call.headers)?),
+        xattr(TAGS, tags::of_request(call)?),
+    ];
+    let draft = receive(call, &at, (input.body, input.content_length), None).await?;
+    let draft = Draft { xattrs, ..draft };
+    draft.publish(call, &at, &conditions).await?;
+    let mut response = S3Response::new(PutObjectOutput {
+        e_tag: Some(draft.record.etag()),
+        ..PutObjectOutput::default()
+    });
+    if let Some(checksum) = draft.record.stored_checksum() {
+        checksum.add_to(&mut response.headers);
+    }
+    Ok(response)
+}
+
+pub(super) fn check_content_fits(at: &ObjectLocation, size: u64) -> S3Result<()> {
+    if size > 0 && at.key.ends_with('/') {
+        return Err(s3_error!(
+            InvalidArgument,
+            "a key that ends in a slash is a directory, which has no content"
+        ));
+    }
+    Ok(())
+}
+
+/// Stores and verifies a body. Nothing is visible yet, so a failure leaves the old object.
+pub(super) async fn receive(
+    call: &Call,
+    at: &ObjectLocation,
+    (body, length): (Option<StreamingBlob>, Option<i64>),
+    algorithm: Option<Algorithm>,
+) -> S3Result<Draft> {
+    let length = length.and_then(|length| u64::try_from(length).ok());
+    let length =
+        length.ok_or_else(|| s3_error!(MissingContentLength, "Content-Length is required"))?;
+    let limit = BODY_BYTES_MAX.min(call.shared.settings().upload_size_max.bytes());
+    if length > limit {
+        return Err(s3_error!(
+            EntityTooLarge,
+            "one request has at most {limit} bytes: use a multipart upload"
+        ));
+    }
+    check_content_fits(at, length)?;
+    let mut verifier = Verifier::new(&call.headers, algorithm)?;
+    let mut body = Pieces {
+        call,
+        body: body.unwrap_or_else(|| s3s::Body::empty().into()),
+        left: length,
+        surplus: Bytes::new(),
+    };
+    let content = if length <= PIECE_BYTES {
+        let bytes = body.next().await?;
+        verifier = hash(verifier, bytes.clone()).await;
+        Content::Small(bytes)
+    } else {
+        let staged = call.fs.stage_object(at).await.map_err(translate)?;
+        let mut writer = staged.writer(length);
+        let mut piece = body.next().await?;
+        while !piece.is_empty() {
+            let hashed = hash(verifier, piece.clone());
+            let (hashed, next) = tokio::join!(hashed, async {
+                writer.write_bytes(piece).await.map_err(translate_racing)?;
+                body.next().await
+            });
+            (verifier, piece) = (hashed, next?);
+        }
+        writer.sync().await.map_err(translate_racing)?;
+        Content::Staged(Box::new(staged))
+    };
+    body.finish().await?;
+    Ok(Draft {
+        content,
+        record: Record::new(verifier.finish(call.trailers.as_ref())?),
+        xattrs: Vec::new(),
+        first: None,
+    })
+}
+
+pub(super) async fn hash(mut verifier: Verifier, bytes: Bytes) -> Verifier {
+    let is_small = bytes.len() <= INLINE_HASH_BYTES_MAX;
+    let update = move || {
+        verifier.update(&bytes);
+        verifier
+    };
+    match is_small {
+        true => update(),
+        false => cairn_daemon::blocking(update).await,
+    }
+}
+
+/// A decoded body in pieces of [`PIECE_BYTES`].
+struct Pieces<'a> {
+    call: &'a Call,
+    body: StreamingBlob,
+    /// Announced and not yet returned.
+    left: u64,
+    /// Received and not yet returned.
+    surplus: Bytes,
+}
+
+fn wrong_length() -> S3Error {
+    s3_error!(
+        IncompleteBody,
+        "the body does not have the announced length"
+    )
+}
+
+impl Pieces<'_> {
+    /// Empty at the announced end.
+    async fn next(&mut self) -> S3Result<Bytes> {
+        let size = self.left.min(PIECE_BYTES) as usize;
+        let mut piece = BytesMut::with_capacity(size);
+        while piece.len() < size {
+            if self.surplus.is_empty() {
+                self.surplus = self.receive().await?.ok_or_else(wrong_length)?;
+            }
+            let count = self.surplus.len().min(size - piece.len());
+            piece.extend_from_slice(&self.surplus.split_to(count));
+        }
+        self.left -= size as u64;
+        self.call.shared.metrics().s3.received.inc_by(size as u64);
+        Ok(piece.freeze())
+    }
+
+    /// Reads to the real end, where `s3s` verifies the last signature and takes the trailers.
+    async fn finish(mut self) -> S3Result<()> {
+        while self.surplus.is_empty() {
+            match self.receive().await? {
+                Some(bytes) => self.surplus = bytes,
+                None => return Ok(()),
+            }
+        }
+        Err(wrong_length())
+    }
+
+    /// Errors of the connection are reported by `body`, so one that remains is a failed check.
+    async fn receive(&mut self) -> S3Result<Option<Bytes>> {
+        let next = self.body.next().await.transpose();
+        next.map_err(|_| match Encoding::of(&self.call.headers) {
+            Encoding::SignedChunks => s3_error!(
+                SignatureDoesNotMatch,
+                "a chunk or trailer has a wrong signature"
+            ),
+            Encoding::UnsignedChunks => s3_error!(InvalidRequest, "the trailers are malformed"),
+            Encoding::Plain => {
+                let message = "x-amz-content-sha256 is not the SHA-256 of the data".to_owned();
+                custom(
+                    "XAmzContentSHA256Mismatch",
+                    StatusCode::BAD_REQUEST,
+                    message,
+                )
+            }
+        })
+    }
+}
+
+impl Draft {
+    pub(super) async fn publish(
+        &self,
+        call: &Call,
+        at: &ObjectLocation,
+        conditions: &WriteConditions,
+    ) -> S3Result<Attributes> {
+        let publish = |if_version| async move {
+            let publication = Publication {
+                if_absent: conditions.if_absent,
+                if_version,
+                record: self.record.encode_to_vec(),
+                xattrs: self.xattrs.clone(),
+            };
+            match &self.content {
+                Content::Small(bytes) => call.fs.put_object(at, bytes, &publication).await,
+                Content::Staged(staged) => staged.publish(&publication, self.first.clone()).await,
+            }
+        };
+        match conditions.apply(call, at, publish).await? {
+            // If the bucket exists, the staged file has gone with an expired session.
+            Err(error) if error.code() == ErrorCode::NotFound => {
+                call.fs.stat_object(at, &[]).await.map_err(translate)?;
+                Err(changed())
+            }
+            published => published.map_err(translate),
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! Multipart uploads. Each is a directory `.s3-uploads/ID` in its bucket, private to its user.
+//!
+//! An id is the user's uid, the start time and a serial number, in hexadecimal. A user's uploads are
+//! therefore adjacent in the directory, oldest first. `.s3-uploads` exists only while it has entries.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_client::{Attributes, Caller, ErrorCode, InodeId, Place, RenameMode};
+use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::object::{ListTree, ObjectLocation, Publication, PutObject};
+use cairn_protocol::messages::operation::{OperationKind, Rename};
+use prost::Message;
+use s3s::dto::{
+    AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumType, CommonPrefix,
+    CreateMultipartUploadInput, CreateMultipartUploadOutput, Initiator, ListMultipartUploadsInput,
+    ListMultipartUploadsOutput, MultipartUpload, StorageClass,
+};
+use s3s::{S3Error, S3Response, S3Result, s3_error};
+
+use super::call::{Call, UPLOADS};
+use super::checksum::{Algorithm, checksum_type};
+use super::error::translate;
+use super::list::{Scope, owner, page_size};
+use super::metadata::{self, xattr};
+use super::record::timestamp;
+use super::{parts, put, tags};
+
+/// The extended attribute with the [`Plan`].
+const PLAN: &str = "user.s3.upload";
+
+/// Ends the name of an upload that is complete, until its directory is removed.
+const COMPLETED: &str = ".done";
+
+const ID_CHARS: usize = 36;
+const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Of one user in one bucket: those that one sweep looks at, and those that can be listed.
+const SWEPT_MAX: u32 = 100;
+const LISTED_MAX: u32 = 10_000;
+
+/// What the request that started an upload said. Field numbers are a stored format.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Plan {
+    #[prost(string, tag = "1")]
+    key: String,
+    /// The values of the object's extended attributes.
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) headers: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) tags: Vec<u8>,
+    /// The checksum that every part has; empty for none.
+    #[prost(string, tag = "4")]
+    algorithm: String,
+    #[prost(bool, tag = "5")]
+    pub(super) is_composite: bool,
+}
+
+pub(super) struct Upload {
+    id: String,
+    directory: Attributes,
+    pub(super) plan: Plan,
+}
+
+pub(super) fn no_such_upload() -> S3Error {
+    s3_error!(
+        NoSuchUpload,
+        "you have no such upload for this key: it may be complete or aborted"
+    )
+}
+
+fn user_prefix(call: &Call) -> String {
+    format!("{:08x}", call.caller.uid)
+}
+
+impl Upload {
+    pub(super) async fn find(call: &Call, bucket: &str, key: &str, id: &str) -> S3Result<Self> {
+        let found = Self::load(call, bucket, id).await?;
+        found
+            .filter(|upload| upload.plan.key == key)
+            .ok_or_else(no_such_upload)
+    }
+
+    async fn load(call: &Call, bucket: &str, id: &str) -> S3Result<Option<Self>> {
+        if !is_own_id(call, id) {
+            return Ok(None);
+        }
+        let at = call.locate_unchecked(bucket, format!("{UPLOADS}/{id}/"));
+        let found = call.fs.stat_object(&at, &[PLAN]).await.map_err(translate)?;
+        // Other users can create directories here too.
+        let found = found.filter(|found| found.attributes.uid == call.caller.uid);
+        Ok(found.and_then(|found| {
+            Some(Self {
+                id: id.to_owned(),
+                plan: Plan::decode(found.xattr(PLAN)).ok()?,
+                directory: found.attributes,
+            })
+        }))
+    }
+
+    /// Parts are objects of the upload's directory, so none can arrive after it is removed.
+    pub(super) fn part(&self, number: i32) -> S3Result<ObjectLocation> {
+        let key = parts::name(parts::check_number(number)?);
+        Ok(ObjectLocation {
+            bucket: self.location(),
+            key,
+        })
+    }
+
+    pub(super) fn location(&self) -> Location {
+        Location::inode(InodeId(self.directory.inode))
+    }
+
+    pub(super) fn algorithm(&self) -> Option<Algorithm> {
+        Algorithm::named(&self.plan.algorithm).ok()
+    }
+
+    pub(super) fn checksum_type(&self) -> Option<ChecksumType> {
+        self.algorithm()
+            .map(|_| checksum_type(self.plan.is_composite))
+    }
+
+    /// Ends the upload. It fails if an abort or another completion came first.
+    pub(super) fn ending(&self) -> OperationKind {
+        let uploads = InodeId(self.directory.parent);
+        OperationKind::Rename(Rename {
+            source: Location::entry(uploads, self.id.as_str()),
+            target: Location::entry(uploads, format!("{}{COMPLETED}", self.id)),
+            mode: RenameMode::NoReplace as i32,
+        })
+    }
+}
+
+fn is_own_id(call: &Call, id: &str) -> bool {
+    let is_hex = id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    id.len() == ID_CHARS && is_hex && id.starts_with(&user_prefix(call))
+}
+
+/// The names of the caller's directories in `.s3-uploads`, oldest first.
+async fn own_names(call: &Call, bucket: &str, limit: u32) -> S3Result<Vec<String>> {
+    let query = ListTree {
+        bucket: Location::path(call.bucket_path(bucket)),
+        prefix: format!("{UPLOADS}/{}", user_prefix(call)),
+        delimiter: "/".to_owned(),
+        limit,
+        ..ListTree::default()
+    };
+    let entries = call.fs.list_tree(query).await.map_err(translate)?;
+    let names = entries
+        .iter()
+        .filter_map(|entry| entry.key.split('/').nth(1));
+    Ok(names.map(str::to_owned).collect())
+}
+
+/// Removes a directory of `.s3-uploads`, and `.s3-uploads` itself if that leaves it empty.
+async fn remove(call: &Call, bucket: &str, name: &str) -> S3Result<()> {
+    let at = call.locate_unchecked(bucket, format!("{UPLOADS}/{name}/"));
+    let found = call.fs.stat_object(&at, &[]).await.map_err(translate)?;
+    let uploads = InodeId(found.ok_or_else(no_such_upload)?.attributes.parent);
+    let removed = call.fs.remove_tree(Place::entry(uploads, name)).await;
+    removed.map_err(|error| match error.code() {
+        ErrorCode::NotFound => no_such_upload(),
+        _ => translate(error),
+    })?;
+    // This fails while there are other uploads.
+    let _ = call
+        .fs
+        .rmdir(format!("{}/{UPLOADS}", call.bucket_path(bucket)))
+        .await;
+    Ok(())
+}
+
+/// Removes the parts of a completed upload. After a failure, the next [`sweep`] does.
+pub(super) async fn remove_completed(call: &Call, bucket: &str, id: &str) {
+    if is_own_id(call, id) {
+        let _ = remove(call, bucket, &format!("{id}{COMPLETED}")).await;
+    }
+}
+
+/// Removes the caller's expired uploads, and completed ones whose gateway stopped too early.
+pub(super) async fn sweep(call: &Call, bucket: &str) {
+    let oldest_ms = call
+        .shared
+        .now_ms()
+        .saturating_sub(LIFETIME.as_millis() as u64);
+    let oldest = format!("{}{oldest_ms:012x}", user_prefix(call));
+    for name in own_names(call, bucket, SWEPT_MAX).await.unwrap_or_default() {
+        if (name < oldest || name.ends_with(COMPLETED))
+            && let Err(error) = remove(call, bucket, &name).await
+        {
+            tracing::debug!(bucket, name, %error, "upload not removed");
+        }
+    }
+}
+
+fn plan(call: &Call, key: &str) -> S3Result<Plan> {
+    let algorithm = Algorithm::in_header(&call.headers, "x-amz-checksum-algorithm")?;
+    let is_composite = match (algorithm, call.header("x-amz-checksum-type")) {
+        (None | Some(Algorithm::Crc64Nvme), "") => false,
+        (Some(algorithm), "" | ChecksumType::COMPOSITE) if algorithm != Algorithm::Crc64Nvme => {
+            true
+        }
+        (Some(algorithm), ChecksumType::FULL_OBJECT) if algorithm.crc().is_some() => false,
+        _ => {
+            return Err(s3_error!(
+                InvalidRequest,
+                "x-amz-checksum-type does not fit x-amz-checksum-algorithm"
+            ));
+        }
+    };
+    Ok(Plan {
+        key: key.to_owned(),
+        headers: metadata::of_request(&call.headers)?,
+        tags: tags::of_request(call)?,
+        algorithm: algorithm.map_or("", Algorithm::name).to_owned(),
+        is_composite,
+    })
+}
+
+pub(super) async fn create_multipart_upload(
+    call: &Call,
+    input: CreateMultipartUploadInput,
+) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
+    let at = call.locate(&input.bucket, &input.key)?;
+    put::check_content_fits(&at, 1)?;
+    let plan = plan(call, &input.key)?;
+    // Fails now, and not after all parts, if the caller may not write the key.
+    drop(call.fs.stage_object(&at).await.map_err(translate)?);
+    sweep(call, &input.bucket).await;
+    let (now_ms, serial) = (call.shared.now_ms(), call.shared.fresh_number());
+    let id = format!("{}{now_ms:012x}{serial:016x}", user_prefix(call));
+    let directory = |key, mode, publication| {
+        OperationKind::PutObject(Box::new(PutObject {
+            object: call.locate_unchecked(&input.bucket, key),
+            publication,
+            mode,
+            ..PutObject::default()
+        }))
+    };
+    let new = Publication {
+        if_absent: true,
+        xattrs: vec![xattr(PLAN, plan.encode_to_vec())],
+        ..Publication::default()
+    };
+    let operations = vec![
+        directory(format!("{UPLOADS}/"), 0o1777, Publication::default()),
+        directory(format!("{UPLOADS}/{id}/"), 0o700, new),
+    ];
+    let fs = call.fs.on_behalf_of(Caller {
+        umask: 0,
+        ..call.caller.clone()
+    });
+    fs.transaction(Vec::new(), operations)
+        .await
+        .map_err(translate)?;
+    let algorithm = Algorithm::named(&plan.algorithm).ok();
+    Ok(S3Response::new(CreateMultipartUploadOutput {
+        bucket: Some(input.bucket),
+        key: Some(input.key),
+        upload_id: Some(id),
+        checksum_algorithm: algorithm.map(Into::into),
+        checksum_type: algorithm.map(|_| checksum_type(plan.is_composite)),
+        ..CreateMultipartUploadOutput::default()
+    }))
+}
+
+pub(super) async fn abort_multipart_upload(
+    call: &Call,
+    input: AbortMultipartUploadInput,
+) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
+    let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
+    remove(call, &input.bucket, &upload.id).await?;
+    Ok(S3Response::new(AbortMultipartUploadOutput::default()))
+}
+
+pub(super) fn initiator(call: &Call) -> Initiator {
+    Initiator {
+        display_name: None,
+        id: owner(call.caller.uid).id,
+    }
+}
+
+/// Lists the caller's own uploads, by key and then by id.
+pub(super) async fn list_multipart_uploads(
+    call: &Call,
+    input: ListMultipartUploadsInput,
+) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
+    let (scope, size) = (Scope::of(call)?, page_size(input.max_uploads)?);
+    let key_marker = input.key_marker.unwrap_or_default();
+    let id_marker = input.upload_id_marker.unwrap_or_default();
+    let names = own_names(call, &input.bucket, LISTED_MAX + 1).await?;
+    if names.len() > LISTED_MAX as usize {
+        return Err(s3_error!(
+            InvalidRequest,
+            "more than {LISTED_MAX} uploads cannot be listed: remove some from {UPLOADS}"
+        ));
+    }
+    // A common prefix has an empty id and no upload.
+    let mut all = BTreeMap::new();
+    for name in names {
+        let Some(upload) = Upload::load(call, &input.bucket, &name).await? else {
+            continue;
+        };
+        let Some(rest) = upload.plan.key.strip_prefix(scope.prefix) else {
+            continue;
+        };
+        match rest
+            .split_once(scope.delimiter)
+            .filter(|_| !scope.delimiter.is_empty())
+        {
+            Some((head, _)) => all.insert(
+                (
+                    [scope.prefix, head, scope.delimiter].concat(),
+                    String::new(),
+                ),
+                None,
+            ),
+            None => all.insert(
+                (upload.plan.key.clone(), name),
+                Some(describe(call, &scope, &upload)),
+            ),
+        };
+    }
+    all.retain(|(key, id), _| {
+        *key > key_marker || (*key == key_marker && !id_marker.is_empty() && *id > id_marker)
+    });
+    let next = all
+        .keys()
+        .take(size)
+        .next_back()
+        .filter(|_| all.len() > size)
+        .cloned();
+    let (mut uploads, mut prefixes) = (Vec::new(), Vec::new());
+    for ((key, _), upload) in all.into_iter().take(size) {
+        match upload {
+            Some(upload) => uploads.push(upload),
+            None => prefixes.push(CommonPrefix {
+                prefix: Some(scope.show(&key)),
+            }),
+        }
+    }
+    Ok(S3Response::new(ListMultipartUploadsOutput {
+        bucket: Some(input.bucket),
+        prefix: Some(scope.show(scope.prefix)),
+        delimiter: scope.shown_delimiter(),
+        encoding_type: input.encoding_type,
+        max_uploads: Some(size as i32),
+        key_marker: Some(scope.show(&key_marker)),
+        upload_id_marker: Some(id_marker),
+        is_truncated: Some(next.is_some()),
+        next_key_marker: next.as_ref().map(|(key, _)| scope.show(key)),
+        next_upload_id_marker: next.map(|(_, id)| id),
+        uploads: Some(uploads),
+        common_prefixes: Some(prefixes),
+        ..ListMultipartUploadsOutput::default()
+    }))
+}
+
+fn describe(call: &Call, scope: &Scope, upload: &Upload) -> MultipartUpload {
+    MultipartUpload {
+        checksum_algorithm: upload.algorithm().map(Into::into),
+        checksum_type: upload.checksum_type(),
+        initiated: Some(timestamp(upload.directory.btime_ns)),
+        initiator: Some(initiator(call)),
+        key: Some(scope.show(&upload.plan.key)),
+        owner: Some(owner(call.caller.uid)),
+        storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
+        upload_id: Some(upload.id.clone()),
+    }
+}
