@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -73,6 +73,8 @@ pub(crate) fn router(shared: Arc<Shared>, secret: Option<Secret>) -> Router {
 
 async fn serve(State(front): State<Front>, request: Request) -> Response {
     let mut record = Record::begin(&front.shared, &request);
+    // An empty body gets no `100 Continue`, after which botocore misreads the connection's next response.
+    let closes = request.headers().contains_key(header::EXPECT) && request.body().is_end_stream();
     let answer = answer(&front, request, &record.exchange).await;
     let Ok(mut response) = answer.or_else(S3Error::to_http_response) else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
@@ -93,6 +95,10 @@ async fn serve(State(front): State<Front>, request: Request) -> Response {
         .filter(|xml| xml.iter().any(is_control))
     {
         *response.body_mut() = escape_controls(&xml).into();
+    }
+    if closes {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(header::CONNECTION, close);
     }
     let id = HeaderValue::from(front.shared.fresh_number());
     response.headers_mut().insert("x-amz-request-id", id);

@@ -84,6 +84,11 @@ pub(super) async fn receive(
     (body, length): (Option<StreamingBlob>, Option<i64>),
     algorithm: Option<Algorithm>,
 ) -> S3Result<Draft> {
+    let length = match Encoding::of(&call.headers) {
+        Encoding::Plain => length,
+        // SDKs send these with `Transfer-Encoding: chunked`, and so without `Content-Length`.
+        _ => call.header("x-amz-decoded-content-length").parse().ok(),
+    };
     let length = length.and_then(|length| u64::try_from(length).ok());
     let length =
         length.ok_or_else(|| s3_error!(MissingContentLength, "Content-Length is required"))?;
