@@ -8,7 +8,7 @@ RELEASE_DFS := "$$CARGO_TARGET_DIR/release/dfs"
 SEEDS ?= 60
 OPERATIONS ?= 100000
 
-.PHONY: help bootstrap http-clients hdfs-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
+.PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
 	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery
 
 help: ## Lists the targets.
@@ -61,10 +61,13 @@ http-clients: ## Installs the HTTP clients of others that tests run, once per ma
 hdfs-clients: ## Installs the hdfs:// clients that tests run, and a real HDFS, once per machine.
 	@scripts/hdfs-clients >/dev/null
 
+s3-clients: ## Installs the S3 clients that tests run, once per machine.
+	@scripts/s3-clients >/dev/null
+
 web-tools: ## Installs the browser and the tools that tests of the console run, once per machine.
 	@scripts/web-tools >/dev/null
 
-unit: debug http-clients hdfs-clients web-tools
+unit: debug http-clients hdfs-clients s3-clients web-tools
 	@$(ENV) scripts/test-tools && scripts/run-tests default
 
 quick-tests: debug
@@ -112,7 +115,7 @@ bench-http: build ## Measures WebHDFS; writes bench-results/http.json.
 bench-recovery: build ## Measures backup, recovery and repair; prints a table.
 	@scripts/bench-recovery
 
-bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS and HDFS; needs root.
+bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS, HDFS and Garage; needs root.
 	@$(ENV) DFS=$(RELEASE_DFS) bench/run
 
 bench-mount: build ## The mount's workloads of bench-peers, on Cairn and the local disk only.

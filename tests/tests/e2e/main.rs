@@ -47,6 +47,7 @@ mod preserve;
 mod program;
 mod readme;
 mod released_data;
+mod s3;
 mod security;
 mod settings;
 mod terminal;

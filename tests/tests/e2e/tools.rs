@@ -56,6 +56,7 @@ fn a_program_that_cannot_be_had_is_named_and_where_it_is_required_a_failure() {
         ("http-clients", "java", "no Java: "),
         ("http-clients", "node", "no Node.js: "),
         ("hdfs-clients", "dpkg", "no hdfs-cli: "),
+        ("s3-clients", "dpkg", "no AWS command line: "),
         ("web-tools", "node", "no Node.js: "),
         ("web-tools", "chromium", "no Chromium: "),
         ("test-tools", "fio", "no fio: "),

@@ -1,0 +1,92 @@
+//! S3, through the clients of `scripts/s3-clients`. Each test runs one scenario of a program in
+//! `python/` against a cluster of its own.
+
+mod site;
+
+use std::path::Path;
+
+use site::Site;
+
+use crate::mounted::{Mounted, can_mount};
+
+const SMALL: &[&str] = &["--datanodes", "1"];
+const SECURE: &[&str] = &["--datanodes", "1", "--secure"];
+/// Three gateways, each of which returns after it is killed.
+const REPLICATED: &[&str] = &["--processes", "--restart", "--namenodes", "3"];
+
+macro_rules! scenarios {
+    ($($program:ident::$name:ident($cluster:ident $(, $tool:literal)?);)*) => {$(
+        #[test]
+        fn $name() {
+            if let Some(site) = Site::up($cluster, &["python" $(, $tool)?]) {
+                site.run(stringify!($program), stringify!($name), &[]);
+            }
+        }
+    )*};
+}
+
+scenarios! {
+    clients::boto3_round_trips(SMALL);
+    clients::the_aws_command_line_round_trips(SMALL, "aws");
+    clients::rclone_syncs_and_checks(SMALL, "rclone");
+    clients::pandas_round_trips_through_s3fs(SMALL);
+    clients::pyarrow_round_trips_a_dataset(SMALL);
+    clients::duckdb_round_trips_partitions(SMALL);
+    clients::deltalake_commits_from_several_writers(SMALL);
+    api::buckets_are_private_directories(SMALL);
+    api::reads_serve_ranges_and_conditions(SMALL);
+    api::metadata_and_tags_stay_text(SMALL);
+    api::keys_that_are_no_paths_are_refused(SMALL);
+    api::listings_and_head_agree_with_a_sorted_map(SMALL);
+    api::copies_share_their_data(SMALL);
+    api::unsupported_features_are_refused(SMALL);
+    api::a_directory_of_mkdir_outlives_its_objects(SMALL);
+    api::links_do_not_lead_out_of_a_bucket(SMALL);
+    api::a_download_outlives_the_replacement_of_its_object(SMALL);
+    multipart::parts_are_checked_and_completed(SMALL);
+    multipart::checksums_of_parts_are_combined(SMALL);
+    multipart::ten_thousand_parts_complete(SMALL);
+    multipart::parts_that_are_resent_do_not_break_a_completion(SMALL);
+    multipart::a_completion_survives_its_gateway(REPLICATED);
+    signing::every_kind_of_body_is_decoded_and_verified(SMALL);
+    signing::every_kind_of_body_is_decoded_and_verified_over_https(SECURE);
+    signing::a_presigned_url_permits_only_what_it_says(SMALL);
+    signing::s3_keys_act_as_their_users_until_they_are_revoked(SECURE);
+    races::conditional_writers_have_one_winner_while_the_leader_dies(REPLICATED);
+    races::deletes_lose_no_object_of_the_same_prefix(SMALL);
+    races::a_bucket_is_not_removed_under_a_new_upload(SMALL);
+}
+
+#[test]
+fn a_write_through_a_mount_changes_the_etag() {
+    let Some(site) = can_mount().then(|| Site::up(SMALL, &["python"])).flatten() else {
+        return;
+    };
+    let mount = Mounted::on(&site.cluster, site.directory().join("mount"), &[]);
+    site.run(
+        "interfaces",
+        "a_mount_changes_the_etag",
+        &[("MOUNT", mount.path())],
+    );
+    mount.unmount();
+}
+
+#[test]
+fn s3_hdfs_and_a_mount_read_what_the_others_wrote() {
+    let Some(site) = can_mount().then(|| Site::up(SMALL, &["python"])).flatten() else {
+        return;
+    };
+    site.cluster
+        .run(["hadoop-config".into(), site.directory().join("conf")])
+        .ok();
+    let mount = Mounted::on(&site.cluster, site.directory().join("mount"), &[]);
+    let conf = site.directory().join("conf");
+    let user = Path::new("root");
+    let variables = [
+        ("MOUNT", mount.path()),
+        ("HADOOP_CONF_DIR", &conf),
+        ("HADOOP_USER_NAME", user),
+    ];
+    site.run("interfaces", "each_reads_what_the_others_wrote", &variables);
+    mount.unmount();
+}
