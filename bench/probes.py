@@ -12,7 +12,7 @@ import host
 from hadoop import HadoopClient
 from processes import Failed, run
 from settings import BENCH
-from systems.base import System
+from systems.base import S3_CLIENT, System
 
 
 class Target:
@@ -29,13 +29,15 @@ class Target:
         self._java: HadoopClient | None = None
 
     def shell(self, script: str) -> str:
-        """Runs bash in the section's directory, with $INPUTS. The batch suite also has `fs` and $WEBHDFS."""
+        """Runs bash in the section's directory, with $INPUTS. Suites add `fs` and $WEBHDFS, or `s3`."""
         env = {**self.system.env, "INPUTS": str(self.inputs)}
         lines = ["set -euo pipefail", f"cd {shlex.quote(str(self.directory))}"]
         if self.suite == "batch":
             endpoints = self.system.endpoints()
             env["WEBHDFS"] = endpoints.webhdfs_url
             lines.append(f'fs() {{ {shlex.join(map(str, endpoints.cli))} "$@"; }}')
+        if self.suite == "s3":
+            lines.append(f's3() {{ {shlex.join(S3_CLIENT)} "$@"; }}')
         return run(["bash", "-c", "\n".join([*lines, script])], self.timeout, env)
 
     def timed(self, script: str) -> float:
@@ -116,6 +118,16 @@ def wrk(url: str, connections: int, duration: int) -> Probe:
         return [float(rate[1])]
 
     return Probe([("", "ops/s")], measure)
+
+
+def s3(arguments: str, unit: str) -> Probe:
+    """The figure of load/s3.py, which explains the arguments."""
+    return Probe([("", unit)], lambda target: [float(target.shell(f"s3 {arguments}"))])
+
+
+def s3_stream(arguments: str, mib: int) -> Probe:
+    """The rate of a command of load/s3.py that moves `mib` MiB."""
+    return Probe([("", "MiB/s")], lambda target: [mib / float(target.shell(f"s3 {arguments}"))])
 
 
 def visibility(rounds: int, duration: int) -> Probe:

@@ -33,6 +33,8 @@ class Runner:
             self.results.systems[self.name] = self.name
             self.results.systems[self.name] = self.system.title()
             self.system.start()
+            if self.suite == "s3":
+                self.system.start_s3()
             started = True
         except (Failed, OSError) as error:
             say(f"{self.name} did not start: {error}. Its logs are in {self.system.logs}")
@@ -98,6 +100,7 @@ def _prepare(target: Target, workload: Workload) -> None:
     if workload.cold:
         # Load the programs again: the file system is to be cold, not the tools.
         tools = "for tool in dd git grep chmod rm sync; do $tool --version; done"
-        target.shell(tools if mounted else "fs -ls /; curl --version")
+        others = "fs -ls /; curl --version" if target.suite == "batch" else "s3 page warm-up 0"
+        target.shell(tools if mounted else others)
     if workload.memory_mib:
         host.touch_memory(workload.memory_mib << 20)

@@ -16,16 +16,16 @@ class Publishing(unittest.TestCase):
     everything = plan(list(SUITES), list(SYSTEMS), all_sections())
 
     def test_a_complete_run_is_published(self) -> None:
-        self.assertEqual(publishable(settings(), self.everything), ["mount", "batch"])
+        self.assertEqual(publishable(settings(), self.everything), ["mount", "batch", "s3"])
 
     def test_a_scaled_or_redirected_run_is_not(self) -> None:
         self.assertFalse(publishable(settings(SCALE="0.5"), self.everything))
         self.assertFalse(publishable(settings(OUT="elsewhere"), self.everything))
 
     def test_a_suite_without_a_system_or_a_section_is_not(self) -> None:
-        self.assertEqual(publishable(settings(), self.everything[:-1]), ["mount"])
+        self.assertEqual(publishable(settings(), self.everything[:-1]), ["mount", "batch"])
         partial = plan(list(SUITES), list(SYSTEMS), all_sections()[1:])
-        self.assertEqual(publishable(settings(), partial), ["batch"])
+        self.assertEqual(publishable(settings(), partial), ["batch", "s3"])
 
     def test_invalid_settings_are_refused(self) -> None:
         for name, value in [("OUT", str(PUBLISHED)), ("SCALE", "0"), ("SCALE", "nan"), ("TIMEOUT", "long")]:

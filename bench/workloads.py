@@ -9,7 +9,19 @@ Cairn's write-behind on the whole mount. Plain `sync` and `sync -f` do not reach
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from probes import Probe, fsops, java, java_stream, seconds, throughput, throughput_and_cpu, visibility, wrk
+from probes import (
+    Probe,
+    fsops,
+    java,
+    java_stream,
+    s3,
+    s3_stream,
+    seconds,
+    throughput,
+    throughput_and_cpu,
+    visibility,
+    wrk,
+)
 from settings import Settings
 
 
@@ -221,6 +233,41 @@ def http(sizes: Sizes) -> Iterator[Workload]:
     yield Workload("`GETFILESTATUS`, 32 connections", wrk(f"{url}GETFILESTATUS", 32, sizes.seconds))
 
 
+def objects(sizes: Sizes) -> Iterator[Workload]:
+    count, mib = sizes.scaled(20_000, least=64), sizes.stream_mib
+    title = f"PUT {count:,} objects of 4 KiB, 32 connections"
+    yield Workload(title, s3(f"put small 0 {count} 4096", "ops/s"), required=True)
+    yield Workload("GET them, 32 connections", s3(f"get small 0 {count} 4096", "ops/s"))
+    upload = s3_stream('upload stream "$INPUTS/stream"', mib)
+    yield Workload(f"PUT {sizes.stream}", upload, required=True, memory_mib=4 * mib)
+    verify = 's3 verify {} "$INPUTS/stream"'.format
+    download = s3_stream("download stream", mib)
+    yield Workload(
+        f"GET {sizes.stream}, cold", download, after=verify("stream"), cold=True, memory_mib=2 * mib
+    )
+    yield Workload(f"Copy {sizes.stream}", s3("copy stream copy", "s"), after=verify("copy"))
+
+
+def listing(sizes: Sizes) -> Iterator[Workload]:
+    # Each step has its own timeout.
+    step = sizes.scaled(20_000, least=64)
+    for first in range(0, 5 * step, step):
+        yield Workload("", s3(f"put keys {first} {step} 0", "ops/s"), required=True)
+    yield Workload(f"List {5 * step:,} keys", s3(f"list keys {5 * step}", "s"))
+    total = 50 * step
+    for first in range(5 * step, total, step):
+        yield Workload("", s3(f"put keys {first} {step} 0", "ops/s"), required=True, not_on=_S3_PEERS)
+    for which, first in (("First", 0), ("Last", total - 1001)):
+        yield Workload(f"{which} page of {total:,} keys", s3(f"page keys {first}", "ms"), not_on=_S3_PEERS)
+
+
+def gateway(_: Sizes) -> Iterator[Workload]:
+    memory = s3('streams "$INPUTS/stream" "$GATEWAY_PID_FILE"', "MiB")
+    yield Workload("Memory above idle, 64 streams", memory, not_on=_S3_PEERS)
+
+
+_S3_PEERS = ("seaweedfs", "garage")
+
 SUITES: dict[str, dict[str, Callable[[Sizes], Iterator[Workload]]]] = {
     "mount": {
         "stream": stream,
@@ -232,4 +279,6 @@ SUITES: dict[str, dict[str, Callable[[Sizes], Iterator[Workload]]]] = {
         "coherence": coherence,
     },
     "batch": {"java": java_client, "cli": cli, "http": http},
+    # The memory of a gateway is measured first, while it is idle.
+    "s3": {"gateway": gateway, "objects": objects, "listing": listing},
 }

@@ -5,6 +5,7 @@ To add one, write a subclass of `System`, list it here, and give it a `need_NAME
 
 from systems.base import System
 from systems.cairn import Cairn
+from systems.garage import Garage
 from systems.hdfs import Hdfs
 from systems.local import Local
 from systems.moosefs import MooseFs
@@ -16,4 +17,5 @@ SYSTEMS: dict[str, type[System]] = {
     "moosefs": MooseFs,
     "seaweedfs": SeaweedFs,
     "hdfs": Hdfs,
+    "garage": Garage,
 }

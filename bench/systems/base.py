@@ -1,6 +1,7 @@
 """What every system under test provides, and the handling of its servers and mounts."""
 
 import subprocess
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,7 +11,9 @@ from typing import ClassVar
 import processes
 from hadoop import Hadoop
 from processes import Command, Failed
-from settings import Settings
+from settings import BENCH, Settings
+
+S3_CLIENT = [sys.executable, str(BENCH / "load/s3.py")]
 
 
 @dataclass(frozen=True)
@@ -24,7 +27,7 @@ class Endpoints:
 
 
 class System(ABC):
-    """A cluster with three replicas. The mount suite needs `mount_command`, the batch suite `endpoints`."""
+    """A cluster with three replicas. The suites need `mount_command`, `endpoints` and `start_s3`."""
 
     suites: ClassVar[tuple[str, ...]]
     shutdown_seconds: ClassVar[float] = 0
@@ -58,6 +61,15 @@ class System(ABC):
 
     def endpoints(self) -> Endpoints:
         raise NotImplementedError
+
+    def start_s3(self) -> None:
+        """Follows `start`, and ends with `use_s3`."""
+        raise NotImplementedError
+
+    def use_s3(self, port: int, key: str, secret: str) -> None:
+        """Points load/s3.py at the system, and creates its bucket."""
+        self.env.update(S3_ENDPOINT=f"127.0.0.1:{port}", AWS_ACCESS_KEY_ID=key, AWS_SECRET_ACCESS_KEY=secret)
+        self.wait_for("the S3 bucket", lambda: bool(self.run([*S3_CLIENT, "bucket"])))
 
     def serve(self, name: str, command: Command) -> None:
         self._servers.append(processes.start(command, self.logs / f"{name}.log", self.env))

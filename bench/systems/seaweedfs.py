@@ -1,6 +1,8 @@
 """SeaweedFS: one master, three volume servers and one filer with its embedded store, with three copies."""
 
+import json
 import re
+import secrets
 import tempfile
 import time
 from pathlib import Path
@@ -11,12 +13,13 @@ from systems.base import System
 
 _MASTER = "127.0.0.1:9333"
 _FILER = "127.0.0.1:8888"
+_S3_PORT = 8333
 # A new master waits this long for volume servers to join. Until then, a write that needs a new volume fails.
 _MASTER_WARM_UP_SECONDS = 15
 
 
 class SeaweedFs(System):
-    suites = ("mount",)
+    suites = ("mount", "s3")
 
     @property
     def _weed(self) -> Command:
@@ -38,6 +41,16 @@ class SeaweedFs(System):
         self._serve("filer", "filer", "-defaultStoreDir", filer)
         self.wait_for("the filer and three volume servers", _stores_a_file)
         time.sleep(_MASTER_WARM_UP_SECONDS + 1)
+
+    def start_s3(self) -> None:
+        secret, users = secrets.token_hex(16), self.directory / "s3.json"
+        keys = [{"accessKey": "bench", "secretKey": secret}]
+        users.write_text(
+            json.dumps({"identities": [{"name": "bench", "credentials": keys, "actions": ["Admin"]}]})
+        )
+        options = [f"-filer={_FILER}", f"-config={users}", f"-localSocket={self.directory}/s3.sock"]
+        self.serve("s3", [*self._weed, "s3", "-ip.bind=127.0.0.1", f"-port={_S3_PORT}", *options])
+        self.use_s3(_S3_PORT, "bench", secret)
 
     def mount_command(self, path: Path) -> Command:
         cache = tempfile.mkdtemp(dir=self.directory)
