@@ -132,7 +132,11 @@ impl CommandKind {
             Self::RegisterNames(_) => level::HDFS,
             Self::ExpireLease(_) => level::HDFS,
             Self::IssueUserToken(token) if token.is_s3_key => level::S3,
-            Self::Client(client) if client.inherits_group || !client.request_key.is_empty() => {
+            Self::Client(client)
+                if client.inherits_group
+                    || client.respects_leases
+                    || !client.request_key.is_empty() =>
+            {
                 level::HDFS.max(operation_level(&client.operation))
             }
             Self::Client(client) => operation_level(&client.operation),
@@ -209,6 +213,9 @@ pub struct ClientCommand {
     /// As in `MutateRequest`. Level 4.
     #[prost(bool, tag = "13")]
     pub inherits_group: bool,
+    /// As in `MutateRequest`. Level 4.
+    #[prost(bool, tag = "14")]
+    pub respects_leases: bool,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.
