@@ -53,7 +53,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "PORT", conflicts_with = "secure", value_parser = clap::value_parser!(u16).range(0..=65_400))]
     pub(crate) hdfs: Option<u16>,
     /// S3 port of the first namenode. Further namenodes use the following ports. 0 disables it.
-    /// Applies to this run only. [default: 9878; a free port with --port, or if that is taken]
+    /// Applies to this run only. [default: 9878, or --port plus 78; a free port if that is taken]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(0..=65_400))]
     pub(crate) s3: Option<u16>,
     /// Send traces to this OTLP/HTTP collector, such as `http://127.0.0.1:4318`. Applies to this

@@ -15,6 +15,12 @@ use crate::authority::write_key;
 /// For a cluster on the default port.
 const S3_PORT: u16 = 9878;
 
+/// For other clusters: above the ports of 64 datanodes.
+const PORT_OFFSET: u16 = 78;
+
+/// The highest `--port`. A port that the kernel chose can be higher.
+const PORT_MAX: u16 = 65_400;
+
 /// One address for each namenode, or none.
 pub(super) async fn choose(asked: Option<u16>, layout: &Layout) -> anyhow::Result<Vec<String>> {
     let count = layout.namenodes.len();
@@ -24,7 +30,7 @@ pub(super) async fn choose(asked: Option<u16>, layout: &Layout) -> anyhow::Resul
         Some(0) => Ok(Vec::new()),
         Some(port) => Ok(from(port)),
         None if port_of(first)? == DEFAULT_PORT => free_or_other(from(S3_PORT), layout).await,
-        None => free_or_other(vec![loopback(0); count], layout).await,
+        None => free_or_other(from(port_of(first)?.min(PORT_MAX) + PORT_OFFSET), layout).await,
     }
 }
 

@@ -293,6 +293,9 @@ impl Cluster {
         if !arguments.contains(&"--http") {
             command.args(["--http", "0"]);
         }
+        if !arguments.contains(&"--s3") {
+            command.args(["--s3", "0"]);
+        }
         if let Some(port) = port {
             command.args(["--port", &port.to_string()]);
         }

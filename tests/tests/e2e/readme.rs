@@ -213,9 +213,11 @@ fn nothing_needs_to_be_configured() {
         .iter()
         .find(|(it, _)| it == "dfs up --dir ~/cairn-data");
     let (_, written) = written.expect("the quickstart starts a cluster");
+    let secret = std::fs::read_to_string(directory.join("s3-secret")).unwrap();
     let own = directory.display().to_string();
     let told: Vec<String> = said
         .iter()
+        .map(|line| line.replace(secret.trim(), "..."))
         .map(|line| without_numbers(&line.replace(&own, "/root/cairn-data")))
         .collect();
     let written: Vec<String> = written.iter().map(|it| without_numbers(it)).collect();
