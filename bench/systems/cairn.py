@@ -38,4 +38,6 @@ class Cairn(System):
 
     def endpoints(self) -> Endpoints:
         gateway = f"127.0.0.1:{_HTTP_PORT}"
-        return Endpoints(f"hdfs://127.0.0.1:{_HDFS_PORT}", f"http://{gateway}/webhdfs/v1", [self.settings.dfs])
+        return Endpoints(
+            f"hdfs://127.0.0.1:{_HDFS_PORT}", f"http://{gateway}/webhdfs/v1", [self.settings.dfs]
+        )

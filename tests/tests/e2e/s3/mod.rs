@@ -1,6 +1,7 @@
 //! S3, through the clients of `scripts/s3-clients`. Each test runs one scenario of a program in
 //! `python/` against a cluster of its own.
 
+mod keys;
 mod site;
 
 use std::path::Path;
@@ -43,6 +44,7 @@ scenarios! {
     api::a_directory_of_mkdir_outlives_its_objects(SMALL);
     api::links_do_not_lead_out_of_a_bucket(SMALL);
     api::a_download_outlives_the_replacement_of_its_object(SMALL);
+    api::a_download_is_aborted_if_its_file_is_overwritten(SMALL);
     multipart::parts_are_checked_and_completed(SMALL);
     multipart::checksums_of_parts_are_combined(SMALL);
     multipart::ten_thousand_parts_complete(SMALL);

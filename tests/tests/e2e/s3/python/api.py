@@ -7,6 +7,7 @@ import random
 import time
 from pathlib import Path
 
+import botocore.exceptions
 from support import BUCKET, CLUSTER, MIB, client, content, dfs, get, head, keys, main, outcome, put, refused
 
 ROOT = f"/buckets/{BUCKET}"
@@ -241,21 +242,35 @@ def links_do_not_lead_out_of_a_bucket():
     assert outcome(s3.delete_bucket, Bucket="linked") == "InvalidBucketState"
 
 
-def a_download_outlives_the_replacement_of_its_object():
-    s3 = client()
-    put(s3, "piece", content(3, 5 * MIB))
-    # More extents than the first answer of the namenode locates, so the download has to ask again.
-    dfs("cp", f"{ROOT}/piece", f"{ROOT}/k")
+def start_download(s3):
+    """The file has more extents than the namenode's first answer locates, so the gateway has to ask again."""
+    put(s3, "k", content(3, 5 * MIB))
     put(s3, "small", content(4, 100_000))
     for number in range(300):
         s3.copy_object(Bucket=BUCKET, Key=f"s/{number}", CopySource=f"{BUCKET}/small")
     dfs("concat", f"{ROOT}/k", *(f"{ROOT}/s/{number}" for number in range(300)))
-    body = s3.get_object(Bucket=BUCKET, Key="k")["Body"]
-    first = body.read(1)
+    return s3.get_object(Bucket=BUCKET, Key="k")["Body"]
+
+
+def a_download_outlives_the_replacement_of_its_object():
+    s3 = client()
+    body = start_download(s3)
     put(s3, "k", b"new")
     # Twice the reclaim_grace of `dfs up`.
     time.sleep(10)
-    assert first + body.read() == content(3, 5 * MIB) + content(4, 100_000) * 300
+    assert body.read() == content(3, 5 * MIB) + content(4, 100_000) * 300
+
+
+def a_download_is_aborted_if_its_file_is_overwritten():
+    s3 = client()
+    body, size = start_download(s3), head(s3, "k")["ContentLength"]
+    for length in [0, size]:
+        dfs("truncate", "--size", str(length), f"{ROOT}/k")
+    try:
+        body.read()
+    except botocore.exceptions.BotoCoreError:
+        return
+    raise AssertionError("the download mixes two contents")
 
 
 main(globals())
