@@ -27,6 +27,7 @@ mod examine;
 mod hosts;
 mod instruct;
 mod leases;
+mod link_scan;
 mod liveness;
 mod lock_waits;
 mod options;
@@ -145,6 +146,7 @@ impl Controllers {
         tasks.component("controllers-liveness", |stop| liveness::run(own(), stop));
         tasks.component("controllers-sessions", |stop| sessions::run(own(), stop));
         tasks.component("controllers-leases", |stop| leases::run(own(), stop));
+        tasks.component("controllers-link-scan", |stop| link_scan::run(own(), stop));
         tasks.component("controllers-lock-waits", |stop| {
             lock_waits::run(own(), stop)
         });

@@ -9,7 +9,7 @@ use cairn_protocol::{ErrorCode, Failure};
 use super::command::{Batch, ClientCommand, Command, CommandKind, Outcome};
 use super::context::{Context, Stamp};
 use super::error::OpError;
-use super::{internal, ops, retry, retry_cache, shared};
+use super::{internal, ops, pass, retry, retry_cache, shared};
 use crate::store::{StoreError, Txn};
 
 /// Applies one log entry: a pure function of the state and the batch (I7). One outcome for each command, in
@@ -156,7 +156,7 @@ fn attempt(
     run: impl FnOnce(&mut Txn) -> Result<Outcome, OpError>,
 ) -> Result<Outcome, StoreError> {
     txn.savepoint();
-    match run(txn) {
+    match run(txn).and_then(|outcome| pass::run(txn).map(|()| outcome)) {
         Ok(outcome) => {
             txn.release_savepoint();
             Ok(outcome)

@@ -27,7 +27,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 55"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -114,6 +114,8 @@ pub enum CommandKind {
     ExpireLease(ExpireLease),
     #[prost(message, tag = "36")]
     RegisterNames(RegisterNames),
+    #[prost(message, tag = "55")]
+    ScanLinks(ScanLinks),
 }
 
 impl CommandKind {
@@ -129,6 +131,7 @@ impl CommandKind {
             | Self::AdoptDatanode(_)
             | Self::AdoptReplica(_) => level::BACKUP,
             Self::RevokeShared(_) => level::DELEGATIONS,
+            Self::ScanLinks(_) => level::QUOTAS,
             Self::RegisterNames(_) => level::HDFS,
             Self::ExpireLease(_) => level::HDFS,
             Self::Client(client) if client.inherits_group || !client.request_key.is_empty() => {
@@ -421,6 +424,14 @@ pub struct DropChunk {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Sweep {
     /// Records to touch at most.
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+}
+
+/// One bounded step of the scan that fills the table `link` after an upgrade.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct ScanLinks {
+    /// Directory entries to read at most.
     #[prost(uint32, tag = "1")]
     pub limit: u32,
 }

@@ -4,6 +4,7 @@
 //! ```text
 //! apply      a batch into outcomes: a savepoint per command
 //! retry      (session, sequence) makes each mutation happen exactly once (I6)
+//! pass       after each command, updates the tables that follow from it;  links: where hard links are
 //! path       from a location to an inode, with search permission on the way
 //! reach      the same permission for who names an inode by number
 //! permission mode bits, sticky directories, who may change what
@@ -30,8 +31,10 @@ mod inode;
 mod internal;
 pub mod invariants;
 mod lease;
+mod links;
 pub mod locks;
 mod ops;
+mod pass;
 mod path;
 mod permission;
 mod reach;
@@ -52,6 +55,7 @@ pub(crate) use internal::begin_recovery::succeeds;
 pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
 pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
+pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub use reach::check_reach;
 pub use read::{Interest, Onlooker, check_remove_tree, query, retain_reachable};
 pub use shared::is_shared_by_others;

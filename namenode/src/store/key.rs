@@ -82,6 +82,8 @@ pub enum KeyKind {
     Request = 0x81,
     /// time, user, request key
     RequestByAge = 0x82,
+    /// inode, directory
+    Link = 0xa0,
 }
 
 /// A key under construction.

@@ -30,6 +30,7 @@ pub mod id_of_name;
 pub mod idle_chunk;
 pub mod inode;
 pub mod lease;
+pub mod link;
 pub mod lock;
 pub mod map_owner;
 pub mod name;
@@ -59,7 +60,7 @@ pub use key::KeyKind;
 pub use open::{FORMAT_VERSION, StoreOptions};
 pub use read::{Read, Snapshot, scan_kind};
 pub use records::AppliedState;
-pub use txn::Txn;
+pub use txn::{KeyChange, Txn};
 
 use directories::Directories;
 use key::Key;

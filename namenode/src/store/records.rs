@@ -131,6 +131,9 @@ pub struct InodeRecord {
     /// The block size that HDFS clients see; 0 for the chunk size. Level 4.
     #[prost(uint64, tag = "34")]
     pub block_size: u64,
+    /// The file got its second name during the scan of links, so the table `link` counts all its names. Level 6.
+    #[prost(bool, tag = "45")]
+    pub linked_during_scan: bool,
 }
 
 /// One grant of a shared delegation.
@@ -488,6 +491,12 @@ pub struct ClusterRecord {
     /// No remembered request is older than this, in ms since 1970. Level 4.
     #[prost(uint64, tag = "31")]
     pub oldest_request_ms: u64,
+    /// The key of the first directory entry that the scan of links has not seen. Level 6.
+    #[prost(bytes = "vec", tag = "45")]
+    pub link_scan_cursor: Vec<u8>,
+    /// The scan of links has ended: the table `link` is complete. Level 6.
+    #[prost(bool, tag = "46")]
+    pub links_ready: bool,
 }
 
 impl ClusterRecord {

@@ -14,6 +14,7 @@ use rocksdb::{DBRawIterator, WriteBatch};
 
 use super::change::{Change, ChangeSet, condense};
 use super::error::StoreError;
+use super::key::KeyKind;
 use super::read::{Read, Visit, bounds, finished, name};
 use super::records::{AppliedState, ClusterRecord};
 use super::{Store, applied_key, cluster};
@@ -25,6 +26,17 @@ type Written = Option<Vec<u8>>;
 struct Undo {
     key: Vec<u8>,
     before: Option<Written>,
+}
+
+/// A key that the running command has written, with its value before the command and now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyChange {
+    /// The key.
+    pub key: Vec<u8>,
+    /// `None` if the key did not exist.
+    pub old: Option<Vec<u8>>,
+    /// `None` if the key was deleted. May equal `old`.
+    pub new: Option<Vec<u8>>,
 }
 
 /// What a savepoint has to remember.
@@ -50,7 +62,7 @@ pub struct Txn<'a> {
     store: &'a Store,
     overlay: BTreeMap<Vec<u8>, Written>,
     /// What was read from the store, which does not change meanwhile: the commands of a batch walk the same directories.
-    read: RefCell<HashMap<Vec<u8>, Vec<u8>>>,
+    read: RefCell<HashMap<Vec<u8>, Option<Vec<u8>>>>,
     undo: Vec<Undo>,
     savepoints: Vec<Savepoint>,
     cluster: ClusterRecord,
@@ -145,6 +157,31 @@ impl<'a> Txn<'a> {
             Some(below) => below.cluster = below.cluster.take().or(savepoint.cluster),
             None => self.undo.clear(),
         }
+    }
+
+    /// The keys of these kinds that were written since the outermost savepoint, each once, in order.
+    pub fn key_changes(&self, kinds: &[KeyKind]) -> Result<Vec<KeyChange>, StoreError> {
+        let wanted = |undo: &&Undo| {
+            kinds
+                .iter()
+                .any(|&kind| undo.key.starts_with(&[kind as u8]))
+        };
+        let mut writes: Vec<&Undo> = self.undo.iter().filter(wanted).collect();
+        // The sort is stable, so the first write of each key is the one that stays.
+        writes.sort_by(|a, b| a.key.cmp(&b.key));
+        writes.dedup_by(|later, first| later.key == first.key);
+        let change = |undo: &Undo| {
+            let old = match &undo.before {
+                Some(written) => written.clone(),
+                None => self.stored(&undo.key)?,
+            };
+            Ok(KeyChange {
+                key: undo.key.clone(),
+                old,
+                new: self.get(&undo.key)?,
+            })
+        };
+        writes.into_iter().map(change).collect()
     }
 
     /// Counters, identity, settings.
@@ -277,6 +314,23 @@ impl<'a> Txn<'a> {
         Ok(())
     }
 
+    /// The value of a key beneath the overlay.
+    fn stored(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        if let Some(value) = self.read.borrow().get(key) {
+            return Ok(value.clone());
+        }
+        let value = self
+            .store
+            .db
+            .get(key)
+            .map_err(StoreError::rocks("read", || name(key)))?;
+        let mut read = self.read.borrow_mut();
+        if read.len() < READ_MAX {
+            read.insert(key.to_vec(), value.clone());
+        }
+        Ok(value)
+    }
+
     fn iterator(&self, start: &[u8], end: &[u8]) -> DBRawIterator<'_> {
         self.store.db.raw_iterator_opt(bounds(start, end))
     }
@@ -287,21 +341,7 @@ impl Read for Txn<'_> {
         if let Some(written) = self.overlay.get(key) {
             return Ok(written.clone());
         }
-        if let Some(value) = self.read.borrow().get(key) {
-            return Ok(Some(value.clone()));
-        }
-        let value = self
-            .store
-            .db
-            .get(key)
-            .map_err(StoreError::rocks("read", || name(key)))?;
-        if let Some(value) = &value {
-            let mut read = self.read.borrow_mut();
-            if read.len() < READ_MAX {
-                read.insert(key.to_vec(), value.clone());
-            }
-        }
-        Ok(value)
+        self.stored(key)
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {

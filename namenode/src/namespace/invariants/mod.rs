@@ -7,6 +7,7 @@
 mod chunk_tables;
 mod file_tables;
 mod lease_tables;
+mod link_table;
 mod lock_tables;
 mod name_tables;
 mod session_tables;
@@ -61,6 +62,7 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
         cursor
     };
     let mut page = Page::default();
+    let cluster = read.cluster_record()?;
     let mut left = limit.max(1);
     read.scan(start, &END_KEY, &mut |key, value| {
         if left == 0 {
@@ -69,7 +71,8 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
         }
         left -= 1;
         lease_tables::check_inode(read, key, value, &mut page)?;
-        let known = file_tables::check(read, key, value, &mut page)?
+        let known = link_table::check(read, &cluster, (key, value), &mut page)?
+            || file_tables::check(read, key, value, &mut page)?
             || chunk_tables::check(read, key, value, &mut page)?
             || lease_tables::check(read, key, &mut page)?
             || lock_tables::check(read, key, value, &mut page)?
@@ -93,5 +96,6 @@ fn is_free_standing(key: &[u8]) -> bool {
 pub fn check_all(read: &impl Read) -> Result<Vec<Problem>, StoreError> {
     let mut page = check_page(read, &[], usize::MAX)?;
     totals::check(read, &mut page)?;
+    link_table::check_counts(read, &mut page)?;
     Ok(page.problems)
 }

@@ -15,6 +15,7 @@ mod formats;
 mod leases;
 mod level_2;
 mod level_3;
+mod links;
 mod locks;
 mod model;
 mod name_table;
