@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation, InodeId};
 use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
 use cairn_protocol::rpc::RpcError;
+use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot, slot};
 use cairn_protocol::{ErrorCode, Failure};
 
-use crate::namespace::invariants;
+use crate::namespace::{invariants, owner_of_map};
 use crate::store::chunk_use::UseOwner;
 use crate::store::records::{ChunkRecord, ChunkState};
-use crate::store::{Read, StoreError, chunk, chunk_use, dirent, inode, map_owner};
+use crate::store::{
+    KeyKind, Read, SnapshotReader, StoreError, chunk, chunk_use, dirent, extent, history, inode,
+    map_owner, snapshot,
+};
 
 /// Records of one page unless the caller says otherwise, and at most.
 const LIMIT_DEFAULT: u32 = 10_000;
@@ -152,15 +156,18 @@ fn per_file(
         Ok(!is_cut)
     })?;
     for owner in owners {
-        let inode = match owner {
-            UseOwner::Inode(inode) => inode,
-            UseOwner::Map(map) => match map_owner::get(read, map)? {
-                Some(owner) => InodeId(owner.inode),
-                None => continue,
-            },
+        let live = match owner {
+            UseOwner::Inode(inode) => Some(inode),
+            UseOwner::Map(map) => map_owner::get(read, map)?.map(|owner| InodeId(owner.inode)),
+            UseOwner::Kept(_) => None,
+        };
+        let path = match (live, owner) {
+            (Some(inode), _) => path_of(read, inode)?,
+            (None, UseOwner::Kept(number)) => path_in_snapshot(read, number)?,
+            (None, _) => continue,
         };
         problems.push(FsckProblem {
-            path: path_of(read, inode)?,
+            path,
             ..problem.clone()
         });
     }
@@ -173,6 +180,28 @@ fn per_file(
     Ok(())
 }
 
+/// A path of the file that a kept record belongs to, in a snapshot that sees it; empty if there is none.
+fn path_in_snapshot(read: &impl Read, number: u64) -> Result<Vec<u8>, StoreError> {
+    let Some(kept) = history::get(read, number)? else {
+        return Ok(Vec::new());
+    };
+    let file = match kept.is(KeyKind::Extent) {
+        true => owner_of_map(read, extent::decode(&kept.key)?.0)?.unwrap_or_default(),
+        false => inode::decode(&kept.key)?,
+    };
+    let reader = SnapshotReader::new(read);
+    for seeing in snapshot::all(read)?
+        .iter()
+        .filter(|it| kept.is_seen_by(it.id))
+    {
+        let path = path_of(&reader, InodeId(in_slot(file.0, seeing.slot)))?;
+        if !path.is_empty() {
+            return Ok(path);
+        }
+    }
+    Ok(Vec::new())
+}
+
 /// A path of the inode; empty if it has no name, or none that a look at its last directory finds.
 fn path_of(read: &impl Read, inode: InodeId) -> Result<Vec<u8>, StoreError> {
     let mut names: Vec<Vec<u8>> = Vec::new();
@@ -182,7 +211,7 @@ fn path_of(read: &impl Read, inode: InodeId) -> Result<Vec<u8>, StoreError> {
             return Ok(Vec::new());
         };
         let parent = InodeId(record.parent);
-        let mut found = None;
+        let mut found = (slot(here.0) == DIRECTORY_SLOT).then(|| DIRECTORY_NAME.to_vec());
         let mut looks = 0;
         dirent::scan(read, parent, b"", &mut |name, entry| {
             if entry.inode == here.0 {

@@ -8,6 +8,7 @@
 //! 17  mac       the first 16 bytes of HMAC-SHA256 (RFC 2104) over "cairn inode handle", cluster id, token id (u64), bytes 0..17
 //! 33
 //! ```
+//! For an inode in a snapshot the MAC also covers the snapshot's id (u64), because a later snapshot may get the same numbers.
 
 mod messages;
 
@@ -48,25 +49,47 @@ impl HandleKey {
 
     /// The handle of these inodes: always the same bytes.
     pub fn mint(&self, inodes: &Range<u64>) -> Bytes {
+        self.mint_in(inodes, None)
+    }
+
+    /// The handle of inodes that lie in the snapshot with this id, or in none.
+    pub fn mint_in(&self, inodes: &Range<u64>, snapshot: Option<u64>) -> Bytes {
         let mut handle = Vec::with_capacity(SIGNED_BYTES + MAC_BYTES);
         handle.push(VERSION);
         handle.extend_from_slice(&inodes.start.to_be_bytes());
         handle.extend_from_slice(&inodes.end.to_be_bytes());
-        let mac = self.0.clone().chain_update(&handle).finalize();
+        let mac = self.mac(&handle, snapshot).finalize();
         handle.extend_from_slice(&mac.into_bytes()[..MAC_BYTES]);
         handle.into()
     }
 
     /// The inodes of a genuine handle. The comparison takes the same time wherever a forgery differs.
     pub fn verify(&self, handle: &[u8]) -> Option<Range<u64>> {
+        self.verify_in(handle, |_| None)
+    }
+
+    /// Like [`HandleKey::verify`]. `snapshot_of` returns the id of the snapshot that an inode lies in now.
+    pub fn verify_in(
+        &self,
+        handle: &[u8],
+        snapshot_of: impl FnOnce(u64) -> Option<u64>,
+    ) -> Option<Range<u64>> {
         if handle.len() != SIGNED_BYTES + MAC_BYTES || handle[0] != VERSION {
             return None;
         }
         let (signed, mac) = handle.split_at(SIGNED_BYTES);
-        let expected = self.0.clone().chain_update(signed);
-        expected.verify_truncated_left(mac).ok()?;
         let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
-        Some(number(&signed[1..9])?..number(&signed[9..])?)
+        let inodes = number(&signed[1..9])?..number(&signed[9..])?;
+        let expected = self.mac(signed, snapshot_of(inodes.start));
+        expected.verify_truncated_left(mac).ok().map(|()| inodes)
+    }
+
+    fn mac(&self, signed: &[u8], snapshot: Option<u64>) -> Hmac<Sha256> {
+        let mut mac = self.0.clone().chain_update(signed);
+        if let Some(id) = snapshot {
+            mac.update(&id.to_be_bytes());
+        }
+        mac
     }
 }
 
@@ -88,6 +111,15 @@ mod tests {
             hex,
             "01000000000000000400000000000000060b45806e97ee3a96c9a419e63da77ff8"
         );
+    }
+
+    #[test]
+    fn a_handle_in_a_snapshot_is_void_in_the_next_snapshot_of_its_slot() {
+        let own = key(1, 2, 3);
+        let handle = own.mint_in(&(4..5), Some(7));
+        assert_eq!(own.verify_in(&handle, |_| Some(7)), Some(4..5));
+        assert_eq!(own.verify_in(&handle, |_| Some(8)), None);
+        assert_eq!(own.verify(&handle), None);
     }
 
     #[test]

@@ -18,8 +18,11 @@ pub const TRASH: u32 = 5;
 /// Adds the end-of-command pass, the table of hard links, and quotas.
 pub const QUOTAS: u32 = 6;
 
+/// Adds snapshots of directories.
+pub const SNAPSHOTS: u32 = 7;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = QUOTAS;
+pub const SUPPORTED: u32 = SNAPSHOTS;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

@@ -16,6 +16,7 @@ pub mod method;
 pub mod names;
 pub mod net;
 pub mod rpc;
+pub mod snapshot;
 pub mod token;
 pub mod trace;
 pub mod user_token;

@@ -120,6 +120,7 @@ fn is_unknown(command: &Command) -> bool {
 pub(crate) fn operation_is_unknown(operation: &Operation) -> bool {
     match &operation.kind {
         None => true,
+        Some(OperationKind::ChangeSnapshots(change)) => change.action.is_none(),
         Some(OperationKind::Transaction(transaction)) => {
             transaction.operations.iter().any(operation_is_unknown)
         }

@@ -11,6 +11,7 @@
 //! instruct     orders to datanodes and what they answer;   reconcile: what reports and answers mean (pure)
 //! lock_waits   who waits for a lock;      hosts: how many sessions a machine has
 //! sync         durable on every replica;  reclaim: sweeps, dropping dead chunks;  upkeep: token keys, decommissioning
+//! snapshots    pruning and schedules;     quiesce: flushes mounts and syncs chunks for a snapshot
 //! ```
 //!
 //! Committed state and soft state never mix: everything in `Soft` belongs to one term of leadership and is thrown away with
@@ -32,6 +33,7 @@ mod liveness;
 mod lock_waits;
 mod options;
 mod placement;
+mod quiesce;
 mod reads;
 mod reclaim;
 mod reconcile;
@@ -39,6 +41,7 @@ mod registry;
 mod requests;
 mod restraint;
 mod sessions;
+mod snapshots;
 mod soft;
 mod sync;
 mod upkeep;
@@ -59,6 +62,7 @@ use cairn_protocol::messages::lock::WaitLockReply;
 use cairn_protocol::messages::maintenance::RecoveryStatus;
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
 use cairn_protocol::messages::session::FailedReplica;
+use cairn_protocol::messages::snapshot::FlushedRequest;
 use cairn_protocol::rpc::{Peers, RpcError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -101,6 +105,8 @@ pub struct Controllers {
     lock_waits: LockWaits,
     /// Held for a count. Taken inside nothing.
     hosts: Mutex<Hosts>,
+    /// The service sends the confirmations of mounts to the snapshots that wait for them.
+    flushed: tokio::sync::broadcast::Sender<FlushedRequest>,
 }
 
 /// Runs a loop until it is told to stop. It is dropped wherever it waits: proposals that are on their way stay on their way, and
@@ -137,6 +143,7 @@ impl Controllers {
             gates: SyncGates::default(),
             lock_waits: LockWaits::default(),
             hosts: Mutex::new(Hosts::default()),
+            flushed: tokio::sync::broadcast::Sender::new(quiesce::CONFIRMATIONS_MAX),
         })
     }
 
@@ -157,6 +164,10 @@ impl Controllers {
             compaction::run(own(), stop)
         });
         tasks.component("controllers-reclaim", |stop| reclaim::run(own(), stop));
+        tasks.component("controllers-prune", |stop| snapshots::prune(own(), stop));
+        tasks.component("controllers-schedule", |stop| {
+            snapshots::schedule(own(), stop)
+        });
         tasks.component("controllers-upkeep", |stop| upkeep::run(own(), stop));
     }
 

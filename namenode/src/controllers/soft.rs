@@ -16,6 +16,7 @@ use super::copies::{CopyJob, CopyQueue};
 use super::decide::Health;
 use super::instruct::Outbox;
 use super::leases::LeaseHolders;
+use super::quiesce::UnsyncedChunks;
 use super::registry::Registry;
 use super::restraint::Restraint;
 use super::sessions::Sessions;
@@ -74,6 +75,7 @@ pub(super) struct Soft {
     pub restraint: Restraint,
     pub adoption: Adoption,
     pub refusals: Refusals,
+    pub unsynced: UnsyncedChunks,
 }
 
 impl Soft {
@@ -115,6 +117,7 @@ impl Soft {
             restraint: Restraint::default(),
             adoption: Adoption::default(),
             refusals: Refusals::default(),
+            unsynced: UnsyncedChunks::default(),
         }
     }
 

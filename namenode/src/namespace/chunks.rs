@@ -41,7 +41,7 @@ pub(super) fn load(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, OpError
 }
 
 /// The chunk of a use; without it the state contradicts itself (I3).
-fn load_used(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, StoreError> {
+pub(super) fn load_used(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, StoreError> {
     store::chunk::get(read, id)?
         .ok_or_else(|| StoreError::Inconsistent(format!("chunk {id} is used and does not exist")))
 }
@@ -72,6 +72,18 @@ pub(super) fn add_fresh_use(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord,
     store::chunk_use::put(txn, id, added);
     chunk.longest_use = chunk.longest_use.max(added.length);
     add_live(txn, id, chunk, added.length);
+    if added.owner.is_kept() {
+        set_snapshot_bytes(txn, chunk, chunk.snapshot_bytes + added.length);
+    }
+}
+
+/// So many of the chunk's bytes are used by snapshots alone. The caller stores the chunk.
+pub(super) fn set_snapshot_bytes(txn: &mut Txn, chunk: &mut ChunkRecord, bytes: u64) {
+    if bytes != chunk.snapshot_bytes {
+        let total = &mut txn.cluster_mut().snapshots.get_or_insert_default().bytes;
+        *total = (*total + bytes).saturating_sub(chunk.snapshot_bytes);
+        chunk.snapshot_bytes = bytes;
+    }
 }
 
 /// Adds a use of bytes that others may use already. The caller stores the chunk.
@@ -88,6 +100,8 @@ pub(super) fn add_use(
         doubt(txn, stamp, id);
         let all = chunk.length.max(added.end());
         bytes = bytes.min(all.saturating_sub(chunk.live_bytes));
+    } else if added.owner.is_kept() {
+        set_snapshot_bytes(txn, chunk, chunk.snapshot_bytes + bytes);
     }
     store::chunk_use::put(txn, id, added);
     chunk.longest_use = chunk.longest_use.max(added.length);
@@ -146,6 +160,10 @@ pub(super) fn release(
         doubt(txn, stamp, id);
         return Ok(());
     }
+    if old.owner.is_kept() {
+        let left = chunk.snapshot_bytes.saturating_sub(gone.end - gone.start);
+        set_snapshot_bytes(txn, &mut chunk, left);
+    }
     // Without sharing, what one use lets go is nobody's.
     remove_live(txn, stamp, id, &mut chunk, gone.end - gone.start)?;
     store::chunk::put(txn, id, &chunk);
@@ -166,7 +184,7 @@ fn is_used(
 
 /// Who else uses some bytes of a shared chunk only all its uses can tell, and clones make any number of them. So the bytes count as
 /// live until the leader has counted (ADR 17).
-fn doubt(txn: &mut Txn, stamp: Stamp, id: ChunkId) {
+pub(super) fn doubt(txn: &mut Txn, stamp: Stamp, id: ChunkId) {
     let Stamp { index, time_ns, .. } = stamp;
     store::overcounted_chunk::put(txn, id, Doubt { index, time_ns });
 }

@@ -6,6 +6,7 @@
 use cairn_protocol::level;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::operation::{Operation, OperationKind};
+use cairn_protocol::messages::snapshot::SnapshotPeriod;
 
 /// One Raft entry: concurrent commands packed together by the leader (group commit).
 #[derive(Clone, PartialEq, prost::Message)]
@@ -27,7 +28,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 55"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 55, 56, 57, 58"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -116,6 +117,12 @@ pub enum CommandKind {
     RegisterNames(RegisterNames),
     #[prost(message, tag = "55")]
     ScanLinks(ScanLinks),
+    #[prost(message, tag = "56")]
+    Prune(Prune),
+    #[prost(message, tag = "57")]
+    TakeScheduledSnapshot(TakeScheduledSnapshot),
+    #[prost(message, tag = "58")]
+    RequestFlush(RequestFlush),
 }
 
 impl CommandKind {
@@ -132,10 +139,13 @@ impl CommandKind {
             | Self::AdoptReplica(_) => level::BACKUP,
             Self::RevokeShared(_) => level::DELEGATIONS,
             Self::ScanLinks(_) => level::QUOTAS,
+            Self::Prune(_) | Self::TakeScheduledSnapshot(_) | Self::RequestFlush(_) => {
+                level::SNAPSHOTS
+            }
             Self::RegisterNames(_) => level::HDFS,
             Self::ExpireLease(_) => level::HDFS,
             Self::Client(client) if client.inherits_group || !client.request_key.is_empty() => {
-                level::HDFS
+                level::HDFS.max(operation_level(&client.operation))
             }
             Self::Client(client) => operation_level(&client.operation),
             _ => level::FIRST,
@@ -147,6 +157,7 @@ impl CommandKind {
 fn operation_level(operation: &Operation) -> u32 {
     let level = match &operation.kind {
         Some(OperationKind::Share(_)) => Some(level::DELEGATIONS),
+        Some(OperationKind::ChangeSnapshots(_)) => Some(level::SNAPSHOTS),
         Some(
             OperationKind::CreateLeased(_)
             | OperationKind::AcquireLease(_)
@@ -436,6 +447,48 @@ pub struct ScanLinks {
     pub limit: u32,
 }
 
+/// Removes kept records that no snapshot can reach.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Prune {
+    /// Their numbers, rising.
+    #[prost(uint64, repeated, tag = "1")]
+    pub numbers: Vec<u64>,
+    /// The cursor at which the leader began to judge records.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    /// The first number that it has not judged.
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
+    /// How many snapshots had been deleted then. After another deletion the cursor stays.
+    #[prost(uint64, tag = "4")]
+    pub deletions: u64,
+}
+
+/// Takes a snapshot that a directory's schedule asks for, and deletes those that it no longer keeps.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct TakeScheduledSnapshot {
+    /// The directory.
+    #[prost(uint64, tag = "1")]
+    pub directory: u64,
+    /// Hourly or daily.
+    #[prost(enumeration = "SnapshotPeriod", tag = "2")]
+    pub period: i32,
+    /// The hour or day since 1970. A repeated command changes nothing.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// The name of the snapshot.
+    #[prost(bytes = "vec", tag = "4")]
+    pub name: Vec<u8>,
+}
+
+/// Asks mounts, through the change feed, to flush their changes before a snapshot.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct RequestFlush {
+    /// The directory of the snapshot.
+    #[prost(uint64, tag = "1")]
+    pub directory: u64,
+}
+
 /// A new current token key; the present one becomes the previous one.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RotateKeys {
@@ -558,6 +611,9 @@ pub struct Recount {
     /// The count.
     #[prost(uint64, tag = "4")]
     pub live_bytes: u64,
+    /// The part of it that only snapshots use. Level 7.
+    #[prost(uint64, tag = "45")]
+    pub snapshot_bytes: u64,
 }
 
 /// Replaces the cluster's settings.

@@ -241,6 +241,7 @@ pub fn kept_by(
 }
 
 /// Whether the directory can be delegated. What is made below an access control list depends on it, which clients do not see.
+/// The holder of a snapshottable directory would deny that `.snapshot` exists.
 pub(super) fn is_possible(directory: &InodeRecord) -> bool {
-    directory.default_acl.is_empty()
+    directory.default_acl.is_empty() && !directory.snapshottable
 }

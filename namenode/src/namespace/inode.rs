@@ -245,6 +245,7 @@ pub(super) fn attributes(id: InodeId, inode: &InodeRecord) -> Attributes {
         handle: bytes::Bytes::new(),
         lease: inode.lease,
         block_size: inode.block_size,
+        snapshottable: inode.snapshottable,
     }
 }
 

@@ -15,6 +15,7 @@
 //! delegation directories whose names are one session's alone for a while
 //! shared     directories that sessions cache, and that change only after a recall
 //! locks      advisory locks on ranges (I10)
+//! snapshot   read-only versions of directories (I12)
 //! replication a file's wish for replicas reaches its chunks
 //! ops        what clients ask for; internal: what only the leader proposes; read: queries
 //! ```
@@ -43,6 +44,7 @@ mod replication;
 mod retry;
 mod retry_cache;
 mod shared;
+mod snapshot;
 mod tree;
 mod xattr;
 
@@ -59,6 +61,8 @@ pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub use reach::check_reach;
 pub use read::{Interest, Onlooker, check_remove_tree, query, retain_reachable};
 pub use shared::is_shared_by_others;
+pub(crate) use snapshot::history::owner_of_map;
+pub use snapshot::prune::plan as plan_prune;
 
 #[cfg(test)]
 mod tests;

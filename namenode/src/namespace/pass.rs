@@ -8,7 +8,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
 
 use super::error::OpError;
-use super::links;
+use super::{links, snapshot};
 use crate::store::records::{DirentRecord, InodeRecord};
 use crate::store::{self, KeyChange, KeyKind, StoreError, Txn};
 
@@ -49,6 +49,7 @@ pub(super) fn run(txn: &mut Txn) -> Result<(), OpError> {
     }
     let mut changes = collect(txn)?;
     links::update(txn, &mut changes)?;
+    snapshot::guard::check(txn, &changes)?;
     Ok(())
 }
 

@@ -11,9 +11,11 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::{NAME_BYTES_MAX, PATH_BYTES_MAX, SYMLINKS_MAX};
 use cairn_protocol::messages::common::{Caller, InodeKind, Location};
+use cairn_protocol::snapshot::{DIRECTORY_NAME, is_read_only};
 
 use super::error::OpError;
 use super::permission::{self, EXECUTE};
+use super::snapshot::guard;
 use super::{delegation, inode};
 use crate::store::records::{DirentRecord, InodeRecord};
 use crate::store::{self, Directory, Found, Read, StoreError};
@@ -96,7 +98,8 @@ fn shortcut(
     let path = &location.path;
     let path = path.strip_prefix(b"/").unwrap_or(path);
     let mut components = path.split(|&byte| byte == b'/');
-    if components.clone().any(|name| matches!(name, b"" | b".")) {
+    let is_special = |name: &[u8]| matches!(name, b"" | b"." | DIRECTORY_NAME);
+    if components.clone().any(is_special) || is_read_only(start_of(location).0) {
         return Ok(None);
     }
     let name = components.next_back().unwrap_or_default();
@@ -247,7 +250,7 @@ fn split_name(location: &Location) -> Option<(&[u8], &[u8])> {
     let path = &location.path;
     let at = path.iter().rposition(|&byte| byte == b'/');
     let (directory, name) = path.split_at(at.map_or(0, |slash| slash + 1));
-    (!matches!(name, b"" | b"." | b"..")).then_some((directory, name))
+    (!matches!(name, b"" | b"." | b".." | DIRECTORY_NAME)).then_some((directory, name))
 }
 
 /// A walk along a path. It holds no borrow of the state, so that missing directories can be made on the way.
@@ -274,6 +277,9 @@ impl<'a> Walk<'a> {
     ) -> Result<Self, OpError> {
         check_text(location)?;
         let id = start_of(location);
+        if is_read_only(id.0) {
+            guard::check_start(read, id, location)?;
+        }
         let found = store::inode::get(read, id)?;
         let found = found.ok_or_else(|| failure(ErrorCode::NotFound, location))?;
         Ok(Self {
@@ -326,6 +332,9 @@ impl<'a> Walk<'a> {
                         && (!component.last || self.follow_last) =>
                 {
                     self.follow(read, load(read, dirent)?, component.slash)?;
+                }
+                None if name == DIRECTORY_NAME && self.node.inode.snapshottable => {
+                    return Err(guard::read_only(self.location));
                 }
                 Some(dirent) if !component.last => self.node = load(read, dirent)?,
                 _ => {

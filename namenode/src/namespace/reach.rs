@@ -10,7 +10,7 @@ use super::delegation;
 use super::error::OpError;
 use super::path::{self, Node};
 use super::permission::{self, EXECUTE};
-use crate::store::{self, Read};
+use crate::store::{self, Read, SnapshotReader};
 
 /// Inodes and directories above them that are looked at for one request.
 const LOOKED_AT_MAX: usize = 16_384;
@@ -21,6 +21,7 @@ const LOOKED_AT_MAX: usize = 16_384;
 /// # Errors
 /// `PermissionDenied`; `NotFound` for what has no path any more; `TooLarge` beyond 16,384 inodes and directories.
 pub fn check_reach(read: &impl Read, caller: &Caller, inodes: &[u64]) -> Result<(), OpError> {
+    let read = &SnapshotReader::new(read);
     let mut searched = BTreeSet::new();
     for &named in inodes {
         check_count(inodes.len() + searched.len())?;

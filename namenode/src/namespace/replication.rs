@@ -12,12 +12,13 @@ use super::context::Stamp;
 use super::error::OpError;
 use super::extents;
 use super::path::{self, Node};
+use super::snapshot::history;
 use crate::store::chunk_use::UseOwner;
-use crate::store::records::{ChunkRecord, InodeRecord};
+use crate::store::records::ChunkRecord;
 use crate::store::{self, Read, StoreError, Txn};
 
 /// Most extents of a file whose replication is changed: it happens in one log entry.
-const EXTENTS_MAX: usize = 65_536;
+pub(super) const EXTENTS_MAX: usize = 65_536;
 
 /// Uses of a chunk that are looked at, when a file asks for less, to find out whether the chunk may do with fewer replicas. With more of them
 /// it is [listed](store::generous_chunk): a tree of small files that share it asks for less file by file.
@@ -110,8 +111,7 @@ fn wish_for(
         if !owners.insert(chunk_use.owner) {
             return Ok(true);
         }
-        let inode = owning_inode(read, chunk_use.owner)?;
-        let wanted = inode.map_or(0, |inode| inode.replication);
+        let wanted = wanted_by(read, chunk_use.owner)?;
         if wanted >= chunk.replication {
             wish = Wish::All;
             return Ok(false);
@@ -124,14 +124,20 @@ fn wish_for(
     Ok(wish)
 }
 
-/// The file behind a use; none behind a map that is only waiting for the sweep.
-fn owning_inode(read: &impl Read, owner: UseOwner) -> Result<Option<InodeRecord>, StoreError> {
-    let id = match owner {
-        UseOwner::Inode(id) => id,
-        UseOwner::Map(map) => match store::map_owner::get(read, map)? {
-            Some(owner) => InodeId(owner.inode),
-            None => return Ok(None),
-        },
-    };
-    store::inode::get(read, id)
+/// The replicas that the file behind a use asks for, now or in a snapshot; 0 for a map that is only waiting for the sweep.
+fn wanted_by(read: &impl Read, owner: UseOwner) -> Result<u32, StoreError> {
+    let of_inode =
+        |id| Ok::<_, StoreError>(store::inode::get(read, id)?.map_or(0, |it| it.replication));
+    match owner {
+        UseOwner::Inode(id) => of_inode(id),
+        UseOwner::Map(map) => {
+            let owner = store::map_owner::get(read, map)?;
+            let live = owner.map_or(Ok(0), |owner| of_inode(InodeId(owner.inode)))?;
+            Ok(live.max(history::kept_replication_of_map(read, map)?))
+        }
+        UseOwner::Kept(number) => {
+            let kept = store::history::get(read, number)?;
+            kept.map_or(Ok(0), |kept| history::replication_of(read, &kept))
+        }
+    }
 }

@@ -11,6 +11,7 @@ use cairn_protocol::messages::operation::{
     Commit, CommitExtent, Operation, OperationKind, SetAttributes,
 };
 use cairn_protocol::messages::session::MutateRequest;
+use cairn_protocol::messages::snapshot::SnapshotAction;
 use cairn_protocol::rpc::{Peer, RpcError};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -167,6 +168,24 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
         ),
         OperationKind::AcquireLease(it) => one("acquire lease", &it.location, none()),
         OperationKind::EndLease(it) => one("end lease", &it.location, none()),
+        OperationKind::ChangeSnapshots(it) => {
+            let (operation, details) = match &it.action {
+                Some(SnapshotAction::Allow(true)) => ("allow snapshots", none()),
+                Some(SnapshotAction::Allow(false)) => ("disallow snapshots", none()),
+                Some(SnapshotAction::Create(new)) => ("create snapshot", name(new)),
+                Some(SnapshotAction::Delete(old)) => ("delete snapshot", name(old)),
+                Some(SnapshotAction::Rename(names)) => {
+                    let to = String::from_utf8_lossy(&names.to);
+                    ("rename snapshot", format!("{} to={to}", name(&names.from)))
+                }
+                Some(SnapshotAction::Schedule(it)) => (
+                    "schedule snapshots",
+                    format!("hourly={} daily={}", it.hourly, it.daily),
+                ),
+                None => return,
+            };
+            one(operation, &it.location, details)
+        }
         OperationKind::Symlink(link) => {
             let target = String::from_utf8_lossy(&link.target);
             one("symlink", &link.location, format!("target={target}"))

@@ -23,7 +23,7 @@ use cairn_protocol::{ErrorCode, Failure};
 
 use super::audit::Asked;
 use super::principal::Principal;
-use super::{NamenodeService, grants, internal, leases, outcome_failure, recall};
+use super::{NamenodeService, grants, internal, leases, outcome_failure, recall, snapshots};
 use crate::consensus::state_machine::operation_is_unknown;
 use crate::namespace::command::{ClientCommand, CommandKind, OpenSession, Placement};
 use crate::namespace::{self, OpError, locks};
@@ -221,6 +221,7 @@ impl NamenodeService {
         let renews_lease = operation.kind.as_ref().is_some_and(leases::is_by_holder);
         let unproved = handles.unproved(&operation, &request.handles);
         let (mut checked_inode, mut checked_index, mut extents_max) = (0, 0, 0);
+        let mut takes_snapshot = false;
         let placement = match &operation.kind {
             Some(OperationKind::AllocateChunk(allocate)) => {
                 let placed = self.place(allocate);
@@ -265,6 +266,13 @@ impl NamenodeService {
                 self.prepare_rewrite(request.session, commit).await?;
                 None
             }
+            Some(OperationKind::ChangeSnapshots(change)) => {
+                takes_snapshot = snapshots::is_creation(change);
+                if !self.is_remembered(request.session, request.sequence)? {
+                    self.prepare_snapshots(&caller, change).await?;
+                }
+                None
+            }
             Some(_) => None,
             None => {
                 let message = "this version does not know the operation";
@@ -289,6 +297,9 @@ impl NamenodeService {
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
             return Err(failure.into());
+        }
+        if takes_snapshot {
+            self.sync_snapshot().await?;
         }
         let mut value = proposed.outcome.value;
         if renews_lease {
@@ -483,6 +494,9 @@ impl NamenodeService {
             | QueryResult::Value(_)
             | QueryResult::LockTest(_)
             | QueryResult::LockListing(_)
+            | QueryResult::SnapshotListing(_)
+            | QueryResult::SnapshottableListing(_)
+            | QueryResult::ChangedDirectories(_)
             | QueryResult::Names(_) => {}
         }
         handles.mint(&mut result);

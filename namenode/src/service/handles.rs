@@ -1,20 +1,23 @@
 //! Handles of inodes (ADR 16): verified when a request comes in, minted when its answer goes out. They never reach the log.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_protocol::inode_handle::{HandleKey, NamesInodes, TellsInodes};
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::rpc::RpcError;
+use cairn_protocol::snapshot::{is_read_only, slot};
 
 use super::principal::{Principal, user_token_key};
 use super::{NamenodeService, internal};
-use crate::store::Read;
+use crate::store::{Read, Store, snapshot};
 
 /// What handles mean for one request.
 pub(super) enum Handles {
     /// The caller is the superuser, or could as well have said so.
     Needless,
     /// Those of the caller's token count.
-    Of(Box<HandleKey>),
+    Of(Box<HandleKey>, Arc<Store>),
     /// A node that brings no user's token gets none.
     Withheld,
 }
@@ -38,7 +41,7 @@ impl NamenodeService {
                 let cluster = store.snapshot().cluster_record().map_err(internal)?;
                 let key =
                     user_token_key(&cluster).ok_or_else(|| internal("a token without a key"))?;
-                Handles::Of(Box::new(HandleKey::new(&key, id)))
+                Handles::Of(Box::new(HandleKey::new(&key, id)), store)
             }
         };
         Ok((caller, handles))
@@ -52,10 +55,11 @@ impl Handles {
             return Vec::new();
         }
         let mut inodes = request.named_inodes();
-        if let Self::Of(key) = self {
+        if let Self::Of(key, store) = self {
             // One for each inode is enough: more are not worth a MAC.
             let shown = shown.iter().take(inodes.len());
-            for proved in shown.filter_map(|handle| key.verify(handle)) {
+            let verify = |handle: &Bytes| key.verify_in(handle, |inode| snapshot_of(store, inode));
+            for proved in shown.filter_map(verify) {
                 while let Some(&inode) = inodes.range(proved.clone()).next() {
                     inodes.remove(&inode);
                 }
@@ -66,8 +70,19 @@ impl Handles {
 
     /// Gives the caller handles for the inodes that an answer tells of.
     pub(super) fn mint(&self, answer: &mut impl TellsInodes) {
-        if let Self::Of(key) = self {
-            answer.visit_handles(&mut |inodes, handle| *handle = key.mint(&inodes));
+        if let Self::Of(key, store) = self {
+            answer.visit_handles(&mut |inodes, handle| {
+                *handle = key.mint_in(&inodes, snapshot_of(store, inodes.start))
+            });
         }
     }
+}
+
+/// The id of the snapshot that an inode lies in. After a failed read the handle is void, and the caller's path is checked instead.
+fn snapshot_of(store: &Store, inode: u64) -> Option<u64> {
+    if !is_read_only(inode) {
+        return None;
+    }
+    let found = snapshot::by_slot(&store.snapshot(), slot(inode));
+    found.ok().flatten().map(|it| it.id)
 }

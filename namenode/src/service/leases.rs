@@ -67,6 +67,7 @@ pub(super) fn check_request_key(key: &[u8], kind: Option<&OperationKind>) -> Res
                 | OperationKind::Rmdir(_)
                 | OperationKind::RemoveTree(_)
                 | OperationKind::Concat(_)
+                | OperationKind::ChangeSnapshots(_)
                 | OperationKind::SetXattr(_)
                 | OperationKind::RemoveXattr(_)
         )

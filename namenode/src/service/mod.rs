@@ -20,6 +20,7 @@ pub(crate) mod principal;
 mod recall;
 mod rewrite;
 mod slow;
+mod snapshots;
 mod status;
 mod tokens;
 
@@ -197,6 +198,7 @@ impl NamenodeService {
             Method::OpenSession => self.open_session(peer, principal, request).await,
             Method::KeepAlive => self.keep_alive(principal, request).await,
             Method::LeaseHolder => self.lease_holder(request),
+            Method::Flushed => self.flushed(principal, request),
             Method::Sync => self.sync(principal, request).await,
             Method::Changes => self.changes(principal, request).await,
             Method::ReportReplicas => self.report_replicas(request),

@@ -48,6 +48,8 @@ impl NamenodeService {
         counts.inodes = cluster.inode_count;
         counts.chunks = cluster.chunk_count;
         counts.live_bytes = cluster.live_bytes;
+        let snapshots = cluster.snapshots.unwrap_or_default();
+        (counts.snapshots, counts.snapshot_bytes) = (snapshots.count.into(), snapshots.bytes);
         counts.chunk_bytes = cluster.chunk_bytes;
         let recovery = self.controllers.recovery_status(&cluster);
         let settings = cluster.settings.as_ref();

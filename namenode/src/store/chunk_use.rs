@@ -14,6 +14,8 @@ use super::txn::Txn;
 
 /// Top bit of the owner field: set for a map.
 const MAP_BIT: u64 = 1 << 63;
+/// The bit below it: set for a row of the table `kept`.
+const KEPT_BIT: u64 = 1 << 62;
 
 /// Where the extent of a use is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +24,8 @@ pub enum UseOwner {
     Inode(InodeId),
     /// In the extent table under this map.
     Map(MapId),
+    /// In the old record that is kept for snapshots under this number.
+    Kept(u64),
 }
 
 impl UseOwner {
@@ -29,15 +33,23 @@ impl UseOwner {
         match self {
             Self::Inode(inode) => inode.0,
             Self::Map(map) => map.0 | MAP_BIT,
+            Self::Kept(number) => number | KEPT_BIT,
         }
     }
 
     fn decode(field: u64) -> Self {
-        if field & MAP_BIT == 0 {
-            Self::Inode(InodeId(field))
-        } else {
+        if field & MAP_BIT != 0 {
             Self::Map(MapId(field & !MAP_BIT))
+        } else if field & KEPT_BIT != 0 {
+            Self::Kept(field & !KEPT_BIT)
+        } else {
+            Self::Inode(InodeId(field))
         }
+    }
+
+    /// Whether only snapshots have this use.
+    pub fn is_kept(self) -> bool {
+        matches!(self, Self::Kept(_))
     }
 }
 
@@ -61,7 +73,7 @@ impl ChunkUse {
     }
 }
 
-/// `0x21, chunk: u64, offset_in_chunk: u64, owner: u64 (top bit: a map), offset_in_file: u64`
+/// `0x21, chunk: u64, offset_in_chunk: u64, owner: u64 (top bit: a map; next bit: a kept record), offset_in_file: u64`
 pub fn encode(
     chunk: ChunkId,
     offset_in_chunk: u64,

@@ -84,6 +84,20 @@ pub enum KeyKind {
     RequestByAge = 0x82,
     /// inode, directory
     Link = 0xa0,
+    /// snapshot
+    Snapshot = 0xa1,
+    /// directory, name
+    SnapshotName = 0xa2,
+    /// slot
+    SnapshotSlot = 0xa3,
+    /// directory
+    Snapshottable = 0xa4,
+    /// original key, last snapshot that may see it
+    History = 0xa5,
+    /// number
+    Kept = 0xa6,
+    /// inode, name
+    XattrBorn = 0xa7,
 }
 
 /// A key under construction.

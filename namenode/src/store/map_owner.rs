@@ -22,6 +22,11 @@ pub fn decode(key: &[u8]) -> Result<MapId, StoreError> {
     Ok(id)
 }
 
+/// Decodes a value.
+pub fn decode_value(map: MapId, value: &[u8]) -> Result<MapOwnerRecord, StoreError> {
+    key::decode_record(value, || format!("owner of map {map}"))
+}
+
 /// Reads one.
 pub fn get(
     reader: &(impl Read + ?Sized),

@@ -49,6 +49,11 @@ pub trait Read {
     /// Remembers what was read here: a directory, and the name that leads to it unless it is where walks start.
     fn remember(&self, _name: Option<(InodeId, &[u8])>, _id: InodeId, _directory: Directory) {}
 
+    /// Whether `.snapshot` directories and what lies in them can be read here.
+    fn shows_snapshots(&self) -> bool {
+        false
+    }
+
     /// The cluster record; a transaction answers with its own changes.
     fn cluster_record(&self) -> Result<ClusterRecord, StoreError> {
         cluster::get(self)

@@ -134,6 +134,13 @@ pub struct InodeRecord {
     /// The file got its second name during the scan of links, so the table `link` counts all its names. Level 6.
     #[prost(bool, tag = "45")]
     pub linked_during_scan: bool,
+    /// The directory may have snapshots. The table `snapshottable` mirrors this. Level 7.
+    #[prost(bool, tag = "46")]
+    pub snapshottable: bool,
+    // Field 47 is `born`: see `history.rs`.
+    /// Snapshots of this directory and of all below it; not counted for the root. Level 7.
+    #[prost(uint32, tag = "48")]
+    pub snapshots_below: u32,
 }
 
 /// One grant of a shared delegation.
@@ -260,6 +267,9 @@ pub struct ChunkRecord {
     /// Committed bytes at the end that no replica holds: they are lost. 0 unless sealed.
     #[prost(uint64, tag = "16")]
     pub lost_bytes: u64,
+    /// The part of `live_bytes` that only snapshots use; exact unless the chunk is listed as overcounted. Level 7.
+    #[prost(uint64, tag = "45")]
+    pub snapshot_bytes: u64,
 }
 
 impl ChunkRecord {
@@ -497,6 +507,9 @@ pub struct ClusterRecord {
     /// The scan of links has ended: the table `link` is complete. Level 6.
     #[prost(bool, tag = "46")]
     pub links_ready: bool,
+    /// Absent before the first snapshot. Level 7.
+    #[prost(message, optional, tag = "47")]
+    pub snapshots: Option<super::snapshot::SnapshotCounters>,
 }
 
 impl ClusterRecord {

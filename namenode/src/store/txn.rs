@@ -159,6 +159,11 @@ impl<'a> Txn<'a> {
         }
     }
 
+    /// Whether the running command has written anything.
+    pub fn has_written(&self) -> bool {
+        !self.undo.is_empty()
+    }
+
     /// The keys of these kinds that were written since the outermost savepoint, each once, in order.
     pub fn key_changes(&self, kinds: &[KeyKind]) -> Result<Vec<KeyChange>, StoreError> {
         let wanted = |undo: &&Undo| {

@@ -58,6 +58,9 @@ impl NamesInodes for QueryKind {
             Self::ListLocks(it) => it.location.add_inodes(inodes),
             Self::TestLock(it) => it.lock.add_inodes(inodes),
             Self::SmallFiles(it) => inodes.extend(&it.inodes),
+            Self::ListSnapshots(it) => it.location.add_inodes(inodes),
+            Self::ListChangedDirectories(it) => it.location.add_inodes(inodes),
+            Self::ListSnapshottable(_) => {}
             Self::Statfs(_) => {}
         }
     }
@@ -89,6 +92,7 @@ impl NamesInodes for OperationKind {
             Self::CreateLeased(it) => it.create.location.add_inodes(inodes),
             Self::AcquireLease(it) => it.location.add_inodes(inodes),
             Self::EndLease(it) => it.location.add_inodes(inodes),
+            Self::ChangeSnapshots(it) => it.location.add_inodes(inodes),
             Self::Commit(it) => it.location.add_inodes(inodes),
             Self::Link(it) => add_all([&it.source, &it.location], inodes),
             Self::Rename(it) => add_all([&it.source, &it.target], inodes),
@@ -154,6 +158,13 @@ impl TellsInodes for QueryResult {
                     entry.attributes.visit_handles(visit);
                 }
             }
+            Self::SnapshotListing(it) => {
+                for snapshot in &mut it.snapshots {
+                    snapshot.root.visit_handles(visit);
+                }
+            }
+            // The caller has not reached these by a path.
+            Self::SnapshottableListing(_) | Self::ChangedDirectories(_) => {}
             Self::Value(_)
             | Self::Names(_)
             | Self::Space(_)

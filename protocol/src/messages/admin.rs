@@ -400,6 +400,12 @@ pub struct ClusterCounts {
     /// Of those, the ones without a live replica.
     #[prost(uint64, tag = "21")]
     pub chunks_held_unavailable: u64,
+    /// Snapshots of directories.
+    #[prost(uint64, tag = "45")]
+    pub snapshots: u64,
+    /// The part of `live_bytes` that only snapshots use.
+    #[prost(uint64, tag = "46")]
+    pub snapshot_bytes: u64,
 }
 
 /// One page of checks. The leader answers from one snapshot per page.

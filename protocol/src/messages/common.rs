@@ -164,6 +164,9 @@ pub struct Attributes {
     /// The block size that HDFS clients see; 0 for the cluster's chunk size.
     #[prost(uint64, tag = "21")]
     pub block_size: u64,
+    /// The directory may have snapshots.
+    #[prost(bool, tag = "45")]
+    pub snapshottable: bool,
 }
 
 /// Which file bytes are which chunk bytes.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::common::{Caller, InodeKind};
+use crate::snapshot;
 
 /// Asks for changes after an index; the answer waits until there are some, or for `wait_ms`. Any member answers, after it has
 /// applied all that was acknowledged before the question; so an answer without changes says that there were none.
@@ -115,6 +116,11 @@ impl Change {
     /// A directory that was given a name in itself, which none can have: any name in it may change with nobody told. For those who keep names.
     pub fn is_of_any_name(&self) -> bool {
         self.kind() == ChangeKind::Named && self.inode == self.parent
+    }
+
+    /// A snapshot is about to be taken: mounts should flush their changes. It appears as a change of the content of `.snapshot`.
+    pub fn is_flush_request(&self) -> bool {
+        self.kind() == ChangeKind::Content && snapshot::slot(self.inode) == snapshot::DIRECTORY_SLOT
     }
 }
 

@@ -13,5 +13,6 @@ pub mod names;
 pub mod operation;
 pub mod query;
 pub mod session;
+pub mod snapshot;
 pub mod transfer;
 pub mod user_token;

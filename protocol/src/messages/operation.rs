@@ -576,7 +576,7 @@ pub struct Operation {
     /// Which.
     #[prost(
         oneof = "OperationKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 55"
     )]
     pub kind: Option<OperationKind>,
 }
@@ -649,6 +649,8 @@ pub enum OperationKind {
     AcquireLease(AcquireLease),
     #[prost(message, tag = "32")]
     EndLease(EndLease),
+    #[prost(message, tag = "55")]
+    ChangeSnapshots(super::snapshot::ChangeSnapshots),
 }
 
 impl From<OperationKind> for Operation {

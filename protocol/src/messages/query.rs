@@ -2,6 +2,7 @@
 
 use super::common::{Attributes, Caller, DatanodeAddress, Extent, InodeKind, Location};
 use super::lock::{ListLocks, LockListing, LockTest, TestLock};
+use super::snapshot;
 
 /// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -26,7 +27,10 @@ pub struct QueryRequest {
     #[prost(uint64, tag = "3")]
     pub session: u64,
     /// What.
-    #[prost(oneof = "QueryKind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19")]
+    #[prost(
+        oneof = "QueryKind",
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 55, 56, 57"
+    )]
     pub kind: Option<QueryKind>,
     /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
     #[prost(bytes = "bytes", repeated, tag = "4")]
@@ -57,6 +61,12 @@ pub enum QueryKind {
     ListLocks(ListLocks),
     #[prost(message, tag = "19")]
     SmallFiles(SmallFiles),
+    #[prost(message, tag = "55")]
+    ListSnapshots(snapshot::ListSnapshots),
+    #[prost(message, tag = "56")]
+    ListSnapshottable(snapshot::ListSnapshottable),
+    #[prost(message, tag = "57")]
+    ListChangedDirectories(snapshot::ListChangedDirectories),
 }
 
 /// The answer to a read, of the same kind (Stat and Access answer `attributes`).
@@ -73,7 +83,10 @@ pub struct QueryReply {
     #[prost(uint64, tag = "3")]
     pub members_index: u64,
     /// What.
-    #[prost(oneof = "QueryResult", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
+    #[prost(
+        oneof = "QueryResult",
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 55, 56, 57"
+    )]
     pub result: Option<QueryResult>,
 }
 
@@ -99,6 +112,12 @@ pub enum QueryResult {
     LockListing(LockListing),
     #[prost(message, tag = "18")]
     LocatedFiles(LocatedFiles),
+    #[prost(message, tag = "55")]
+    SnapshotListing(snapshot::SnapshotListing),
+    #[prost(message, tag = "56")]
+    SnapshottableListing(snapshot::SnapshottableListing),
+    #[prost(message, tag = "57")]
+    ChangedDirectories(snapshot::ChangedDirectories),
 }
 
 /// Attributes of one inode.

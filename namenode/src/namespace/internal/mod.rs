@@ -40,6 +40,7 @@ mod set_datanode_state;
 mod set_paused;
 mod set_settings;
 mod settle_replication;
+mod snapshots;
 mod sweep;
 
 /// Success: the id that was given out (0 for none), and whether the same command should come again.
@@ -72,6 +73,12 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::DropChunk(cmd) => drop_chunk::apply(txn, cmd, ctx),
         CommandKind::Sweep(cmd) => sweep::apply(txn, cmd, ctx),
         CommandKind::ScanLinks(cmd) => Ok(done(0, super::links::scan(txn, cmd.limit)?)),
+        CommandKind::Prune(cmd) => {
+            super::snapshot::prune::apply(txn, cmd, ctx.stamp)?;
+            Ok(done(0, false))
+        }
+        CommandKind::TakeScheduledSnapshot(cmd) => snapshots::take_scheduled(txn, cmd, ctx),
+        CommandKind::RequestFlush(cmd) => Ok(snapshots::request_flush(txn, *cmd)),
         CommandKind::Repoint(cmd) => repoint::apply(txn, cmd, ctx),
         CommandKind::AllocateCompactionChunk(cmd) => {
             allocate_compaction_chunk::apply(txn, cmd, ctx)

@@ -19,19 +19,36 @@ pub fn recount(read: &impl Read, id: ChunkId) -> Result<Option<Recount>, StoreEr
     let (Some(doubt), Some(chunk)) = (doubt, store::chunk::get(read, id)?) else {
         return Ok(None);
     };
-    let (mut live_bytes, mut up_to) = (0, 0);
-    store::chunk_use::scan(read, id, 0, &mut |chunk_use| {
-        let from = chunk_use.offset_in_chunk.max(up_to);
-        live_bytes += chunk_use.end().saturating_sub(from);
-        up_to = up_to.max(chunk_use.end());
-        Ok(true)
-    })?;
+    let (live_bytes, snapshot_bytes) = count_uses(read, id)?;
     Ok(Some(Recount {
         chunk: id.0,
         doubt_index: doubt.index,
         length: chunk.length,
         live_bytes,
+        snapshot_bytes,
     }))
+}
+
+/// The distinct bytes that are used, and those of them that only snapshots use.
+pub(in crate::namespace) fn count_uses(
+    read: &impl Read,
+    id: ChunkId,
+) -> Result<(u64, u64), StoreError> {
+    let (mut all, mut of_files) = ((0, 0), (0, 0));
+    store::chunk_use::scan(read, id, 0, &mut |chunk_use| {
+        let add = |(bytes, up_to): &mut (u64, u64)| {
+            *bytes += chunk_use
+                .end()
+                .saturating_sub(chunk_use.offset_in_chunk.max(*up_to));
+            *up_to = chunk_use.end().max(*up_to);
+        };
+        add(&mut all);
+        if !chunk_use.owner.is_kept() {
+            add(&mut of_files);
+        }
+        Ok(true)
+    })?;
+    Ok((all.0, all.0 - of_files.0))
 }
 
 /// Fails with `PreconditionFailed` unless the chunk is as it was when it was counted.
@@ -47,6 +64,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: Recount, ctx: &Context) -> Result<Outcom
     };
     store::overcounted_chunk::delete(txn, id);
     chunks::remove_live(txn, ctx.stamp, id, &mut chunk, surplus)?;
+    chunks::set_snapshot_bytes(txn, &mut chunk, cmd.snapshot_bytes);
     store::chunk::put(txn, id, &chunk);
     Ok(done(0, false))
 }

@@ -159,6 +159,7 @@ fn rewrite_extent(
             found
         }
         UseOwner::Map(map) => rewrite_in_map(txn, map, old.offset_in_file, change)?,
+        UseOwner::Kept(number) => rewrite_kept(txn, number, old.offset_in_file, change)?,
     };
     if found { Ok(()) } else { Err(astray(cmd, old)) }
 }
@@ -174,6 +175,25 @@ fn rewrite_in_map(
     };
     let found = change(&mut extent);
     store::extent::put(txn, map, &extent);
+    Ok(found)
+}
+
+fn rewrite_kept(
+    txn: &mut Txn,
+    number: u64,
+    offset_in_file: u64,
+    change: impl Fn(&mut ExtentRecord) -> bool,
+) -> Result<bool, StoreError> {
+    let Some(mut kept) = store::history::get(txn, number)? else {
+        return Ok(false);
+    };
+    let mut extents = kept.extents()?.into_iter();
+    let Some(mut extent) = extents.find(|it| it.offset_in_file == offset_in_file) else {
+        return Ok(false);
+    };
+    let found = change(&mut extent);
+    kept.replace_extent(extent)?;
+    store::history::put(txn, &kept);
     Ok(found)
 }
 

@@ -170,6 +170,11 @@ fn check_use(
     let extent = match chunk_use.owner {
         UseOwner::Map(map) => store::extent::get(read, map, chunk_use.offset_in_file)?,
         UseOwner::Inode(inode) => inline_extent(read, inode, chunk_use.offset_in_file)?,
+        UseOwner::Kept(number) => {
+            let kept = store::history::get(read, number)?;
+            let mut extents = kept.map_or(Ok(Vec::new()), |it| it.extents())?.into_iter();
+            extents.find(|it| it.offset_in_file == chunk_use.offset_in_file)
+        }
     };
     let mirrored = extent.is_some_and(|extent| {
         extent.chunk == id.0 && extents::use_of(chunk_use.owner, &extent) == *chunk_use

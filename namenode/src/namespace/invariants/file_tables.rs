@@ -161,7 +161,7 @@ fn check_inline(
 }
 
 /// Every extent lies in the committed bytes of a chunk (I3), and has its use there (I4).
-fn check_extent(
+pub(super) fn check_extent(
     read: &impl Read,
     owner: UseOwner,
     extent: &ExtentRecord,

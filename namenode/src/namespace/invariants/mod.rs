@@ -1,5 +1,5 @@
 //! The invariants of the state (`docs/design/invariants.md`), checked over any view of it: I2 the tree, I3 extents inside committed
-//! bytes, I4 live bytes, I5 writers, I10 locks, I11 delegations, and that each table agrees with its mirror.
+//! bytes, I4 live bytes, I5 writers, I10 locks, I11 delegations, I12 snapshots, and that each table agrees with its mirror.
 //!
 //! [`check_page`] looks at records one by one with a few lookups each, so that `dfs fsck` walks a live cluster in pages;
 //! [`check_all`] adds what only the sum of all records tells, for tests.
@@ -11,15 +11,16 @@ mod link_table;
 mod lock_tables;
 mod name_tables;
 mod session_tables;
+mod snapshot_tables;
 mod token_tables;
 mod totals;
 
-use crate::store::{Read, StoreError};
+use crate::store::{Read, SnapshotReader, StoreError};
 
 /// Something that must not be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// `I2` to `I5`, `I7`, `I10`, `I11`.
+    /// `I2` to `I5`, `I7`, `I10` to `I12`.
     pub invariant: &'static str,
     /// What is wrong.
     pub message: String,
@@ -63,6 +64,8 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
     };
     let mut page = Page::default();
     let cluster = read.cluster_record()?;
+    let reader = SnapshotReader::new(read);
+    let mut snapshots = snapshot_tables::Checker::new(read, &reader, &cluster)?;
     let mut left = limit.max(1);
     read.scan(start, &END_KEY, &mut |key, value| {
         if left == 0 {
@@ -72,6 +75,7 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
         left -= 1;
         lease_tables::check_inode(read, key, value, &mut page)?;
         let known = link_table::check(read, &cluster, (key, value), &mut page)?
+            || snapshots.check(key, value, &mut page)?
             || file_tables::check(read, key, value, &mut page)?
             || chunk_tables::check(read, key, value, &mut page)?
             || lease_tables::check(read, key, &mut page)?
@@ -97,5 +101,6 @@ pub fn check_all(read: &impl Read) -> Result<Vec<Problem>, StoreError> {
     let mut page = check_page(read, &[], usize::MAX)?;
     totals::check(read, &mut page)?;
     link_table::check_counts(read, &mut page)?;
+    snapshot_tables::check_totals(read, &mut page)?;
     Ok(page.problems)
 }

@@ -5,15 +5,17 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{CloneRange, OutcomeKind, OutcomeValue};
+use cairn_protocol::snapshot::is_read_only;
 
+use crate::namespace::chunks;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::extents::{self, STEP_EXTENTS_MAX};
 use crate::namespace::inode::{self, FILE_BYTES_MAX};
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::READ;
-use crate::store::Txn;
 use crate::store::records::ExtentRecord;
+use crate::store::{SnapshotReader, Txn};
 
 /// Fails with `InvalidArgument` if the ranges overlap in one file.
 pub(super) fn apply(
@@ -21,7 +23,11 @@ pub(super) fn apply(
     cmd: &CloneRange,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    let source = path::resolve_file(txn, &ctx.caller, &cmd.source)?;
+    // Views are right only while the command has written nothing.
+    let source = match txn.has_written() {
+        true => path::resolve_file(txn, &ctx.caller, &cmd.source)?,
+        false => path::resolve_file(&SnapshotReader::new(txn), &ctx.caller, &cmd.source)?,
+    };
     inode::check_access(&ctx.caller, &cmd.source, &source.inode, READ)?;
     let mut target = path::resolve_file(txn, &ctx.caller, &cmd.target)?;
     inode::check_write_and_clear_suid(ctx, &cmd.target, &mut target.inode)?;
@@ -69,7 +75,12 @@ fn share(
     length: u64,
 ) -> Result<u64, OpError> {
     let wanted = cmd.source_offset..cmd.source_offset + length;
-    let found = extents::intersecting(txn, &source.inode, &wanted, STEP_EXTENTS_MAX + 1)?;
+    let found = extents::intersecting(
+        &SnapshotReader::new(txn),
+        &source.inode,
+        &wanted,
+        STEP_EXTENTS_MAX + 1,
+    )?;
     // What this step can read, then what it can make room for, from the start of the range.
     let readable = found
         .get(STEP_EXTENTS_MAX)
@@ -95,6 +106,10 @@ fn share(
             ..extent
         };
         extents::add_shared(txn, target.id, &mut target.inode, &shared)?;
+        if is_read_only(source.id.0) {
+            // These bytes may have been a snapshot's alone: the leader counts again.
+            chunks::doubt(txn, ctx.stamp, shared.chunk.into());
+        }
     }
     if length > 0 {
         target.inode.size = target.inode.size.max(cmd.target_offset + length);

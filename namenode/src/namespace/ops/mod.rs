@@ -3,6 +3,7 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeValue};
+use cairn_protocol::messages::snapshot::SnapshotAction;
 
 use super::command::Placement;
 use super::context::Context;
@@ -11,6 +12,7 @@ use crate::store::Txn;
 
 mod acquire_lease;
 mod allocate_chunk;
+mod change_snapshots;
 mod claim_inode;
 mod clone_range;
 mod close_session;
@@ -51,6 +53,7 @@ const NO_ROOM: &str = "the namenodes' disks are almost full (`dfs status` says w
 /// must still be able to give some back. Steps of a transaction or of a mount are judged one by one.
 fn needs_room(kind: &OperationKind) -> bool {
     match kind {
+        OperationKind::ChangeSnapshots(it) => matches!(it.action, Some(SnapshotAction::Create(_))),
         OperationKind::Mkdir(_)
         | OperationKind::Create(_)
         | OperationKind::CreateLeased(_)
@@ -128,6 +131,7 @@ pub(super) fn apply(
         OperationKind::WriteBehind(cmd) => write_behind::apply(txn, cmd, ctx),
         OperationKind::Delegate(cmd) => delegate::apply(txn, cmd, ctx),
         OperationKind::Share(cmd) => share::apply(txn, cmd, ctx),
+        OperationKind::ChangeSnapshots(cmd) => change_snapshots::apply(txn, cmd, ctx),
         OperationKind::ReserveInodes(cmd) => reserve_inodes::apply(txn, *cmd, ctx),
         OperationKind::NoteReads(cmd) => note_reads::apply(txn, cmd, ctx),
     }

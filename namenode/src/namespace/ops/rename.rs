@@ -9,6 +9,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Ancestry, Entry, Node};
 use crate::namespace::permission::{self, WRITE};
+use crate::namespace::snapshot::guard;
 use crate::namespace::{delegation, inode, tree};
 use crate::store::{self, Txn};
 
@@ -54,6 +55,10 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Rename, ctx: &Context) -> Result<Outcom
         |node: &Node| inode::is_directory(&node.inode) && !tree::is_empty(&node.inode);
     let tree_goes = from != to && has_entries(&source.node);
     let tree_comes = from != to && existing.as_ref().is_some_and(has_entries);
+    // A directory that is replaced is empty, and the pass refuses its removal if it has snapshots.
+    let comes_back = existing.as_ref().filter(|_| mode == RenameMode::Exchange);
+    let snapshots_moved = i64::from(source.node.inode.snapshots_below)
+        - comes_back.map_or(0, |node| i64::from(node.inode.snapshots_below));
     let renamed = match existing {
         None => move_to_free_name(txn, ctx, source, &cmd.target, target),
         Some(node) => {
@@ -69,6 +74,10 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Rename, ctx: &Context) -> Result<Outcom
             }
         }
     }?;
+    if from != to {
+        guard::count_below(txn, from, -snapshots_moved)?;
+        guard::count_below(txn, to, snapshots_moved)?;
+    }
     if tree_goes {
         note_tree_below(txn, ctx, to)?;
     }

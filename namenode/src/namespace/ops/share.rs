@@ -58,6 +58,7 @@ fn grant(txn: &mut Txn, ctx: &Context, id: InodeId, round: u64) -> Result<bool, 
     let since_recall_ms = ctx.stamp.time_ms().saturating_sub(record.recalled_ms);
     let is_grantable = inode::is_directory(&record)
         && record.nlink > 0
+        && !record.snapshottable
         && permission::allows(&ctx.caller, &record, READ | EXECUTE)
         && (record.recalled_ms == 0 || u128::from(since_recall_ms) >= SHARED_COOLDOWN.as_millis())
         && !delegation::stands(txn, record.delegation())?;

@@ -176,6 +176,7 @@ fn may_be_inside(kind: &OperationKind) -> bool {
         | OperationKind::WriteBehind(_)
         | OperationKind::Delegate(_)
         | OperationKind::Share(_)
+        | OperationKind::ChangeSnapshots(_)
         | OperationKind::CreateLeased(_)
         | OperationKind::AcquireLease(_)
         | OperationKind::EndLease(_)

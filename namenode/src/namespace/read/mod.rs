@@ -5,7 +5,7 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::query::{QueryKind, QueryResult};
 
 use super::error::OpError;
-use crate::store::Read;
+use crate::store::{Read, SnapshotReader};
 
 mod access;
 mod changes;
@@ -15,6 +15,7 @@ mod lock;
 mod paths;
 mod remove_tree;
 mod small_files;
+mod snapshots;
 mod stat;
 mod statfs;
 mod xattr;
@@ -26,7 +27,16 @@ pub use small_files::retain_reachable;
 /// Answers a query. Tokens, addresses of datanodes and the space on their volumes are the service's to fill
 /// in.
 pub fn query(read: &impl Read, caller: &Caller, kind: &QueryKind) -> Result<QueryResult, OpError> {
+    let read = &SnapshotReader::new(read);
     match kind {
+        QueryKind::ListSnapshots(query) => {
+            snapshots::list(read, caller, query).map(QueryResult::SnapshotListing)
+        }
+        QueryKind::ListSnapshottable(query) => snapshots::list_snapshottable(read, caller, *query)
+            .map(QueryResult::SnapshottableListing),
+        QueryKind::ListChangedDirectories(query) => {
+            snapshots::list_changed(read, caller, query).map(QueryResult::ChangedDirectories)
+        }
         QueryKind::Stat(query) => stat::query(read, caller, query).map(QueryResult::Attributes),
         QueryKind::Access(query) => access::query(read, caller, query).map(QueryResult::Attributes),
         QueryKind::List(query) => list::query(read, caller, query).map(QueryResult::Listing),

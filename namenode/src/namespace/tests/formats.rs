@@ -193,6 +193,7 @@ fn commands_of_the_leader_have_these_bytes() {
                 doubt_index: 2,
                 length: 3,
                 live_bytes: 4,
+                snapshot_bytes: 0,
             }),
             "0801100218032004",
         ),

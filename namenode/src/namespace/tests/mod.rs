@@ -31,6 +31,7 @@ mod rewrite;
 mod room;
 mod sessions;
 mod small_files;
+mod snapshots;
 mod sweeps;
 mod transactions;
 mod user_tokens;

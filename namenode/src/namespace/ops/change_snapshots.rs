@@ -1,0 +1,139 @@
+//! Allows snapshots of a directory, takes, renames and deletes them, and sets their schedule.
+
+use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::operation::OutcomeValue;
+use cairn_protocol::messages::snapshot::{ChangeSnapshots, SnapshotAction, SnapshotPeriod};
+use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot};
+use cairn_protocol::{ErrorCode, level};
+
+use crate::namespace::context::Context;
+use crate::namespace::error::OpError;
+use crate::namespace::path::{self, Node};
+use crate::namespace::snapshot::catalog::{Catalog, note_entry};
+use crate::namespace::{delegation, inode, permission, require_level};
+use crate::store::records::Delegation;
+use crate::store::snapshottable::SnapshottableRecord;
+use crate::store::{self, Txn, What};
+
+pub(super) fn apply(
+    txn: &mut Txn,
+    cmd: &ChangeSnapshots,
+    ctx: &Context,
+) -> Result<OutcomeValue, OpError> {
+    require_level(txn.cluster(), level::SNAPSHOTS)?;
+    let location = &cmd.location;
+    let mut node = path::resolve(txn, &ctx.caller, location, true)?;
+    if !inode::is_directory(&node.inode) {
+        return Err(path::failure(ErrorCode::NotADirectory, location));
+    }
+    let open = |txn: &Txn| {
+        if !permission::owns(&ctx.caller, &node.inode) {
+            let message = format!(
+                "{}: only its owner manages its snapshots",
+                path::show(location)
+            );
+            return Err(OpError::new(ErrorCode::PermissionDenied, message));
+        }
+        Catalog::open(txn, &node, location, ctx.stamp)
+    };
+    let mut catalog;
+    match &cmd.action {
+        Some(SnapshotAction::Allow(allowed)) => {
+            set_allowed(txn, ctx, location, &mut node, *allowed)?;
+            return Ok(inode::answer(&node));
+        }
+        Some(SnapshotAction::Create(name)) => {
+            catalog = open(txn)?;
+            catalog.create(txn, name, SnapshotPeriod::Manual)?;
+        }
+        Some(SnapshotAction::Rename(names)) => {
+            catalog = open(txn)?;
+            catalog.rename(txn, &names.from, &names.to)?;
+        }
+        Some(SnapshotAction::Delete(name)) => {
+            catalog = open(txn)?;
+            catalog.delete(txn, name)?;
+        }
+        Some(SnapshotAction::Schedule(schedule)) => {
+            catalog = open(txn)?;
+            catalog.set_schedule(*schedule)?;
+        }
+        None => {
+            return Err(OpError::new(
+                ErrorCode::Malformed,
+                "an unknown change of snapshots",
+            ));
+        }
+    }
+    catalog.store(txn)?;
+    Ok(inode::answer(&node))
+}
+
+fn set_allowed(
+    txn: &mut Txn,
+    ctx: &Context,
+    location: &Location,
+    node: &mut Node,
+    allowed: bool,
+) -> Result<(), OpError> {
+    let refuse = |code, reason: &str| {
+        Err(OpError::new(
+            code,
+            format!("{}{reason}", path::show(location)),
+        ))
+    };
+    if ctx.caller.uid != 0 {
+        return refuse(
+            ErrorCode::PermissionDenied,
+            ": only the superuser allows and disallows snapshots",
+        );
+    }
+    if node.inode.snapshottable == allowed {
+        return Ok(());
+    }
+    if allowed {
+        delegation::check(txn, &ctx.caller, node)?;
+        if node.inode.nlink == 0 {
+            return refuse(ErrorCode::NotFound, "");
+        }
+        if !txn.cluster().links_ready {
+            return refuse(
+                ErrorCode::PreconditionFailed,
+                ": the upgrade is still indexing hard links; try again later",
+            );
+        }
+        if store::dirent::get(txn, node.id, DIRECTORY_NAME)?.is_some() {
+            return refuse(
+                ErrorCode::AlreadyExists,
+                " has an entry `.snapshot`: rename that first",
+            );
+        }
+        let row = SnapshottableRecord {
+            changed_ns: ctx.stamp.time_ns,
+            changed_index: ctx.stamp.index,
+            ..SnapshottableRecord::default()
+        };
+        store::snapshottable::put(txn, node.id, &row);
+        node.inode.delegate(Delegation::default());
+    } else {
+        let count = store::snapshottable::get(txn, node.id)?.map_or(0, |row| row.count);
+        if count > 0 {
+            return refuse(
+                ErrorCode::NotEmpty,
+                &format!(" has snapshots ({count} in all): delete them first"),
+            );
+        }
+        store::snapshottable::delete(txn, node.id);
+    }
+    node.inode.snapshottable = allowed;
+    store::inode::put(txn, node.id, &node.inode);
+    let what = if allowed { What::Named } else { What::Unnamed };
+    note_entry(
+        txn,
+        node.id.0,
+        DIRECTORY_NAME,
+        in_slot(node.id.0, DIRECTORY_SLOT),
+        what,
+    );
+    Ok(())
+}
