@@ -62,6 +62,9 @@ pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};
+pub use cairn_protocol::messages::snapshot::{
+    SnapshotInfo, SnapshotListing, SnapshotPeriod, SnapshotSchedule, SnapshottableDirectory,
+};
 pub use cairn_protocol::net::Tls;
 pub use cairn_protocol::user_token::UserToken;
 pub use cairn_protocol::{ErrorCode, Failure};
@@ -80,6 +83,8 @@ pub use fs::locks::LockRequest;
 pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
+pub use fs::snapshot_diff::{Difference, DifferenceKind};
+pub use fs::snapshot_restore::{RestoreOptions, RestoreReport};
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};

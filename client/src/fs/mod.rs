@@ -9,6 +9,7 @@
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
 //! | `names` | the cluster's table of user and group names |
+//! | `snapshots`, `snapshot_diff`, `snapshot_restore` | snapshots of directories |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
 
@@ -27,6 +28,9 @@ mod names;
 mod namespace;
 pub(crate) mod query;
 pub(crate) mod small_files;
+pub(crate) mod snapshot_diff;
+pub(crate) mod snapshot_restore;
+mod snapshots;
 pub(crate) mod summary;
 pub(crate) mod tokens;
 pub(crate) mod watch;

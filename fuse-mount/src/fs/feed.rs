@@ -34,7 +34,11 @@ pub(super) const AGAIN_MAX: usize = 65_536;
 impl MountedFs {
     /// Follows the change feed and maintains shared delegations until the future is dropped.
     pub async fn follow_changes(&self) {
-        tokio::join!(self.subscribe(), self.shared.run());
+        tokio::join!(
+            self.subscribe(),
+            self.shared.run(),
+            self.flush_for_snapshots()
+        );
     }
 
     async fn subscribe(&self) {
@@ -150,6 +154,7 @@ impl MountedFs {
         while let Ok(Ok(WatchEvent::Changes(sets))) = timeout(SILENCE, watch.next()).await {
             let mut forget = again.due(Instant::now());
             if !sets.is_empty() {
+                self.note_flush_requests(&sets);
                 forget.extend(self.note_changes(&sets, &mut again));
             }
             if again.0.len() > AGAIN_MAX {

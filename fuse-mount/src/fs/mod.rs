@@ -30,6 +30,7 @@ mod readdir;
 mod remove;
 mod rename;
 mod shutdown;
+mod snapshots;
 mod sqlite_shm;
 mod sync;
 mod xattr;
@@ -100,6 +101,8 @@ pub struct MountedFs {
     access_times: (AccessTimes, Clock),
     /// Held while access times are flushed to the cluster.
     atime_flush: tokio::sync::Mutex<()>,
+    /// The feed subscriber sends the log index of the last request to flush for a snapshot.
+    flush_requests: tokio::sync::watch::Sender<u64>,
 }
 
 impl MountedFs {
@@ -140,6 +143,7 @@ impl MountedFs {
             numbers: tokio::sync::Mutex::default(),
             access_times: (AccessTimes::Off, Clock::system()),
             atime_flush: tokio::sync::Mutex::default(),
+            flush_requests: tokio::sync::watch::Sender::default(),
         }
     }
 

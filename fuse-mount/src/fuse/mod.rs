@@ -40,6 +40,7 @@ use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
 use cairn_protocol::messages::query::ListingEntry;
+use cairn_protocol::snapshot::is_read_only;
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, FileHandle, FileType, Filesystem, FopenFlags, Generation,
     INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents,
@@ -432,6 +433,10 @@ impl Filesystem for Adapter {
         _kill_suid_gid: bool,
         reply: ReplyOpen,
     ) {
+        // Writes are buffered, so the cluster's refusal would come only at the close.
+        if is_read_only(inode.0) && flags.0 & libc::O_ACCMODE != libc::O_RDONLY {
+            return reply.error(fuser::Errno::EROFS);
+        }
         let (fs, handle) = (
             self.fs.clone(),
             new_handle(&self.fs, flags.0, self.maps_direct),
