@@ -172,6 +172,7 @@ pub(crate) enum Command {
     Setfacl(commands::setfacl::Setfacl),
     Setfattr(commands::setfattr::Setfattr),
     Setrep(commands::setrep::Setrep),
+    Snapshot(commands::snapshot::Snapshot),
     Stat(commands::stat::Stat),
     Tail(commands::tail::Tail),
     Test(commands::test::Test),

@@ -16,20 +16,26 @@ pub(crate) const WITH_VALUE: [&str; 7] = [
     "--key",
 ];
 
-/// Commands of `hdfs dfs` that are one of ours with an option.
-const JOINED: [(&str, [&str; 2]); 4] = [
+/// Commands of `hdfs dfs` that are one of ours with an option or a subcommand.
+const JOINED: [(&str, [&str; 2]); 11] = [
+    ("allowSnapshot", ["snapshot", "allow"]),
+    ("disallowSnapshot", ["snapshot", "disallow"]),
+    ("createSnapshot", ["snapshot", "create"]),
+    ("deleteSnapshot", ["snapshot", "rm"]),
+    ("renameSnapshot", ["snapshot", "rename"]),
+    ("snapshotDiff", ["snapshot", "diff"]),
+    ("lsSnapshottableDir", ["snapshot", "ls"]),
     ("rmr", ["rm", "-r"]),
     ("lsr", ["ls", "-R"]),
     ("dus", ["du", "-s"]),
     ("moveFromLocal", ["put", "--remove-source"]),
 ];
 
-const NO_SNAPSHOTS: &str = "there are no snapshots; `dfs cp -r` makes a copy that shares its bytes with the files it is of";
 const NO_QUOTAS: &str = "there are no quotas; `dfs du` and `dfs count` tell what is used";
 const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it runs, or `kill` that process; the data is kept";
 
 /// Commands that people know from HDFS and elsewhere, and what there is instead.
-const ADVICE: [(&str, &str); 13] = [
+const ADVICE: [(&str, &str); 10] = [
     ("down", STOPPING),
     ("stop", STOPPING),
     (
@@ -49,9 +55,6 @@ const ADVICE: [(&str, &str); 13] = [
         "there is no safe mode: what is there can be read as soon as a namenode leads, and `dfs admin pause` stops deletion and repair",
     ),
     ("expunge", "there is no trash"),
-    ("createSnapshot", NO_SNAPSHOTS),
-    ("deleteSnapshot", NO_SNAPSHOTS),
-    ("renameSnapshot", NO_SNAPSHOTS),
     ("setQuota", NO_QUOTAS),
     ("setSpaceQuota", NO_QUOTAS),
     ("clrQuota", NO_QUOTAS),
@@ -102,7 +105,7 @@ const LONG: [(&str, &str, &str); 5] = [
 ];
 
 /// Options of `hdfs dfs` that change nothing here, by command, and whether a value stands behind them: no checksum is ever left out, nothing is
-/// written in another way, as many threads work as can, and there are no snapshots to leave out.
+/// written in another way, as many threads work as can, and sums never include snapshots.
 const IDLE: [(&str, &str, bool); 24] = [
     ("cat", "-ignoreCrc", false),
     ("text", "-ignoreCrc", false),

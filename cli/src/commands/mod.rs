@@ -38,6 +38,7 @@ pub(crate) mod rmdir;
 pub(crate) mod setfacl;
 pub(crate) mod setfattr;
 pub(crate) mod setrep;
+pub(crate) mod snapshot;
 pub(crate) mod stat;
 pub(crate) mod status;
 pub(crate) mod tail;
@@ -239,6 +240,7 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         Command::Setfacl(setfacl) => setfacl.run(session).await?,
         Command::Setfattr(setfattr) => setfattr.run(session).await?,
         Command::Setrep(setrep) => setrep.run(session).await?,
+        Command::Snapshot(snapshot) => snapshot.run(session).await?,
         Command::Stat(stat) => stat.run(session).await?,
         Command::Tail(tail) => tail.run(session).await?,
         Command::Test(test) => return test.run(session).await,

@@ -23,12 +23,14 @@ pub(crate) enum Exception {
     NoErasureCodingPolicy,
     NoSuchMethod,
     NotEmpty,
+    NotDirectory,
     ParentNotDirectory,
     QuotaExceeded,
     Retriable,
     Runtime,
     Security,
     Snapshot,
+    SnapshotAccessControl,
     /// Of a namenode that does not lead, where the settings say so.
     Standby,
     /// An `IOException`: a body longer than the settings allow.
@@ -69,6 +71,10 @@ impl Exception {
             Self::Runtime => "java.lang.RuntimeException",
             Self::Security => "java.lang.SecurityException",
             Self::Snapshot => "org.apache.hadoop.hdfs.protocol.SnapshotException",
+            Self::SnapshotAccessControl => {
+                "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException"
+            }
+            Self::NotDirectory => "org.apache.hadoop.fs.PathIsNotDirectoryException",
             Self::Standby => "org.apache.hadoop.ipc.StandbyException",
             Self::Unsupported => "java.lang.UnsupportedOperationException",
         }
@@ -129,6 +135,9 @@ impl Refusal {
 
     /// A failure of the file system, as `user` is told of it.
     pub(crate) fn of(error: &Error, user: &str) -> Self {
+        if let Some(refusal) = super::snapshots::as_read_only(error) {
+            return refusal;
+        }
         let exception = exception(error.code());
         let message = match exception {
             // Clients look for these words.

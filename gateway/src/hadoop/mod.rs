@@ -8,6 +8,7 @@
 //! | `names` | mkdirs, both renames, delete, symbolic links |
 //! | `content` | create, append, truncate and concat, with their leases |
 //! | `attributes`, `acl`, `xattrs` | metadata of one file |
+//! | `snapshots` | snapshots and their differences |
 
 mod acl;
 mod attributes;
@@ -15,6 +16,7 @@ pub(crate) mod checksum;
 mod content;
 mod exception;
 mod names;
+pub(crate) mod snapshots;
 mod status;
 pub(crate) mod token;
 mod user;

@@ -144,6 +144,10 @@ impl User {
                 Ok(false)
             }
             Err(error) if error.code() == ErrorCode::NotEmpty => {
+                let is_empty = async || self.fs.stat_link(path).await.is_ok_and(|it| it.size == 0);
+                if recursive || is_empty().await {
+                    return Err(super::snapshots::undeletable(path));
+                }
                 let message = format!("{} is non empty: Directory is not empty", shown(path));
                 Err(Refusal::new(Exception::NotEmpty, message))
             }

@@ -14,7 +14,8 @@
 //! | `locations` | where a file's bytes are |
 //! | `cluster` | defaults, space, storage policies |
 //! | `tokens` | delegation tokens |
-//! | `absent` | what Cairn has not: snapshots, erasure coding, quotas |
+//! | `snapshots` | snapshots and their differences |
+//! | `absent` | what Cairn has not: erasure coding, quotas |
 //!
 //! Nothing is held while a body is read or written. Answers are those of Hadoop 3.
 
@@ -32,6 +33,7 @@ mod open_upload;
 mod operation;
 mod redirect;
 mod refusal;
+mod snapshots;
 mod stat;
 mod tokens;
 mod upload;
@@ -222,7 +224,15 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         }
         Operation::RemoveDefaultAcl => acl::change(call, AclChange::RemoveDefault).await,
         Operation::RemoveAcl => acl::change(call, AclChange::RemoveAll).await,
-        Operation::GetSnapshottableDirectoryList => absent::snapshottable_directories(),
+        Operation::AllowSnapshot => snapshots::allow(call).await,
+        Operation::DisallowSnapshot => snapshots::disallow(call).await,
+        Operation::CreateSnapshot => snapshots::create(call).await,
+        Operation::RenameSnapshot => snapshots::rename(call).await,
+        Operation::DeleteSnapshot => snapshots::delete(call).await,
+        Operation::GetSnapshotDiff => snapshots::diff(call).await,
+        Operation::GetSnapshotDiffListing => snapshots::diff_listing(call).await,
+        Operation::GetSnapshotList => snapshots::list(call).await,
+        Operation::GetSnapshottableDirectoryList => snapshots::directories(call).await,
         Operation::GetErasureCodingPolicies => absent::erasure_coding_policies(),
         Operation::GetErasureCodingCodecs => absent::erasure_coding_codecs(),
         Operation::GetDelegationToken => tokens::get(call).await,
@@ -234,14 +244,6 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         | Operation::EnableErasureCodingPolicy
         | Operation::DisableErasureCodingPolicy
         | Operation::SatisfyStoragePolicy
-        | Operation::AllowSnapshot
-        | Operation::DisallowSnapshot
-        | Operation::CreateSnapshot
-        | Operation::RenameSnapshot
-        | Operation::DeleteSnapshot
-        | Operation::GetSnapshotDiff
-        | Operation::GetSnapshotDiffListing
-        | Operation::GetSnapshotList
         | Operation::SetQuota
         | Operation::SetQuotaByStorageType => absent::refuse(call).await,
     }

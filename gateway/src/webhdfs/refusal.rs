@@ -37,6 +37,8 @@ impl Exception {
             | Self::QuotaExceeded
             | Self::Retriable
             | Self::Snapshot
+            | Self::SnapshotAccessControl
+            | Self::NotDirectory
             | Self::Standby => StatusCode::FORBIDDEN,
         }
     }

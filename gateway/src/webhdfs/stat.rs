@@ -18,7 +18,7 @@ use crate::hadoop::{FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, to
 /// What HDFS tells of a file.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct StatusDocument {
+pub(super) struct StatusDocument {
     /// Said only where there is a list: whoever copies a file looks for the list then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     acl_bit: bool,
@@ -33,6 +33,8 @@ struct StatusDocument {
     path_suffix: String,
     permission: String,
     replication: u32,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    snapshot_enabled: bool,
     storage_policy: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     symlink: Option<String>,
@@ -41,7 +43,7 @@ struct StatusDocument {
 }
 
 impl StatusDocument {
-    fn new(mut status: FileStatus, for_java: bool) -> Self {
+    pub(super) fn new(mut status: FileStatus, for_java: bool) -> Self {
         if for_java {
             to_java_name(&mut status.name);
         }
@@ -59,6 +61,7 @@ impl StatusDocument {
             path_suffix: text(&status.name),
             permission: format!("{:o}", status.permission),
             replication: status.replication,
+            snapshot_enabled: status.snapshottable,
             storage_policy: 0,
             symlink: status.symlink.as_deref().map(text),
             kind: match status.file_type {

@@ -25,4 +25,5 @@ macro_rules! messages {
 pub(super) mod common;
 pub(super) mod namenode;
 pub(super) mod rpc;
+pub(super) mod snapshots;
 pub(super) mod transfer;

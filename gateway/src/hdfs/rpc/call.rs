@@ -12,7 +12,7 @@ use md5::{Digest, Md5};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::{cluster, metadata, names, query, write};
+use super::{cluster, metadata, names, query, snapshots, write};
 use crate::hadoop::{Exception, Refusal, Result, User, shown};
 use crate::hdfs::connection::decode;
 use crate::hdfs::locations::Gateways;
@@ -133,7 +133,14 @@ impl Request {
             .hdfs
             .request(name, failed.map(Exception::name), took);
         if kind == Kind::Change
-            || matches!(failed, Some(Exception::AccessControl | Exception::Security))
+            || matches!(
+                failed,
+                Some(
+                    Exception::AccessControl
+                        | Exception::SnapshotAccessControl
+                        | Exception::Security
+                )
+            )
         {
             let (path, others) = paths
                 .split_first()
@@ -266,7 +273,15 @@ methods! {
     "listEncryptionZones" Query cluster::encryption_zones,
     "getEZForPath" Query cluster::nothing,
     "getErasureCodingPolicies" Query cluster::nothing,
-    "getSnapshottableDirListing" Query cluster::nothing,
+    "allowSnapshot" Change snapshots::allow,
+    "disallowSnapshot" Change snapshots::disallow,
+    "createSnapshot" Change snapshots::create,
+    "renameSnapshot" Change snapshots::rename,
+    "deleteSnapshot" Change snapshots::delete,
+    "getSnapshottableDirListing" Query snapshots::directories,
+    "getSnapshotListing" Query snapshots::list,
+    "getSnapshotDiffReport" Query snapshots::diff,
+    "getSnapshotDiffReportListing" Query snapshots::diff_listing,
     "getDelegationToken" Query cluster::nothing,
     "getDataEncryptionKey" Query cluster::nothing,
     "reportBadBlocks" Query cluster::nothing,

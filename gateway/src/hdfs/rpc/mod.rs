@@ -11,6 +11,7 @@ mod cluster;
 mod metadata;
 mod names;
 mod query;
+mod snapshots;
 mod write;
 
 use std::io;

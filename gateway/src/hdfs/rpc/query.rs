@@ -28,6 +28,9 @@ const LOCATION_QUERIES: usize = 32;
 const HAS_ACL: u32 = 1;
 const ACL_BIT: u32 = 1 << 12;
 
+/// `HdfsFileStatusProto.Flags.SNAPSHOT_ENABLED`.
+const SNAPSHOT_ENABLED: u32 = 8;
+
 /// No quota.
 const UNLIMITED: u64 = u64::MAX;
 
@@ -53,7 +56,10 @@ pub(super) fn encode_status(status: hadoop::FileStatus) -> FileStatus {
         locations: None,
         file_id: Some(status.inode),
         children: Some(i32::try_from(status.children).unwrap_or(i32::MAX)),
-        flags: Some(if status.has_acl { HAS_ACL } else { 0 }),
+        flags: Some(
+            (u32::from(status.has_acl) * HAS_ACL)
+                | (u32::from(status.snapshottable) * SNAPSHOT_ENABLED),
+        ),
     }
 }
 
