@@ -1,4 +1,4 @@
-"""Cairn: three namenodes and three datanodes, each a process, with the settings of `dfs up`."""
+"""Cairn: three namenodes and three datanodes, each a process, with the settings of `dfs up` and no trash."""
 
 from pathlib import Path
 
@@ -22,6 +22,7 @@ class Cairn(System):
         layout = ["--processes", "--namenodes=3", "--datanodes=3", f"--port={_PORT}", f"--http={_HTTP_PORT}"]
         self.serve("up", [self.settings.dfs, "up", "--dir", self.directory / "cluster", *layout])
         self.wait_for("dfs up", lambda: "Cairn is up" in (self.logs / "up.log").read_text())
+        self.run([self.settings.dfs, "admin", "settings", "trash_retention=0s"])
 
     def mount_command(self, path: Path) -> Command:
         return [self.settings.dfs, "mount", "-f", path]

@@ -179,6 +179,7 @@ pub(crate) enum Command {
     Token(commands::token::Token),
     #[command(alias = "touchz")]
     Touch(commands::touch::Touch),
+    Trash(commands::trash::Trash),
     Tree(commands::tree::Tree),
     Truncate(commands::truncate::Truncate),
     Umount(commands::umount::Umount),

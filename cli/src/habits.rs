@@ -48,7 +48,7 @@ const ADVICE: [(&str, &str); 13] = [
         "safemode",
         "there is no safe mode: what is there can be read as soon as a namenode leads, and `dfs admin pause` stops deletion and repair",
     ),
-    ("expunge", "there is no trash"),
+    ("expunge", "`dfs trash purge /` empties your trash"),
     ("createSnapshot", NO_SNAPSHOTS),
     ("deleteSnapshot", NO_SNAPSHOTS),
     ("renameSnapshot", NO_SNAPSHOTS),

@@ -62,6 +62,7 @@ pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};
+pub use cairn_protocol::messages::trash::{TrashEntry, TrashPage};
 pub use cairn_protocol::net::Tls;
 pub use cairn_protocol::user_token::UserToken;
 pub use cairn_protocol::{ErrorCode, Failure};
@@ -82,6 +83,7 @@ pub use fs::query::Directory;
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
+pub use fs::trash::{RestoreReport, TrashFilter};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,

@@ -141,6 +141,10 @@ pub struct Counts {
     chunks_held: u64,
     /// Of the held ones, those with no live replica.
     chunks_held_unavailable: u64,
+    /// Deleted names that can be restored.
+    trash_entries: u64,
+    /// Bytes of the files that only the trash keeps, before replication. Part of `live_bytes`.
+    trash_bytes: u64,
 }
 
 /// One namenode, as the leader sees it.
@@ -326,6 +330,8 @@ impl From<&ClusterCounts> for Counts {
             sweeping: counts.sweeping,
             chunks_held: counts.chunks_held,
             chunks_held_unavailable: counts.chunks_held_unavailable,
+            trash_entries: counts.trash_entries,
+            trash_bytes: counts.trash_bytes,
         }
     }
 }

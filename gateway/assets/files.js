@@ -58,7 +58,7 @@ function rename(entry, done) {
 
 function remove(entry, done) {
   const what = entry.kind === "directory" ? `the directory ${entry.name} and everything below it (${counted(entry.size, "entry", "entries")})` : entry.name;
-  ask(`Delete ${entry.name}?`, el("p", {}, `This removes ${what}. It cannot be undone.`), [["Delete", async () => {
+  ask(`Delete ${entry.name}?`, el("p", {}, `This removes ${what}. It can be restored only while the trash keeps it.`), [["Delete", async () => {
     await webhdfs("DELETE", entry.path, `op=DELETE&recursive=${entry.kind === "directory"}`);
     say(`${entry.name} is deleted`);
     done();

@@ -177,7 +177,7 @@ function word(change) {
 }
 
 export function overviewPage(main) {
-  const counts = facts(["Files", "Directories", "Data", "Chunks", "Clients", "Term"]);
+  const counts = facts(["Files", "Directories", "Data", "In the trash", "Chunks", "Clients", "Term"]);
   const namenodes = table("Namenodes", NAMENODES, (node) => node.id);
   const datanodes = table("Datanodes", DATANODES, (node) => node.id);
   const faults = problemList();
@@ -211,6 +211,7 @@ export function overviewPage(main) {
       counts.set("Files", status.counts.files.toLocaleString());
       counts.set("Directories", status.counts.directories.toLocaleString());
       counts.set("Data", size(status.counts.live_bytes));
+      counts.set("In the trash", size(status.counts.trash_bytes));
       counts.set("Chunks", status.counts.chunks.toLocaleString());
       counts.set("Clients", status.sessions.toLocaleString());
       counts.set("Term", String(status.term));

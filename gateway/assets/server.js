@@ -75,8 +75,8 @@ async function json(response) {
   return text ? JSON.parse(text) : null;
 }
 
-export async function api(path, query) {
-  return json(await send(`/api/v1${path}`, query));
+export async function api(path, query, method = "GET") {
+  return json(await send(`/api/v1${path}`, query, { method }));
 }
 
 // Paths here are percent-encoded, as listings have them: they may be bytes that are no text.

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 11] = [
+const ASSETS: [Asset; 12] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -64,6 +64,11 @@ const ASSETS: [Asset; 11] = [
         path: "/console/files.js",
         kind: JAVASCRIPT,
         text: include_str!("../assets/files.js"),
+    },
+    Asset {
+        path: "/console/trash.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../assets/trash.js"),
     },
     Asset {
         path: "/api/v1/",

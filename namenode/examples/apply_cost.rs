@@ -171,6 +171,7 @@ fn found() -> CommandKind {
             reclaim_grace_ms: 60_000,
             datanode_dead_after_ms: 60_000,
             datanode_sync_interval_ms: 5_000,
+            ..ClusterSettings::default()
         },
         key_secret: vec![1; 32],
         root_uid: 0,

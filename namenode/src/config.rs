@@ -133,6 +133,11 @@ pub struct FoundingSettings {
     /// How often datanodes sync open chunks. Default 5s, 100ms to 1h.
     #[serde(with = "cairn_daemon::config::duration")]
     pub datanode_sync_interval: Duration,
+    /// How long deleted names can be restored. Default 24h, 0s (no trash) to 365 days.
+    #[serde(with = "cairn_daemon::config::duration")]
+    pub trash_retention: Duration,
+    /// Whether a hard link to another user's file needs read and write permission. Default true.
+    pub protected_hardlinks: bool,
     /// Mode of the root directory. Default 0o755 (493), so that only the superuser makes top-level directories.
     #[serde(deserialize_with = "cairn_daemon::config::mode::deserialize_directory")]
     pub root_mode: u32,
@@ -152,6 +157,8 @@ impl Default for FoundingSettings {
             reclaim_grace: Duration::from_secs(30),
             datanode_dead_after: Duration::from_secs(30),
             datanode_sync_interval: Duration::from_secs(5),
+            trash_retention: Duration::from_secs(24 * 3600),
+            protected_hardlinks: true,
             root_mode: 0o755,
             root_uid: 0,
             root_gid: 0,
@@ -171,6 +178,8 @@ impl FoundingSettings {
             reclaim_grace_ms: millis(self.reclaim_grace),
             datanode_dead_after_ms: millis(self.datanode_dead_after),
             datanode_sync_interval_ms: millis(self.datanode_sync_interval),
+            trash_retention_ms: millis(self.trash_retention),
+            protected_hardlinks: self.protected_hardlinks,
         }
     }
 }
@@ -410,6 +419,13 @@ pub(crate) fn check_cluster_settings(cluster: &ClusterSettings) -> Result<(), Ba
         "1s to 24h",
         seconds(1, 86_400).contains(&Duration::from_millis(cluster.datanode_dead_after_ms)),
         duration::display(Duration::from_millis(cluster.datanode_dead_after_ms)),
+    )?;
+    let retention = Duration::from_millis(cluster.trash_retention_ms);
+    in_range(
+        "cluster.trash_retention",
+        "0s to 365 days",
+        seconds(0, 365 * 86_400).contains(&retention),
+        duration::display(retention),
     )?;
     let interval = Duration::from_millis(cluster.datanode_sync_interval_ms);
     in_range(

@@ -252,9 +252,15 @@ impl Membership {
         let mut key_secret = vec![0; 32];
         self.rng.fill_bytes(&mut key_secret);
         let settings = &self.settings;
+        let mut replicated = settings.to_cluster();
+        if !is_supported || self.level < level::TRASH {
+            // Older members would drop these fields.
+            replicated.trash_retention_ms = 0;
+            replicated.protected_hardlinks = false;
+        }
         let command = CommandKind::FoundCluster(FoundCluster {
             cluster_id,
-            settings: settings.to_cluster(),
+            settings: replicated,
             key_secret,
             root_uid: settings.root_uid,
             root_gid: settings.root_gid,

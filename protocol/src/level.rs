@@ -12,8 +12,10 @@ pub const DELEGATIONS: u32 = 3;
 /// Adds what HDFS clients need: write leases, request keys, block sizes, and the table of user and group names.
 pub const HDFS: u32 = 4;
 
+/// Adds the trash and protected hard links.
+pub const TRASH: u32 = 5;
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = HDFS;
+pub const SUPPORTED: u32 = TRASH;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

@@ -62,3 +62,6 @@ pub const TABLE_NAME_BYTES_MAX: usize = 255;
 
 /// Most elements in each list of one request to the name table.
 pub const NAMES_PER_REQUEST_MAX: usize = 512;
+
+/// Most trash entries that one operation purges.
+pub const PURGE_ENTRIES_MAX: usize = 1024;

@@ -52,6 +52,8 @@ methods! {
     RegisterNames = 20;
     /// Renews the write leases of a holder, or asks how long it has been silent.
     LeaseHolder = 21;
+    /// One page of the trash.
+    ListTrash = 100;
 
     // Datanode to namenode.
     /// First contact of a datanode's life.

@@ -327,7 +327,7 @@ impl Copying {
             failed => failed,
         };
         if named.is_err() {
-            let _ = self.fs.unlink(&temporary).await;
+            let _ = self.fs.skipping_trash().unlink(&temporary).await;
         }
         named
     }

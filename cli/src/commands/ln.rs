@@ -110,7 +110,7 @@ impl Ln {
             .rename(&temporary, name, RenameMode::Replace)
             .await;
         if renamed.is_err() {
-            let _ = session.fs.unlink(&temporary).await;
+            let _ = session.fs.skipping_trash().unlink(&temporary).await;
         }
         renamed.map(|_| ())
     }

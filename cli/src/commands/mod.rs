@@ -46,6 +46,7 @@ pub(crate) mod text;
 pub(crate) mod token;
 pub(crate) mod touch;
 mod traced;
+pub(crate) mod trash;
 pub(crate) mod tree;
 pub(crate) mod truncate;
 pub(crate) mod umount;
@@ -245,6 +246,7 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         Command::Text(text) => text.run(session).await?,
         Command::Token(token) => token.run(session).await?,
         Command::Touch(touch) => touch.run(session).await?,
+        Command::Trash(trash) => trash.run(session).await?,
         Command::Tree(tree) => tree.run(session).await?,
         Command::Truncate(truncate) => truncate.run(session).await?,
         Command::Watch(watch) => watch.run(session).await?,

@@ -14,8 +14,8 @@ use crate::session::Session;
 
 /// Remove files, and with -r directories and their contents.
 ///
-/// A directory tree of any size is removed atomically, and its space is reclaimed in the
-/// background. Removal cannot be undone.
+/// A directory tree of any size is removed atomically. While the cluster's trash is on,
+/// `dfs trash restore` undoes a removal.
 #[derive(Debug, Args)]
 pub(crate) struct Rm {
     /// Remove directories and their contents.
@@ -33,8 +33,8 @@ pub(crate) struct Rm {
     /// Prompt before removing a directory with more than 100 files, as `hdfs dfs -rm -safely` does.
     #[arg(long, hide = true)]
     safely: bool,
-    /// Ignored: Cairn has no trash.
-    #[arg(long, hide = true)]
+    /// Delete for good, with any trash entries below a removed directory.
+    #[arg(long)]
     skip_trash: bool,
     /// Paths to remove. With -f the list may be empty, which is useful in scripts.
     #[arg(required_unless_present = "force")]
@@ -96,10 +96,15 @@ impl Rm {
         if cairn_client::normalise(path).is_ok_and(|normal| normal == b"/") {
             bail!("/: the root cannot be removed");
         }
-        let removed = if self.recursive {
-            session.fs.remove_tree(path).await
+        let fs = if self.skip_trash {
+            session.fs.skipping_trash()
         } else {
-            session.fs.unlink(path).await
+            session.fs.clone()
+        };
+        let removed = if self.recursive {
+            fs.remove_tree(path).await
+        } else {
+            fs.unlink(path).await
         };
         match removed {
             Ok(_) => Ok(true),

@@ -97,6 +97,14 @@ fn print_counts(out: &mut impl Write, counts: &ClusterCounts) -> io::Result<()> 
         counted(counts.chunks, "chunk", "chunks"),
         counts.chunks_open
     )?;
+    if counts.trash_entries > 0 {
+        let entries = counted(counts.trash_entries, "entry", "entries");
+        writeln!(
+            out,
+            "{} in {entries} in the trash (dfs trash ls)",
+            size_with_unit(counts.trash_bytes)
+        )?;
+    }
     let pending = [
         (
             counts.chunks_over_replicated,

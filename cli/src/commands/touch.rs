@@ -186,7 +186,7 @@ fn parse_stamp(text: &str) -> anyhow::Result<u64> {
 }
 
 /// Nanoseconds since 1970.
-fn parse_time(text: &str) -> anyhow::Result<u64> {
+pub(super) fn parse_time(text: &str) -> anyhow::Result<u64> {
     let timestamp = || -> Option<Timestamp> {
         if let Some(seconds) = text.strip_prefix('@') {
             return Timestamp::from_second(seconds.parse().ok()?).ok();

@@ -8,6 +8,7 @@
 //! | `copy`, `summary` | atomic copies of files, and totals of a tree |
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
+//! | `trash` | list, restore and purge deleted names |
 //! | `names` | the cluster's table of user and group names |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
@@ -29,6 +30,7 @@ pub(crate) mod query;
 pub(crate) mod small_files;
 pub(crate) mod summary;
 pub(crate) mod tokens;
+pub(crate) mod trash;
 pub(crate) mod watch;
 
 use std::sync::Arc;

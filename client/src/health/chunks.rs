@@ -14,7 +14,7 @@ pub(super) fn lost(status: &StatusReply) -> Option<String> {
     }
     if counts.chunks_unavailable > 0 {
         let damaged = "only files whose bytes are all on some replica can be rescued; `dfs fsck` says whether that is over, and names the files that \
-            are lost: write them anew, or remove them";
+            are lost: write them anew, or remove them, and purge the old ones from the trash";
         let dead = status
             .datanodes
             .iter()

@@ -50,6 +50,8 @@ pub(crate) struct MutationOptions {
     pub(crate) request_key: Vec<u8>,
     /// New inodes get the group of their directory.
     pub(crate) inherits_group: bool,
+    /// Deleted and replaced names do not go to the trash.
+    pub(crate) skips_trash: bool,
 }
 
 /// The result of resending a mutation.
@@ -185,6 +187,7 @@ impl Sessions {
                 handles: handles.clone(),
                 request_key: options.request_key.clone(),
                 inherits_group: options.inherits_group,
+                skips_trash: options.skips_trash,
             };
             let error = match self.send(&request).await {
                 Ok(outcome) => return Ok((request.session, outcome)),

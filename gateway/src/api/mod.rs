@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `cluster` | status, namenodes, datanodes, overview |
 //! | `files` | listings; what a file is made of |
+//! | `trash` | deleted files: list, restore, purge |
 //! | `changes` | feeds |
 //! | `records`, `clone`, `transactions`, `locks` | what changes something |
 //! | `asker`, `problem` | how every request begins, and how those end that fail |
@@ -21,6 +22,7 @@ mod names;
 mod problem;
 mod records;
 mod transactions;
+mod trash;
 
 use std::sync::Arc;
 
@@ -54,6 +56,7 @@ pub(crate) const PREFIX: &str = "/api/v1";
     tags(
         (name = "cluster", description = "How the cluster is"),
         (name = "files", description = "Files and what they are made of"),
+        (name = "trash", description = "Deleted files that can be restored"),
         (name = "changes", description = "What changes, as server-sent events"),
         (name = "locks", description = "Advisory locks over the whole cluster")
     )
@@ -89,6 +92,8 @@ fn described() -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(records::append))
         .routes(routes!(clone::clone))
         .routes(routes!(transactions::transact))
+        .routes(routes!(trash::list, trash::purge))
+        .routes(routes!(trash::restore))
         .routes(routes!(locks::list, locks::lock))
         .routes(routes!(locks::renew, locks::unlock));
     OpenApiRouter::with_openapi(Document::openapi()).nest(PREFIX, v1)
@@ -119,6 +124,8 @@ pub(crate) fn change(method: &Method, path: &str) -> Option<&'static str> {
         (&Method::POST, "/files/append") => Some("RECORDAPPEND"),
         (&Method::POST, "/files/clone") => Some("CLONE"),
         (&Method::POST, "/transactions") => Some("TRANSACTION"),
+        (&Method::POST, "/trash/restore") => Some("RESTORE"),
+        (&Method::DELETE, "/trash") => Some("PURGE"),
         (&Method::POST, "/locks") => Some("LOCK"),
         (&Method::DELETE, rest) if rest.starts_with("/locks/") => Some("UNLOCK"),
         _ => None,

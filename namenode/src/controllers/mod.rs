@@ -9,6 +9,7 @@
 //! balance      from full datanodes to empty ones;   restraint: holds, pause and recovery, which all of these obey
 //! admission    refuses cloned datanodes;  adoption: matches replicas to a restored state
 //! instruct     orders to datanodes and what they answer;   reconcile: what reports and answers mean (pure)
+//! trash        expires entries, and purges the oldest when space is short
 //! lock_waits   who waits for a lock;      hosts: how many sessions a machine has
 //! sync         durable on every replica;  reclaim: sweeps, dropping dead chunks;  upkeep: token keys, decommissioning
 //! ```
@@ -40,6 +41,7 @@ mod restraint;
 mod sessions;
 mod soft;
 mod sync;
+mod trash;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,6 +157,7 @@ impl Controllers {
             compaction::run(own(), stop)
         });
         tasks.component("controllers-reclaim", |stop| reclaim::run(own(), stop));
+        tasks.component("controllers-trash", |stop| trash::run(own(), stop));
         tasks.component("controllers-upkeep", |stop| upkeep::run(own(), stop));
     }
 
@@ -191,7 +194,7 @@ impl Controllers {
     /// Where a new chunk goes, and which idle chunk may be handed on instead. `NotEnoughDatanodes` if fewer are alive, in
     /// service and not excluded than the replication asks for; `NoSpace` if there are enough, but full.
     pub fn place(&self, request: &AllocateChunk) -> Result<Placement, RpcError> {
-        requests::place(self, request)
+        requests::place(self, request).map_err(|error| trash::defer_refusal(self, request, error))
     }
 
     /// Bytes that [`Controllers::place`] can still place, at least, by replication from 1 up.

@@ -19,6 +19,7 @@ use super::leases::LeaseHolders;
 use super::registry::Registry;
 use super::restraint::Restraint;
 use super::sessions::Sessions;
+use super::trash::TrashProgress;
 use crate::store::records::DatanodeRecord;
 use crate::store::{Read, StoreError, datanode};
 
@@ -74,6 +75,7 @@ pub(super) struct Soft {
     pub restraint: Restraint,
     pub adoption: Adoption,
     pub refusals: Refusals,
+    pub trash: TrashProgress,
 }
 
 impl Soft {
@@ -115,6 +117,7 @@ impl Soft {
             restraint: Restraint::default(),
             adoption: Adoption::default(),
             refusals: Refusals::default(),
+            trash: TrashProgress::default(),
         }
     }
 

@@ -261,6 +261,7 @@ impl World {
             reclaim_grace_ms: 0,
             datanode_dead_after_ms: 600_000,
             datanode_sync_interval_ms: 5_000,
+            ..ClusterSettings::default()
         };
         let record = founded();
         let found = FoundCluster {

@@ -101,6 +101,7 @@ fn apply_client(
         extents_max: (command.extents_max != 0).then_some(command.extents_max),
         counts_writes: command.counts_writes,
         inherits_group: command.inherits_group,
+        skips_trash: command.skips_trash,
     };
     if let Some(outcome) = retry_cache::look_up(txn, command)? {
         retry::remember(txn, command, &outcome)?;

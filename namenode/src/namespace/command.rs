@@ -27,7 +27,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -114,6 +114,8 @@ pub enum CommandKind {
     ExpireLease(ExpireLease),
     #[prost(message, tag = "36")]
     RegisterNames(RegisterNames),
+    #[prost(message, tag = "40")]
+    ExpireTrash(ExpireTrash),
 }
 
 impl CommandKind {
@@ -131,10 +133,17 @@ impl CommandKind {
             Self::RevokeShared(_) => level::DELEGATIONS,
             Self::RegisterNames(_) => level::HDFS,
             Self::ExpireLease(_) => level::HDFS,
-            Self::Client(client) if client.inherits_group || !client.request_key.is_empty() => {
-                level::HDFS
+            Self::ExpireTrash(_) => level::TRASH,
+            Self::Client(client) => {
+                let of_options = if client.skips_trash {
+                    level::TRASH
+                } else if client.inherits_group || !client.request_key.is_empty() {
+                    level::HDFS
+                } else {
+                    level::FIRST
+                };
+                of_options.max(operation_level(&client.operation))
             }
-            Self::Client(client) => operation_level(&client.operation),
             _ => level::FIRST,
         }
     }
@@ -149,6 +158,11 @@ fn operation_level(operation: &Operation) -> u32 {
             | OperationKind::AcquireLease(_)
             | OperationKind::EndLease(_),
         ) => Some(level::HDFS),
+        Some(
+            OperationKind::RestoreTrash(_)
+            | OperationKind::PurgeTrash(_)
+            | OperationKind::SetTrashExempt(_),
+        ) => Some(level::TRASH),
         Some(OperationKind::Commit(it)) if it.lease != 0 => Some(level::HDFS),
         Some(OperationKind::Transaction(it)) => it.operations.iter().map(operation_level).max(),
         Some(OperationKind::WriteBehind(it)) => {
@@ -203,6 +217,9 @@ pub struct ClientCommand {
     /// As in `MutateRequest`. Level 4.
     #[prost(bool, tag = "13")]
     pub inherits_group: bool,
+    /// As in `MutateRequest`. Level 5.
+    #[prost(bool, tag = "40")]
+    pub skips_trash: bool,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.
@@ -683,6 +700,14 @@ pub struct RegisterNames {
     /// Group names.
     #[prost(string, repeated, tag = "2")]
     pub groups: Vec<String>,
+}
+
+/// Purges trash entries whose retention is over, or whose space is needed.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ExpireTrash {
+    /// The ids of the entries.
+    #[prost(uint64, repeated, tag = "1")]
+    pub entries: Vec<u64>,
 }
 
 /// What apply answers for one command, as it is remembered and sent back to the proposer.

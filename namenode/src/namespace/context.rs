@@ -45,6 +45,8 @@ pub struct Context {
     pub counts_writes: bool,
     /// New inodes get the group of their directory.
     pub inherits_group: bool,
+    /// Deleted and replaced names do not go to the trash.
+    pub skips_trash: bool,
 }
 
 impl Context {
@@ -69,6 +71,7 @@ impl Context {
             extents_max: None,
             counts_writes: false,
             inherits_group: false,
+            skips_trash: false,
         }
     }
 }

@@ -102,7 +102,7 @@ pub(super) fn check_late(
             // By its path, as it is for everybody.
             continue;
         }
-        let record = store::inode::get(read, InodeId(place.inode))?;
+        let record = store::inode::by_number(read, InodeId(place.inode))?;
         if record.is_some_and(|record| record.delegated_to != ctx.session.0) {
             let message = format!(
                 "others may have changed names in directory inode {} since this client knew them",

@@ -10,6 +10,7 @@
 //! inode      attributes, times, versions
 //! xattr      extended attributes: their names, and who may use them
 //! tree       names come and go: entry counts, link counts, orphans (I2)
+//! trash      deleted names that can be restored (I12)
 //! extents    which bytes of a file are where (I3);  chunks: who uses a chunk (I4, I5)
 //! delegation directories whose names are one session's alone for a while
 //! shared     directories that sessions cache, and that change only after a recall
@@ -40,6 +41,7 @@ mod replication;
 mod retry;
 mod retry_cache;
 mod shared;
+mod trash;
 mod tree;
 mod xattr;
 
@@ -53,8 +55,9 @@ pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
 pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
 pub use reach::check_reach;
-pub use read::{Interest, Onlooker, check_remove_tree, query, retain_reachable};
+pub use read::{Interest, Onlooker, check_remove_tree, list_trash, query, retain_reachable};
 pub use shared::is_shared_by_others;
+pub use trash::retention_ms as trash_retention_ms;
 
 #[cfg(test)]
 mod tests;

@@ -274,7 +274,7 @@ impl<'a> Walk<'a> {
     ) -> Result<Self, OpError> {
         check_text(location)?;
         let id = start_of(location);
-        let found = store::inode::get(read, id)?;
+        let found = store::inode::by_number(read, id)?;
         let found = found.ok_or_else(|| failure(ErrorCode::NotFound, location))?;
         Ok(Self {
             caller,
@@ -399,7 +399,7 @@ impl<'a> Walk<'a> {
     }
 
     fn jump(&mut self, read: &impl Read, id: InodeId) -> Result<(), OpError> {
-        let found = store::inode::get(read, id)?;
+        let found = store::inode::by_number(read, id)?;
         let inode = found.ok_or_else(|| failure(ErrorCode::NotFound, self.location))?;
         self.node = Node { id, inode };
         Ok(())

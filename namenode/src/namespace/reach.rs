@@ -24,7 +24,7 @@ pub fn check_reach(read: &impl Read, caller: &Caller, inodes: &[u64]) -> Result<
     let mut searched = BTreeSet::new();
     for &named in inodes {
         check_count(inodes.len() + searched.len())?;
-        let Some(record) = store::inode::get(read, InodeId(named))? else {
+        let Some(record) = store::inode::by_number(read, InodeId(named))? else {
             continue;
         };
         let failure = |code| path::failure(code, &Location::inode(InodeId(named)));

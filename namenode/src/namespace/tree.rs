@@ -10,7 +10,7 @@ use super::context::Context;
 use super::error::OpError;
 use super::path::{self, Entry, Node, Stop, Walk};
 use super::permission::{self, EXECUTE, WRITE};
-use super::{delegation, inode, shared};
+use super::{delegation, inode, shared, trash};
 use crate::store::records::{DirentRecord, InodeRecord, OrphanRecord};
 use crate::store::{self, Change, Txn, What};
 
@@ -57,17 +57,26 @@ pub(super) fn number(txn: &mut Txn, ctx: &Context, inode: &InodeRecord) -> Inode
         cluster.next_inode += 1;
         next
     });
+    count(txn, inode);
+    id
+}
+
+/// Adds an inode to the counts.
+pub(super) fn count(txn: &mut Txn, inode: &InodeRecord) {
+    let cluster = txn.cluster_mut();
     cluster.inode_count += 1;
     if inode::is_directory(inode) {
         cluster.directory_count += 1;
     } else if inode::is_file(inode) {
         cluster.file_count += 1;
     }
-    id
 }
 
 /// Takes an inode whose record has been deleted out of the counts.
 pub(super) fn uncount(txn: &mut Txn, inode: &InodeRecord) {
+    if inode.is_retired {
+        return;
+    }
     let cluster = txn.cluster_mut();
     cluster.inode_count = cluster.inode_count.saturating_sub(1);
     if inode::is_directory(inode) {
@@ -244,7 +253,11 @@ pub(super) fn drop_directory(txn: &mut Txn, ctx: &Context, node: &mut Node) -> R
     if shared::has_other_holder(txn, ctx.session, &node.inode)? {
         return Err(OpError::Delegated(node.id));
     }
-    if node.inode.xattr_count == 0 {
+    if node.inode.trash_entry != 0 {
+        node.inode.nlink = 0;
+        inode::touch(&mut node.inode, ctx.stamp);
+        trash::retire(txn, node.id, &mut node.inode);
+    } else if node.inode.xattr_count == 0 && !trash::has_entries(txn, node.id)? {
         store::inode::delete(txn, node.id, &node.inode);
         uncount(txn, &node.inode);
         node.inode.nlink = 0;

@@ -176,6 +176,20 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
         OperationKind::Unlink(unlink) => one("unlink", &unlink.location, none()),
         OperationKind::Rmdir(rmdir) => one("rmdir", &rmdir.location, none()),
         OperationKind::RemoveTree(remove) => one("remove tree", &remove.location, none()),
+        OperationKind::RestoreTrash(it) => {
+            one("restore", &it.location, format!("entry={}", it.entry))
+        }
+        OperationKind::PurgeTrash(it) => Change {
+            operation: "purge trash",
+            details: format!("entries={:?}", it.entries),
+            uid,
+            ..Change::default()
+        },
+        OperationKind::SetTrashExempt(it) => one(
+            "set trash exempt",
+            &it.location,
+            format!("exempt={}", it.exempt),
+        ),
         OperationKind::SetAttributes(set) => one("set attributes", &set.location, attributes(set)),
         OperationKind::Truncate(cut) => {
             one("truncate", &cut.location, format!("size={}", cut.size))

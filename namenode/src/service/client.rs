@@ -285,6 +285,7 @@ impl NamenodeService {
             checked_index,
             request_key: request.request_key,
             inherits_group: request.inherits_group,
+            skips_trash: request.skips_trash && self.has_trash()?,
         };
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {

@@ -50,7 +50,7 @@ impl NamenodeService {
         let (reached, record) = loop {
             let (reached, record) = {
                 let snapshot = store.snapshot();
-                let record = inode::get(&snapshot, wish.inode).map_err(internal)?;
+                let record = inode::by_number(&snapshot, wish.inode).map_err(internal)?;
                 let reached =
                     check_reach(&snapshot, caller, unproved).and_then(|()| match &record {
                         Some(file) if wish.range.mode != LockMode::Unlocked => {

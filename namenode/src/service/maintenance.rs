@@ -13,6 +13,7 @@ use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::config::check_cluster_settings;
 use crate::namespace::command::{CommandKind, EndRecovery, RaiseLevel, SetPaused, SetSettings};
+use crate::namespace::require_level;
 use crate::store::Read;
 use crate::store::records::ClusterRecord;
 
@@ -81,7 +82,12 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "change the cluster's settings")
             .await?;
         let _turn = self.changing_settings.lock().await;
-        let old = self.current_record().await?.settings.unwrap_or_default();
+        let cluster = self.current_record().await?;
+        // Older members would drop these fields. The default values change no stored byte.
+        if change.trash_retention_ms > Some(0) || change.protected_hardlinks == Some(true) {
+            require_level(&cluster, level::TRASH)?;
+        }
+        let old = cluster.settings.unwrap_or_default();
         let settings = change.applied_to(&old);
         check_cluster_settings(&settings)
             .map_err(|error| RpcError::new(ErrorCode::InvalidArgument, error.to_string()))?;

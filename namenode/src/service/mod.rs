@@ -22,6 +22,7 @@ mod rewrite;
 mod slow;
 mod status;
 mod tokens;
+mod trash;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -201,6 +202,7 @@ impl NamenodeService {
             Method::Changes => self.changes(principal, request).await,
             Method::ReportReplicas => self.report_replicas(request),
             Method::WaitLock => self.wait_lock(principal, request).await,
+            Method::ListTrash => self.list_trash(principal, request).await,
             Method::LookUpNames => self.look_up_names(request).await,
             Method::RegisterNames => self.register_names(principal, request).await,
             Method::RegisterDatanode => self.register_datanode(peer, request).await,
@@ -270,6 +272,7 @@ impl Service for NamenodeService {
     fn is_heavy(&self, method: u16) -> bool {
         [
             Method::Fsck,
+            Method::ListTrash,
             Method::ReadBackup,
             Method::Status,
             Method::RaftSnapshot,

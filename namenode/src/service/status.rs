@@ -49,6 +49,8 @@ impl NamenodeService {
         counts.chunks = cluster.chunk_count;
         counts.live_bytes = cluster.live_bytes;
         counts.chunk_bytes = cluster.chunk_bytes;
+        counts.trash_entries = cluster.trash_entries;
+        counts.trash_bytes = cluster.trash_bytes;
         let recovery = self.controllers.recovery_status(&cluster);
         let settings = cluster.settings.as_ref();
         let replication = settings.map_or(0, |settings| settings.replication);

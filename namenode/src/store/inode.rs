@@ -37,6 +37,19 @@ pub fn get(
     key::get_record(reader, &encode(inode), || format!("inode {inode}"))
 }
 
+/// Reads one that a client names by number. An inode that only the trash keeps is not found.
+pub fn by_number(
+    reader: &(impl Read + ?Sized),
+    inode: InodeId,
+) -> Result<Option<InodeRecord>, StoreError> {
+    Ok(get(reader, inode)?.filter(|record| !record.is_retired))
+}
+
+/// Notes that clients can no longer find an inode whose record stays.
+pub fn note_gone(txn: &mut Txn<'_>, inode: InodeId, record: &InodeRecord) {
+    txn.note(change(inode, record, What::Gone));
+}
+
 /// Writes one, and notes that its attributes changed.
 pub fn put(txn: &mut Txn<'_>, inode: InodeId, record: &InodeRecord) {
     note_attributes(txn, inode, record);

@@ -82,6 +82,10 @@ pub enum KeyKind {
     Request = 0x81,
     /// time, user, request key
     RequestByAge = 0x82,
+    /// entry
+    Trash = 0x90,
+    /// directory, entry
+    TrashOfDirectory = 0x91,
 }
 
 /// A key under construction.

@@ -44,6 +44,7 @@ pub mod session;
 pub mod session_lock;
 pub mod session_nonce;
 pub mod token_of_user;
+pub mod trash;
 pub mod user_token;
 pub mod xattr;
 

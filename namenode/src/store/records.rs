@@ -131,6 +131,18 @@ pub struct InodeRecord {
     /// The block size that HDFS clients see; 0 for the chunk size. Level 4.
     #[prost(uint64, tag = "34")]
     pub block_size: u64,
+    /// The trash entry that keeps this inode, which has no name; 0 if none does. Level 5.
+    #[prost(uint64, tag = "40")]
+    pub trash_entry: u64,
+    /// Only the trash keeps it, or kept it: it is not counted, and its number is not found. Level 5.
+    #[prost(bool, tag = "41")]
+    pub is_retired: bool,
+    /// Names that are deleted in or below this directory skip the trash. Level 5.
+    #[prost(bool, tag = "42")]
+    pub is_trash_exempt: bool,
+    /// The trash entry with which the sweep of this detached directory continues. Level 5.
+    #[prost(uint64, tag = "43")]
+    pub purge_cursor: u64,
 }
 
 /// One grant of a shared delegation.
@@ -488,6 +500,18 @@ pub struct ClusterRecord {
     /// No remembered request is older than this, in ms since 1970. Level 4.
     #[prost(uint64, tag = "31")]
     pub oldest_request_ms: u64,
+    /// The id of the newest trash entry that was ever made. Level 5.
+    #[prost(uint64, tag = "41")]
+    pub last_trash_entry: u64,
+    /// Trash entries. Level 5.
+    #[prost(uint64, tag = "42")]
+    pub trash_entries: u64,
+    /// The sum of their bytes. Level 5.
+    #[prost(uint64, tag = "43")]
+    pub trash_bytes: u64,
+    /// A directory has been exempted from the trash at some time. Level 5.
+    #[prost(bool, tag = "44")]
+    pub has_trash_exemptions: bool,
 }
 
 impl ClusterRecord {

@@ -90,6 +90,8 @@ impl NamesInodes for OperationKind {
             Self::AcquireLease(it) => it.location.add_inodes(inodes),
             Self::EndLease(it) => it.location.add_inodes(inodes),
             Self::Commit(it) => it.location.add_inodes(inodes),
+            Self::RestoreTrash(it) => it.location.add_inodes(inodes),
+            Self::SetTrashExempt(it) => it.location.add_inodes(inodes),
             Self::Link(it) => add_all([&it.source, &it.location], inodes),
             Self::Rename(it) => add_all([&it.source, &it.target], inodes),
             Self::CloneRange(it) => add_all([&it.source, &it.target], inodes),
@@ -105,6 +107,7 @@ impl NamesInodes for OperationKind {
             Self::NoteReads(it) => inodes.extend(it.reads.iter().map(|read| read.inode)),
             Self::SetLock(it) if it.mode != LockMode::Unlocked as i32 => it.add_inodes(inodes),
             Self::SetLock(_)
+            | Self::PurgeTrash(_)
             | Self::ReleaseInode(_)
             | Self::AllocateChunk(_)
             | Self::ReturnChunk(_)

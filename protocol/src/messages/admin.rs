@@ -400,6 +400,12 @@ pub struct ClusterCounts {
     /// Of those, the ones without a live replica.
     #[prost(uint64, tag = "21")]
     pub chunks_held_unavailable: u64,
+    /// Names in the trash.
+    #[prost(uint64, tag = "40")]
+    pub trash_entries: u64,
+    /// Bytes of the files that only the trash keeps, before replication.
+    #[prost(uint64, tag = "41")]
+    pub trash_bytes: u64,
 }
 
 /// One page of checks. The leader answers from one snapshot per page.

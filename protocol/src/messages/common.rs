@@ -300,4 +300,10 @@ pub struct ClusterSettings {
     /// How often datanodes fsync open chunks.
     #[prost(uint64, tag = "7")]
     pub datanode_sync_interval_ms: u64,
+    /// How long deleted names can be restored; 0 turns the trash off. Feature level 5.
+    #[prost(uint64, tag = "40")]
+    pub trash_retention_ms: u64,
+    /// A hard link to another user's file needs read and write permission. Feature level 5.
+    #[prost(bool, tag = "41")]
+    pub protected_hardlinks: bool,
 }

@@ -37,6 +37,12 @@ pub struct SettingsChange {
     /// See [`ClusterSettings::datanode_sync_interval_ms`].
     #[prost(uint64, optional, tag = "7")]
     pub datanode_sync_interval_ms: Option<u64>,
+    /// See [`ClusterSettings::trash_retention_ms`].
+    #[prost(uint64, optional, tag = "40")]
+    pub trash_retention_ms: Option<u64>,
+    /// See [`ClusterSettings::protected_hardlinks`].
+    #[prost(bool, optional, tag = "41")]
+    pub protected_hardlinks: Option<bool>,
 }
 
 impl SettingsChange {
@@ -54,6 +60,8 @@ impl SettingsChange {
             datanode_sync_interval_ms: self
                 .datanode_sync_interval_ms
                 .unwrap_or(old.datanode_sync_interval_ms),
+            trash_retention_ms: self.trash_retention_ms.unwrap_or(old.trash_retention_ms),
+            protected_hardlinks: self.protected_hardlinks.unwrap_or(old.protected_hardlinks),
         }
     }
 }

@@ -14,4 +14,5 @@ pub mod operation;
 pub mod query;
 pub mod session;
 pub mod transfer;
+pub mod trash;
 pub mod user_token;

@@ -3,6 +3,7 @@
 use super::common::{Attributes, Caller, InodeKind, Location, ReplicaTarget};
 use super::lease::{AcquireLease, CreateLeased, EndLease};
 use super::lock::{LockOutcome, SetLock};
+use super::trash::{PurgeTrash, RestoreTrash, SetTrashExempt};
 
 /// A directory.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -576,7 +577,7 @@ pub struct Operation {
     /// Which.
     #[prost(
         oneof = "OperationKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 41, 42"
     )]
     pub kind: Option<OperationKind>,
 }
@@ -649,6 +650,12 @@ pub enum OperationKind {
     AcquireLease(AcquireLease),
     #[prost(message, tag = "32")]
     EndLease(EndLease),
+    #[prost(message, tag = "40")]
+    RestoreTrash(RestoreTrash),
+    #[prost(message, tag = "41")]
+    PurgeTrash(PurgeTrash),
+    #[prost(message, tag = "42")]
+    SetTrashExempt(SetTrashExempt),
 }
 
 impl From<OperationKind> for Operation {

@@ -119,6 +119,9 @@ pub struct MutateRequest {
     /// New inodes get the group of their directory, as in HDFS. Feature level 4.
     #[prost(bool, tag = "8")]
     pub inherits_group: bool,
+    /// Names that it deletes or replaces do not go to the trash.
+    #[prost(bool, tag = "40")]
+    pub skips_trash: bool,
 }
 
 /// The outcome of a mutation that succeeded (failures travel as error replies).

@@ -44,6 +44,8 @@ pub struct ClusterOptions {
     pub datanode_dead_after: Duration,
     /// How long what was deleted stays.
     pub reclaim_grace: Duration,
+    /// How long deleted names can be restored. Off by default, so that a deletion frees its space.
+    pub trash_retention: Duration,
     /// When a silent client loses its open chunks.
     pub session_ttl: Duration,
     /// Whether every close syncs.
@@ -89,6 +91,7 @@ impl Default for ClusterOptions {
             chunk_size: 8 << 20,
             datanode_dead_after: Duration::from_secs(2),
             reclaim_grace: Duration::from_millis(200),
+            trash_retention: Duration::ZERO,
             session_ttl: Duration::from_secs(10),
             sync_on_close: false,
             read_lease: Duration::ZERO,
@@ -282,6 +285,7 @@ impl MiniCluster {
         config.cluster.chunk_size = ByteSize::new(self.options.chunk_size);
         config.cluster.datanode_dead_after = self.options.datanode_dead_after;
         config.cluster.reclaim_grace = self.options.reclaim_grace;
+        config.cluster.trash_retention = self.options.trash_retention;
         config.cluster.session_ttl = self.options.session_ttl;
         config.cluster.sync_on_close = self.options.sync_on_close;
         config.raft.read_lease = self.options.read_lease;

@@ -183,6 +183,7 @@ impl Cluster {
         config.cluster.chunk_size = ByteSize::new(self.options.chunk_size);
         config.cluster.datanode_dead_after = self.options.datanode_dead_after;
         config.cluster.reclaim_grace = self.options.reclaim_grace;
+        config.cluster.trash_retention = self.options.trash_retention;
         config.cluster.session_ttl = self.options.session_ttl;
         config.cluster.datanode_sync_interval = self.options.sync_interval;
         config.balance_threshold = self.options.balance_threshold;

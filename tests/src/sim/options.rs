@@ -19,6 +19,7 @@ pub(crate) struct Options {
     pub(crate) sync_interval: Duration,
     pub(crate) session_ttl: Duration,
     pub(crate) reclaim_grace: Duration,
+    pub(crate) trash_retention: Duration,
     pub(crate) datanode_dead_after: Duration,
     pub(crate) idle_chunk_max: Duration,
     pub(crate) raft: RaftSettings,
@@ -58,6 +59,7 @@ impl Options {
             sync_interval: Duration::from_secs(60),
             session_ttl: Duration::from_secs(3),
             reclaim_grace: Duration::from_millis(500),
+            trash_retention: Duration::ZERO,
             datanode_dead_after: Duration::from_millis(1500),
             idle_chunk_max: Duration::from_secs(3),
             raft: RaftSettings {
@@ -126,6 +128,15 @@ impl Options {
     /// Draws what came later, apart: the rest of a seed stays what it was. Segments so small that they are recycled while it runs.
     pub(crate) fn draw_more(&mut self, rng: &mut StdRng) {
         self.segment_bytes = rng.random_range(5..=16) * 4096;
+    }
+
+    /// No trash, one whose entries expire while faults happen, or one that outlasts the run.
+    pub(crate) fn draw_trash(&mut self, rng: &mut StdRng) {
+        self.trash_retention = match rng.random_range(0..4) {
+            0 => Duration::ZERO,
+            1 => Duration::from_secs(86_400),
+            _ => Duration::from_millis(rng.random_range(200..3000)),
+        };
     }
 
     /// A client that lies; and the smallest windows with memory for few of them, so that pipelines cross with full buffers; a read lease.

@@ -75,6 +75,7 @@ pub fn run_seed(seed: u64, held: bool) -> Report {
     let mut apart = StdRng::seed_from_u64(seed ^ 0x5E6_3E27);
     options.draw_more(&mut apart);
     options.draw_hardships(&mut StdRng::seed_from_u64(seed ^ 0x11A2));
+    options.draw_trash(&mut StdRng::seed_from_u64(seed ^ 0x7_2A54));
     let mut operations = StdRng::seed_from_u64(seed ^ 0xD211_1500);
     let mut more_faults = faults::draw_slow_links(&mut operations, FAULTS_FOR);
     let mut drills = Drills::draw(&mut operations, &mut options, FAULTS_FOR);

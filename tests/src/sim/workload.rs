@@ -2,6 +2,7 @@
 
 mod sharing;
 mod syncing;
+mod trash;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -81,7 +82,8 @@ impl Worker {
             44..54 => self.record(fs).await,
             54..60 => self.rename(fs).await,
             60..64 => self.swap(fs).await,
-            64..70 => self.unlink(fs).await,
+            64..68 => self.unlink(fs).await,
+            68..70 => self.delete_and_restore(fs).await,
             70..74 => self.truncate(fs).await,
             74..80 => self.sync(fs).await,
             80..84 => self.make_directory(fs).await,

@@ -19,6 +19,7 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::messages::session::{
     MutateReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
 };
+use cairn_protocol::messages::trash::{PurgeTrash, RestoreTrash, SetTrashExempt};
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers, RpcError};
 use cairn_protocol::{ErrorCode, Method};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
@@ -212,6 +213,17 @@ impl Imagination {
             }),
             Kind::Unlink(_) => Kind::Unlink(Unlink {
                 location: self.location(),
+            }),
+            Kind::RestoreTrash(_) => Kind::RestoreTrash(RestoreTrash {
+                entry: self.number(),
+                location: self.location(),
+            }),
+            Kind::PurgeTrash(_) => Kind::PurgeTrash(PurgeTrash {
+                entries: self.some(Self::number),
+            }),
+            Kind::SetTrashExempt(_) => Kind::SetTrashExempt(SetTrashExempt {
+                location: self.location(),
+                exempt: self.chance(0.2),
             }),
             Kind::Rmdir(_) => Kind::Rmdir(Rmdir {
                 location: self.location(),

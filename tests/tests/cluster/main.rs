@@ -36,5 +36,6 @@ mod space;
 mod stopping;
 mod sync;
 mod transactions;
+mod trash;
 mod watch;
 mod webhdfs;

@@ -52,6 +52,7 @@ mod settings;
 mod terminal;
 mod tools;
 mod traces;
+mod trash;
 mod upgrade;
 mod user_names;
 mod waits;

@@ -79,7 +79,7 @@ impl Nodes {
         let own = match node.starts_with('n') {
             true => format!(
                 "directory = {directory:?}\ncache = \"8 MiB\"\n[cluster]\nchunk_size = \"1 MiB\"\nreclaim_grace = \"1s\"\n\
-                 datanode_dead_after = \"5s\"\n{}\n",
+                 datanode_dead_after = \"5s\"\ntrash_retention = \"0s\"\n{}\n",
                 self.settings
             ),
             false => format!(

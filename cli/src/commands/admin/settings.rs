@@ -12,7 +12,8 @@ use serde_json::json;
 use crate::output::print_json;
 use crate::session::{Session, Usage};
 
-const KEYS: &str = "chunk_size, replication, sync_on_close, session_ttl, reclaim_grace, datanode_dead_after, datanode_sync_interval";
+const KEYS: &str = "chunk_size, replication, sync_on_close, session_ttl, reclaim_grace, datanode_dead_after, datanode_sync_interval, \
+    trash_retention, protected_hardlinks";
 
 /// Show or change the cluster's settings.
 ///
@@ -53,6 +54,8 @@ impl Settings {
             "reclaim_grace_ms": settings.reclaim_grace_ms,
             "datanode_dead_after_ms": settings.datanode_dead_after_ms,
             "datanode_sync_interval_ms": settings.datanode_sync_interval_ms,
+            "trash_retention_ms": settings.trash_retention_ms,
+            "protected_hardlinks": settings.protected_hardlinks,
         });
         Ok(print_json(&mut session.out, &object)?)
     }
@@ -67,6 +70,13 @@ fn assign(change: &mut SettingsChange, assignment: &str) -> Result<(), String> {
         Ok(time) => Ok(Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))),
         Err(error) => Err(error.to_string()),
     };
+    let flag = || {
+        value
+            .to_lowercase()
+            .parse()
+            .map(Some)
+            .map_err(|_| "neither true nor false")
+    };
     match key.strip_prefix("cluster.").unwrap_or(&key) {
         "chunk_size" => {
             let size = value
@@ -77,10 +87,11 @@ fn assign(change: &mut SettingsChange, assignment: &str) -> Result<(), String> {
         "replication" => {
             change.replication = Some(value.parse().map_err(|_| "not a number from 1 to 16")?);
         }
-        "sync_on_close" => {
-            let flag = value.to_lowercase().parse();
-            change.sync_on_close = Some(flag.map_err(|_| "neither true nor false")?);
-        }
+        "sync_on_close" => change.sync_on_close = flag()?,
+        "protected_hardlinks" => change.protected_hardlinks = flag()?,
+        // Zero needs no unit.
+        "trash_retention" if value == "0" => change.trash_retention_ms = Some(0),
+        "trash_retention" => change.trash_retention_ms = millis()?,
         "session_ttl" => change.session_ttl_ms = millis()?,
         "reclaim_grace" => change.reclaim_grace_ms = millis()?,
         "datanode_dead_after" => change.datanode_dead_after_ms = millis()?,
@@ -94,14 +105,17 @@ fn as_toml(settings: &ClusterSettings) -> String {
     let time = |ms| duration::display(Duration::from_millis(ms));
     format!(
         "chunk_size = \"{}\"\nreplication = {}\nsync_on_close = {}\nsession_ttl = \"{}\"\nreclaim_grace = \"{}\"\n\
-         datanode_dead_after = \"{}\"\ndatanode_sync_interval = \"{}\"\n",
+         datanode_dead_after = \"{}\"\ndatanode_sync_interval = \"{}\"\ntrash_retention = \"{}\"\n\
+         protected_hardlinks = {}\n",
         ByteSize::new(settings.chunk_size),
         settings.replication,
         settings.sync_on_close,
         time(settings.session_ttl_ms),
         time(settings.reclaim_grace_ms),
         time(settings.datanode_dead_after_ms),
-        time(settings.datanode_sync_interval_ms)
+        time(settings.datanode_sync_interval_ms),
+        time(settings.trash_retention_ms),
+        settings.protected_hardlinks
     )
 }
 
@@ -126,6 +140,8 @@ mod tests {
                 reclaim_grace_ms: rng.random_range(0..86_400_000),
                 datanode_dead_after_ms: rng.random_range(1..1440) * 60_000,
                 datanode_sync_interval_ms: rng.random_range(100..10_000),
+                trash_retention_ms: rng.random_range(0..1000) * 3_600_000,
+                protected_hardlinks: rng.random(),
             };
             let mut change = SettingsChange::default();
             for line in as_toml(&settings).lines() {

@@ -22,6 +22,7 @@ mod end_delegations;
 mod end_recovery;
 mod expire_lease;
 mod expire_session;
+mod expire_trash;
 mod forget_datanode;
 mod found_cluster;
 pub(super) mod issue_user_token;
@@ -81,6 +82,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::RegisterNames(cmd) => register_names::apply(txn, cmd),
         CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd, ctx),
         CommandKind::ExpireLease(cmd) => expire_lease::apply(txn, *cmd),
+        CommandKind::ExpireTrash(cmd) => expire_trash::apply(txn, cmd),
         CommandKind::RevokeShared(cmd) => revoke_shared::apply(txn, *cmd),
         CommandKind::EndDelegations(cmd) => end_delegations::apply(txn, *cmd, ctx),
         CommandKind::Recount(cmd) => recount::apply(txn, *cmd, ctx),

@@ -13,9 +13,10 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::extents::{drop_content, release_whole};
 use crate::namespace::path::Node;
-use crate::namespace::{delegation, inode, locks, tree};
+use crate::namespace::{delegation, inode, locks, trash, tree};
 use crate::store::chunk_use::UseOwner;
 use crate::store::records::{DeadMapRecord, InodeRecord, OrphanRecord};
+use crate::store::trash::TrashRecord;
 use crate::store::{self, Read, StoreError, Txn};
 
 /// Records that one step touches at most, whatever it asks for.
@@ -153,11 +154,20 @@ fn sweep_directory(
     budget: &mut usize,
 ) -> Result<bool, OpError> {
     let mut directory = load(txn, id)?;
+    let entry = match directory.trash_entry {
+        0 => None,
+        entry => store::trash::get(txn, entry)?,
+    };
+    if entry.is_none() && !trash::purge_directory(txn, id, &mut directory, budget)? {
+        store::inode::put_unnoticed(txn, id, &directory);
+        return Ok(false);
+    }
+    let trashed_with = entry.as_ref().filter(|_| !directory.is_trash_exempt);
     let last_taken = store::detached::last_taken(txn, id)?;
     let names = names_in(txn, id, &last_taken, *budget)?;
     for (name, child) in &names {
         store::dirent::delete(txn, id, name);
-        lose_name(txn, ctx, *child)?;
+        lose_name(txn, ctx, name, *child, trashed_with)?;
     }
     directory.entry_count = directory.entry_count.saturating_sub(names.len() as u64);
     let ended = names.len() < *budget;
@@ -168,6 +178,11 @@ fn sweep_directory(
         _ if ended => store::detached::put(txn, id),
         Some((name, _)) => store::detached::take_up_to(txn, id, name),
         None => {}
+    }
+    if emptied && entry.is_some() {
+        store::detached::delete(txn, id);
+        trash::retire(txn, id, &mut directory);
+        return Ok(true);
     }
     if emptied && remove_xattrs(txn, id, &mut directory, budget)? {
         store::detached::delete(txn, id);
@@ -193,11 +208,21 @@ fn names_in(
     Ok(names)
 }
 
-fn lose_name(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
+/// `parent` is the trash entry of the directory, if its names go to the trash.
+fn lose_name(
+    txn: &mut Txn,
+    ctx: &Context,
+    name: &[u8],
+    id: InodeId,
+    parent: Option<&TrashRecord>,
+) -> Result<(), OpError> {
     let mut node = Node {
         id,
         inode: load(txn, id)?,
     };
+    if let Some(parent) = parent {
+        trash::record_swept(txn, parent, name, &mut node);
+    }
     if inode::is_directory(&node.inode) {
         tree::detach(txn, ctx, &mut node);
     } else {
@@ -251,6 +276,16 @@ fn remove_orphan(
     budget: &mut usize,
 ) -> Result<bool, OpError> {
     let mut record = load(txn, id)?;
+    if record.trash_entry != 0 {
+        *budget -= locks::release_of_file(txn, id, *budget)?;
+        if *budget > 0 {
+            store::orphan::delete(txn, id);
+            // The file may have been written after it was deleted.
+            trash::set_bytes(txn, record.trash_entry, record.allocated)?;
+            trash::retire(txn, id, &mut record);
+        }
+        return Ok(*budget > 0);
+    }
     drop_content(txn, ctx, id, &mut record)?;
     let released = locks::release_of_file(txn, id, *budget)?;
     *budget -= released;

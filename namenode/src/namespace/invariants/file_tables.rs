@@ -81,8 +81,11 @@ fn check_inode(
     page: &mut Page,
 ) -> Result<(), StoreError> {
     page.inodes += 1;
+    super::trash_tables::check_inode(read, id, record, page)?;
     if record.nlink == 0 {
-        let kept = store::orphan::contains(read, id)? || store::detached::contains(read, id)?;
+        let kept = record.trash_entry != 0
+            || store::orphan::contains(read, id)?
+            || store::detached::contains(read, id)?;
         if !kept {
             page.problem(
                 "I2",

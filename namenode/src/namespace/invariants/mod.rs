@@ -12,6 +12,7 @@ mod name_tables;
 mod session_tables;
 mod token_tables;
 mod totals;
+mod trash_tables;
 
 use crate::store::{Read, StoreError};
 
@@ -75,6 +76,7 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
             || lock_tables::check(read, key, value, &mut page)?
             || name_tables::check(read, key, value, &mut page)?
             || session_tables::check(read, key, value, &mut page)?
+            || trash_tables::check(read, key, value, &mut page)?
             || token_tables::check(read, key, &mut page)?;
         if !known && !is_free_standing(key) {
             page.problem("I7", format!("key of an unknown kind {:#04x}", key[0]));
@@ -93,5 +95,6 @@ fn is_free_standing(key: &[u8]) -> bool {
 pub fn check_all(read: &impl Read) -> Result<Vec<Problem>, StoreError> {
     let mut page = check_page(read, &[], usize::MAX)?;
     totals::check(read, &mut page)?;
+    trash_tables::check_totals(read, &mut page)?;
     Ok(page.problems)
 }

@@ -91,6 +91,9 @@ fn check_cluster(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
     let cluster = read.cluster_record()?;
     let (mut inodes, mut files, mut directories) = (0, 0, 0);
     store::inode::scan(read, InodeId(0), &mut |_, record: InodeRecord| {
+        if record.is_retired {
+            return Ok(true);
+        }
         inodes += 1;
         files += u64::from(inode::is_file(&record));
         directories += u64::from(inode::is_directory(&record));

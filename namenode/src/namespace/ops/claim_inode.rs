@@ -18,10 +18,11 @@ pub(super) fn apply(
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
     let id = InodeId(cmd.inode);
+    if store::inode::by_number(txn, id)?.is_none() {
+        return Err(path::failure(ErrorCode::NotFound, &Location::inode(id)));
+    }
     if let Some(orphan) = store::orphan::get(txn, id)? {
         tree::claim(txn, ctx.session, id, orphan)?;
-    } else if store::inode::get(txn, id)?.is_none() {
-        return Err(path::failure(ErrorCode::NotFound, &Location::inode(id)));
     }
     Ok(OutcomeKind::Done(Done {}).into())
 }

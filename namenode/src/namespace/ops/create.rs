@@ -11,6 +11,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::inode::{FILE_BYTES_MAX, REPLICATION_MAX};
 use crate::namespace::path::{self, Entry, Node, Stop};
+use crate::namespace::trash::{self, Removal};
 use crate::namespace::{extents, inode, tree};
 use crate::store::records::{InodeRecord, OrphanRecord};
 use crate::store::{self, Txn};
@@ -196,6 +197,13 @@ fn replace(
     store::inode::put(txn, node.id, &node.inode);
     let replaced = (&old, &node);
     tree::change_name(txn, ctx, &mut entry.parent, &entry.name, replaced);
+    trash::record(
+        txn,
+        ctx,
+        (&entry.parent, &entry.name),
+        &mut old,
+        Removal::Replaced,
+    )?;
     tree::drop_link(txn, ctx, &mut old);
     Ok(answer(&node, true, synced))
 }

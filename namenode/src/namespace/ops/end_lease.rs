@@ -48,7 +48,7 @@ fn is_deleted(txn: &Txn, node: &Node) -> Result<bool, OpError> {
         return Ok(node.inode.nlink == 0);
     }
     let id = node.inode.parent.into();
-    let Some(inode) = store::inode::get(txn, id)? else {
+    let Some(inode) = store::inode::by_number(txn, id)? else {
         return Ok(true);
     };
     Ok(path::ancestors(txn, &Node { id, inode }, |_| false)? == Ancestry::Detached)

@@ -1,13 +1,15 @@
 //! Gives an inode another name, or an orphan its first one; with `Replace`, in the place of another file in
 //! the same step.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::{IfExists, Link, OutcomeValue};
+use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
+use crate::namespace::permission::{READ, WRITE};
+use crate::namespace::trash::{self, Removal};
 use crate::namespace::{delegation, inode, permission, shared, tree};
 use crate::store::{self, Txn};
 
@@ -26,6 +28,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Link, ctx: &Context) -> Result<OutcomeV
     if inode::is_directory(&node.inode) {
         return Err(path::failure(ErrorCode::NotPermitted, &cmd.source));
     }
+    check_protection(txn, cmd, ctx, &node)?;
     let Some(dirent) = entry.dirent else {
         add_link(txn, cmd, ctx, &mut node)?;
         node.inode.parent = entry.parent.id.0;
@@ -46,8 +49,43 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Link, ctx: &Context) -> Result<OutcomeV
     store::inode::put(txn, node.id, &node.inode);
     let replaced = (&old, &node);
     tree::change_name(txn, ctx, &mut entry.parent, &entry.name, replaced);
+    trash::record(
+        txn,
+        ctx,
+        (&entry.parent, &entry.name),
+        &mut old,
+        Removal::Replaced,
+    )?;
     tree::drop_link(txn, ctx, &mut old);
     Ok(inode::answer(&node))
+}
+
+/// Linux's `protected_hardlinks`: a link keeps a file's space in use, so for another user's inode it
+/// needs a regular file that is not set-id, and permission to read and write it.
+fn check_protection(txn: &Txn, cmd: &Link, ctx: &Context, node: &Node) -> Result<(), OpError> {
+    let cluster = txn.cluster();
+    let is_protected = cluster.feature_level >= level::TRASH
+        && cluster
+            .settings
+            .as_ref()
+            .is_some_and(|it| it.protected_hardlinks);
+    let file = &node.inode;
+    // `add_link` has its own rules for an inode without a name.
+    if !is_protected || file.nlink == 0 || permission::owns(&ctx.caller, file) {
+        return Ok(());
+    }
+    if inode::is_file(file)
+        && permission::without_set_ids(file.mode) == file.mode
+        && permission::allows(&ctx.caller, file, READ | WRITE)
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{}: protected_hardlinks allows links only to your own files, and to regular files without \
+         set-id bits that you may read and write",
+        path::show(&cmd.source)
+    );
+    Err(OpError::new(ErrorCode::NotPermitted, message))
 }
 
 fn replaces(cmd: &Link) -> Result<bool, OpError> {
@@ -75,7 +113,7 @@ fn add_link(txn: &mut Txn, cmd: &Link, ctx: &Context, node: &mut Node) -> Result
         if !permission::owns(&ctx.caller, &node.inode) {
             return Err(path::failure(ErrorCode::NotPermitted, &cmd.source));
         }
-        tree::adopt(txn, node.id)?;
+        trash::revive(txn, node)?;
     }
     if node.inode.nlink >= tree::HARD_LINKS_MAX {
         let message = format!(

@@ -25,17 +25,20 @@ mod link;
 mod mkdir;
 mod note_reads;
 mod punch_hole;
+mod purge_trash;
 mod release_inode;
 mod remove_tree;
 mod remove_xattr;
 mod rename;
 mod reserve_inodes;
+mod restore_trash;
 mod return_chunk;
 mod rewrite;
 mod rmdir;
 mod seal_chunk;
 mod set_attributes;
 mod set_lock;
+mod set_trash_exempt;
 mod set_xattr;
 mod share;
 mod symlink;
@@ -56,6 +59,7 @@ fn needs_room(kind: &OperationKind) -> bool {
         | OperationKind::CreateLeased(_)
         | OperationKind::Symlink(_)
         | OperationKind::Link(_)
+        | OperationKind::RestoreTrash(_)
         | OperationKind::SetXattr(_)
         | OperationKind::Commit(_)
         | OperationKind::AllocateChunk(_)
@@ -65,6 +69,8 @@ fn needs_room(kind: &OperationKind) -> bool {
         | OperationKind::Unlink(_)
         | OperationKind::Rmdir(_)
         | OperationKind::RemoveTree(_)
+        | OperationKind::PurgeTrash(_)
+        | OperationKind::SetTrashExempt(_)
         | OperationKind::SetAttributes(_)
         | OperationKind::Truncate(_)
         | OperationKind::PunchHole(_)
@@ -105,6 +111,9 @@ pub(super) fn apply(
         OperationKind::Unlink(cmd) => unlink::apply(txn, cmd, ctx),
         OperationKind::Rmdir(cmd) => rmdir::apply(txn, cmd, ctx),
         OperationKind::RemoveTree(cmd) => remove_tree::apply(txn, cmd, ctx),
+        OperationKind::RestoreTrash(cmd) => restore_trash::apply(txn, cmd, ctx),
+        OperationKind::PurgeTrash(cmd) => purge_trash::apply(txn, cmd, ctx),
+        OperationKind::SetTrashExempt(cmd) => set_trash_exempt::apply(txn, cmd, ctx),
         OperationKind::SetAttributes(cmd) => set_attributes::apply(txn, cmd, ctx),
         OperationKind::SetXattr(cmd) => set_xattr::apply(txn, cmd, ctx),
         OperationKind::RemoveXattr(cmd) => remove_xattr::apply(txn, cmd, ctx),

@@ -31,7 +31,7 @@ pub(super) fn apply(
 
 fn note(txn: &mut Txn, read: &ReadNote, ctx: &Context) -> Result<(), OpError> {
     let id = InodeId(read.inode);
-    let Some(mut record) = store::inode::get(txn, id)? else {
+    let Some(mut record) = store::inode::by_number(txn, id)? else {
         return Ok(());
     };
     let location = Location {

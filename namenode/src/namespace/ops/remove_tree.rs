@@ -8,6 +8,7 @@ use cairn_protocol::messages::operation::{OutcomeValue, RemoveTree};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
+use crate::namespace::trash::{self, Removal};
 use crate::namespace::{delegation, inode, path, tree};
 use crate::store::Txn;
 
@@ -27,6 +28,13 @@ pub(super) fn apply(
     tree::check_may_remove(&ctx.caller, &cmd.location, &entry.parent, &node.inode)?;
     delegation::check(txn, &ctx.caller, &node)?;
     tree::remove_name(txn, ctx, &mut entry.parent, &entry.name, &node);
+    trash::record(
+        txn,
+        ctx,
+        (&entry.parent, &entry.name),
+        &mut node,
+        Removal::Deleted,
+    )?;
     if !directory {
         tree::drop_link(txn, ctx, &mut node);
     } else if tree::is_empty(&node.inode) {

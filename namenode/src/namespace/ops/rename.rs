@@ -9,6 +9,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Ancestry, Entry, Node};
 use crate::namespace::permission::{self, WRITE};
+use crate::namespace::trash::{self, Removal};
 use crate::namespace::{delegation, inode, tree};
 use crate::store::{self, Txn};
 
@@ -225,6 +226,8 @@ fn replace(
         &target.entry.name,
         (&target.node, &source.node),
     );
+    let name = (&target.entry.parent, target.entry.name.as_slice());
+    trash::record(txn, ctx, name, &mut target.node, Removal::Replaced)?;
     if inode::is_directory(&target.node.inode) {
         tree::drop_directory(txn, ctx, &mut target.node)?;
     } else {

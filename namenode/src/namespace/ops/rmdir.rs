@@ -5,6 +5,7 @@ use cairn_protocol::messages::operation::{OutcomeValue, Rmdir};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
+use crate::namespace::trash::{self, Removal};
 use crate::namespace::{delegation, inode, path, tree};
 use crate::store::Txn;
 
@@ -22,6 +23,13 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Rmdir, ctx: &Context) -> Result<Outcome
         return Err(path::failure(ErrorCode::NotEmpty, &cmd.location));
     }
     tree::remove_name(txn, ctx, &mut entry.parent, &entry.name, &node);
+    trash::record(
+        txn,
+        ctx,
+        (&entry.parent, &entry.name),
+        &mut node,
+        Removal::Deleted,
+    )?;
     tree::drop_directory(txn, ctx, &mut node)?;
     Ok(inode::answer(&node))
 }

@@ -12,7 +12,7 @@ use crate::store::{self, Txn};
 pub(super) fn apply(txn: &mut Txn, cmd: &SetLock, ctx: &Context) -> Result<OutcomeValue, OpError> {
     let wish = locks::wish(ctx.session, cmd)?;
     if wish.range.mode != LockMode::Unlocked {
-        let record = store::inode::get(txn, wish.inode)?;
+        let record = store::inode::by_number(txn, wish.inode)?;
         if let Some(file) = &record {
             delegation::check_covered(txn, &ctx.caller, file)?;
         }

@@ -167,6 +167,9 @@ fn may_be_inside(kind: &OperationKind) -> bool {
         | OperationKind::Concat(_)
         | OperationKind::CloneRange(_) => true,
         OperationKind::AllocateChunk(_)
+        | OperationKind::RestoreTrash(_)
+        | OperationKind::PurgeTrash(_)
+        | OperationKind::SetTrashExempt(_)
         | OperationKind::ReturnChunk(_)
         | OperationKind::SealChunk(_)
         | OperationKind::ClaimInode(_)

@@ -5,6 +5,7 @@ use cairn_protocol::messages::operation::{OutcomeValue, Unlink};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
+use crate::namespace::trash::{self, Removal};
 use crate::namespace::{inode, path, tree};
 use crate::store::Txn;
 
@@ -21,6 +22,13 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Unlink, ctx: &Context) -> Result<Outcom
         return Err(path::failure(ErrorCode::IsADirectory, &cmd.location));
     }
     tree::remove_name(txn, ctx, &mut entry.parent, &entry.name, &node);
+    trash::record(
+        txn,
+        ctx,
+        (&entry.parent, &entry.name),
+        &mut node,
+        Removal::Deleted,
+    )?;
     tree::drop_link(txn, ctx, &mut node);
     Ok(inode::answer(&node))
 }

@@ -23,7 +23,7 @@ pub(super) fn test(
     let mut asked = wish;
     // Whoever may use the file in some way may ask.
     asked.range.mode = LockMode::Unlocked;
-    let record = store::inode::get(read, wish.inode)?;
+    let record = store::inode::by_number(read, wish.inode)?;
     if let Some(file) = &record {
         delegation::check_covered(read, caller, file)?;
     }

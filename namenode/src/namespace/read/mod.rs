@@ -17,11 +17,13 @@ mod remove_tree;
 mod small_files;
 mod stat;
 mod statfs;
+mod trash;
 mod xattr;
 
 pub use changes::{Interest, Onlooker};
 pub use remove_tree::check_remove_tree;
 pub use small_files::retain_reachable;
+pub use trash::list_trash;
 
 /// Answers a query. Tokens, addresses of datanodes and the space on their volumes are the service's to fill
 /// in.

@@ -32,6 +32,7 @@ mod sessions;
 mod small_files;
 mod sweeps;
 mod transactions;
+mod trash;
 mod user_tokens;
 mod world;
 mod write_behind;

@@ -60,6 +60,7 @@ pub(super) fn settings() -> ClusterSettings {
         reclaim_grace_ms: GRACE_NS / 1_000_000,
         datanode_dead_after_ms: 30_000,
         datanode_sync_interval_ms: 5_000,
+        ..ClusterSettings::default()
     }
 }
 

@@ -401,6 +401,27 @@ async function looks() {
   }
 }
 
+async function trash(page) {
+  await go(page, "#/");
+  await page.evaluate(async () => {
+    for (const name of ["<b>back", "gone"]) {
+      const url = `/webhdfs/v1/bin/${encodeURIComponent(name)}?user.name=root`;
+      await fetch(`${url}&op=CREATE&namenoderpcaddress=test`, { method: "PUT", body: "kept" });
+      await fetch(`${url}&op=DELETE`, { method: "DELETE" });
+    }
+  });
+  await go(page, "#/trash/bin");
+  await row(page, "/bin/gone").waitFor();
+  await violations(page, "trash");
+  for (const [action, path] of [["Restore", "/bin/<b>back"], ["Purge", "/bin/gone"]]) {
+    await page.getByRole("button", { name: `${action} ${path}` }).click();
+    await page.getByRole("dialog").getByRole("button", { name: action }).click();
+    await row(page, path).waitFor({ state: "detached" });
+  }
+  await go(page, "#/files/bin");
+  await row(page, "<b>back").waitFor();
+}
+
 async function keyboard(page) {
   await page.goto("about:blank");
   await go(page, "#/");
@@ -426,7 +447,7 @@ async function description(page) {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page, "console-overview");
-  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, traffic, keyboard, description]) await step(page);
+  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, traffic, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);

@@ -1,0 +1,316 @@
+//! `dfs trash`: lists, restores and purges deleted files.
+
+use std::ffi::{OsStr, OsString};
+use std::io::Write;
+
+use anyhow::{Context, bail};
+use cairn_client::{Place, TrashEntry, TrashFilter, counted, normalise};
+use cairn_daemon::config::duration;
+use cairn_protocol::ErrorCode;
+use clap::{Args, Subcommand};
+use jiff::Timestamp;
+use serde_json::json;
+
+use super::touch::parse_time;
+use super::{expand, target};
+use crate::output::{
+    Align, JsonArray, Table, escape, is_directory, json_attributes, size, time_to_minute,
+};
+use crate::session::{self, Session};
+
+/// List, restore and purge deleted files.
+///
+/// Every deleted or replaced name stays in the trash for the cluster's `trash_retention`, or until
+/// its space is needed. You see what you deleted and what you own; the superuser sees everything.
+/// Paths are taken literally, without patterns or symbolic links.
+#[derive(Debug, Args)]
+pub(crate) struct Trash {
+    #[command(subcommand)]
+    command: TrashCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TrashCommand {
+    /// List the entries at and below a path, oldest first.
+    #[command(alias = "list")]
+    Ls(Ls),
+    /// Restore a file, a tree, or everything that was deleted below a path.
+    ///
+    /// Without options this undoes the last deletion of PATH or, if PATH is a directory that still
+    /// exists, the last deletion below it. With --since or --deleted-by it restores the last version
+    /// of every matching name. Existing files are never overwritten.
+    Restore(Restore),
+    /// Delete the entries at and below paths for good.
+    Purge(Purge),
+    /// Turn the trash off for directories and everything below them.
+    Off {
+        /// Directories that you own.
+        #[arg(required = true)]
+        paths: Vec<OsString>,
+    },
+    /// Undo `dfs trash off` for directories.
+    On {
+        /// Directories that you own.
+        #[arg(required = true)]
+        paths: Vec<OsString>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Conditions {
+    /// Only what was deleted since TIME: an age such as 2h, or a date such as "2026-01-31 12:00".
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    since: Option<u64>,
+    /// Only what this user deleted, by name or ID.
+    #[arg(long, value_name = "NAME")]
+    deleted_by: Option<String>,
+    /// Only the entry with this ID from `dfs trash ls`.
+    #[arg(long, conflicts_with_all = ["since", "deleted_by"])]
+    id: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+struct Ls {
+    /// Also list the contents of deleted directories.
+    #[arg(short = 'R', long)]
+    recursive: bool,
+    /// Print human-readable sizes, such as 1.5K and 12M.
+    #[arg(short = 'h', long)]
+    human_readable: bool,
+    /// Print a JSON array of objects.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    conditions: Conditions,
+    /// Where the files were.
+    #[arg(default_value = "/")]
+    path: OsString,
+}
+
+#[derive(Debug, Args)]
+struct Restore {
+    /// Restore PATH under this new name.
+    #[arg(long, value_name = "NEW_PATH")]
+    to: Option<OsString>,
+    /// Print each path that is restored.
+    #[arg(short = 'v', long)]
+    verbose: bool,
+    #[command(flatten)]
+    conditions: Conditions,
+    /// Where the file or directory was.
+    path: OsString,
+}
+
+#[derive(Debug, Args)]
+struct Purge {
+    #[command(flatten)]
+    conditions: Conditions,
+    /// Where the files were; `/` purges all your entries, and as the superuser those of all users.
+    #[arg(required = true)]
+    paths: Vec<OsString>,
+}
+
+/// Nanoseconds since 1970.
+fn parse_since(text: &str) -> Result<u64, String> {
+    if let Ok(age) = duration::parse(text) {
+        let since = Timestamp::now().as_nanosecond() - age.as_nanos().cast_signed();
+        return Ok(u64::try_from(since).unwrap_or(0));
+    }
+    parse_time(text.trim()).map_err(|error| format!("{error}, nor an age such as 90m or 2h"))
+}
+
+impl Conditions {
+    async fn filter(&self, session: &Session) -> anyhow::Result<TrashFilter> {
+        let mut deleter = None;
+        if let Some(name) = &self.deleted_by {
+            let users = session
+                .accounts
+                .resolve(&session.fs, &[name], &[], false)
+                .await?;
+            deleter = Some(users.uid(name).context("--deleted-by")?);
+        }
+        Ok(TrashFilter {
+            id: self.id,
+            deleter,
+            since_ns: self.since,
+        })
+    }
+}
+
+fn literal_path(session: &Session, typed: &OsStr) -> anyhow::Result<Vec<u8>> {
+    Ok(normalise(&session.path(typed)?)?)
+}
+
+impl Trash {
+    pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        match self.command {
+            TrashCommand::Ls(ls) => ls.run(session).await,
+            TrashCommand::Restore(restore) => restore.run(session).await,
+            TrashCommand::Purge(purge) => purge.run(session).await,
+            TrashCommand::Off { paths } => set_exempt(session, &paths, true).await,
+            TrashCommand::On { paths } => set_exempt(session, &paths, false).await,
+        }
+    }
+}
+
+async fn set_exempt(session: &mut Session, typed: &[OsString], exempt: bool) -> anyhow::Result<()> {
+    for path in expand(session, typed).await {
+        let set = session.fs.set_trash_exempt(&path, exempt).await;
+        if session.check(set).is_some()
+            && !exempt
+            && session.fs.trash_page(&path, 0, false).await?.is_exempt
+        {
+            session.report(format!(
+                "{}: the trash is still off for a directory above it",
+                escape(&path)
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Ls {
+    async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        let path = literal_path(session, &self.path)?;
+        let filter = self.conditions.filter(session).await?;
+        let page = session
+            .fs
+            .list_trash(&path, self.recursive || filter.id.is_some())
+            .await?;
+        if page.retention_ms == 0 {
+            session::complain(
+                "the trash is off; `dfs admin settings trash_retention=24h` turns it on",
+            );
+        } else if page.is_exempt {
+            session::complain(format!(
+                "{}: the trash is off here (dfs trash on)",
+                escape(&path)
+            ));
+        }
+        let mut entries = page.entries;
+        entries.retain(|entry| filter.matches(entry) && entry.path.len() >= path.len());
+        entries.sort_by(|a, b| (a.deleted_ns, &a.path).cmp(&(b.deleted_ns, &b.path)));
+        if self.json {
+            return print_json(session, &entries);
+        }
+        let deleters: Vec<u32> = entries.iter().map(|entry| entry.deleter).collect();
+        let users = session
+            .accounts
+            .describe(&session.fs, &deleters, &[])
+            .await?;
+        let (left, right) = (Align::Left, Align::Right);
+        let mut table = Table::new(&[right, left, left, left, right, left]);
+        table.row(["ID", "WHEN", "BY", "HOW", "SIZE", "PATH"].map(str::to_owned));
+        for entry in &entries {
+            let (bytes, slash) = match is_directory(&entry.attributes) {
+                true => ("-".to_owned(), "/"),
+                false => (size(entry.attributes.size, self.human_readable), ""),
+            };
+            table.row([
+                entry.id.to_string(),
+                time_to_minute(entry.deleted_ns),
+                escape(users.user_name(entry.deleter).as_bytes()),
+                if entry.is_replaced {
+                    "replaced"
+                } else {
+                    "deleted"
+                }
+                .to_owned(),
+                bytes,
+                escape(&entry.path) + slash,
+            ]);
+        }
+        Ok(table.print(&mut session.out, "  ")?)
+    }
+}
+
+fn print_json(session: &mut Session, entries: &[TrashEntry]) -> anyhow::Result<()> {
+    let mut array = JsonArray::default();
+    for entry in entries {
+        let mut object = json_attributes("path", &entry.path, &entry.attributes);
+        object.insert("id".to_owned(), json!(entry.id));
+        object.insert("deleter_uid".to_owned(), json!(entry.deleter));
+        object.insert("deleted_ns".to_owned(), json!(entry.deleted_ns));
+        object.insert("replaced".to_owned(), json!(entry.is_replaced));
+        array.element(&mut session.out, &object.into())?;
+    }
+    Ok(array.end(&mut session.out)?)
+}
+
+impl Restore {
+    async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        let path = literal_path(session, &self.path)?;
+        let filter = self.conditions.filter(session).await?;
+        let to = match &self.to {
+            Some(typed) => Some(Place::from(target(session, typed).await?)),
+            None => None,
+        };
+        let report = session.fs.restore_trash(&path, filter, to).await?;
+        for path in report.restored.iter().filter(|_| self.verbose) {
+            writeln!(session.out, "restored {}", escape(path))?;
+        }
+        writeln!(
+            session.out,
+            "{} restored",
+            counted(report.restored.len() as u64, "entry", "entries")
+        )?;
+        for error in report.errors {
+            let hint = match error.code() {
+                ErrorCode::AlreadyExists => "; --to restores it under another name",
+                ErrorCode::WouldBlock => "; nothing is swept until `dfs admin resume`",
+                _ => "",
+            };
+            session.report(format!("{error}{hint}"));
+        }
+        Ok(())
+    }
+}
+
+impl Purge {
+    async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        let filter = self.conditions.filter(session).await?;
+        let mut purged = 0;
+        for typed in &self.paths {
+            purged += session
+                .fs
+                .purge_trash(literal_path(session, typed)?, filter)
+                .await?;
+        }
+        if let (Some(id), 0) = (filter.id, purged) {
+            bail!("no trash entry of yours has the ID {id} there");
+        }
+        Ok(writeln!(
+            session.out,
+            "{} purged",
+            counted(purged as u64, "entry", "entries")
+        )?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn since_is_an_age_or_a_date() {
+        let now = || u64::try_from(Timestamp::now().as_nanosecond()).unwrap();
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..200 {
+            let seconds = rng.random_range(1..1_000_000_000u64);
+            let (before, since, after) = (now(), parse_since(&format!("{seconds}s")), now());
+            assert!((before..=after).contains(&(since.unwrap() + seconds * 1_000_000_000)));
+            let date = Timestamp::from_second(seconds.cast_signed()).unwrap();
+            assert_eq!(parse_since(&date.to_string()), Ok(seconds * 1_000_000_000));
+        }
+        assert_eq!(parse_since("40000d"), Ok(0));
+        for bad in ["", "2", "-2h", "yesterday", "31.01.2026"] {
+            assert!(
+                parse_since(bad).unwrap_err().contains("nor an age"),
+                "{bad}"
+            );
+        }
+    }
+}

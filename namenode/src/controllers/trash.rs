@@ -1,0 +1,283 @@
+//! Expires trash entries, and purges the oldest files early when datanodes run short of space.
+//!
+//! Purged bytes take `reclaim_grace` to leave the disks. Purging therefore starts at a low-water
+//! mark, and a writer that finds no space meanwhile is told to retry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::operation::AllocateChunk;
+use cairn_protocol::rpc::RpcError;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::placement::GRANT_BYTES_MIN;
+use super::requests::reserve_bytes;
+use super::soft::Soft;
+use super::{Controllers, NS_PER_MS, until_stopped};
+use crate::namespace::command::{CommandKind, ExpireTrash};
+use crate::namespace::trash_retention_ms;
+use crate::store::records::ClusterRecord;
+use crate::store::{Read, StoreError, detached, trash};
+
+/// Entries that one command purges.
+const STEP_ENTRIES: usize = 256;
+/// Entries that one step examines for files to purge early.
+const SCANNED_MAX: usize = 4096;
+/// The low-water mark of a datanode is this part of the space that it can use, up to the maximum.
+const MARK_DIVISOR: u64 = 10;
+const MARK_BYTES_MAX: u64 = 32 << 30;
+/// The time for the sweep to release what was purged, before the shortage is judged again.
+const SWEEP_DELAY: Duration = Duration::from_secs(2);
+/// Allows for sealing, compaction and heartbeats, on top of the grace.
+const RETURN_DELAY: Duration = Duration::from_secs(20);
+
+/// The soft state of this controller.
+#[derive(Debug, Default)]
+pub(super) struct TrashProgress {
+    /// No entry has a lower id. A scan from 0 would step over all that were deleted.
+    oldest: u64,
+    /// Where the search for files to purge early continues.
+    oldest_file: u64,
+    /// The highest replication that was refused for lack of space since the last early purge.
+    refused_replication: u32,
+    last_purge: Option<EarlyPurge>,
+}
+
+/// Early purges whose space may not have reached the datanodes yet.
+#[derive(Clone, Copy, Debug)]
+struct EarlyPurge {
+    ended: Instant,
+    /// [`garbage_bytes`] before the first of them.
+    garbage_before: u64,
+    /// Its largest growth since. Files that share their data with others free nothing.
+    freed_bytes: u64,
+}
+
+impl TrashProgress {
+    fn note_purge(&mut self, cluster: &ClusterRecord) {
+        let ended = Instant::now();
+        let first = EarlyPurge {
+            ended,
+            garbage_before: garbage_bytes(cluster),
+            freed_bytes: 0,
+        };
+        self.last_purge.get_or_insert(first).ended = ended;
+        self.refused_replication = 0;
+    }
+
+    fn recent_purge(&mut self, cluster: &ClusterRecord) -> Option<EarlyPurge> {
+        let grace_ms = cluster
+            .settings
+            .as_ref()
+            .map_or(0, |it| it.reclaim_grace_ms);
+        let window = Duration::from_millis(grace_ms) + RETURN_DELAY;
+        self.last_purge
+            .take_if(|purge| purge.ended.elapsed() > window);
+        let purge = self.last_purge.as_mut()?;
+        let freed_bytes = garbage_bytes(cluster).saturating_sub(purge.garbage_before);
+        purge.freed_bytes = purge.freed_bytes.max(freed_bytes);
+        Some(*purge)
+    }
+}
+
+/// Bytes in chunks that no file uses.
+fn garbage_bytes(cluster: &ClusterRecord) -> u64 {
+    cluster.chunk_bytes.saturating_sub(cluster.live_bytes)
+}
+
+/// Runs until `stop`.
+pub(super) async fn run(
+    controllers: Arc<Controllers>,
+    stop: CancellationToken,
+) -> Result<(), StoreError> {
+    until_stopped(stop, async {
+        loop {
+            let mut has_more = false;
+            if let Some(term) = controllers.term_unless_halted()? {
+                has_more = expire(&controllers, term).await?;
+                relieve(&controllers, term).await?;
+            }
+            if !has_more {
+                sleep(controllers.options.interval).await;
+            }
+        }
+    })
+    .await
+}
+
+/// Purges the oldest entries if they are due, or if the namenodes' own disks are almost full.
+/// Returns whether more are due.
+async fn expire(controllers: &Controllers, term: u64) -> Result<bool, StoreError> {
+    let Some(start) = controllers.soft_of(term).map(|soft| soft.trash.oldest) else {
+        return Ok(false);
+    };
+    let is_full = controllers.group.is_short_of_room();
+    let (mut entries, mut oldest) = (Vec::new(), start);
+    {
+        let store = controllers.store();
+        let snapshot = store.snapshot();
+        let cluster = snapshot.cluster_record()?;
+        let retention_ns = trash_retention_ms(&cluster).saturating_mul(NS_PER_MS);
+        let due_ns = controllers.now_ns(&cluster).saturating_sub(retention_ns);
+        trash::scan(&snapshot, start, &mut |id, record| {
+            let is_due = is_full || record.deleted_ns <= due_ns;
+            if entries.is_empty() {
+                oldest = id;
+            }
+            entries.extend(is_due.then_some(id));
+            Ok(is_due && entries.len() < STEP_ENTRIES)
+        })?;
+    }
+    if let Some(mut soft) = controllers.soft_of(term) {
+        soft.trash.oldest = oldest;
+    }
+    let has_more = entries.len() == STEP_ENTRIES && !is_full;
+    Ok(purge(controllers, entries).await && has_more)
+}
+
+/// Purges the oldest files until their bytes cover the shortage. Directories stay, because purging
+/// one would take all entries below it.
+async fn relieve(controllers: &Controllers, term: u64) -> Result<(), StoreError> {
+    let store = controllers.store();
+    let cluster = store.snapshot().cluster_record()?;
+    let Some((mut needed, mut cursor)) = controllers.soft_of(term).and_then(|mut soft| {
+        let recent = soft.trash.recent_purge(&cluster);
+        if cluster.trash_bytes == 0 || recent.is_some_and(|it| it.ended.elapsed() < SWEEP_DELAY) {
+            return None;
+        }
+        let returning = recent.map_or(0, |purge| purge.freed_bytes);
+        let needed = soft.shortage_bytes(&cluster).saturating_sub(returning);
+        (needed > 0).then_some((needed, soft.trash.oldest.max(soft.trash.oldest_file)))
+    }) else {
+        return Ok(());
+    };
+    tracing::warn!(
+        bytes = needed,
+        "space is short, purging the oldest files in the trash"
+    );
+    while needed > 0 {
+        let (mut entries, mut scanned) = (Vec::new(), 0);
+        trash::scan(&store.snapshot(), cursor, &mut |id, record| {
+            (cursor, scanned) = (id + 1, scanned + 1);
+            entries.extend((record.bytes > 0).then_some(id));
+            needed = needed.saturating_sub(record.bytes);
+            Ok(needed > 0 && entries.len() < STEP_ENTRIES && scanned < SCANNED_MAX)
+        })?;
+        if scanned == 0 {
+            // A file that was open when it was deleted may have grown behind the cursor.
+            if let Some(mut soft) = controllers.soft_of(term) {
+                soft.trash.oldest_file = 0;
+            }
+            break;
+        }
+        // Before the purge is applied, so that writers keep waiting once the trash is empty.
+        if let Some(mut soft) = controllers.soft_of(term) {
+            soft.trash.note_purge(&cluster);
+        }
+        if !purge(controllers, entries).await {
+            break;
+        }
+        if let Some(mut soft) = controllers.soft_of(term) {
+            soft.trash.oldest_file = cursor;
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Returns whether the entries are gone.
+async fn purge(controllers: &Controllers, entries: Vec<u64>) -> bool {
+    if entries.is_empty() {
+        return true;
+    }
+    let command = CommandKind::ExpireTrash(ExpireTrash { entries });
+    match controllers.group.propose(command).await {
+        Ok(proposed) => proposed.outcome.code == 0,
+        Err(error) => {
+            tracing::debug!(%error, "cannot purge the trash now");
+            false
+        }
+    }
+}
+
+impl Soft {
+    /// The bytes to free, before replication, so that enough datanodes for a new chunk are above
+    /// their low-water mark.
+    fn shortage_bytes(&self, cluster: &ClusterRecord) -> u64 {
+        let settings = cluster.settings.clone().unwrap_or_default();
+        let spaces = self
+            .datanodes
+            .iter()
+            .filter(|(_, known)| known.takes_replicas());
+        let spaces = spaces.map(|(_, known)| known.space());
+        let mut shortages: Vec<u64> = spaces
+            .filter(|space| space.capacity_bytes > 0)
+            .map(|space| {
+                let reserve = reserve_bytes(space.capacity_bytes, settings.chunk_size);
+                let usable = space.used_bytes.saturating_add(space.available_bytes);
+                let mark = (usable / MARK_DIVISOR).clamp(2 * GRANT_BYTES_MIN, MARK_BYTES_MAX);
+                (reserve + mark).saturating_sub(space.available_bytes)
+            })
+            .collect();
+        shortages.sort_unstable();
+        let replication = settings.replication.max(self.trash.refused_replication) as usize;
+        let count = shortages.len();
+        // A leader that has not heard enough datanodes cannot tell.
+        if count < replication.min(self.datanodes.meant_count())
+            && self.trash.refused_replication == 0
+        {
+            return 0;
+        }
+        let replicas = replication.min(count);
+        match replicas.checked_sub(1) {
+            Some(last) => shortages[last].saturating_mul(count as u64) / replicas as u64,
+            None => 0,
+        }
+    }
+}
+
+/// Makes a refusal for lack of space retryable while the trash can still give space back.
+pub(super) fn defer_refusal(
+    controllers: &Controllers,
+    request: &AllocateChunk,
+    error: RpcError,
+) -> RpcError {
+    if error.code() != ErrorCode::NoSpace || !will_free_space(controllers, request).unwrap_or(false)
+    {
+        return error;
+    }
+    RpcError::new(
+        ErrorCode::Unavailable,
+        "the cluster is full, and the trash is being purged",
+    )
+}
+
+fn will_free_space(controllers: &Controllers, request: &AllocateChunk) -> Result<bool, StoreError> {
+    let store = controllers.store();
+    let snapshot = store.snapshot();
+    let cluster = snapshot.cluster_record()?;
+    // The files of a removed tree count only once they are swept.
+    let mut has_bytes = cluster.trash_bytes > 0;
+    if !has_bytes && cluster.trash_entries > 0 {
+        detached::scan(&snapshot, InodeId(0), &mut |_| {
+            has_bytes = true;
+            Ok(false)
+        })?;
+    }
+    let Some(mut soft) = controllers.soft().filter(|soft| !soft.is_halted()) else {
+        return Ok(false);
+    };
+    let default = cluster.settings.as_ref().map_or(0, |it| it.replication);
+    let replication = if request.replication == 0 {
+        default
+    } else {
+        request.replication
+    };
+    soft.trash.refused_replication = soft.trash.refused_replication.max(replication);
+    // Without a shortage, nothing would be purged: the writer has excluded the datanodes with space.
+    let will_purge = has_bytes && soft.shortage_bytes(&cluster) > 0;
+    Ok(will_purge || soft.trash.recent_purge(&cluster).is_some())
+}

@@ -1,0 +1,97 @@
+//! Checks of the trash (I12): entries, their index by directory, and the inodes that they keep.
+
+use cairn_protocol::ids::InodeId;
+
+use super::Page;
+use crate::namespace::inode;
+use crate::store::records::InodeRecord;
+use crate::store::{self, KeyKind, Read, StoreError, trash};
+
+/// True if the key is of one of these tables.
+pub(super) fn check(
+    read: &impl Read,
+    key: &[u8],
+    value: &[u8],
+    page: &mut Page,
+) -> Result<bool, StoreError> {
+    if key[0] == KeyKind::Trash as u8 {
+        let (id, record) = trash::decode_pair(key, value)?;
+        let directory = InodeId(record.directory);
+        let is_indexed = read
+            .get(&trash::encode_of_directory(directory, id))?
+            .is_some();
+        let exists = store::inode::get(read, directory)?.is_some_and(|it| inode::is_directory(&it));
+        if !is_indexed || !exists {
+            page.problem(
+                "I12",
+                format!("trash entry {id} is not listed in an existing directory"),
+            );
+        }
+        let kept = store::inode::get(read, InodeId(record.inode))?;
+        if record.bytes > 0 && kept.is_none_or(|it| it.trash_entry != id) {
+            page.problem(
+                "I12",
+                format!("trash entry {id} counts bytes and keeps no inode"),
+            );
+        }
+    } else if key[0] == KeyKind::TrashOfDirectory as u8 {
+        let (directory, id) = trash::decode_of_directory(key)?;
+        if trash::get(read, id)?.is_none_or(|record| record.directory != directory.0) {
+            page.problem(
+                "I12",
+                format!("directory {directory} lists trash entry {id}, which it lacks"),
+            );
+        }
+    } else {
+        return Ok(false);
+    }
+    Ok(true)
+}
+
+pub(super) fn check_inode(
+    read: &impl Read,
+    id: InodeId,
+    record: &InodeRecord,
+    page: &mut Page,
+) -> Result<(), StoreError> {
+    if record.trash_entry == 0 && !record.is_retired {
+        return Ok(());
+    }
+    if record.nlink > 0 {
+        page.problem("I12", format!("inode {id} has a name and is in the trash"));
+    }
+    if record.trash_entry == 0 {
+        return Ok(());
+    }
+    if trash::get(read, record.trash_entry)?.is_none_or(|entry| entry.inode != id.0) {
+        page.problem(
+            "I12",
+            format!("inode {id} is kept by a trash entry that does not name it"),
+        );
+    }
+    let is_swept = store::orphan::contains(read, id)? || store::detached::contains(read, id)?;
+    if is_swept == record.is_retired {
+        page.problem(
+            "I12",
+            format!("trashed inode {id} must be either retired or listed for the sweep"),
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn check_totals(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
+    let mut found = (0, 0u64);
+    trash::scan(read, 0, &mut |_, record| {
+        found = (found.0 + 1, found.1.wrapping_add(record.bytes));
+        Ok(true)
+    })?;
+    let cluster = read.cluster_record()?;
+    let counted = (cluster.trash_entries, cluster.trash_bytes);
+    if found != counted {
+        page.problem(
+            "I12",
+            format!("trash entries and bytes are {found:?}, counted {counted:?}"),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Tables `trash` and `trash_of_directory`: deleted names in the order of their deletion, and the
+//! same entries by directory. Both change together with the cluster's trash counters.
+
+use cairn_protocol::ids::InodeId;
+use prost::Message;
+
+use super::error::StoreError;
+use super::key::{self, Key, KeyKind, KeyReader};
+use super::read::{Read, scan_prefix};
+use super::txn::Txn;
+
+/// One deleted or replaced name.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct TrashRecord {
+    /// The directory that held the name.
+    #[prost(uint64, tag = "1")]
+    pub directory: u64,
+    /// The name.
+    #[prost(bytes = "vec", tag = "2")]
+    pub name: Vec<u8>,
+    /// The inode that it referred to.
+    #[prost(uint64, tag = "3")]
+    pub inode: u64,
+    /// The user who deleted it.
+    #[prost(uint32, tag = "4")]
+    pub deleter: u32,
+    /// When it was deleted, or the tree that it was in.
+    #[prost(fixed64, tag = "5")]
+    pub deleted_ns: u64,
+    /// The inode's allocated bytes if this entry keeps it; else 0.
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    /// Another inode took over the name.
+    #[prost(bool, tag = "7")]
+    pub is_replaced: bool,
+    /// A directory that was removed together with its contents.
+    #[prost(bool, tag = "8")]
+    pub is_tree: bool,
+}
+
+/// Is called with each entry and its id until it returns false.
+pub type VisitEntry<'v> = dyn FnMut(u64, TrashRecord) -> Result<bool, StoreError> + 'v;
+
+/// `0x90, entry: u64`
+pub fn encode(entry: u64) -> Vec<u8> {
+    Key::new(KeyKind::Trash).u64(entry).finish()
+}
+
+/// `0x91, directory: u64, entry: u64`
+pub fn encode_of_directory(directory: InodeId, entry: u64) -> Vec<u8> {
+    directory_prefix(directory).u64(entry).finish()
+}
+
+fn directory_prefix(directory: InodeId) -> Key {
+    Key::new(KeyKind::TrashOfDirectory).u64(directory.0)
+}
+
+/// The id and the record of a row of `trash`.
+pub fn decode_pair(key: &[u8], value: &[u8]) -> Result<(u64, TrashRecord), StoreError> {
+    let mut reader = KeyReader::new(KeyKind::Trash, key)?;
+    let entry = reader.u64()?;
+    reader.finish()?;
+    let record = key::decode_record(value, || format!("trash entry {entry}"))?;
+    Ok((entry, record))
+}
+
+/// The fields of a key of `trash_of_directory`.
+pub fn decode_of_directory(key: &[u8]) -> Result<(InodeId, u64), StoreError> {
+    let mut reader = KeyReader::new(KeyKind::TrashOfDirectory, key)?;
+    let fields = (InodeId(reader.u64()?), reader.u64()?);
+    reader.finish()?;
+    Ok(fields)
+}
+
+/// Reads one.
+pub fn get(reader: &impl Read, entry: u64) -> Result<Option<TrashRecord>, StoreError> {
+    key::get_record(reader, &encode(entry), || format!("trash entry {entry}"))
+}
+
+/// Adds an entry, and returns its id.
+pub fn add(txn: &mut Txn<'_>, record: &TrashRecord) -> u64 {
+    let cluster = txn.cluster_mut();
+    cluster.last_trash_entry += 1;
+    let entry = cluster.last_trash_entry;
+    put(txn, entry, record);
+    entry
+}
+
+/// Writes an entry that does not exist.
+pub fn put(txn: &mut Txn<'_>, entry: u64, record: &TrashRecord) {
+    let cluster = txn.cluster_mut();
+    cluster.trash_entries += 1;
+    cluster.trash_bytes = cluster.trash_bytes.wrapping_add(record.bytes);
+    txn.put(encode(entry), record.encode_to_vec());
+    txn.put(
+        encode_of_directory(InodeId(record.directory), entry),
+        Vec::new(),
+    );
+}
+
+/// Removes an entry that exists. `record` is its value.
+pub fn delete(txn: &mut Txn<'_>, entry: u64, record: &TrashRecord) {
+    let cluster = txn.cluster_mut();
+    cluster.trash_entries = cluster.trash_entries.saturating_sub(1);
+    cluster.trash_bytes = cluster.trash_bytes.wrapping_sub(record.bytes);
+    txn.delete(encode(entry));
+    txn.delete(encode_of_directory(InodeId(record.directory), entry));
+}
+
+/// Visits the entries from `start` on, oldest first.
+pub fn scan(reader: &impl Read, start: u64, visit: &mut VisitEntry<'_>) -> Result<(), StoreError> {
+    scan_prefix(
+        reader,
+        encode(start),
+        Key::new(KeyKind::Trash),
+        &mut |key, value| {
+            let (entry, record) = decode_pair(key, value)?;
+            visit(entry, record)
+        },
+    )
+}
+
+/// Visits the entries up to and including `last`, newest first.
+pub fn scan_back(
+    reader: &impl Read,
+    last: u64,
+    visit: &mut VisitEntry<'_>,
+) -> Result<(), StoreError> {
+    let end = Key::new(KeyKind::Trash).u64(last).end();
+    reader.scan_back(&encode(0), &end, &mut |key, value| {
+        let (entry, record) = decode_pair(key, value)?;
+        visit(entry, record)
+    })
+}
+
+/// The ids of up to `limit` entries of a directory, from `start` on. `limit` is at least 1.
+pub fn of_directory(
+    reader: &impl Read,
+    directory: InodeId,
+    start: u64,
+    limit: usize,
+) -> Result<Vec<u64>, StoreError> {
+    let mut entries = Vec::new();
+    let start = encode_of_directory(directory, start);
+    scan_prefix(reader, start, directory_prefix(directory), &mut |key, _| {
+        entries.push(decode_of_directory(key)?.1);
+        Ok(entries.len() < limit)
+    })?;
+    Ok(entries)
+}

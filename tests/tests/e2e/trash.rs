@@ -1,0 +1,99 @@
+//! `dfs trash` in a new cluster: deletions by `dfs` and on a mount are undone.
+
+use serde_json::Value;
+use tempfile::tempdir;
+
+use crate::mounted::{Mounted, can_mount, shell};
+use crate::program::Cluster;
+
+fn listed(cluster: &Cluster, arguments: &[&str]) -> Vec<String> {
+    let out = cluster
+        .run([&["trash", "ls", "--json"], arguments].concat())
+        .ok();
+    let entries: Vec<Value> = serde_json::from_slice(&out).expect("JSON");
+    entries
+        .iter()
+        .map(|entry| entry["path"].as_str().expect("a path").to_owned())
+        .collect()
+}
+
+#[test]
+fn removing_everything_is_undone_by_one_command() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    cluster.run(["mkdir", "-p", "/a/b", "/scratch"]).ok();
+    cluster.run(["trash", "off", "/scratch"]).ok();
+    for path in ["/a/b/f", "/g", "/scratch/x", "/skipped"] {
+        cluster.run_with(["put", "-", path], path.as_bytes()).ok();
+    }
+    cluster.run(["-rm", "-skipTrash", "/skipped"]).ok();
+    cluster.run(["rm", "-r", "/*"]).ok();
+    assert_eq!(
+        listed(&cluster, &["-R"]),
+        ["/a", "/a/b", "/a/b/f", "/g", "/scratch"]
+    );
+    assert_eq!(
+        listed(&cluster, &["--since", "1h"]),
+        ["/a", "/g", "/scratch"]
+    );
+    assert_eq!(listed(&cluster, &["--deleted-by", "4242"]), [""; 0]);
+    assert!(
+        cluster
+            .run(["status"])
+            .text()
+            .contains("8 B in 5 entries in the trash")
+    );
+    let restored = cluster
+        .run(["trash", "restore", "--since", "1h", "/"])
+        .text();
+    assert_eq!(restored, "5 entries restored\n");
+    assert_eq!(cluster.run(["cat", "/a/b/f", "/g"]).text(), "/a/b/f/g");
+
+    cluster.run_with(["put", "-f", "-", "/g"], b"new").ok();
+    assert!(cluster.run(["trash", "ls"]).text().contains("replaced"));
+    let taken = cluster.run(["trash", "restore", "/g"]);
+    assert!(
+        taken.status == Some(1) && taken.err.contains("/g: File exists; --to"),
+        "{}",
+        taken.err
+    );
+    cluster
+        .run(["trash", "restore", "/g", "--to", "/g.old"])
+        .ok();
+    assert_eq!(cluster.run(["cat", "/g.old"]).text(), "/g");
+    cluster.run(["rm", "/g.old"]).ok();
+    assert_eq!(
+        cluster.run(["trash", "purge", "/"]).text(),
+        "1 entry purged\n"
+    );
+    cluster
+        .run(["trash", "restore", "/g.old"])
+        .fails(1, "in the trash");
+    cluster
+        .run(["trash", "ls", "--since", "2"])
+        .fails(2, "nor an age");
+}
+
+#[test]
+fn a_tree_that_a_mount_removed_comes_back_on_that_mount() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
+    shell(
+        mount.path(),
+        "mkdir -p d/e; seq 1000 > d/e/f; ln d/e/f d/hard; ln -s e/f d/soft; sync d/e/f; rm -r d",
+    );
+    assert_eq!(
+        cluster.run(["trash", "restore", "/d"]).text(),
+        "5 entries restored\n"
+    );
+    shell(
+        mount.path(),
+        "for try in $(seq 300); do [ -e d/soft ] && break; sleep 0.1; done
+         cmp d/soft <(seq 1000) && [ d/hard -ef d/e/f ] && echo more >> d/hard && touch d/e/new",
+    );
+    assert_eq!(cluster.run(["stat", "%s", "/d/e/f"]).text(), "3898\n");
+}
