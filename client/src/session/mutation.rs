@@ -52,6 +52,8 @@ pub(crate) struct MutationOptions {
     pub(crate) inherits_group: bool,
     /// Deleted and replaced names do not go to the trash.
     pub(crate) skips_trash: bool,
+    /// A change of content fails rather than end a lease.
+    pub(crate) respects_leases: bool,
 }
 
 /// The result of resending a mutation.
@@ -188,6 +190,7 @@ impl Sessions {
                 request_key: options.request_key.clone(),
                 inherits_group: options.inherits_group,
                 skips_trash: options.skips_trash,
+                respects_leases: options.respects_leases,
             };
             let error = match self.send(&request).await {
                 Ok(outcome) => return Ok((request.session, outcome)),

@@ -137,7 +137,10 @@ impl CommandKind {
             Self::Client(client) => {
                 let of_options = if client.skips_trash {
                     level::TRASH
-                } else if client.inherits_group || !client.request_key.is_empty() {
+                } else if client.inherits_group
+                    || client.respects_leases
+                    || !client.request_key.is_empty()
+                {
                     level::HDFS
                 } else {
                     level::FIRST
@@ -220,6 +223,9 @@ pub struct ClientCommand {
     /// As in `MutateRequest`. Level 5.
     #[prost(bool, tag = "40")]
     pub skips_trash: bool,
+    /// As in `MutateRequest`. Level 4.
+    #[prost(bool, tag = "14")]
+    pub respects_leases: bool,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.

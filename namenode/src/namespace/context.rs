@@ -47,6 +47,8 @@ pub struct Context {
     pub inherits_group: bool,
     /// Deleted and replaced names do not go to the trash.
     pub skips_trash: bool,
+    /// A change of content fails rather than end a lease.
+    pub respects_leases: bool,
 }
 
 impl Context {
@@ -72,6 +74,7 @@ impl Context {
             counts_writes: false,
             inherits_group: false,
             skips_trash: false,
+            respects_leases: false,
         }
     }
 }

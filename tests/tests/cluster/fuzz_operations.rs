@@ -503,6 +503,10 @@ async fn nothing_that_a_client_may_ask_for_ends_a_namenode() {
         chunk_size: 1 << 20,
         ..ClusterOptions::default()
     };
+    let options = ClusterOptions {
+        trash_retention: TIMEOUT,
+        ..options
+    };
     let mut cluster = MiniCluster::start(options).await.unwrap();
     let fs = cluster.client().await.unwrap();
     let hello = Hello::new("client", Some(fs.cluster_id()), 0);
