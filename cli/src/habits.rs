@@ -54,7 +54,7 @@ const ADVICE: [(&str, &str); 10] = [
         "safemode",
         "there is no safe mode: what is there can be read as soon as a namenode leads, and `dfs admin pause` stops deletion and repair",
     ),
-    ("expunge", "there is no trash"),
+    ("expunge", "`dfs trash purge /` empties your trash"),
     ("setQuota", NO_QUOTAS),
     ("setSpaceQuota", NO_QUOTAS),
     ("clrQuota", NO_QUOTAS),

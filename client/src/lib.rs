@@ -62,6 +62,7 @@ pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};
+pub use cairn_protocol::messages::trash::{TrashEntry, TrashPage};
 pub use cairn_protocol::messages::snapshot::{
     SnapshotInfo, SnapshotListing, SnapshotPeriod, SnapshotSchedule, SnapshottableDirectory,
 };
@@ -84,9 +85,10 @@ pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
 pub use fs::snapshot_diff::{Difference, DifferenceKind};
-pub use fs::snapshot_restore::{RestoreOptions, RestoreReport};
+pub use fs::snapshot_restore::{SnapshotRestoreOptions, SnapshotRestoreReport};
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
+pub use fs::trash::{RestoreReport, TrashFilter};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,

@@ -12,7 +12,7 @@ pub const DELEGATIONS: u32 = 3;
 /// Adds what HDFS clients need: write leases, request keys, block sizes, and the table of user and group names.
 pub const HDFS: u32 = 4;
 
-/// Adds the trash.
+/// Adds the trash and protected hard links.
 pub const TRASH: u32 = 5;
 
 /// Adds the end-of-command pass, the table of hard links, and quotas.

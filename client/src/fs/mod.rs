@@ -8,6 +8,7 @@
 //! | `copy`, `summary` | atomic copies of files, and totals of a tree |
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
+//! | `trash` | list, restore and purge deleted names |
 //! | `names` | the cluster's table of user and group names |
 //! | `snapshots`, `snapshot_diff`, `snapshot_restore` | snapshots of directories |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
@@ -33,6 +34,7 @@ pub(crate) mod snapshot_restore;
 mod snapshots;
 pub(crate) mod summary;
 pub(crate) mod tokens;
+pub(crate) mod trash;
 pub(crate) mod watch;
 
 use std::sync::Arc;

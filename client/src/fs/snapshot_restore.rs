@@ -25,14 +25,14 @@ const SET_IDS: u32 = 0o6000;
 
 /// How a tree is restored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RestoreOptions {
+pub struct SnapshotRestoreOptions {
     /// Also remove what the snapshot does not have, and directories that have taken the place of its files.
     pub delete: bool,
 }
 
 /// What a restore did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RestoreReport {
+pub struct SnapshotRestoreReport {
     /// Files and directories that were created or replaced.
     pub restored: u64,
     /// Files that had not changed since the snapshot.
@@ -60,11 +60,11 @@ enum Task {
 
 struct Restore<'a> {
     fs: &'a FileSystem,
-    options: RestoreOptions,
+    options: SnapshotRestoreOptions,
     tasks: Vec<Task>,
     /// The copies of files that have several names, by their inode in the snapshot.
     linked: BTreeMap<u64, Attributes>,
-    report: RestoreReport,
+    report: SnapshotRestoreReport,
 }
 
 impl FileSystem {
@@ -77,8 +77,8 @@ impl FileSystem {
         &self,
         source: impl Into<Place>,
         target: &[u8],
-        options: RestoreOptions,
-    ) -> Result<RestoreReport> {
+        options: SnapshotRestoreOptions,
+    ) -> Result<SnapshotRestoreReport> {
         let place = source.into();
         let source = self.stat_link(&place).await?;
         if !is_read_only(source.inode) || slot(source.inode) == DIRECTORY_SLOT {
@@ -99,7 +99,7 @@ impl FileSystem {
             options,
             tasks: vec![Task::Enter(Box::new(top))],
             linked: BTreeMap::new(),
-            report: RestoreReport::default(),
+            report: SnapshotRestoreReport::default(),
         };
         while let Some(task) = restore.tasks.pop() {
             let (path, done) = match task {

@@ -20,6 +20,7 @@ use super::quiesce::UnsyncedChunks;
 use super::registry::Registry;
 use super::restraint::Restraint;
 use super::sessions::Sessions;
+use super::trash::TrashProgress;
 use crate::store::records::DatanodeRecord;
 use crate::store::{Read, StoreError, datanode};
 
@@ -75,6 +76,7 @@ pub(super) struct Soft {
     pub restraint: Restraint,
     pub adoption: Adoption,
     pub refusals: Refusals,
+    pub trash: TrashProgress,
     pub unsynced: UnsyncedChunks,
 }
 
@@ -117,6 +119,7 @@ impl Soft {
             restraint: Restraint::default(),
             adoption: Adoption::default(),
             refusals: Refusals::default(),
+            trash: TrashProgress::default(),
             unsynced: UnsyncedChunks::default(),
         }
     }

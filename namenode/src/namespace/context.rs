@@ -45,6 +45,10 @@ pub struct Context {
     pub counts_writes: bool,
     /// New inodes get the group of their directory.
     pub inherits_group: bool,
+    /// Deleted and replaced names do not go to the trash.
+    pub skips_trash: bool,
+    /// A change of content fails rather than end a lease.
+    pub respects_leases: bool,
 }
 
 impl Context {
@@ -69,6 +73,8 @@ impl Context {
             extents_max: None,
             counts_writes: false,
             inherits_group: false,
+            skips_trash: false,
+            respects_leases: false,
         }
     }
 }

@@ -280,7 +280,7 @@ impl<'a> Walk<'a> {
         if is_read_only(id.0) {
             guard::check_start(read, id, location)?;
         }
-        let found = store::inode::get(read, id)?;
+        let found = store::inode::by_number(read, id)?;
         let found = found.ok_or_else(|| failure(ErrorCode::NotFound, location))?;
         Ok(Self {
             caller,
@@ -408,7 +408,7 @@ impl<'a> Walk<'a> {
     }
 
     fn jump(&mut self, read: &impl Read, id: InodeId) -> Result<(), OpError> {
-        let found = store::inode::get(read, id)?;
+        let found = store::inode::by_number(read, id)?;
         let inode = found.ok_or_else(|| failure(ErrorCode::NotFound, self.location))?;
         self.node = Node { id, inode };
         Ok(())

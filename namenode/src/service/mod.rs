@@ -23,6 +23,7 @@ mod slow;
 mod snapshots;
 mod status;
 mod tokens;
+mod trash;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -203,6 +204,7 @@ impl NamenodeService {
             Method::Changes => self.changes(principal, request).await,
             Method::ReportReplicas => self.report_replicas(request),
             Method::WaitLock => self.wait_lock(principal, request).await,
+            Method::ListTrash => self.list_trash(principal, request).await,
             Method::LookUpNames => self.look_up_names(request).await,
             Method::RegisterNames => self.register_names(principal, request).await,
             Method::RegisterDatanode => self.register_datanode(peer, request).await,
@@ -272,6 +274,7 @@ impl Service for NamenodeService {
     fn is_heavy(&self, method: u16) -> bool {
         [
             Method::Fsck,
+            Method::ListTrash,
             Method::ReadBackup,
             Method::Status,
             Method::RaftSnapshot,

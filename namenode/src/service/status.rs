@@ -51,6 +51,8 @@ impl NamenodeService {
         let snapshots = cluster.snapshots.unwrap_or_default();
         (counts.snapshots, counts.snapshot_bytes) = (snapshots.count.into(), snapshots.bytes);
         counts.chunk_bytes = cluster.chunk_bytes;
+        counts.trash_entries = cluster.trash_entries;
+        counts.trash_bytes = cluster.trash_bytes;
         let recovery = self.controllers.recovery_status(&cluster);
         let settings = cluster.settings.as_ref();
         let replication = settings.map_or(0, |settings| settings.replication);

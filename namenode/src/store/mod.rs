@@ -50,6 +50,7 @@ pub mod session_nonce;
 pub mod snapshot;
 pub mod snapshottable;
 pub mod token_of_user;
+pub mod trash;
 pub mod user_token;
 pub mod xattr;
 

@@ -15,4 +15,5 @@ pub mod query;
 pub mod session;
 pub mod snapshot;
 pub mod transfer;
+pub mod trash;
 pub mod user_token;

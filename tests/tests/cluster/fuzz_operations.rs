@@ -19,6 +19,7 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::messages::session::{
     MutateReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
 };
+use cairn_protocol::messages::trash::{PurgeTrash, RestoreTrash, SetTrashExempt};
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers, RpcError};
 use cairn_protocol::{ErrorCode, Method};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
@@ -212,6 +213,17 @@ impl Imagination {
             }),
             Kind::Unlink(_) => Kind::Unlink(Unlink {
                 location: self.location(),
+            }),
+            Kind::RestoreTrash(_) => Kind::RestoreTrash(RestoreTrash {
+                entry: self.number(),
+                location: self.location(),
+            }),
+            Kind::PurgeTrash(_) => Kind::PurgeTrash(PurgeTrash {
+                entries: self.some(Self::number),
+            }),
+            Kind::SetTrashExempt(_) => Kind::SetTrashExempt(SetTrashExempt {
+                location: self.location(),
+                exempt: self.chance(0.2),
             }),
             Kind::Rmdir(_) => Kind::Rmdir(Rmdir {
                 location: self.location(),
@@ -490,6 +502,10 @@ async fn nothing_that_a_client_may_ask_for_ends_a_namenode() {
     let options = ClusterOptions {
         chunk_size: 1 << 20,
         ..ClusterOptions::default()
+    };
+    let options = ClusterOptions {
+        trash_retention: TIMEOUT,
+        ..options
     };
     let mut cluster = MiniCluster::start(options).await.unwrap();
     let fs = cluster.client().await.unwrap();

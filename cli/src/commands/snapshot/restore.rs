@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 
-use cairn_client::{RestoreOptions, normalise};
+use cairn_client::{SnapshotRestoreOptions, normalise};
 use clap::Args;
 
 use super::snapshot_path;
@@ -70,7 +70,7 @@ impl Restore {
             }
             None => original,
         };
-        let options = RestoreOptions {
+        let options = SnapshotRestoreOptions {
             delete: self.delete,
         };
         let report = session

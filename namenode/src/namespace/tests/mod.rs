@@ -34,6 +34,7 @@ mod small_files;
 mod snapshots;
 mod sweeps;
 mod transactions;
+mod trash;
 mod user_tokens;
 mod world;
 mod write_behind;
