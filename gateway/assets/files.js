@@ -2,6 +2,7 @@
 
 import { ask, button, counted, duration, el, field, say, size, table, time } from "./elements.js";
 import { api, bytes, downloadBlob, downloadUrl, upload, webhdfs, who } from "./server.js";
+import { askRestore, originalPath } from "./snapshots.js";
 
 const PREVIEW_BYTES = 64 * 1024;
 const IMAGE_BYTES = 4 * 1024 * 1024;
@@ -97,6 +98,9 @@ function menu(entry, refresh) {
   list.append(
     el("a", { class: "button", href: link(entry), onclick: close }, "Open"),
     ...(entry.kind === "file" ? [button("Download", then(() => download(entry)))] : []),
+  );
+  if (originalPath(entry.path) !== null) return list.append(button("Restore …", then(() => askRestore(entry.path))));
+  list.append(
     button("Rename …", then(() => rename(entry, refresh))),
     ...(entry.kind === "symlink" ? [] : [button("Permissions …", then(() => permissions(entry, refresh)))]),
     button("Delete …", then(() => remove(entry, refresh)), "danger"),

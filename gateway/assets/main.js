@@ -4,6 +4,7 @@ import { ask, el, field, say, setText } from "./elements.js";
 import { directoryPage, filePage } from "./files.js";
 import { overviewPage, safetyLine } from "./overview.js";
 import { events, theme, who } from "./server.js";
+import { snapshotsPage } from "./snapshots.js";
 import { trashPage } from "./trash.js";
 
 const main = document.getElementById("main");
@@ -25,12 +26,15 @@ function route(first) {
   const at = (prefix) => (hash.startsWith(prefix) ? hash.slice(prefix.length) || "/" : null);
   const tidy = (path) => (path.length > 1 ? path.replace(/\/+$/, "") : path);
   const [file, directory, trash] = [at("#/file/"), at("#/files"), at("#/trash")];
+  const snapshots = at("#/snapshots");
   if (file !== null) page = filePage(main, tidy(`/${file}`));
   else if (directory !== null) page = directoryPage(main, tidy(directory));
   else if (trash !== null) page = trashPage(main, tidy(trash));
+  else if (snapshots !== null) page = snapshotsPage(main, snapshots === "/" && !hash.endsWith("/") ? null : tidy(snapshots));
   else page = overviewPage(main);
   const onFiles = file !== null || directory !== null;
   let current = document.getElementById(trash === null ? "to-overview" : "to-trash");
+  if (snapshots !== null) current = document.getElementById("to-snapshots");
   if (onFiles) current = document.getElementById("to-files");
   document.querySelector(".top [aria-current]")?.removeAttribute("aria-current");
   current.setAttribute("aria-current", "page");

@@ -177,7 +177,7 @@ function word(change) {
 }
 
 export function overviewPage(main) {
-  const counts = facts(["Files", "Directories", "Data", "In the trash", "Chunks", "Clients", "Term"]);
+  const counts = facts(["Files", "Directories", "Data", "In the trash", "Only in snapshots", "Chunks", "Clients", "Term"]);
   const namenodes = table("Namenodes", NAMENODES, (node) => node.id);
   const datanodes = table("Datanodes", DATANODES, (node) => node.id);
   const faults = problemList();
@@ -212,6 +212,7 @@ export function overviewPage(main) {
       counts.set("Directories", status.counts.directories.toLocaleString());
       counts.set("Data", size(status.counts.live_bytes));
       counts.set("In the trash", size(status.counts.trash_bytes));
+      counts.set("Only in snapshots", size(status.counts.snapshot_bytes));
       counts.set("Chunks", status.counts.chunks.toLocaleString());
       counts.set("Clients", status.sessions.toLocaleString());
       counts.set("Term", String(status.term));

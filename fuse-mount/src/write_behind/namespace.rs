@@ -476,6 +476,7 @@ impl NewInode<'_> {
         Attributes {
             lease: None,
             block_size: 0,
+            snapshottable: false,
             inode: inode.0,
             kind: self.kind as i32,
             mode: self.mode & 0o7777 | set_gid,

@@ -5,6 +5,7 @@
 //! | `cluster` | status, namenodes, datanodes, overview |
 //! | `files` | listings; what a file is made of |
 //! | `trash` | deleted files: list, restore, purge |
+//! | `snapshots` | snapshots: list, restore |
 //! | `changes` | feeds |
 //! | `records`, `clone`, `transactions`, `locks` | what changes something |
 //! | `asker`, `problem` | how every request begins, and how those end that fail |
@@ -21,6 +22,7 @@ pub(crate) mod locks;
 mod names;
 mod problem;
 mod records;
+mod snapshots;
 mod transactions;
 mod trash;
 
@@ -57,6 +59,7 @@ pub(crate) const PREFIX: &str = "/api/v1";
         (name = "cluster", description = "How the cluster is"),
         (name = "files", description = "Files and what they are made of"),
         (name = "trash", description = "Deleted files that can be restored"),
+        (name = "snapshots", description = "Read-only versions of directories; WebHDFS takes, compares and deletes them"),
         (name = "changes", description = "What changes, as server-sent events"),
         (name = "locks", description = "Advisory locks over the whole cluster")
     )
@@ -94,6 +97,9 @@ fn described() -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(transactions::transact))
         .routes(routes!(trash::list, trash::purge))
         .routes(routes!(trash::restore))
+        .routes(routes!(snapshots::directories))
+        .routes(routes!(snapshots::list))
+        .routes(routes!(snapshots::restore))
         .routes(routes!(locks::list, locks::lock))
         .routes(routes!(locks::renew, locks::unlock));
     OpenApiRouter::with_openapi(Document::openapi()).nest(PREFIX, v1)
@@ -126,6 +132,7 @@ pub(crate) fn change(method: &Method, path: &str) -> Option<&'static str> {
         (&Method::POST, "/transactions") => Some("TRANSACTION"),
         (&Method::POST, "/trash/restore") => Some("RESTORE"),
         (&Method::DELETE, "/trash") => Some("PURGE"),
+        (&Method::POST, "/snapshots/restore") => Some("RESTORESNAPSHOT"),
         (&Method::POST, "/locks") => Some("LOCK"),
         (&Method::DELETE, rest) if rest.starts_with("/locks/") => Some("UNLOCK"),
         _ => None,
@@ -168,7 +175,7 @@ mod tests {
                 names.extend(name);
             }
         }
-        assert_eq!(names.len(), 5, "{names:?}");
+        assert_eq!(names.len(), 8, "{names:?}");
     }
 
     #[test]

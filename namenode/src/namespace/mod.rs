@@ -16,7 +16,7 @@
 //! delegation directories whose names are one session's alone for a while
 //! shared     directories that sessions cache, and that change only after a recall
 //! locks      advisory locks on ranges (I10)
-//! snapshot   read-only versions of directories (I12)
+//! snapshot   read-only versions of directories (I14)
 //! replication a file's wish for replicas reaches its chunks
 //! ops        what clients ask for; internal: what only the leader proposes; read: queries
 //! ```
@@ -45,8 +45,8 @@ mod replication;
 mod retry;
 mod retry_cache;
 mod shared;
-mod trash;
 mod snapshot;
+mod trash;
 mod tree;
 mod xattr;
 
@@ -63,9 +63,9 @@ pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub use reach::check_reach;
 pub use read::{Interest, Onlooker, check_remove_tree, list_trash, query, retain_reachable};
 pub use shared::is_shared_by_others;
-pub use trash::retention_ms as trash_retention_ms;
 pub(crate) use snapshot::history::owner_of_map;
 pub use snapshot::prune::plan as plan_prune;
+pub use trash::retention_ms as trash_retention_ms;
 
 #[cfg(test)]
 mod tests;

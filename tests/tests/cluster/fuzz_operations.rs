@@ -19,6 +19,7 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::messages::session::{
     MutateReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
 };
+use cairn_protocol::messages::snapshot::{ChangeSnapshots, SnapshotAction};
 use cairn_protocol::messages::trash::{PurgeTrash, RestoreTrash, SetTrashExempt};
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers, RpcError};
 use cairn_protocol::{ErrorCode, Method};
@@ -224,6 +225,14 @@ impl Imagination {
             Kind::SetTrashExempt(_) => Kind::SetTrashExempt(SetTrashExempt {
                 location: self.location(),
                 exempt: self.chance(0.2),
+            }),
+            Kind::ChangeSnapshots(_) => Kind::ChangeSnapshots(ChangeSnapshots {
+                location: self.location(),
+                action: Some(match self.number() % 4 {
+                    0 => SnapshotAction::Allow(self.chance(0.9)),
+                    1 => SnapshotAction::Delete(b"a".to_vec()),
+                    _ => SnapshotAction::Create(b"a".to_vec()),
+                }),
             }),
             Kind::Rmdir(_) => Kind::Rmdir(Rmdir {
                 location: self.location(),

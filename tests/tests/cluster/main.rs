@@ -32,6 +32,7 @@ mod replication;
 mod restart;
 mod shared_delegations;
 mod sharing;
+mod snapshots;
 mod space;
 mod stopping;
 mod sync;

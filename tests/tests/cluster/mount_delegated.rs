@@ -1250,3 +1250,22 @@ async fn writes_that_replace_too_many_extents_together_are_all_stored_in_parts()
         () = &mut flusher => unreachable!("the flusher never returns"),
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_has_what_a_mount_had_not_sent_yet() {
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let other = cluster.client().await.unwrap();
+    other.allow_snapshots("/").await.unwrap();
+    let delegate = Delegate::start(cluster.client().await.unwrap()).await;
+    let directory = delegate.directory("d").await;
+    delegate.put(directory, "before", "kept").await;
+    other.create_snapshot("/", "s").await.unwrap();
+    delegate.put(directory, "after", "not kept").await;
+    assert_eq!(other.list_all("/d").await.unwrap().len(), 2);
+    assert_eq!(other.list_all("/.snapshot/s/d").await.unwrap().len(), 1);
+    assert_eq!(
+        other.read_file("/.snapshot/s/d/before").await.unwrap(),
+        "kept"
+    );
+    cluster.check(&other).await.unwrap();
+}

@@ -1,5 +1,5 @@
 //! The invariants of the state (`docs/design/invariants.md`), checked over any view of it: I2 the tree, I3 extents inside committed
-//! bytes, I4 live bytes, I5 writers, I10 locks, I11 delegations, I12 snapshots, and that each table agrees with its mirror.
+//! bytes, I4 live bytes, I5 writers, I10 locks, I11 delegations, I14 snapshots, and that each table agrees with its mirror.
 //!
 //! [`check_page`] looks at records one by one with a few lookups each, so that `dfs fsck` walks a live cluster in pages;
 //! [`check_all`] adds what only the sum of all records tells, for tests.
@@ -21,7 +21,7 @@ use crate::store::{Read, SnapshotReader, StoreError};
 /// Something that must not be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// `I2` to `I5`, `I7`, `I10` to `I12`.
+    /// `I2` to `I5`, `I7`, `I10` to `I14`.
     pub invariant: &'static str,
     /// What is wrong.
     pub message: String,

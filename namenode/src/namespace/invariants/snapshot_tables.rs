@@ -1,4 +1,4 @@
-//! Checks of snapshots (I12): their tables agree, every kept extent has its use, and the tree of each snapshot is whole.
+//! Checks of snapshots (I14): their tables agree, every kept extent has its use, and the tree of each snapshot is whole.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::store::records::{ClusterRecord, InodeRecord};
 use crate::store::snapshot::{SnapshotCounters, SnapshotRecord};
 use crate::store::{self, KeyKind, Read, SnapshotReader, StoreError};
 
-const I12: &str = "I12";
+const I14: &str = "I14";
 
 /// Checks the records of one page.
 pub(super) struct Checker<'a, R> {
@@ -78,7 +78,7 @@ impl<'a, R: Read> Checker<'a, R> {
         if !is_right {
             let message =
                 format!("the row {key:02x?} disagrees with the other tables of snapshots");
-            page.problem(I12, message);
+            page.problem(I14, message);
         }
         Ok(true)
     }
@@ -97,7 +97,7 @@ impl<'a, R: Read> Checker<'a, R> {
         let is_listed = history::get(self.read, number)?.as_ref() == Some(kept);
         if !is_listed || kept.born >= kept.until || number >= self.counters.next_kept {
             page.problem(
-                I12,
+                I14,
                 format!("kept record {number} is not listed, or its numbers are wrong"),
             );
         }
@@ -112,7 +112,7 @@ impl<'a, R: Read> Checker<'a, R> {
                 .any(|it| born < it.id && kept.is_seen_by(it.id))
             {
                 page.problem(
-                    I12,
+                    I14,
                     format!("a snapshot sees both kept record {number} and its successor"),
                 );
             }
@@ -121,7 +121,7 @@ impl<'a, R: Read> Checker<'a, R> {
             && !is_reachable(self.reader, &mut self.trees, &self.snapshots, kept)?
         {
             page.problem(
-                I12,
+                I14,
                 format!("no snapshot needs kept record {number}, and pruning has passed it"),
             );
         }
@@ -134,7 +134,7 @@ fn check_snapshot_bytes(read: &impl Read, id: ChunkId, page: &mut Page) -> Resul
     let (_, counted) = count_uses(read, id)?;
     if stored != counted && store::overcounted_chunk::get(read, id)?.is_none() {
         page.problem(
-            I12,
+            I14,
             format!("snapshots alone use {counted} bytes of chunk {id}, not {stored}"),
         );
     }
@@ -157,7 +157,7 @@ pub(super) fn check_totals(read: &impl Read, page: &mut Page) -> Result<(), Stor
     );
     if found != (counters.count as usize, counters.newest, counters.bytes) {
         page.problem(
-            I12,
+            I14,
             format!("count, newest and bytes are {found:?}, and the cluster has {counters:?}"),
         );
     }
@@ -169,7 +169,7 @@ pub(super) fn check_totals(read: &impl Read, page: &mut Page) -> Result<(), Stor
             *below.entry(id).or_default() += 1;
             let Some(record) = store::inode::get(read, id)?.filter(|it| it.nlink > 0) else {
                 page.problem(
-                    I12,
+                    I14,
                     format!("the directory of snapshot {} was removed", snapshot.id),
                 );
                 break;
@@ -183,7 +183,7 @@ pub(super) fn check_totals(read: &impl Read, page: &mut Page) -> Result<(), Stor
             || record.snapshottable != has_row
         {
             page.problem(
-                I12,
+                I14,
                 format!("inode {id} has a wrong count or mark of snapshots"),
             );
         }
@@ -199,7 +199,7 @@ fn check_tree(
     let mut pending = vec![InodeId(in_slot(snapshot.root, snapshot.slot))];
     while let Some(id) = pending.pop() {
         let Some(record) = store::inode::get(reader, id)? else {
-            page.problem(I12, format!("snapshot {} lacks inode {id}", snapshot.id));
+            page.problem(I14, format!("snapshot {} lacks inode {id}", snapshot.id));
             continue;
         };
         let (mut entries, mut xattrs) = (0, 0);
@@ -223,7 +223,7 @@ fn check_tree(
                 "snapshot {} lacks entries, attributes or extents of inode {id}",
                 snapshot.id
             );
-            page.problem(I12, message);
+            page.problem(I14, message);
         }
     }
     Ok(())

@@ -9,8 +9,8 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Ancestry, Entry, Node};
 use crate::namespace::permission::{self, WRITE};
-use crate::namespace::trash::{self, Removal};
 use crate::namespace::snapshot::guard;
+use crate::namespace::trash::{self, Removal};
 use crate::namespace::{delegation, inode, tree};
 use crate::store::{self, Txn};
 

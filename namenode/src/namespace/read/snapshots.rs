@@ -53,7 +53,7 @@ pub(super) fn list(
     for snapshot in store::snapshot::of_directory(read, node.id)? {
         let id = InodeId(in_slot(node.id.0, snapshot.slot));
         let root = store::inode::get(read, id)?.ok_or_else(|| {
-            StoreError::Inconsistent(format!("snapshot {} has no root (I12)", snapshot.id))
+            StoreError::Inconsistent(format!("snapshot {} has no root (I14)", snapshot.id))
         })?;
         snapshots.push(SnapshotInfo {
             id: snapshot.id,

@@ -1,4 +1,4 @@
-//! The last step after each command: keeps the old records that a snapshot may see, with their chunk uses (I12).
+//! The last step after each command: keeps the old records that a snapshot may see, with their chunk uses (I14).
 //!
 //! With `n` the newest snapshot, a changed or deleted record with `born < n` is kept with `until = n`, and every record written
 //! gets `born = n`.

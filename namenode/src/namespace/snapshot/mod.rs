@@ -3,7 +3,7 @@
 //! ```text
 //! catalog  takes, renames and deletes snapshots, by request or by schedule
 //! guard    keeps a directory with snapshots in the tree, and refuses changes inside a snapshot
-//! history  after each command, keeps the old records that a snapshot may see (I12)
+//! history  after each command, keeps the old records that a snapshot may see (I14)
 //! prune    finds and removes kept records that no snapshot can reach
 //! tree     whether an inode of a view lies in the snapshot's tree
 //! ```

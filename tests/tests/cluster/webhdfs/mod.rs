@@ -3,6 +3,7 @@
 mod names;
 mod redirects;
 mod refusals;
+mod snapshots;
 mod transfers;
 mod users;
 

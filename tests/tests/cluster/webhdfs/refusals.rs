@@ -90,24 +90,6 @@ async fn what_cairn_has_not_is_never_a_success() {
     for (method, op, status, exception) in [
         (
             Method::PUT,
-            "ALLOWSNAPSHOT",
-            400,
-            "UnsupportedOperationException",
-        ),
-        (Method::PUT, "DISALLOWSNAPSHOT", 403, "SnapshotException"),
-        (Method::PUT, "CREATESNAPSHOT", 403, "SnapshotException"),
-        (Method::PUT, "RENAMESNAPSHOT", 403, "SnapshotException"),
-        (Method::DELETE, "DELETESNAPSHOT", 403, "SnapshotException"),
-        (Method::GET, "GETSNAPSHOTDIFF", 403, "SnapshotException"),
-        (
-            Method::GET,
-            "GETSNAPSHOTDIFFLISTING",
-            403,
-            "SnapshotException",
-        ),
-        (Method::GET, "GETSNAPSHOTLIST", 403, "SnapshotException"),
-        (
-            Method::PUT,
             "SETQUOTA",
             400,
             "UnsupportedOperationException",

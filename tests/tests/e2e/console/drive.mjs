@@ -422,6 +422,33 @@ async function trash(page) {
   await row(page, "<b>back").waitFor();
 }
 
+async function snapshots(page) {
+  const send = (method, rest, body) => page.evaluate(async ([method, rest, body]) => {
+    await fetch(`/webhdfs/v1/versions${rest}&user.name=root`, { method, body });
+  }, [method, rest, body]);
+  const press = async (name, confirm) => {
+    await page.getByRole("button", { name, exact: true }).click();
+    await page.getByRole("dialog").getByRole("button", { name: confirm, exact: true }).click();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+  };
+  await go(page, "#/");
+  await send("PUT", "/plan?op=CREATE&namenoderpcaddress=test", "kept");
+  await send("PUT", "?op=ALLOWSNAPSHOT");
+  await go(page, "#/snapshots");
+  await page.getByRole("link", { name: "/versions" }).click();
+  await page.getByRole("button", { name: "Take a snapshot …" }).click();
+  await page.getByRole("dialog").getByRole("textbox").fill("<b>one");
+  await page.getByRole("dialog").getByRole("button", { name: "Take" }).click();
+  await row(page, "<b>one").waitFor();
+  await violations(page, "snapshots");
+  await send("DELETE", "/plan?op=DELETE");
+  await press("Restore <b>one", "Restore");
+  await press("Delete <b>one", "Delete");
+  await row(page, "<b>one").waitFor({ state: "detached" });
+  await go(page, "#/files/versions");
+  await row(page, "plan").waitFor();
+}
+
 async function keyboard(page) {
   await page.goto("about:blank");
   await go(page, "#/");
@@ -447,7 +474,7 @@ async function description(page) {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page, "console-overview");
-  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, traffic, keyboard, description]) await step(page);
+  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, snapshots, traffic, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);
