@@ -92,13 +92,27 @@ impl MountedFs {
     /// not kept. The kernel then repeats the lookup. If the caller has `opened` the file since,
     /// this closes it again.
     pub(super) async fn close_if_gone(&self, inode: InodeId, opened: bool) -> Outcome<()> {
-        if !self.write_behind.is_gone(inode) {
+        if !self.write_behind.is_gone(inode) || Box::pin(self.is_restored(inode)).await {
             return Ok(());
         }
         if opened {
             self.close_handle(inode).await;
         }
         Err(Errno::ESTALE)
+    }
+
+    /// Whether a file that this mount removed has come back from the trash. It is then no longer
+    /// treated as gone.
+    async fn is_restored(&self, inode: InodeId) -> bool {
+        if self.flush_log().await.is_err() {
+            return false;
+        }
+        let found = self.client.stat_link(inode).await;
+        let is_named = found.is_ok_and(|attributes| attributes.nlink > 0);
+        if is_named {
+            self.write_behind.note_restored(inode);
+        }
+        is_named
     }
 
     /// Makes the kernel fetch attributes again if it may have the size from before a change,

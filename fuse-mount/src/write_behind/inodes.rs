@@ -92,6 +92,11 @@ impl WriteBehind {
         step.is_some_and(|step| *self.flushed.borrow() < step)
     }
 
+    /// Records that a file that was gone has a name again.
+    pub(crate) fn note_restored(&self, inode: InodeId) {
+        self.lock().gone.remove(&inode);
+    }
+
     /// Whether an exclusive file lost its last name locally while no program had it open.
     pub(crate) fn is_gone(&self, inode: InodeId) -> bool {
         self.lock().gone.contains(&inode)

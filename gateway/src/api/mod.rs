@@ -168,7 +168,7 @@ mod tests {
                 names.extend(name);
             }
         }
-        assert_eq!(names.len(), 5, "{names:?}");
+        assert_eq!(names.len(), 7, "{names:?}");
     }
 
     #[test]

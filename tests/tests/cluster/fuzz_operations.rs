@@ -501,11 +501,8 @@ async fn nothing_that_a_client_may_ask_for_ends_a_namenode() {
     let seed = seed();
     let options = ClusterOptions {
         chunk_size: 1 << 20,
-        ..ClusterOptions::default()
-    };
-    let options = ClusterOptions {
         trash_retention: TIMEOUT,
-        ..options
+        ..ClusterOptions::default()
     };
     let mut cluster = MiniCluster::start(options).await.unwrap();
     let fs = cluster.client().await.unwrap();

@@ -333,7 +333,7 @@ async function directories(page) {
   await page.getByRole("link", { name: "root" }).click();
   // Esc is no.
   await act(page, "a dir", "Delete …");
-  await page.getByText("It cannot be undone").waitFor();
+  await page.getByText("It can be restored only").waitFor();
   await page.keyboard.press("Escape");
   await row(page, "a dir/").waitFor();
   for (const name of ["a dir", "renamed.txt"]) {
