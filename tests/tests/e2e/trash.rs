@@ -95,5 +95,5 @@ fn a_tree_that_a_mount_removed_comes_back_on_that_mount() {
         "for try in $(seq 300); do [ -e d/soft ] && break; sleep 0.1; done
          cmp d/soft <(seq 1000) && [ d/hard -ef d/e/f ] && echo more >> d/hard && touch d/e/new",
     );
-    assert_eq!(cluster.run(["stat", "%s", "/d/e/f"]).text(), "3898\n");
+    assert_eq!(cluster.run(["stat", "-c", "%s", "/d/e/f"]).text(), "3898\n");
 }
