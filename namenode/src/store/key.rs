@@ -86,6 +86,8 @@ pub enum KeyKind {
     Trash = 0x90,
     /// directory, entry
     TrashOfDirectory = 0x91,
+    /// inode, directory
+    Link = 0xa0,
 }
 
 /// A key under construction.

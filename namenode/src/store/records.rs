@@ -143,6 +143,9 @@ pub struct InodeRecord {
     /// The trash entry with which the sweep of this detached directory continues. Level 5.
     #[prost(uint64, tag = "43")]
     pub purge_cursor: u64,
+    /// The file got its second name during the scan of links, so the table `link` counts all its names. Level 6.
+    #[prost(bool, tag = "45")]
+    pub linked_during_scan: bool,
 }
 
 /// One grant of a shared delegation.
@@ -512,6 +515,12 @@ pub struct ClusterRecord {
     /// A directory has been exempted from the trash at some time. Level 5.
     #[prost(bool, tag = "44")]
     pub has_trash_exemptions: bool,
+    /// The key of the first directory entry that the scan of links has not seen. Level 6.
+    #[prost(bytes = "vec", tag = "45")]
+    pub link_scan_cursor: Vec<u8>,
+    /// The scan of links has ended: the table `link` is complete. Level 6.
+    #[prost(bool, tag = "46")]
+    pub links_ready: bool,
 }
 
 impl ClusterRecord {
