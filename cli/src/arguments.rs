@@ -166,6 +166,7 @@ pub(crate) enum Command {
     Mv(commands::mv::Mv),
     #[command(alias = "copyFromLocal")]
     Put(commands::put::Put),
+    Quota(commands::quota::Quota),
     Readlink(commands::readlink::Readlink),
     Rm(commands::rm::Rm),
     Rmdir(commands::rmdir::Rmdir),

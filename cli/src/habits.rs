@@ -25,7 +25,7 @@ const JOINED: [(&str, [&str; 2]); 4] = [
 ];
 
 const NO_SNAPSHOTS: &str = "there are no snapshots; `dfs cp -r` makes a copy that shares its bytes with the files it is of";
-const NO_QUOTAS: &str = "there are no quotas; `dfs du` and `dfs count` tell what is used";
+const QUOTAS: &str = "`dfs quota` sets, clears and lists quotas, and `dfs count -q` shows them";
 const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it runs, or `kill` that process; the data is kept";
 
 /// Commands that people know from HDFS and elsewhere, and what there is instead.
@@ -52,9 +52,9 @@ const ADVICE: [(&str, &str); 13] = [
     ("createSnapshot", NO_SNAPSHOTS),
     ("deleteSnapshot", NO_SNAPSHOTS),
     ("renameSnapshot", NO_SNAPSHOTS),
-    ("setQuota", NO_QUOTAS),
-    ("setSpaceQuota", NO_QUOTAS),
-    ("clrQuota", NO_QUOTAS),
+    ("setQuota", QUOTAS),
+    ("setSpaceQuota", QUOTAS),
+    ("clrQuota", QUOTAS),
 ];
 
 const FSCK: &str = "`dfs fsck` names the files that are at risk; where the replicas of one are, the console shows on its page";
@@ -65,8 +65,8 @@ const ADVICE_ON_OPTIONS: [(&str, &str, &str); 7] = [
     ("fsck", "-files", FSCK),
     ("fsck", "-blocks", FSCK),
     ("fsck", "-locations", FSCK),
-    ("count", "-u", NO_QUOTAS),
-    ("count", "-t", NO_QUOTAS),
+    ("count", "-u", QUOTAS),
+    ("count", "-t", "there are no storage types"),
     ("count", "-e", NO_CODES),
     ("ls", "-e", NO_CODES),
 ];

@@ -62,6 +62,9 @@ pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};
+pub use cairn_protocol::messages::quota::{
+    Allowance, DirectoryUsage, LimitChange, Quota, Totals, Usage,
+};
 pub use cairn_protocol::messages::trash::{TrashEntry, TrashPage};
 pub use cairn_protocol::net::Tls;
 pub use cairn_protocol::user_token::UserToken;

@@ -4,6 +4,7 @@ import { ask, el, field, say, setText } from "./elements.js";
 import { directoryPage, filePage } from "./files.js";
 import { overviewPage, safetyLine } from "./overview.js";
 import { events, theme, who } from "./server.js";
+import { spacePage } from "./space.js";
 import { trashPage } from "./trash.js";
 
 const main = document.getElementById("main");
@@ -24,13 +25,15 @@ function route(first) {
   page?.close();
   const at = (prefix) => (hash.startsWith(prefix) ? hash.slice(prefix.length) || "/" : null);
   const tidy = (path) => (path.length > 1 ? path.replace(/\/+$/, "") : path);
-  const [file, directory, trash] = [at("#/file/"), at("#/files"), at("#/trash")];
+  const [file, directory, space, trash] = [at("#/file/"), at("#/files"), at("#/space"), at("#/trash")];
   if (file !== null) page = filePage(main, tidy(`/${file}`));
   else if (directory !== null) page = directoryPage(main, tidy(directory));
+  else if (space !== null) page = spacePage(main, tidy(space));
   else if (trash !== null) page = trashPage(main, tidy(trash));
   else page = overviewPage(main);
   const onFiles = file !== null || directory !== null;
   let current = document.getElementById(trash === null ? "to-overview" : "to-trash");
+  if (space !== null) current = document.getElementById("to-space");
   if (onFiles) current = document.getElementById("to-files");
   document.querySelector(".top [aria-current]")?.removeAttribute("aria-current");
   current.setAttribute("aria-current", "page");

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 12] = [
+const ASSETS: [Asset; 13] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -69,6 +69,11 @@ const ASSETS: [Asset; 12] = [
         path: "/console/trash.js",
         kind: JAVASCRIPT,
         text: include_str!("../assets/trash.js"),
+    },
+    Asset {
+        path: "/console/space.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../assets/space.js"),
     },
     Asset {
         path: "/api/v1/",

@@ -1,10 +1,11 @@
 //! `dfs count`: directories, files and bytes below paths.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, Write};
 
 use cairn_client::walk::{Step, Walk};
-use cairn_client::{ContentSummary, InodeKind};
+use cairn_client::{Attributes, ContentSummary, InodeKind, Quota};
 use clap::Args;
 use serde_json::Map;
 
@@ -18,7 +19,7 @@ pub(crate) struct Count {
     /// Print human-readable sizes, such as 1.5K and 12M.
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// Also print the name and space quotas and what remains of each. Cairn has no quotas, so these
+    /// Also print the name and space quotas and what remains of each. Without a quota these
     /// columns show `none` and `inf`, as in HDFS.
     #[arg(short = 'q', long)]
     quotas: bool,
@@ -51,22 +52,9 @@ impl Count {
             let Some(attributes) = session.check(found) else {
                 continue;
             };
-            // Not `content_summary`: this goes on after an error, and counts links as files.
-            let mut walk = Walk::from(&session.fs, &path, attributes);
-            let mut summary = ContentSummary::default();
-            loop {
-                match walk.next().await {
-                    Ok(Some(Step::Enter(mut found))) => {
-                        if !is_directory(&found.attributes) {
-                            found.attributes.kind = InodeKind::File as i32;
-                        }
-                        summary.count(&found.attributes);
-                    }
-                    Ok(Some(Step::Leave(_))) => {}
-                    Ok(None) => break,
-                    Err(error) => session.report(error),
-                }
-            }
+            let Some((summary, quota)) = count(session, &path, attributes).await else {
+                continue;
+            };
             let (directories, files, bytes) = (summary.directories, summary.files, summary.length);
             if self.json {
                 let mut object = Map::new();
@@ -80,7 +68,15 @@ impl Count {
             let bytes = size(bytes, self.human_readable);
             let counts = [directories.to_string(), files.to_string(), bytes];
             let counts = counts.each_ref().map(String::as_str);
-            self.line(session, ["none", "inf", "none", "inf"], counts, &path)?;
+            let [names, names_left] = quota_columns(quota.names, directories + files, false);
+            let [space, space_left] =
+                quota_columns(quota.space, summary.space, self.human_readable);
+            self.line(
+                session,
+                [&names, &names_left, &space, &space_left],
+                counts,
+                &path,
+            )?;
         }
         if self.json {
             json.end(&mut session.out)?;
@@ -107,4 +103,54 @@ impl Count {
             "{directories:>12} {files:>12} {bytes:>15} {path}"
         )
     }
+}
+
+/// Not `content_summary`: this counts links as files, and its walk goes on after an error.
+async fn count(
+    session: &mut Session,
+    path: &[u8],
+    top: Attributes,
+) -> Option<(ContentSummary, Quota)> {
+    if is_directory(&top) {
+        let usage = session.fs.usage(path, false).await;
+        if let Some(usage) = session.check(usage)? {
+            let mut summary = ContentSummary::from(usage.totals);
+            summary.files = usage
+                .totals
+                .used_names()
+                .saturating_sub(summary.directories);
+            return Some((summary, usage.quota));
+        }
+    }
+    let mut walk = Walk::from(&session.fs, path, top);
+    let (mut summary, mut linked) = (ContentSummary::default(), BTreeSet::new());
+    loop {
+        match walk.next().await {
+            Ok(Some(Step::Enter(found))) => {
+                let it = &found.attributes;
+                let has_new_bytes =
+                    it.kind() == InodeKind::File && (it.nlink == 1 || linked.insert(it.inode));
+                if is_directory(it) || has_new_bytes {
+                    summary.count(it);
+                } else {
+                    summary.files += 1;
+                }
+            }
+            Ok(Some(Step::Leave(_))) => {}
+            Ok(None) => return Some((summary, Quota::default())),
+            Err(error) => session.report(error),
+        }
+    }
+}
+
+/// A limit and what remains of it, which is negative if the directory is over it.
+fn quota_columns(limit: Option<u64>, used: u64, human: bool) -> [String; 2] {
+    let Some(limit) = limit else {
+        return ["none", "inf"].map(str::to_owned);
+    };
+    let sign = if used > limit { "-" } else { "" };
+    [
+        size(limit, human),
+        format!("{sign}{}", size(limit.abs_diff(used), human)),
+    ]
 }

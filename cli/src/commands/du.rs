@@ -1,10 +1,11 @@
 //! `dfs du`: how much space files take.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::Write;
 
-use cairn_client::ContentSummary;
-use cairn_client::walk::{Step, Walk};
+use cairn_client::walk::{Found, Step, Walk};
+use cairn_client::{ContentSummary, InodeId, InodeKind};
 use clap::Args;
 use serde_json::Map;
 
@@ -15,8 +16,8 @@ use crate::session::Session;
 /// Show the space that files and directories use.
 ///
 /// The columns are bytes before replication, bytes across all replicas, and path. Files that share
-/// data, such as copies, each count in full. A file with several hard links counts once for each
-/// link.
+/// data, such as copies, each count in full. A file with several hard links counts once. The
+/// total of a directory whose contents are not listed, as with -s, takes constant time.
 #[derive(Debug, Args)]
 pub(crate) struct Du {
     /// Print only a total for each path, not a line for each subdirectory.
@@ -94,10 +95,21 @@ impl Du {
             let mut walk = Walk::from(&session.fs, &path, attributes);
             // One sum per directory that the walk is in.
             let mut sums: Vec<Sum> = Vec::new();
+            let mut linked = BTreeSet::new();
             loop {
                 match walk.next().await {
                     Ok(Some(Step::Enter(found))) if is_directory(&found.attributes) => {
-                        sums.push(Sum::default())
+                        let stored = match found.depth == depth_max {
+                            true => self.stored_sum(session, &found).await,
+                            false => None,
+                        };
+                        let Some(sum) = stored else {
+                            sums.push(Sum::default());
+                            continue;
+                        };
+                        walk.prune(&found);
+                        sums.last_mut().unwrap_or(&mut total).add(sum);
+                        self.print(session, &mut json, sum, &found.path)?;
                     }
                     Ok(Some(Step::Enter(found))) => {
                         let attributes = &found.attributes;
@@ -112,7 +124,10 @@ impl Du {
                             with_replicas: summary.space,
                         };
                         let named = sums.is_empty();
-                        sums.last_mut().unwrap_or(&mut total).add(sum);
+                        let is_repeat = attributes.nlink > 1 && !linked.insert(attributes.inode);
+                        if named || (attributes.kind() == InodeKind::File && !is_repeat) {
+                            sums.last_mut().unwrap_or(&mut total).add(sum);
+                        }
                         if named || (self.all && found.depth <= depth_max) {
                             self.print(session, &mut json, sum, &found.path)?;
                         }
@@ -136,6 +151,24 @@ impl Du {
             json.end(&mut session.out)?;
         }
         Ok(())
+    }
+
+    /// `None` if the cluster has no totals for the directory. The walk then reports any error.
+    async fn stored_sum(&self, session: &Session, found: &Found) -> Option<Sum> {
+        let usage = session
+            .fs
+            .usage(InodeId(found.attributes.inode), false)
+            .await;
+        let totals = usage.ok()??.totals;
+        let bytes = if self.apparent_size {
+            totals.length
+        } else {
+            totals.allocated.max(0)
+        };
+        Some(Sum {
+            bytes: bytes.cast_unsigned(),
+            with_replicas: totals.used_space(),
+        })
     }
 
     fn print(

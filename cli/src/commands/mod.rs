@@ -32,6 +32,7 @@ pub(crate) mod mv;
 pub(crate) mod namenode;
 mod new_names;
 pub(crate) mod put;
+pub(crate) mod quota;
 pub(crate) mod readlink;
 pub(crate) mod rm;
 pub(crate) mod rmdir;
@@ -234,6 +235,7 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         Command::Mkdir(mkdir) => mkdir.run(session).await?,
         Command::Mv(mv) => mv.run(session).await?,
         Command::Put(put) => put.run(session).await?,
+        Command::Quota(quota) => quota.run(session).await?,
         Command::Readlink(readlink) => readlink.run(session).await?,
         Command::Rm(rm) => rm.run(session).await?,
         Command::Rmdir(rmdir) => rmdir.run(session).await?,

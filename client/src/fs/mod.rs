@@ -9,6 +9,7 @@
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
 //! | `trash` | list, restore and purge deleted names |
+//! | `quota` | stored totals of directories, and limits on them |
 //! | `names` | the cluster's table of user and group names |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
@@ -27,6 +28,7 @@ mod mount_support;
 mod names;
 mod namespace;
 pub(crate) mod query;
+mod quota;
 pub(crate) mod small_files;
 pub(crate) mod summary;
 pub(crate) mod tokens;

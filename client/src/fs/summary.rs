@@ -2,6 +2,7 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::quota::{Quota, Totals};
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::FileSystem;
@@ -12,7 +13,8 @@ use crate::path::Place;
 const PENDING_MAX: usize = 4 << 20;
 
 /// Totals of a tree. Symbolic links and special files are not counted. A file counts once for each
-/// hard link, and files that share data each count in full.
+/// hard link; from feature level 6 its bytes count only once. Files that share data each count in
+/// full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContentSummary {
     /// Directories, including the top one.
@@ -40,17 +42,42 @@ impl ContentSummary {
     }
 }
 
+impl From<Totals> for ContentSummary {
+    fn from(below: Totals) -> Self {
+        Self {
+            directories: below.directories.max(0).cast_unsigned() + 1,
+            files: below.files.max(0).cast_unsigned(),
+            length: below.length.cast_unsigned(),
+            space: below.used_space(),
+        }
+    }
+}
+
 impl FileSystem {
     /// The totals of a file or tree. A symbolic link at the end of `place` is followed; links below
-    /// it are not. The result is not a snapshot: concurrent changes may or may not be counted.
-    /// Cancel-safe.
+    /// it are not. From feature level 6 this reads one record. Before that it walks the tree, and
+    /// concurrent changes may or may not be counted. Cancel-safe.
     ///
     /// # Errors
-    /// `PermissionDenied` if the caller may not read and search every directory; errors below
-    /// `/a` name `/a/...`. `TooLarge` if over four million directories wait to be listed.
+    /// `PermissionDenied` if the caller may not read and search the directory or, in a walk, every
+    /// directory below it; errors below `/a` name `/a/...`. `TooLarge` if over four million
+    /// directories wait to be listed.
     pub async fn content_summary(&self, place: impl Into<Place>) -> Result<ContentSummary> {
+        Ok(self.summary_and_quota(place).await?.0)
+    }
+
+    /// [`FileSystem::content_summary`], with the directory's own limits.
+    pub async fn summary_and_quota(
+        &self,
+        place: impl Into<Place>,
+    ) -> Result<(ContentSummary, Quota)> {
         let place = place.into();
         let top = self.stat(&place).await?;
+        if top.kind == InodeKind::Directory as i32
+            && let Some(usage) = self.usage(&place, false).await?
+        {
+            return Ok((usage.totals.into(), usage.quota));
+        }
         let mut summary = ContentSummary::default();
         summary.count(&top);
         // Inode numbers only, so that memory stays small however deep the tree is.
@@ -66,7 +93,7 @@ impl FileSystem {
                 return Err(Error::refused(&place.subject(), failure));
             }
         }
-        Ok(summary)
+        Ok((summary, Quota::default()))
     }
 
     /// Counts the entries of one directory, and adds its subdirectories to `pending`.

@@ -27,6 +27,15 @@ impl Handle {
         }
     }
 
+    /// Fails after a quota has refused bytes, until a flush has reported that. A program that never
+    /// flushes would otherwise write on for ever.
+    pub(super) fn check_quota(&self) -> Result<()> {
+        let reported = self.loss_reported.load(Ordering::SeqCst);
+        lock(&self.inner.state)
+            .quota_refusal(reported)
+            .map_or(Ok(()), Err)
+    }
+
     /// The result of a flush, unless there is a loss that this open file has not reported yet.
     pub(super) fn report_loss<T>(&self, flushed: Result<T>) -> Result<T> {
         let reported = self.loss_reported.load(Ordering::SeqCst);

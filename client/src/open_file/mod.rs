@@ -102,6 +102,7 @@ impl OpenFile {
         if end.is_none_or(|end| end > i64::MAX as u64) {
             return Err(Error::refused(&inner.subject, ErrorCode::FileTooLarge));
         }
+        self.handle.check_quota()?;
         let _order = inner.unless_cancelled(inner.order.read()).await?;
         let mut at = offset;
         while !bytes.is_empty() {

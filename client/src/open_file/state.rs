@@ -212,6 +212,12 @@ impl State {
             .is_some_and(|closed_at| now >= closed_at + patience)
     }
 
+    /// The error of the last loss, if a quota caused it and its number is above `reported`.
+    pub(super) fn quota_refusal(&self, reported: u64) -> Option<Error> {
+        let loss = self.loss.as_ref().filter(|loss| loss.number > reported)?;
+        (loss.error.code() == cairn_protocol::ErrorCode::QuotaExceeded).then(|| loss.error.clone())
+    }
+
     /// The last loss, if it is not yet told to somebody who was told those up to `told`.
     pub(super) fn report_loss(&mut self, told: u64) -> Option<Loss> {
         let loss = self.loss.clone().filter(|loss| loss.number > told)?;

@@ -456,6 +456,7 @@ fn is_final(code: ErrorCode) -> bool {
             | ErrorCode::PermissionDenied
             | ErrorCode::NotPermitted
             | ErrorCode::InvalidArgument
+            | ErrorCode::QuotaExceeded
             | ErrorCode::FileTooLarge
             | ErrorCode::TooLarge
             | ErrorCode::NotSupported

@@ -148,6 +148,17 @@ impl MountedFs {
         self.last_handle.fetch_add(1, Ordering::Relaxed) + 1
     }
 
+    /// Returns the tightest quotas that apply to an inode.
+    pub async fn limits(&self, inode: InodeId) -> Outcome<cairn_client::Usage> {
+        // The cluster may not know the inode yet.
+        self.flush_log().await?;
+        match self.client.limits(inode).await.map_err(to_errno) {
+            // `fstatfs` works on a removed directory too.
+            Err(crate::errno::Errno::ENOENT) => Ok(cairn_client::Usage::default()),
+            limits => limits,
+        }
+    }
+
     /// Returns the cluster's capacity and usage.
     pub async fn space(&self) -> Outcome<FilesystemSpace> {
         self.client.statfs().await.map_err(to_errno)

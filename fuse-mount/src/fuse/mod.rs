@@ -759,18 +759,32 @@ impl Filesystem for Adapter {
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
-    fn statfs(&self, request: &Request, _inode: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, request: &Request, inode: INodeNo, reply: ReplyStatfs) {
         let fs = self.fs.clone();
         self.answer(
             request,
             reply,
-            async move { fs.space().await },
-            |reply, space| {
+            async move {
+                let space = fs.space().await?;
+                let limits = match space.has_quotas {
+                    true => fs.limits(InodeId(inode.0)).await?,
+                    false => cairn_client::Usage::default(),
+                };
+                Ok((space, limits))
+            },
+            |reply, (space, limits)| {
                 let unit = u64::from(BLOCK_BYTES) * u64::from(space.replication.max(1));
-                let free = space.available_bytes / unit;
-                let blocks = free + space.used_bytes / unit;
-                let inodes_max = u64::from(u32::MAX);
-                let inodes_free = inodes_max.saturating_sub(space.inode_count);
+                let mut free = space.available_bytes / unit;
+                let mut blocks = free + space.used_bytes / unit;
+                if let Some(quota) = limits.tightest_space {
+                    free = free.min(quota.remaining() / unit);
+                    blocks = (quota.limit / unit).min(free + quota.used.div_ceil(unit));
+                }
+                let mut inodes_max = u64::from(u32::MAX);
+                let mut inodes_free = inodes_max.saturating_sub(space.inode_count);
+                if let Some(quota) = limits.tightest_names {
+                    (inodes_max, inodes_free) = (quota.limit, quota.remaining());
+                }
                 reply.statfs(
                     blocks,
                     free,

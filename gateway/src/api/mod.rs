@@ -5,6 +5,7 @@
 //! | `cluster` | status, namenodes, datanodes, overview |
 //! | `files` | listings; what a file is made of |
 //! | `trash` | deleted files: list, restore, purge |
+//! | `usage` | where space goes |
 //! | `changes` | feeds |
 //! | `records`, `clone`, `transactions`, `locks` | what changes something |
 //! | `asker`, `problem` | how every request begins, and how those end that fail |
@@ -23,6 +24,7 @@ mod problem;
 mod records;
 mod transactions;
 mod trash;
+mod usage;
 
 use std::sync::Arc;
 
@@ -89,6 +91,7 @@ fn described() -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(changes::events))
         .routes(routes!(files::list))
         .routes(routes!(files::details))
+        .routes(routes!(usage::usage))
         .routes(routes!(records::append))
         .routes(routes!(clone::clone))
         .routes(routes!(transactions::transact))

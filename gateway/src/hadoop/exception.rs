@@ -2,6 +2,7 @@
 
 use cairn_client::Error;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::quota::{NAME_QUOTA, SPACE_QUOTA};
 
 /// The exceptions that clients of HDFS know and we use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +20,7 @@ pub(crate) enum Exception {
     InvalidPath,
     Io,
     LeaseExpired,
+    NameQuotaExceeded,
     NameTooLong,
     NoErasureCodingPolicy,
     NoSuchMethod,
@@ -29,6 +31,7 @@ pub(crate) enum Exception {
     Runtime,
     Security,
     Snapshot,
+    SpaceQuotaExceeded,
     /// Of a namenode that does not lead, where the settings say so.
     Standby,
     /// An `IOException`: a body longer than the settings allow.
@@ -64,6 +67,8 @@ impl Exception {
             Self::NoErasureCodingPolicy => "org.apache.hadoop.hdfs.protocol.NoECPolicySetException",
             Self::NotEmpty => "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException",
             Self::ParentNotDirectory => "org.apache.hadoop.fs.ParentNotDirectoryException",
+            Self::NameQuotaExceeded => "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException",
+            Self::SpaceQuotaExceeded => "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException",
             Self::QuotaExceeded => "org.apache.hadoop.hdfs.protocol.QuotaExceededException",
             Self::Retriable | Self::TooOften => "org.apache.hadoop.ipc.RetriableException",
             Self::Runtime => "java.lang.RuntimeException",
@@ -129,7 +134,7 @@ impl Refusal {
 
     /// A failure of the file system, as `user` is told of it.
     pub(crate) fn of(error: &Error, user: &str) -> Self {
-        let exception = exception(error.code());
+        let exception = quota_exception(error).unwrap_or_else(|| exception(error.code()));
         let message = match exception {
             // Clients look for these words.
             Exception::FileNotFound if error.code() == ErrorCode::NotFound => {
@@ -144,6 +149,22 @@ impl Refusal {
             _ => error.to_string(),
         };
         Self { exception, message }
+    }
+}
+
+/// Java's client unwraps only these two classes, and one error code stands for both.
+fn quota_exception(error: &Error) -> Option<Exception> {
+    let Error::Refused { failure, .. } = error else {
+        return None;
+    };
+    match failure.code {
+        ErrorCode::QuotaExceeded if failure.message.starts_with(NAME_QUOTA) => {
+            Some(Exception::NameQuotaExceeded)
+        }
+        ErrorCode::QuotaExceeded if failure.message.starts_with(SPACE_QUOTA) => {
+            Some(Exception::SpaceQuotaExceeded)
+        }
+        _ => None,
     }
 }
 

@@ -7,6 +7,7 @@
 //! | `status` | file statuses and listings |
 //! | `names` | mkdirs, both renames, delete, symbolic links |
 //! | `content` | create, append, truncate and concat, with their leases |
+//! | `quota` | limits on names and space |
 //! | `attributes`, `acl`, `xattrs` | metadata of one file |
 
 mod acl;
@@ -15,6 +16,7 @@ pub(crate) mod checksum;
 mod content;
 mod exception;
 mod names;
+mod quota;
 mod status;
 pub(crate) mod token;
 mod user;
@@ -24,6 +26,7 @@ pub(crate) use acl::AclChange;
 pub(crate) use attributes::check_replication;
 pub(crate) use content::{already_exists, exists_as_directory, lease_holder};
 pub(crate) use exception::{Exception, Refusal};
+pub(crate) use quota::{QUOTA_UNCHANGED, signed_limit};
 pub(crate) use status::{FileStatus, FileType, PAGE_ENTRIES, from_java_name, to_java_name};
 pub(crate) use user::{User, shown};
 

@@ -1,4 +1,4 @@
-//! What Cairn has not: snapshots, erasure coding, quotas. Questions about it are answered truly; whatever would change it
+//! What Cairn has not: snapshots, erasure coding, storage types. Questions about it are answered truly; whatever would change it
 //! is refused with the exception that Hadoop has for that, and never with a wrong success.
 
 use serde_json::json;

@@ -2,6 +2,7 @@
 
 use super::call::{boolean, empty};
 use super::{Answer, Call, Refusal};
+use crate::hadoop::QUOTA_UNCHANGED;
 
 pub(super) async fn set_owner(call: &Call) -> Answer {
     let (owner, group) = (call.params.text("owner"), call.params.text("group"));
@@ -14,6 +15,18 @@ pub(super) async fn set_owner(call: &Call) -> Answer {
 pub(super) async fn set_permission(call: &Call) -> Answer {
     let mode = call.params.permission("permission")?.unwrap_or(0o755);
     call.user.set_permission(&call.path, mode).await?;
+    Ok(empty())
+}
+
+pub(super) async fn set_quota(call: &Call) -> Answer {
+    let limit = |name| match call.params.text(name) {
+        None => Ok(QUOTA_UNCHANGED),
+        Some(text) => text
+            .parse()
+            .map_err(|_| Refusal::parameter(name, format!("\"{text}\" is not a whole number"))),
+    };
+    let (names, space) = (limit("namespacequota")?, limit("storagespacequota")?);
+    call.user.set_quota(&call.path, names, space).await?;
     Ok(empty())
 }
 

@@ -14,7 +14,7 @@
 //! | `locations` | where a file's bytes are |
 //! | `cluster` | defaults, space, storage policies |
 //! | `tokens` | delegation tokens |
-//! | `absent` | what Cairn has not: snapshots, erasure coding, quotas |
+//! | `absent` | what Cairn has not: snapshots, erasure coding, storage types |
 //!
 //! Nothing is held while a body is read or written. Answers are those of Hadoop 3.
 
@@ -184,6 +184,7 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         Operation::ListStatus => stat::list(call).await,
         Operation::ListStatusBatch => stat::list_batch(call).await,
         Operation::GetContentSummary => stat::content_summary(call).await,
+        Operation::SetQuota => attributes::set_quota(call).await,
         Operation::GetQuotaUsage => stat::quota_usage(call).await,
         Operation::Mkdirs => names::mkdirs(call).await,
         Operation::Rename => names::rename(call).await,
@@ -242,7 +243,6 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         | Operation::GetSnapshotDiff
         | Operation::GetSnapshotDiffListing
         | Operation::GetSnapshotList
-        | Operation::SetQuota
         | Operation::SetQuotaByStorageType => absent::refuse(call).await,
     }
 }

@@ -34,6 +34,8 @@ impl Exception {
             | Self::NoErasureCodingPolicy
             | Self::NotEmpty
             | Self::ParentNotDirectory
+            | Self::NameQuotaExceeded
+            | Self::SpaceQuotaExceeded
             | Self::QuotaExceeded
             | Self::Retriable
             | Self::Snapshot

@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::IntoResponse;
-use cairn_client::{ContentSummary, Error};
+use cairn_client::{ContentSummary, Error, Quota};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::query::ListingEntry;
@@ -13,7 +13,9 @@ use serde_json::json;
 
 use super::call::json_answer;
 use super::{Answer, Call, Exception, Refusal, is_java};
-use crate::hadoop::{FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, to_java_name};
+use crate::hadoop::{
+    FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, signed_limit, to_java_name,
+};
 
 /// What HDFS tells of a file.
 #[derive(Debug, Serialize)]
@@ -194,23 +196,23 @@ fn end_at_text(entries: &mut Vec<ListingEntry>) -> bool {
     last.is_some()
 }
 
-async fn sums(call: &Call) -> Result<ContentSummary, Refusal> {
+async fn sums(call: &Call) -> Result<(ContentSummary, Quota), Refusal> {
     call.fs
-        .content_summary(call.place())
+        .summary_and_quota(call.place())
         .await
         .map_err(|error| call.fail(error))
 }
 
 pub(super) async fn content_summary(call: &Call) -> Answer {
-    let sums = sums(call).await?;
+    let (sums, quota) = sums(call).await?;
     Ok(json_answer(json!({ "ContentSummary": {
         "directoryCount": sums.directories,
         "ecPolicy": "",
         "fileCount": sums.files,
         "length": sums.length,
-        "quota": -1,
+        "quota": signed_limit(quota.names),
         "spaceConsumed": sums.space,
-        "spaceQuota": -1,
+        "spaceQuota": signed_limit(quota.space),
         "typeQuota": {},
         "snapshotDirectoryCount": 0,
         "snapshotFileCount": 0,
@@ -220,12 +222,12 @@ pub(super) async fn content_summary(call: &Call) -> Answer {
 }
 
 pub(super) async fn quota_usage(call: &Call) -> Answer {
-    let sums = sums(call).await?;
+    let (sums, quota) = sums(call).await?;
     Ok(json_answer(json!({ "QuotaUsage": {
         "fileAndDirectoryCount": sums.files + sums.directories,
-        "quota": -1,
+        "quota": signed_limit(quota.names),
         "spaceConsumed": sums.space,
-        "spaceQuota": -1,
+        "spaceQuota": signed_limit(quota.space),
         "typeQuota": {},
     }})))
 }

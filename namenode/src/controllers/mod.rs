@@ -10,6 +10,7 @@
 //! admission    refuses cloned datanodes;  adoption: matches replicas to a restored state
 //! instruct     orders to datanodes and what they answer;   reconcile: what reports and answers mean (pure)
 //! trash        expires entries, and purges the oldest when space is short
+//! usage        settles the totals of directories, and counts them after an upgrade
 //! lock_waits   who waits for a lock;      hosts: how many sessions a machine has
 //! sync         durable on every replica;  reclaim: sweeps, dropping dead chunks;  upkeep: token keys, decommissioning
 //! ```
@@ -44,6 +45,7 @@ mod soft;
 mod sync;
 mod trash;
 mod upkeep;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -160,6 +162,7 @@ impl Controllers {
         });
         tasks.component("controllers-reclaim", |stop| reclaim::run(own(), stop));
         tasks.component("controllers-trash", |stop| trash::run(own(), stop));
+        tasks.component("controllers-usage", |stop| usage::run(own(), stop));
         tasks.component("controllers-upkeep", |stop| upkeep::run(own(), stop));
     }
 

@@ -9,6 +9,7 @@ use cairn_protocol::{ErrorCode, Failure};
 use super::command::{Batch, ClientCommand, Command, CommandKind, Outcome};
 use super::context::{Context, Stamp};
 use super::error::OpError;
+use super::quota::Enforcement;
 use super::{internal, ops, pass, retry, retry_cache, shared};
 use crate::store::{StoreError, Txn};
 
@@ -64,7 +65,9 @@ fn apply_command(
         Some(CommandKind::Client(client)) => apply_client(txn, client, stamp, no_growth),
         Some(kind) => {
             let ctx = Context::internal(stamp);
-            attempt(txn, |txn| internal::apply(txn, kind, &ctx))
+            attempt(txn, Enforcement::Strict, |txn| {
+                internal::apply(txn, kind, &ctx)
+            })
         }
         None => Ok(failed(Failure::new(
             ErrorCode::Malformed,
@@ -108,7 +111,8 @@ fn apply_client(
         retry::remember(txn, command, &outcome)?;
         return Ok(outcome);
     }
-    let outcome = attempt(txn, |txn| apply_operation(txn, command, &ctx))?;
+    let enforcement = Enforcement::of(command.operation.kind.as_ref(), command.session);
+    let outcome = attempt(txn, enforcement, |txn| apply_operation(txn, command, &ctx))?;
     let goes_on = outcome.code == ErrorCode::Delegated as u32;
     let closed = outcome.code == 0 && retry::ends_session(command);
     if !goes_on && !closed {
@@ -155,10 +159,17 @@ fn apply_operation(
 /// Runs one command under a savepoint: a failure undoes it and becomes an outcome.
 fn attempt(
     txn: &mut Txn,
+    enforcement: Enforcement,
     run: impl FnOnce(&mut Txn) -> Result<Outcome, OpError>,
 ) -> Result<Outcome, StoreError> {
     txn.savepoint();
-    match run(txn).and_then(|outcome| pass::run(txn).map(|()| outcome)) {
+    let result = run(txn).and_then(|mut outcome| {
+        if let Some(recalled) = pass::run(txn, enforcement)? {
+            outcome.id = recalled.0;
+        }
+        Ok(outcome)
+    });
+    match result {
         Ok(outcome) => {
             txn.release_savepoint();
             Ok(outcome)

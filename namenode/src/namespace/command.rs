@@ -27,7 +27,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 55"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -116,6 +116,10 @@ pub enum CommandKind {
     RegisterNames(RegisterNames),
     #[prost(message, tag = "40")]
     ExpireTrash(ExpireTrash),
+    #[prost(message, tag = "41")]
+    SettleUsage(SettleUsage),
+    #[prost(message, tag = "42")]
+    ScanUsage(ScanUsage),
     #[prost(message, tag = "55")]
     ScanLinks(ScanLinks),
 }
@@ -133,7 +137,7 @@ impl CommandKind {
             | Self::AdoptDatanode(_)
             | Self::AdoptReplica(_) => level::BACKUP,
             Self::RevokeShared(_) => level::DELEGATIONS,
-            Self::ScanLinks(_) => level::QUOTAS,
+            Self::ScanLinks(_) | Self::SettleUsage(_) | Self::ScanUsage(_) => level::QUOTAS,
             Self::RegisterNames(_) => level::HDFS,
             Self::ExpireLease(_) => level::HDFS,
             Self::ExpireTrash(_) => level::TRASH,
@@ -169,6 +173,7 @@ fn operation_level(operation: &Operation) -> u32 {
             | OperationKind::PurgeTrash(_)
             | OperationKind::SetTrashExempt(_),
         ) => Some(level::TRASH),
+        Some(OperationKind::SetQuota(_)) => Some(level::QUOTAS),
         Some(OperationKind::Commit(it)) if it.lease != 0 => Some(level::HDFS),
         Some(OperationKind::Transaction(it)) => it.operations.iter().map(operation_level).max(),
         Some(OperationKind::WriteBehind(it)) => {
@@ -727,6 +732,22 @@ pub struct ExpireTrash {
     pub entries: Vec<u64>,
 }
 
+/// Carries the pending changes of some directories into their totals and those above them.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SettleUsage {
+    /// The directories.
+    #[prost(uint64, repeated, tag = "1")]
+    pub directories: Vec<u64>,
+}
+
+/// One bounded step of counting what existed before level 6.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ScanUsage {
+    /// Records to read at most.
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+}
+
 /// What apply answers for one command, as it is remembered and sent back to the proposer.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Outcome {
@@ -741,6 +762,7 @@ pub struct Outcome {
     pub value: Option<cairn_protocol::messages::operation::OutcomeValue>,
     /// Id that an internal command gave out (session, datanode, incarnation, chunk); of `Delegated` the directory.
     /// Of `RecallDelegation`, the `granted_before` that revokes the recalled shared holders, or 0.
+    /// Of a `WriteBehind`, a directory to recall because a quota above it is almost used up, or 0.
     #[prost(uint64, tag = "4")]
     pub id: u64,
     /// Sweep, Repoint: whether anything is left to do.

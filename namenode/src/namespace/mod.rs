@@ -12,6 +12,7 @@
 //! xattr      extended attributes: their names, and who may use them
 //! tree       names come and go: entry counts, link counts, orphans (I2)
 //! trash      deleted names that can be restored (I12)
+//! usage      the totals below each directory (I13);  quota: limits on them
 //! extents    which bytes of a file are where (I3);  chunks: who uses a chunk (I4, I5)
 //! delegation directories whose names are one session's alone for a while
 //! shared     directories that sessions cache, and that change only after a recall
@@ -38,6 +39,7 @@ mod ops;
 mod pass;
 mod path;
 mod permission;
+mod quota;
 mod reach;
 mod read;
 mod replication;
@@ -46,6 +48,7 @@ mod retry_cache;
 mod shared;
 mod trash;
 mod tree;
+mod usage;
 mod xattr;
 
 pub use apply::apply_batch;

@@ -8,7 +8,8 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
 
 use super::error::OpError;
-use super::links;
+use super::quota::Enforcement;
+use super::{links, usage};
 use crate::store::records::{DirentRecord, InodeRecord};
 use crate::store::{self, KeyChange, KeyKind, StoreError, Txn};
 
@@ -43,13 +44,14 @@ pub(super) struct TreeChanges {
     pub names: Vec<NameChange>,
 }
 
-pub(super) fn run(txn: &mut Txn) -> Result<(), OpError> {
+/// Returns a directory that the command's session must return.
+pub(super) fn run(txn: &mut Txn, enforcement: Enforcement) -> Result<Option<InodeId>, OpError> {
     if txn.cluster().feature_level < level::QUOTAS {
-        return Ok(());
+        return Ok(None);
     }
     let mut changes = collect(txn)?;
     links::update(txn, &mut changes)?;
-    Ok(())
+    usage::update(txn, &changes, enforcement)
 }
 
 /// Leaves the homes to [`links::update`].

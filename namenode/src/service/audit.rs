@@ -190,6 +190,17 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
             &it.location,
             format!("exempt={}", it.exempt),
         ),
+        OperationKind::SetQuota(it) => {
+            let limits = [("names", it.names), ("space", it.space)]
+                .into_iter()
+                .filter_map(|(name, change)| {
+                    let limit = change?
+                        .limit
+                        .map_or_else(|| "none".to_owned(), |limit| limit.to_string());
+                    Some(format!("{name}={limit}"))
+                });
+            one("set quota", &it.location, Vec::from_iter(limits).join(" "))
+        }
         OperationKind::SetAttributes(set) => one("set attributes", &set.location, attributes(set)),
         OperationKind::Truncate(cut) => {
             one("truncate", &cut.location, format!("size={}", cut.size))

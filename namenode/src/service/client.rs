@@ -25,7 +25,9 @@ use super::audit::Asked;
 use super::principal::Principal;
 use super::{NamenodeService, grants, internal, leases, outcome_failure, recall};
 use crate::consensus::state_machine::operation_is_unknown;
-use crate::namespace::command::{ClientCommand, CommandKind, OpenSession, Placement};
+use crate::namespace::command::{
+    ClientCommand, CommandKind, OpenSession, Placement, RecallDelegation,
+};
 use crate::namespace::{self, OpError, locks};
 use crate::store::{Read, chunk, outcome, session};
 
@@ -256,6 +258,11 @@ impl NamenodeService {
                 extents_max = COMMAND_EXTENTS_MAX;
                 None
             }
+            Some(OperationKind::SetQuota(_)) if caller.uid == 0 => {
+                // The limit is then exact from the start.
+                self.controllers.settle_usage().await?;
+                None
+            }
             Some(OperationKind::SetLock(lock)) => {
                 self.clear_locks(&caller, request.session, lock, &unproved)
                     .await?;
@@ -291,6 +298,12 @@ impl NamenodeService {
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
             return Err(failure.into());
+        }
+        if proposed.outcome.id != 0 {
+            // If this fails, the mount's next flush asks for the recall again.
+            let directory = proposed.outcome.id;
+            let recall = CommandKind::RecallDelegation(RecallDelegation { directory });
+            let _ = self.group.propose(recall).await;
         }
         let mut value = proposed.outcome.value;
         if renews_lease {
@@ -427,6 +440,12 @@ impl NamenodeService {
             Ok(Freshness::Stale) => {}
             Err(_) => return Err(RpcError::new(ErrorCode::Malformed, "unknown freshness")),
         }
+        if matches!(&kind, QueryKind::GetUsage(usage) if !usage.limits_only)
+            && request.freshness == Freshness::Linearizable as i32
+        {
+            self.group.require_leader()?;
+            self.controllers.settle_usage().await?;
+        }
         let until = recall::patience();
         let store = self.group.state().store();
         let (applied_index, snapshot, changed_index, mut result) = loop {
@@ -483,6 +502,8 @@ impl NamenodeService {
             QueryResult::Attributes(_)
             | QueryResult::Listing(_)
             | QueryResult::Value(_)
+            | QueryResult::Usage(_)
+            | QueryResult::QuotaListing(_)
             | QueryResult::LockTest(_)
             | QueryResult::LockListing(_)
             | QueryResult::Names(_) => {}

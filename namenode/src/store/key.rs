@@ -86,6 +86,12 @@ pub enum KeyKind {
     Trash = 0x90,
     /// directory, entry
     TrashOfDirectory = 0x91,
+    /// directory
+    Usage = 0x92,
+    /// directory
+    PendingUsage = 0x93,
+    /// directory
+    Quota = 0x94,
     /// inode, directory
     Link = 0xa0,
 }

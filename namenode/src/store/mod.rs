@@ -38,6 +38,7 @@ pub mod open_chunk;
 pub mod orphan;
 pub mod outcome;
 pub mod overcounted_chunk;
+pub mod quota;
 pub mod records;
 pub mod replica;
 pub mod request;
@@ -46,6 +47,7 @@ pub mod session_lock;
 pub mod session_nonce;
 pub mod token_of_user;
 pub mod trash;
+pub mod usage;
 pub mod user_token;
 pub mod xattr;
 

@@ -143,6 +143,9 @@ pub struct InodeRecord {
     /// The trash entry with which the sweep of this detached directory continues. Level 5.
     #[prost(uint64, tag = "43")]
     pub purge_cursor: u64,
+    /// The table `quota` has a row for this directory. Level 6.
+    #[prost(bool, tag = "44")]
+    pub has_quota: bool,
     /// The file got its second name during the scan of links, so the table `link` counts all its names. Level 6.
     #[prost(bool, tag = "45")]
     pub linked_during_scan: bool,
@@ -515,6 +518,18 @@ pub struct ClusterRecord {
     /// A directory has been exempted from the trash at some time. Level 5.
     #[prost(bool, tag = "44")]
     pub has_trash_exemptions: bool,
+    /// The totals of all directories have been counted. Level 6.
+    #[prost(bool, tag = "60")]
+    pub usage_ready: bool,
+    /// Until then, the totals cover the inodes and directory entries below this key. Level 6.
+    #[prost(bytes = "vec", tag = "61")]
+    pub usage_scan_cursor: Vec<u8>,
+    /// Rows of `pending_usage`. Level 6.
+    #[prost(uint64, tag = "62")]
+    pub pending_usage_count: u64,
+    /// Rows of `quota`. Level 6.
+    #[prost(uint64, tag = "63")]
+    pub quota_count: u64,
     /// The key of the first directory entry that the scan of links has not seen. Level 6.
     #[prost(bytes = "vec", tag = "45")]
     pub link_scan_cursor: Vec<u8>,

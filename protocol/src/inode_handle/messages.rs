@@ -58,7 +58,8 @@ impl NamesInodes for QueryKind {
             Self::ListLocks(it) => it.location.add_inodes(inodes),
             Self::TestLock(it) => it.lock.add_inodes(inodes),
             Self::SmallFiles(it) => inodes.extend(&it.inodes),
-            Self::Statfs(_) => {}
+            Self::GetUsage(it) => it.location.add_inodes(inodes),
+            Self::Statfs(_) | Self::ListQuotas(_) => {}
         }
     }
 }
@@ -92,6 +93,7 @@ impl NamesInodes for OperationKind {
             Self::Commit(it) => it.location.add_inodes(inodes),
             Self::RestoreTrash(it) => it.location.add_inodes(inodes),
             Self::SetTrashExempt(it) => it.location.add_inodes(inodes),
+            Self::SetQuota(it) => it.location.add_inodes(inodes),
             Self::Link(it) => add_all([&it.source, &it.location], inodes),
             Self::Rename(it) => add_all([&it.source, &it.target], inodes),
             Self::CloneRange(it) => add_all([&it.source, &it.target], inodes),
@@ -159,6 +161,8 @@ impl TellsInodes for QueryResult {
             }
             Self::Value(_)
             | Self::Names(_)
+            | Self::Usage(_)
+            | Self::QuotaListing(_)
             | Self::Space(_)
             | Self::LockTest(_)
             | Self::LockListing(_) => {}

@@ -12,6 +12,7 @@ pub mod maintenance;
 pub mod names;
 pub mod operation;
 pub mod query;
+pub mod quota;
 pub mod session;
 pub mod transfer;
 pub mod trash;

@@ -3,6 +3,7 @@
 use super::common::{Attributes, Caller, InodeKind, Location, ReplicaTarget};
 use super::lease::{AcquireLease, CreateLeased, EndLease};
 use super::lock::{LockOutcome, SetLock};
+use super::quota::SetQuota;
 use super::trash::{PurgeTrash, RestoreTrash, SetTrashExempt};
 
 /// A directory.
@@ -577,7 +578,7 @@ pub struct Operation {
     /// Which.
     #[prost(
         oneof = "OperationKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 41, 42"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 41, 42, 43"
     )]
     pub kind: Option<OperationKind>,
 }
@@ -656,6 +657,8 @@ pub enum OperationKind {
     PurgeTrash(PurgeTrash),
     #[prost(message, tag = "42")]
     SetTrashExempt(SetTrashExempt),
+    #[prost(message, tag = "43")]
+    SetQuota(SetQuota),
 }
 
 impl From<OperationKind> for Operation {

@@ -2,6 +2,7 @@
 
 use super::common::{Attributes, Caller, DatanodeAddress, Extent, InodeKind, Location};
 use super::lock::{ListLocks, LockListing, LockTest, TestLock};
+use super::quota::{GetUsage, ListQuotas, QuotaListing, Usage};
 
 /// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -26,7 +27,10 @@ pub struct QueryRequest {
     #[prost(uint64, tag = "3")]
     pub session: u64,
     /// What.
-    #[prost(oneof = "QueryKind", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19")]
+    #[prost(
+        oneof = "QueryKind",
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 40, 41"
+    )]
     pub kind: Option<QueryKind>,
     /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
     #[prost(bytes = "bytes", repeated, tag = "4")]
@@ -57,6 +61,10 @@ pub enum QueryKind {
     ListLocks(ListLocks),
     #[prost(message, tag = "19")]
     SmallFiles(SmallFiles),
+    #[prost(message, tag = "40")]
+    GetUsage(GetUsage),
+    #[prost(message, tag = "41")]
+    ListQuotas(ListQuotas),
 }
 
 /// The answer to a read, of the same kind (Stat and Access answer `attributes`).
@@ -73,7 +81,10 @@ pub struct QueryReply {
     #[prost(uint64, tag = "3")]
     pub members_index: u64,
     /// What.
-    #[prost(oneof = "QueryResult", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
+    #[prost(
+        oneof = "QueryResult",
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 40, 41"
+    )]
     pub result: Option<QueryResult>,
 }
 
@@ -99,6 +110,10 @@ pub enum QueryResult {
     LockListing(LockListing),
     #[prost(message, tag = "18")]
     LocatedFiles(LocatedFiles),
+    #[prost(message, tag = "40")]
+    Usage(Usage),
+    #[prost(message, tag = "41")]
+    QuotaListing(QuotaListing),
 }
 
 /// Attributes of one inode.
@@ -359,6 +374,9 @@ pub struct FilesystemSpace {
     /// The namenodes' disks are so full that they refuse new names.
     #[prost(bool, tag = "8")]
     pub namenodes_full: bool,
+    /// Some directory has a quota.
+    #[prost(bool, tag = "40")]
+    pub has_quotas: bool,
 }
 
 #[cfg(test)]

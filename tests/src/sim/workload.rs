@@ -1,5 +1,6 @@
 //! What clients do: random operations, whose outcomes go into the model.
 
+mod quota;
 mod sharing;
 mod syncing;
 mod trash;
@@ -85,7 +86,8 @@ impl Worker {
             64..68 => self.unlink(fs).await,
             68..70 => self.delete_and_restore(fs).await,
             70..74 => self.truncate(fs).await,
-            74..80 => self.sync(fs).await,
+            74..78 => self.sync(fs).await,
+            78..80 => self.fill_quota(fs).await,
             80..84 => self.make_directory(fs).await,
             84..86 => self.remove_tree(fs).await,
             86..89 => self.claim(fs).await,

@@ -16,6 +16,7 @@ use cairn_protocol::messages::operation::{
     Rmdir, SealChunk, SetAttributes, SetXattr, Share, Step, Symlink, Transaction, Truncate, Unlink,
     WriteBehind,
 };
+use cairn_protocol::messages::quota::{LimitChange, SetQuota};
 use cairn_protocol::messages::session::{
     MutateReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
 };
@@ -145,6 +146,12 @@ impl Imagination {
         (0..count).map(|_| make(self)).collect()
     }
 
+    fn limit(&mut self) -> LimitChange {
+        LimitChange {
+            limit: self.maybe(Self::number),
+        }
+    }
+
     fn maybe<T>(&mut self, make: impl FnOnce(&mut Self) -> T) -> Option<T> {
         self.chance(0.3).then(|| make(self))
     }
@@ -224,6 +231,11 @@ impl Imagination {
             Kind::SetTrashExempt(_) => Kind::SetTrashExempt(SetTrashExempt {
                 location: self.location(),
                 exempt: self.chance(0.2),
+            }),
+            Kind::SetQuota(_) => Kind::SetQuota(SetQuota {
+                location: self.location(),
+                names: self.maybe(Self::limit),
+                space: self.maybe(Self::limit),
             }),
             Kind::Rmdir(_) => Kind::Rmdir(Rmdir {
                 location: self.location(),
@@ -562,6 +574,8 @@ async fn nothing_that_a_client_may_ask_for_ends_a_namenode() {
     }
     assert!(done > SESSIONS * TURNS, "hardly anything was possible");
     assert_eq!(panics(), 0, "DFS_SEED={seed}");
+    let removal = Some(LimitChange::default());
+    fs.set_quota("/", removal, removal).await.unwrap();
     let path = format!("/after-{seed}");
     let options = WriteOptions {
         // Whatever has been said of the root.

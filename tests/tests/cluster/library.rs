@@ -219,7 +219,8 @@ async fn totals_walks_and_patterns_agree_on_a_tree() {
 
     for mode in [0o700, 0o744] {
         chmod(&fs, "/t/sub", mode).await;
-        let error = as_ada(&fs).content_summary("/t").await.unwrap_err();
-        assert_eq!(error.to_string(), "/t/...: Permission denied");
+        assert_eq!(as_ada(&fs).content_summary("/t").await.unwrap(), totals);
+        let error = as_ada(&fs).content_summary("/t/sub").await.unwrap_err();
+        assert_eq!(error.to_string(), "/t/sub: Permission denied");
     }
 }

@@ -123,7 +123,7 @@ fn a_directory_that_may_not_be_searched_is_not_taken_for_empty() {
         vec!["getmerge", "/tree/closed", text(&joined)],
         vec!["cp", "-r", "/tree", "/open/copy"],
         vec!["du", "/tree"],
-        vec!["count", "/tree"],
+        vec!["count", "/tree/closed"],
         vec!["find", "/tree"],
         vec!["tree", "/tree"],
     ] {

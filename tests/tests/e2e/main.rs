@@ -45,6 +45,7 @@ mod nodes;
 mod patterns;
 mod preserve;
 mod program;
+mod quotas;
 mod readme;
 mod released_data;
 mod security;

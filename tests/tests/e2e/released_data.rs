@@ -87,6 +87,19 @@ fn open_and_change(level: u32) {
         dfs(&["tail", "-n", "2", "/tree/log"]).text(),
         "line 10\nline 11\n"
     );
+    // The tree has a hard link, a clone and a hole.
+    let walked = [
+        dfs(&["du", "-s", "/tree"]).text(),
+        dfs(&["du", "-sb", "/tree"]).text(),
+        dfs(&["count", "/tree"]).text(),
+    ];
+    dfs(&["admin", "upgrade"]).ok();
+    eventually("the files are counted", || {
+        dfs(&["quota", "ls", "/tree"]).status == Some(0)
+    });
+    assert_eq!(dfs(&["du", "-s", "/tree"]).text(), walked[0]);
+    assert_eq!(dfs(&["du", "-sb", "/tree"]).text(), walked[1]);
+    assert_eq!(dfs(&["count", "/tree"]).text(), walked[2]);
     eventually("fsck finds the cluster healthy", || {
         dfs(&["fsck"]).out.ends_with(b"healthy\n")
     });

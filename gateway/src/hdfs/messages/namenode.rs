@@ -234,6 +234,12 @@ messages! {
         3 required uint64 space: u64,
         4 required uint64 space_quota: u64,
     }
+    SetQuotaRequest {
+        1 required string path: String,
+        2 required int64 names: i64,
+        3 required int64 space: i64,
+        4 optional uint32 storage_type: Option<u32>,
+    }
     QuotaUsageReply {
         1 required message usage: QuotaUsage,
     }

@@ -241,6 +241,7 @@ methods! {
     "truncate" Change names::truncate,
     "setPermission" Change metadata::set_permission,
     "setOwner" Change metadata::set_owner,
+    "setQuota" Change metadata::set_quota,
     "setTimes" Change metadata::set_times,
     "setReplication" Change metadata::set_replication,
     "getAclStatus" Query metadata::acl_status,

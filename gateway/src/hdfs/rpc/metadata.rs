@@ -7,8 +7,8 @@ use super::names::mode;
 use crate::hadoop::{AclChange, Exception, Refusal, Result};
 use crate::hdfs::messages::namenode::{
     AclEntry, AclRequest, AclStatus, AclStatusReply, BooleanReply, PathNumberRequest, PathRequest,
-    Permission, SetOwnerRequest, SetPermissionRequest, SetTimesRequest, Xattr, XattrsReply,
-    XattrsRequest,
+    Permission, SetOwnerRequest, SetPermissionRequest, SetQuotaRequest, SetTimesRequest, Xattr,
+    XattrsReply, XattrsRequest,
 };
 
 /// `AclEntryTypeProto` and `XAttrNamespaceProto`, by number.
@@ -39,6 +39,22 @@ pub(super) async fn set_owner(call: &mut Call, request: SetOwnerRequest) -> Resu
         group.unwrap_or_default()
     ));
     call.user.set_owner(path, owner, group).await
+}
+
+pub(super) async fn set_quota(call: &mut Call, request: SetQuotaRequest) -> Result<()> {
+    let path = call.path(&request.path)?;
+    if request.storage_type.is_some() {
+        return Err(Refusal::unsupported(
+            "quotas by storage type are not supported",
+        ));
+    }
+    call.details = Some(format!(
+        "namespacequota={} storagespacequota={}",
+        request.names, request.space
+    ));
+    call.user
+        .set_quota(path, request.names, request.space)
+        .await
 }
 
 pub(super) async fn set_times(call: &mut Call, request: SetTimesRequest) -> Result<()> {

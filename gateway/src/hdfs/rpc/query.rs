@@ -28,9 +28,6 @@ const LOCATION_QUERIES: usize = 32;
 const HAS_ACL: u32 = 1;
 const ACL_BIT: u32 = 1 << 12;
 
-/// No quota.
-const UNLIMITED: u64 = u64::MAX;
-
 pub(super) fn encode_status(status: hadoop::FileStatus) -> FileStatus {
     FileStatus {
         file_type: match status.file_type {
@@ -244,19 +241,19 @@ pub(super) async fn content_summary(
     request: PathRequest,
 ) -> Result<ContentSummaryReply> {
     let path = call.path(&request.path)?;
-    let sums = call
+    let (sums, quota) = call
         .user
         .fs
-        .content_summary(path)
+        .summary_and_quota(path)
         .await
         .map_err(|error| call.user.fail(error))?;
     let summary = ContentSummary {
         length: sums.length,
         files: sums.files,
         directories: sums.directories,
-        quota: UNLIMITED,
+        quota: hadoop::signed_limit(quota.names).cast_unsigned(),
         space: sums.space,
-        space_quota: UNLIMITED,
+        space_quota: hadoop::signed_limit(quota.space).cast_unsigned(),
     };
     Ok(ContentSummaryReply { summary })
 }

@@ -147,6 +147,9 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
             file.size
         ));
     }
+    call.user
+        .check_block_fits(&file, request.path.as_bytes())
+        .await?;
     let (gateways, replication) = (call.gateways().await?, file.replication as usize);
     let datanodes = gateways
         .status

@@ -72,6 +72,8 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::AdvanceSynced(cmd) => advance_synced::apply(txn, cmd, ctx),
         CommandKind::DropChunk(cmd) => drop_chunk::apply(txn, cmd, ctx),
         CommandKind::Sweep(cmd) => sweep::apply(txn, cmd, ctx),
+        CommandKind::ScanUsage(cmd) => Ok(done(0, super::usage::scan(txn, cmd.limit)?)),
+        CommandKind::SettleUsage(cmd) => Ok(done(0, super::usage::settle(txn, &cmd.directories)?)),
         CommandKind::ScanLinks(cmd) => Ok(done(0, super::links::scan(txn, cmd.limit)?)),
         CommandKind::Repoint(cmd) => repoint::apply(txn, cmd, ctx),
         CommandKind::AllocateCompactionChunk(cmd) => {

@@ -5,7 +5,7 @@ use cairn_protocol::{ErrorCode, Failure, level};
 use super::done;
 use crate::namespace::command::{Outcome, RaiseLevel};
 use crate::namespace::error::OpError;
-use crate::namespace::links;
+use crate::namespace::{links, usage};
 use crate::store::records::ClusterRecord;
 use crate::store::{StoreError, Txn};
 
@@ -27,6 +27,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: RaiseLevel) -> Result<Outcome, OpError> 
         if cmd.level >= level::QUOTAS {
             // A new cluster needs no more than this step.
             links::scan(txn, 1)?;
+            usage::scan(txn, 1)?;
         }
     }
     Ok(done(0, false))

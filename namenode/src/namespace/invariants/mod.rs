@@ -14,6 +14,7 @@ mod session_tables;
 mod token_tables;
 mod totals;
 mod trash_tables;
+mod usage_tables;
 
 use crate::store::{Read, StoreError};
 
@@ -73,6 +74,7 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
         left -= 1;
         lease_tables::check_inode(read, key, value, &mut page)?;
         let known = link_table::check(read, &cluster, (key, value), &mut page)?
+            || usage_tables::check(read, &cluster, (key, value), &mut page)?
             || file_tables::check(read, key, value, &mut page)?
             || chunk_tables::check(read, key, value, &mut page)?
             || lease_tables::check(read, key, &mut page)?
@@ -98,6 +100,7 @@ fn is_free_standing(key: &[u8]) -> bool {
 pub fn check_all(read: &impl Read) -> Result<Vec<Problem>, StoreError> {
     let mut page = check_page(read, &[], usize::MAX)?;
     totals::check(read, &mut page)?;
+    usage_tables::check_counts(read, &mut page)?;
     trash_tables::check_totals(read, &mut page)?;
     link_table::check_counts(read, &mut page)?;
     Ok(page.problems)

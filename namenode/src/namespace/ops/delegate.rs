@@ -8,7 +8,7 @@ use super::transaction::ITEMS_MAX;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{self, EXECUTE, WRITE};
-use crate::namespace::{delegation, inode, path::Node};
+use crate::namespace::{delegation, inode, path::Node, quota};
 use crate::store::records::Delegation;
 use crate::store::{self, Txn};
 
@@ -58,6 +58,9 @@ fn take(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
     }
     if !delegation::is_possible(&record) {
         return Err(failed(ErrorCode::NotSupported));
+    }
+    if quota::is_tight(txn, id)? {
+        return Err(failed(ErrorCode::QuotaExceeded));
     }
     let mut node = Node { id, inode: record };
     let Some(mut session) = store::session::get(txn, ctx.session)? else {

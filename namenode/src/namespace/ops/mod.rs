@@ -38,6 +38,7 @@ mod rmdir;
 mod seal_chunk;
 mod set_attributes;
 mod set_lock;
+mod set_quota;
 mod set_trash_exempt;
 mod set_xattr;
 mod share;
@@ -69,6 +70,7 @@ fn needs_room(kind: &OperationKind) -> bool {
         | OperationKind::Unlink(_)
         | OperationKind::Rmdir(_)
         | OperationKind::RemoveTree(_)
+        | OperationKind::SetQuota(_)
         | OperationKind::PurgeTrash(_)
         | OperationKind::SetTrashExempt(_)
         | OperationKind::SetAttributes(_)
@@ -114,6 +116,7 @@ pub(super) fn apply(
         OperationKind::RestoreTrash(cmd) => restore_trash::apply(txn, cmd, ctx),
         OperationKind::PurgeTrash(cmd) => purge_trash::apply(txn, cmd, ctx),
         OperationKind::SetTrashExempt(cmd) => set_trash_exempt::apply(txn, cmd, ctx),
+        OperationKind::SetQuota(cmd) => set_quota::apply(txn, cmd, ctx),
         OperationKind::SetAttributes(cmd) => set_attributes::apply(txn, cmd, ctx),
         OperationKind::SetXattr(cmd) => set_xattr::apply(txn, cmd, ctx),
         OperationKind::RemoveXattr(cmd) => remove_xattr::apply(txn, cmd, ctx),

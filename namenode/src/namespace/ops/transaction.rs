@@ -168,6 +168,7 @@ fn may_be_inside(kind: &OperationKind) -> bool {
         | OperationKind::CloneRange(_) => true,
         OperationKind::AllocateChunk(_)
         | OperationKind::RestoreTrash(_)
+        | OperationKind::SetQuota(_)
         | OperationKind::PurgeTrash(_)
         | OperationKind::SetTrashExempt(_)
         | OperationKind::ReturnChunk(_)

@@ -10,8 +10,8 @@ use cairn_protocol::messages::operation::{
 
 use super::transaction::{self, ITEMS_MAX};
 use crate::namespace::context::{Context, Stamp};
-use crate::namespace::delegation;
 use crate::namespace::error::OpError;
+use crate::namespace::{delegation, quota};
 use crate::store::records::SessionRecord;
 use crate::store::{self, Txn};
 
@@ -82,12 +82,18 @@ fn take(
         delegation::check_late_link(txn, &ctx, session, kind)?;
         delegation::check_late_attributes(txn, &ctx, session, kind)?;
     }
-    let outcome = transaction::apply_one(txn, &step.operation, &ctx)?;
+    let mut outcome = transaction::apply_one(txn, &step.operation, &ctx)?;
     if let (Some(OperationKind::Mkdir(_)), Some(OutcomeKind::Inode(made))) =
-        (&step.operation.kind, &outcome.kind)
+        (&step.operation.kind, &mut outcome.kind)
         && made.created
     {
-        delegate(txn, &ctx, session, InodeId(made.attributes.inode))?;
+        let id = InodeId(made.attributes.inode);
+        if step.inode == 0 && quota::is_tight(txn, id)? {
+            // Mounts of every version take this flag to mean that the directory is not delegated.
+            made.attributes.has_acl = true;
+        } else {
+            delegate(txn, &ctx, session, id)?;
+        }
     }
     Ok(outcome)
 }

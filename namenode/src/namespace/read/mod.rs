@@ -18,6 +18,7 @@ mod small_files;
 mod stat;
 mod statfs;
 mod trash;
+mod usage;
 mod xattr;
 
 pub use changes::{Interest, Onlooker};
@@ -43,6 +44,10 @@ pub fn query(read: &impl Read, caller: &Caller, kind: &QueryKind) -> Result<Quer
         QueryKind::TestLock(query) => lock::test(read, caller, query).map(QueryResult::LockTest),
         QueryKind::ListLocks(query) => {
             lock::list(read, caller, query).map(QueryResult::LockListing)
+        }
+        QueryKind::GetUsage(query) => usage::get(read, caller, query).map(QueryResult::Usage),
+        QueryKind::ListQuotas(query) => {
+            usage::list_quotas(read, caller, *query).map(QueryResult::QuotaListing)
         }
         QueryKind::Statfs(_) => statfs::query(read).map(QueryResult::Space),
     }

@@ -20,6 +20,7 @@ mod locks;
 mod model;
 mod name_table;
 mod queries;
+mod quotas;
 mod reads;
 mod recorded;
 mod recount;

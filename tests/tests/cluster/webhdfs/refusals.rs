@@ -108,12 +108,6 @@ async fn what_cairn_has_not_is_never_a_success() {
         (Method::GET, "GETSNAPSHOTLIST", 403, "SnapshotException"),
         (
             Method::PUT,
-            "SETQUOTA",
-            400,
-            "UnsupportedOperationException",
-        ),
-        (
-            Method::PUT,
             "SETQUOTABYSTORAGETYPE",
             400,
             "UnsupportedOperationException",

@@ -422,6 +422,15 @@ async function trash(page) {
   await row(page, "<b>back").waitFor();
 }
 
+async function space(page) {
+  await page.evaluate(() => fetch("/webhdfs/v1/bin?user.name=root&op=SETQUOTA&namespacequota=50", { method: "PUT" }));
+  await go(page, "#/space/");
+  await row(page, "/bin").getByText("2 of 50").waitFor();
+  await violations(page, "space");
+  await page.getByRole("link", { name: "/bin", exact: true }).click();
+  await page.getByRole("heading", { name: "Directory /bin" }).waitFor();
+}
+
 async function keyboard(page) {
   await page.goto("about:blank");
   await go(page, "#/");
@@ -447,7 +456,7 @@ async function description(page) {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page, "console-overview");
-  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, traffic, keyboard, description]) await step(page);
+  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, space, traffic, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);

@@ -31,6 +31,7 @@ final class Commands {
       commands.changeAttributes();
       commands.accessControlLists();
       commands.extendedAttributes();
+      commands.quotas();
       commands.remove();
     });
   }
@@ -118,6 +119,15 @@ final class Commands {
     prints("-getfattr -n user.shape -e hex /shell/small", "# file: /shell/small user.shape=0x00ff");
     run("-setfattr -x user.shape /shell/small");
     prints("-getfattr -d /shell/small", "# file: /shell/small user.colour=\"blue\"");
+  }
+
+  private void quotas() throws Exception {
+    run("-mkdir -p /limited/a");
+    org.apache.hadoop.fs.Path limited = new org.apache.hadoop.fs.Path("/limited");
+    limited.getFileSystem(configuration).setQuota(limited, 3, 1000);
+    prints("-count -q /limited", "3 1 1000 1000 2 0 0 /limited");
+    fails("-put -d small /limited", "DiskSpace quota");
+    fails("-mkdir -p /limited/b/c", "the name quota of /limited is 3 names");
   }
 
   private void remove() throws Exception {

@@ -1,0 +1,74 @@
+// The space page: how the cluster's data divides, and the largest directories below a path.
+
+import { el, facts, setText, size, table } from "./elements.js";
+import { api } from "./server.js";
+
+/**
+ * @typedef {object} Directory
+ * @property {string} path Percent-encoded.
+ * @property {string} display_path
+ * @property {number} names
+ * @property {number} length_bytes
+ * @property {number} space_bytes
+ * @property {number | null} name_quota
+ * @property {number | null} space_quota_bytes
+ */
+/** @typedef {{ live_bytes: number, chunk_bytes: number, trash_bytes: number }} Counts */
+
+/** @param {Directory} it */
+const space = (it) => size(it.space_bytes) + (it.space_quota_bytes === null ? "" : ` of ${size(it.space_quota_bytes)}`);
+
+/** @param {Directory} it */
+const names = (it) => it.names.toLocaleString() + (it.name_quota === null ? "" : ` of ${it.name_quota.toLocaleString()}`);
+
+/** @type {{ title: string, kind?: string, of: (directory: Directory) => string | Node }[]} */
+const COLUMNS = [
+  { title: "Directory", kind: "name", of: (it) => el("a", { href: `#/space${it.path}` }, it.display_path) },
+  { title: "With replicas", kind: "number", of: space },
+  { title: "Size of files", kind: "number wide", of: (it) => size(it.length_bytes) },
+  { title: "Names", kind: "number", of: names },
+];
+
+/**
+ * @param {HTMLElement} main
+ * @param {string} path Percent-encoded.
+ */
+export function spacePage(main, path) {
+  const cluster = facts(["In use", "Of that, in the trash", "Unused, to be reclaimed"]);
+  const heading = el("h2", {}, "Directory");
+  const own = facts(["With replicas", "Size of files", "Names"]);
+  const largest = table("Largest directories", COLUMNS, (/** @type {Directory} */ it) => it.path);
+  const note = el("p", { role: "status" }, "Loading …");
+  const parent = path.slice(0, path.lastIndexOf("/")) || "/";
+  const up = path === "/" ? null : el("a", { href: `#/space${parent}` }, "Parent directory");
+
+  async function refresh() {
+    try {
+      const usage = await api("/usage", `path=${path}`);
+      setText(heading, `Directory ${usage.directory.display_path}`);
+      own.set("With replicas", space(usage.directory));
+      own.set("Size of files", size(usage.directory.length_bytes));
+      own.set("Names", names(usage.directory));
+      largest.show(usage.largest);
+      setText(note, usage.partial ? "Only the first 10,000 entries were compared." : "");
+    } catch (error) {
+      setText(note, error instanceof Error ? error.message : String(error));
+    }
+  }
+
+  /** @param {{ status: { counts: Counts } | null }} overview */
+  function show({ status }) {
+    if (!status) return;
+    cluster.set("In use", size(status.counts.live_bytes));
+    cluster.set("Of that, in the trash", size(status.counts.trash_bytes));
+    cluster.set("Unused, to be reclaimed", size(Math.max(0, status.counts.chunk_bytes - status.counts.live_bytes)));
+  }
+
+  main.replaceChildren(
+    el("h1", {}, "Space"),
+    el("h2", {}, "Data in the cluster, before replication"), cluster.node,
+    heading, el("p", {}, up), own.node, note, largest.node,
+  );
+  refresh();
+  return { show, changed() {}, refresh, close() {} };
+}

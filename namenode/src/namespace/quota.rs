@@ -1,0 +1,229 @@
+//! Enforces the limits on names and space (ADR 24).
+//!
+//! A mount acknowledges changes in its delegated directories before the cluster sees them, so those
+//! may overdraw a quota. To keep that rare, no directory below a quota that is almost used up is
+//! delegated.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::operation::OperationKind;
+use cairn_protocol::messages::quota::{Allowance, NAME_QUOTA, Quota, SPACE_QUOTA, Totals};
+
+use super::error::OpError;
+use super::pass::TreeChanges;
+use super::path;
+use super::usage::{self, Ancestors, Deltas};
+use crate::store::records::InodeRecord;
+use crate::store::{self, Read, StoreError, Txn};
+
+/// By how much acknowledged changes may exceed a limit.
+const OVERDRAFT_NAMES: u64 = 65_536;
+const OVERDRAFT_BYTES: u64 = 4 << 30;
+/// A quota with less than this remaining is almost used up.
+const TIGHT_NAMES: u64 = 10_000;
+const TIGHT_BYTES: u64 = 1 << 30;
+
+/// How strictly a command is held to the limits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Enforcement {
+    Strict,
+    /// Its client has already acknowledged it, and holds delegations in this session.
+    Overdraft(u64),
+}
+
+impl Enforcement {
+    pub(super) fn of(operation: Option<&OperationKind>, session: u64) -> Self {
+        let Some(OperationKind::WriteBehind(behind)) = operation else {
+            return Self::Strict;
+        };
+        // A mount waits for the reply to a single mkdir without a reserved number.
+        match &behind.steps[..] {
+            [step]
+                if step.inode == 0
+                    && matches!(step.operation.kind, Some(OperationKind::Mkdir(_))) =>
+            {
+                Self::Strict
+            }
+            _ => Self::Overdraft(session),
+        }
+    }
+}
+
+/// The limits of a directory.
+pub(super) fn of(read: &impl Read, id: InodeId, record: &InodeRecord) -> Result<Quota, StoreError> {
+    let found = if record.has_quota {
+        store::quota::get(read, id)?
+    } else {
+        None
+    };
+    Ok(found.unwrap_or_default().quota)
+}
+
+/// The limits on names and on space that have the least remaining, at and above a directory.
+pub(super) fn tightest(
+    read: &impl Read,
+    directory: InodeId,
+) -> Result<[Option<Allowance>; 2], StoreError> {
+    let mut tightest = [None; 2];
+    for id in limited(read, directory)? {
+        let quota = store::quota::get(read, id)?.unwrap_or_default().quota;
+        let totals = store::usage::get(read, id)?;
+        let own = [
+            (quota.names, totals.used_names()),
+            (quota.space, totals.used_space()),
+        ];
+        for (tightest, (limit, used)) in tightest.iter_mut().zip(own) {
+            let both = tightest
+                .iter()
+                .copied()
+                .chain(limit.map(|limit| Allowance { limit, used }));
+            *tightest = both.min_by_key(|it| it.remaining());
+        }
+    }
+    Ok(tightest)
+}
+
+/// The directories with a quota at and above one.
+fn limited(read: &impl Read, directory: InodeId) -> Result<Vec<InodeId>, StoreError> {
+    let chain = Ancestors::default().of(read, directory)?.into_iter();
+    Ok(chain
+        .filter_map(|(id, has_quota)| has_quota.then_some(id))
+        .collect())
+}
+
+/// Whether a quota at or above the directory is almost used up.
+pub(super) fn is_tight(txn: &Txn, directory: InodeId) -> Result<bool, StoreError> {
+    if txn.cluster().quota_count == 0 {
+        return Ok(false);
+    }
+    let [names, space] = tightest(txn, directory)?;
+    Ok(names.is_some_and(|it| it.remaining() < TIGHT_NAMES)
+        || space.is_some_and(|it| it.remaining() < TIGHT_BYTES))
+}
+
+/// One of the changed directories that the session must return. A mount then returns all.
+pub(super) fn delegation_to_recall(
+    txn: &Txn,
+    changed: &Deltas,
+    enforcement: Enforcement,
+) -> Result<Option<InodeId>, StoreError> {
+    let Enforcement::Overdraft(session) = enforcement else {
+        return Ok(None);
+    };
+    for &id in changed.keys() {
+        if store::inode::get(txn, id)?.is_some_and(|it| it.delegated_to == session)
+            && is_tight(txn, id)?
+        {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
+/// Fails if one of these directories has grown beyond a limit. Its totals include the growth.
+pub(super) fn check_growth(
+    txn: &Txn,
+    growth: &Deltas,
+    enforcement: Enforcement,
+) -> Result<(), OpError> {
+    for (&id, growth) in growth {
+        check(txn, id, store::usage::get(txn, id)?, growth, enforcement)?;
+    }
+    Ok(())
+}
+
+/// A file without a name is not charged. So that a large upload fails early, it must still fit
+/// into its directory whenever it grows.
+pub(super) fn check_unnamed(
+    txn: &Txn,
+    changes: &TreeChanges,
+    enforcement: Enforcement,
+) -> Result<(), OpError> {
+    for change in &changes.inodes {
+        let before = change
+            .old
+            .as_ref()
+            .map_or(0, |old| usage::of_contents(old).space);
+        let Some(file) = change.new.as_ref().filter(|it| it.nlink == 0) else {
+            continue;
+        };
+        let contents = usage::of_contents(file);
+        if contents.space > before {
+            for id in limited(txn, InodeId(file.parent))? {
+                let mut totals = store::usage::get(txn, id)?;
+                totals += contents;
+                check(txn, id, totals, &contents, enforcement)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn check(
+    txn: &Txn,
+    id: InodeId,
+    totals: Totals,
+    growth: &Totals,
+    enforcement: Enforcement,
+) -> Result<(), OpError> {
+    let record = store::quota::get(txn, id)?.unwrap_or_default();
+    let limits = [
+        (
+            NAME_QUOTA,
+            "names",
+            record.quota.names,
+            growth.names,
+            totals.used_names(),
+            OVERDRAFT_NAMES,
+        ),
+        (
+            SPACE_QUOTA,
+            "bytes with replicas",
+            record.quota.space,
+            growth.space,
+            totals.used_space(),
+            OVERDRAFT_BYTES,
+        ),
+    ];
+    for (which, unit, limit, growth, used, overdraft) in limits {
+        let overdraft = if enforcement == Enforcement::Strict {
+            0
+        } else {
+            overdraft
+        };
+        if let Some(limit) =
+            limit.filter(|limit| growth > 0 && used > limit.saturating_add(overdraft))
+        {
+            let directory = describe(txn, id, &record.path)?;
+            let message =
+                format!("{which} of {directory} is {limit} {unit}, and this needs {used}");
+            return Err(OpError::new(ErrorCode::QuotaExceeded, message));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a path leads to the directory without symbolic links.
+pub(super) fn is_path_of(read: &impl Read, id: InodeId, path: &[u8]) -> Result<bool, StoreError> {
+    let mut here = InodeId::ROOT;
+    for name in path
+        .split(|&byte| byte == b'/')
+        .filter(|name| !matches!(*name, b"" | b"."))
+    {
+        match store::dirent::get(read, here, name)? {
+            Some(dirent) => here = InodeId(dirent.inode),
+            None => return Ok(false),
+        }
+    }
+    Ok(here == id && !path.is_empty())
+}
+
+/// A directory does not know its name, so this relies on the path by which the quota was set.
+pub(super) fn describe(read: &impl Read, id: InodeId, set_as: &[u8]) -> Result<String, StoreError> {
+    let shown = path::show_bytes(set_as);
+    Ok(match is_path_of(read, id, set_as)? {
+        true => shown,
+        false if set_as.is_empty() => format!("directory inode {id}"),
+        false => format!("directory inode {id} (set as {shown})"),
+    })
+}

@@ -1,0 +1,123 @@
+//! The totals and the limits of a directory, and the list of all quotas.
+
+use std::cmp::Reverse;
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Caller, InodeKind};
+use cairn_protocol::messages::quota::{DirectoryUsage, GetUsage, ListQuotas, QuotaListing, Usage};
+use cairn_protocol::{ErrorCode, level};
+
+use super::paths::Paths;
+use crate::namespace::error::OpError;
+use crate::namespace::permission::{self, EXECUTE, READ};
+use crate::namespace::{delegation, inode, links, path, quota, require_level};
+use crate::store::{self, Read, StoreError};
+
+/// Entries of a directory among which the largest are looked for.
+const COMPARED_MAX: usize = 10_000;
+const LARGEST_MAX: usize = 50;
+/// Quotas per page. Each has a path.
+const PAGE_QUOTAS: usize = 32;
+
+pub(super) fn get(read: &impl Read, caller: &Caller, query: &GetUsage) -> Result<Usage, OpError> {
+    let cluster = read.cluster_record()?;
+    require_level(&cluster, level::QUOTAS)?;
+    if !cluster.usage_ready {
+        let message = "the cluster is still counting its files after the upgrade";
+        return Err(OpError::new(ErrorCode::NotSupported, message));
+    }
+    let node = path::resolve(read, caller, &query.location, true)?;
+    let is_directory = inode::is_directory(&node.inode);
+    let mut usage = Usage::default();
+    let directory = if is_directory {
+        Some(node.id)
+    } else {
+        links::home(read, node.id, &node.inode)?
+    };
+    if let Some(directory) = directory.filter(|_| cluster.quota_count > 0) {
+        [usage.tightest_names, usage.tightest_space] = quota::tightest(read, directory)?;
+    }
+    if query.limits_only {
+        return Ok(usage);
+    }
+    if !is_directory {
+        return Err(path::failure(ErrorCode::NotADirectory, &query.location));
+    }
+    if !permission::allows(caller, &node.inode, READ | EXECUTE) {
+        return Err(path::failure(ErrorCode::PermissionDenied, &query.location));
+    }
+    delegation::check(read, caller, &node)?;
+    usage.totals = store::usage::get(read, node.id)?;
+    usage.quota = quota::of(read, node.id, &node.inode)?;
+    if query.largest {
+        usage.largest = largest(read, caller, node.id)?;
+        usage.is_partial = node.inode.entry_count > COMPARED_MAX as u64;
+    }
+    Ok(usage)
+}
+
+/// Omits the subdirectories whose totals the caller could not ask for.
+fn largest(
+    read: &impl Read,
+    caller: &Caller,
+    parent: InodeId,
+) -> Result<Vec<DirectoryUsage>, StoreError> {
+    let (mut found, mut compared) = (Vec::new(), 0);
+    store::dirent::scan(read, parent, b"", &mut |name, dirent| {
+        let id = InodeId(dirent.inode);
+        if dirent.kind == InodeKind::Directory as i32
+            && let Some(record) = store::inode::get(read, id)?
+            && permission::allows(caller, &record, READ | EXECUTE)
+        {
+            found.push(DirectoryUsage {
+                inode: id.0,
+                path: name.to_vec(),
+                totals: store::usage::get(read, id)?,
+                quota: quota::of(read, id, &record)?,
+            });
+        }
+        compared += 1;
+        Ok(compared < COMPARED_MAX)
+    })?;
+    found.sort_by_key(|it| Reverse((it.totals.space, it.totals.names)));
+    found.truncate(LARGEST_MAX);
+    Ok(found)
+}
+
+/// Omits the directories in the trash.
+pub(super) fn list_quotas(
+    read: &impl Read,
+    caller: &Caller,
+    query: ListQuotas,
+) -> Result<QuotaListing, OpError> {
+    require_level(&read.cluster_record()?, level::QUOTAS)?;
+    if caller.uid != 0 {
+        let message = "only the superuser may list all quotas: name a directory";
+        return Err(OpError::new(ErrorCode::NotPermitted, message));
+    }
+    let (mut directories, mut paths) = (Vec::new(), Paths::new(read, caller));
+    store::quota::scan(
+        read,
+        InodeId(query.after.saturating_add(1)),
+        &mut |id, record| {
+            if store::inode::get(read, id)?.is_some_and(|it| it.nlink > 0) {
+                let path = match quota::is_path_of(read, id, &record.path)? {
+                    true => record.path,
+                    false => match paths.of(id)? {
+                        Some(path) => path,
+                        None => quota::describe(read, id, &record.path)?.into_bytes(),
+                    },
+                };
+                let totals = store::usage::get(read, id)?;
+                directories.push(DirectoryUsage {
+                    inode: id.0,
+                    path,
+                    totals,
+                    quota: record.quota,
+                });
+            }
+            Ok(directories.len() < PAGE_QUOTAS)
+        },
+    )?;
+    Ok(QuotaListing { directories })
+}
