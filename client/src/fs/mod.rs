@@ -9,6 +9,7 @@
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
 //! | `trash` | list, restore and purge deleted names |
+//! | `quota` | stored totals of directories, and limits on them |
 //! | `names` | the cluster's table of user and group names |
 //! | `snapshots`, `snapshot_diff`, `snapshot_restore` | snapshots of directories |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
@@ -28,6 +29,7 @@ mod mount_support;
 mod names;
 mod namespace;
 pub(crate) mod query;
+mod quota;
 pub(crate) mod small_files;
 pub(crate) mod snapshot_diff;
 pub(crate) mod snapshot_restore;

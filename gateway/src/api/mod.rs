@@ -5,6 +5,7 @@
 //! | `cluster` | status, namenodes, datanodes, overview |
 //! | `files` | listings; what a file is made of |
 //! | `trash` | deleted files: list, restore, purge |
+//! | `usage` | where space goes |
 //! | `snapshots` | snapshots: list, restore |
 //! | `changes` | feeds |
 //! | `records`, `clone`, `transactions`, `locks` | what changes something |
@@ -25,6 +26,7 @@ mod records;
 mod snapshots;
 mod transactions;
 mod trash;
+mod usage;
 
 use std::sync::Arc;
 
@@ -92,6 +94,7 @@ fn described() -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(changes::events))
         .routes(routes!(files::list))
         .routes(routes!(files::details))
+        .routes(routes!(usage::usage))
         .routes(routes!(records::append))
         .routes(routes!(clone::clone))
         .routes(routes!(transactions::transact))

@@ -15,7 +15,7 @@
 //! | `cluster` | defaults, space, storage policies |
 //! | `tokens` | delegation tokens |
 //! | `snapshots` | snapshots and their differences |
-//! | `absent` | what Cairn has not: erasure coding, quotas |
+//! | `absent` | what Cairn has not: erasure coding, storage types |
 //!
 //! Nothing is held while a body is read or written. Answers are those of Hadoop 3.
 
@@ -186,6 +186,7 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         Operation::ListStatus => stat::list(call).await,
         Operation::ListStatusBatch => stat::list_batch(call).await,
         Operation::GetContentSummary => stat::content_summary(call).await,
+        Operation::SetQuota => attributes::set_quota(call).await,
         Operation::GetQuotaUsage => stat::quota_usage(call).await,
         Operation::Mkdirs => names::mkdirs(call).await,
         Operation::Rename => names::rename(call).await,
@@ -244,7 +245,6 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         | Operation::EnableErasureCodingPolicy
         | Operation::DisableErasureCodingPolicy
         | Operation::SatisfyStoragePolicy
-        | Operation::SetQuota
         | Operation::SetQuotaByStorageType => absent::refuse(call).await,
     }
 }

@@ -9,6 +9,7 @@ use cairn_protocol::{ErrorCode, Failure};
 use super::command::{Batch, ClientCommand, Command, CommandKind, Outcome};
 use super::context::{Context, Stamp};
 use super::error::OpError;
+use super::quota::Enforcement;
 use super::snapshot::history::{self, Writes};
 use super::{internal, ops, pass, retry, retry_cache, shared};
 use crate::store::{StoreError, Txn};
@@ -69,7 +70,9 @@ fn apply_command(
                 CommandKind::Repoint(_) => Writes::InPlace,
                 _ => Writes::Versioned,
             };
-            attempt(txn, (stamp, writes), |txn| internal::apply(txn, kind, &ctx))
+            attempt(txn, (stamp, writes), Enforcement::Strict, |txn| {
+                internal::apply(txn, kind, &ctx)
+            })
         }
         None => Ok(failed(Failure::new(
             ErrorCode::Malformed,
@@ -113,7 +116,8 @@ fn apply_client(
         retry::remember(txn, command, &outcome)?;
         return Ok(outcome);
     }
-    let outcome = attempt(txn, (stamp, Writes::Versioned), |txn| {
+    let enforcement = Enforcement::of(command.operation.kind.as_ref(), command.session);
+    let outcome = attempt(txn, (stamp, Writes::Versioned), enforcement, |txn| {
         apply_operation(txn, command, &ctx)
     })?;
     let goes_on = outcome.code == ErrorCode::Delegated as u32;
@@ -163,10 +167,16 @@ fn apply_operation(
 fn attempt(
     txn: &mut Txn,
     (stamp, writes): (Stamp, Writes),
+    enforcement: Enforcement,
     run: impl FnOnce(&mut Txn) -> Result<Outcome, OpError>,
 ) -> Result<Outcome, StoreError> {
     txn.savepoint();
-    let result = run(txn).and_then(|outcome| pass::run(txn).map(|()| outcome));
+    let result = run(txn).and_then(|mut outcome| {
+        if let Some(recalled) = pass::run(txn, enforcement)? {
+            outcome.id = recalled.0;
+        }
+        Ok(outcome)
+    });
     match result.and_then(|outcome| history::record(txn, stamp, writes).map(|()| outcome)) {
         Ok(outcome) => {
             txn.release_savepoint();

@@ -41,6 +41,7 @@ pub mod open_chunk;
 pub mod orphan;
 pub mod outcome;
 pub mod overcounted_chunk;
+pub mod quota;
 pub mod records;
 pub mod replica;
 pub mod request;
@@ -51,6 +52,7 @@ pub mod snapshot;
 pub mod snapshottable;
 pub mod token_of_user;
 pub mod trash;
+pub mod usage;
 pub mod user_token;
 pub mod xattr;
 

@@ -61,7 +61,8 @@ impl NamesInodes for QueryKind {
             Self::ListSnapshots(it) => it.location.add_inodes(inodes),
             Self::ListChangedDirectories(it) => it.location.add_inodes(inodes),
             Self::ListSnapshottable(_) => {}
-            Self::Statfs(_) => {}
+            Self::GetUsage(it) => it.location.add_inodes(inodes),
+            Self::Statfs(_) | Self::ListQuotas(_) => {}
         }
     }
 }
@@ -96,6 +97,7 @@ impl NamesInodes for OperationKind {
             Self::Commit(it) => it.location.add_inodes(inodes),
             Self::RestoreTrash(it) => it.location.add_inodes(inodes),
             Self::SetTrashExempt(it) => it.location.add_inodes(inodes),
+            Self::SetQuota(it) => it.location.add_inodes(inodes),
             Self::Link(it) => add_all([&it.source, &it.location], inodes),
             Self::Rename(it) => add_all([&it.source, &it.target], inodes),
             Self::CloneRange(it) => add_all([&it.source, &it.target], inodes),
@@ -170,6 +172,8 @@ impl TellsInodes for QueryResult {
             Self::SnapshottableListing(_) | Self::ChangedDirectories(_) => {}
             Self::Value(_)
             | Self::Names(_)
+            | Self::Usage(_)
+            | Self::QuotaListing(_)
             | Self::Space(_)
             | Self::LockTest(_)
             | Self::LockListing(_) => {}

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cairn_client::protocol::snapshot::live_inode;
 use cairn_client::{
-    Attributes, Bytes, ErrorCode, FileSystem, InodeKind, SnapshotPeriod, SnapshotSchedule,
+    Attributes, Bytes, ErrorCode, FileSystem, InodeKind, LimitChange, SnapshotPeriod, SnapshotSchedule,
     TrashFilter, WriteOptions,
 };
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
@@ -223,4 +223,26 @@ async fn a_summary_counts_one_version_of_a_tree() {
     assert_eq!(fs.content_summary("/d/.snapshot/s").await.unwrap(), then);
     let now = fs.content_summary("/d").await.unwrap();
     assert_eq!((now.directories, now.files, now.length), (1, 1, 7));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quota_counts_what_is_restored_but_not_what_only_snapshots_keep() {
+    let (cluster, fs) = start(ClusterOptions::default()).await;
+    let one_file = Some(LimitChange::Set(2));
+    fs.set_quota("/d", one_file, None).await.unwrap();
+    put(&fs, "/d/old", 1, 100).await;
+    fs.create_snapshot("/d", "s").await.unwrap();
+    fs.unlink("/d/old").await.unwrap();
+    put(&fs, "/d/new", 2, 100).await;
+    let restore = async || {
+        let options = cairn_client::SnapshotRestoreOptions::default();
+        fs.restore_snapshot("/d/.snapshot/s", b"/d", options).await.unwrap().failures
+    };
+    assert_eq!(restore().await[0].code(), ErrorCode::QuotaExceeded);
+    fs.unlink("/d/new").await.unwrap();
+    assert!(restore().await.is_empty());
+    assert_eq!(fs.content_summary("/d").await.unwrap().length, 100);
+    let in_snapshot = fs.set_quota("/d/.snapshot/s", one_file, None).await;
+    assert_eq!(in_snapshot.unwrap_err().code(), ErrorCode::NotPermitted);
+    cluster.check(&fs).await.unwrap();
 }

@@ -90,12 +90,6 @@ async fn what_cairn_has_not_is_never_a_success() {
     for (method, op, status, exception) in [
         (
             Method::PUT,
-            "SETQUOTA",
-            400,
-            "UnsupportedOperationException",
-        ),
-        (
-            Method::PUT,
             "SETQUOTABYSTORAGETYPE",
             400,
             "UnsupportedOperationException",
