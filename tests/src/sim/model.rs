@@ -109,9 +109,27 @@ pub(crate) struct ClientModel {
     pub(crate) directories: BTreeSet<String>,
     /// Names about which nothing is known.
     pub(crate) tainted: BTreeSet<String>,
+    /// Snapshots by name, each with its own paths.
+    pub(crate) snapshots: Vec<(String, ClientModel)>,
 }
 
 impl ClientModel {
+    pub(crate) fn take_snapshot(&mut self, name: String) {
+        let root = format!("{}/.snapshot/{name}", self.root);
+        let moved = |path: &String| path.replacen(&self.root, &root, 1);
+        let files = self.files.iter();
+        let snapshot = Self {
+            files: files
+                .map(|(path, file)| (moved(path), file.clone()))
+                .collect(),
+            directories: self.directories.iter().map(moved).collect(),
+            tainted: self.tainted.iter().map(moved).collect(),
+            snapshots: Vec::new(),
+            root,
+        };
+        self.snapshots.push((name, snapshot));
+    }
+
     pub(crate) fn taint(&mut self, path: &str) {
         self.files.remove(path);
         self.tainted.insert(path.to_owned());

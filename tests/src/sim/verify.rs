@@ -26,7 +26,9 @@ pub(crate) struct Verifier {
 impl Verifier {
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
         self.serves().await?;
-        let clients = self.models.clients.borrow().clone();
+        let mut clients = self.models.clients.borrow().clone();
+        let snapshots = clients.iter().flat_map(|client| client.snapshots.clone());
+        clients.extend(Vec::from_iter(snapshots.map(|(_, snapshot)| snapshot)));
         for client in &clients {
             self.check_client(client).await?;
         }

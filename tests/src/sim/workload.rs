@@ -2,6 +2,7 @@
 
 mod quota;
 mod sharing;
+mod snapshots;
 mod syncing;
 mod trash;
 
@@ -97,6 +98,7 @@ impl Worker {
                 let history = self.models.history.clone();
                 history.act(fs, &mut self.rng, &self.trace).await;
             }
+            96..98 => self.snapshot(fs).await,
             _ => self.read(fs).await,
         }
     }

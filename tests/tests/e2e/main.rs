@@ -50,6 +50,7 @@ mod readme;
 mod released_data;
 mod security;
 mod settings;
+mod snapshots;
 mod terminal;
 mod tools;
 mod traces;

@@ -100,6 +100,22 @@ fn open_and_change(level: u32) {
     assert_eq!(dfs(&["du", "-s", "/tree"]).text(), walked[0]);
     assert_eq!(dfs(&["du", "-sb", "/tree"]).text(), walked[1]);
     assert_eq!(dfs(&["count", "/tree"]).text(), walked[2]);
+
+    dfs(&["snapshot", "allow", "/tree"]).ok();
+    eventually("the hard links are indexed", || {
+        dfs(&["snapshot", "create", "/tree", "s"]).status == Some(0)
+    });
+    dfs(&["get", "/tree", &at("before")]).ok();
+    for path in ["/tree/hard", "/tree/clone"] {
+        dfs(&["truncate", "-s", "1", path]).ok();
+    }
+    dfs(&["rm", "-r", "/tree/*"]).ok();
+    dfs(&["get", "/tree/.snapshot/s", &at("kept")]).ok();
+    tool(
+        "diff",
+        &["-r", "--no-dereference", &at("before"), &at("kept")],
+    )
+    .ok();
     eventually("fsck finds the cluster healthy", || {
         dfs(&["fsck"]).out.ends_with(b"healthy\n")
     });

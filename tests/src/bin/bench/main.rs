@@ -11,6 +11,7 @@ mod limits;
 mod local;
 mod report;
 mod security;
+mod snapshots;
 mod work;
 
 use std::path::PathBuf;
@@ -159,6 +160,14 @@ fn main() -> anyhow::Result<()> {
         if arguments.parts.iter().any(|part| part == "failover") {
             let newcomer = async || work::connect(&arguments.cluster, security.as_ref()).await;
             failover::measure(&fs, newcomer, &arguments.pids, &mut report).await?;
+        }
+        for (name, with_snapshot) in [("changes", false), ("changes-with-snapshot", true)] {
+            if arguments.parts.iter().any(|part| part == name) {
+                snapshots::changes(&fs, &cpu, arguments.files, with_snapshot, &mut report).await?;
+            }
+        }
+        if arguments.parts.iter().any(|part| part == "tree") {
+            snapshots::tree(&fs, &cpu, arguments.files, &mut report).await?;
         }
         if arguments.parts.iter().any(|part| part == "limits") {
             limits::measure(&arguments.local, &mut report)?;

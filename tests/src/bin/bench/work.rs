@@ -21,7 +21,7 @@ use crate::security::Security;
 /// Callers at once where the issue says so.
 const CALLERS: usize = 64;
 /// And where only the result counts: as many changes as one client may have on their way.
-const FILLERS: usize = 1024;
+pub(crate) const FILLERS: usize = 1024;
 /// Operations of each metadata figure.
 const METADATA_COUNT: u64 = 100_000;
 /// Files of each small-file figure.
@@ -58,7 +58,11 @@ pub(crate) async fn clean(fs: &FileSystem) -> anyhow::Result<()> {
 }
 
 /// Runs `operation` for 0..count with 64 at once: operations per second, and CPU microseconds for each.
-async fn rate<F>(cpu: &Cpu, count: u64, operation: impl Fn(u64) -> F) -> anyhow::Result<(f64, f64)>
+pub(crate) async fn rate<F>(
+    cpu: &Cpu,
+    count: u64,
+    operation: impl Fn(u64) -> F,
+) -> anyhow::Result<(f64, f64)>
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
@@ -66,7 +70,7 @@ where
 }
 
 /// The same with so many at once.
-async fn rate_of<F>(
+pub(crate) async fn rate_of<F>(
     callers: usize,
     cpu: &Cpu,
     count: u64,

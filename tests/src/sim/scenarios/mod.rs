@@ -49,6 +49,10 @@ const SCENARIOS: &[Scenario] = &[
     ),
     plain("power-loss-after-sync", replicas::power_loss_after_sync),
     plain(
+        "power-loss-after-snapshot",
+        replicas::power_loss_after_snapshot,
+    ),
+    plain(
         "power-loss-after-small-syncs",
         replicas::power_loss_after_small_syncs,
     ),

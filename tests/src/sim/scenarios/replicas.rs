@@ -121,6 +121,24 @@ pub(super) fn power_loss_after_sync(stage: &mut Stage) -> anyhow::Result<()> {
     stage.finish()
 }
 
+/// Files are written without a sync and a snapshot is taken; then the power fails everywhere, at once.
+pub(super) fn power_loss_after_snapshot(stage: &mut Stage) -> anyhow::Result<()> {
+    for (path, len) in [("/c0/small", 4_000), ("/c0/large", (2 << 20) + 77)] {
+        let bytes = write(stage, path, len as u64, len)?;
+        stage.expect(path, &bytes, true);
+    }
+    stage.act(|fs| async move {
+        fs.allow_snapshots("/c0").await?;
+        Ok(fs.create_snapshot("/c0", "s").await?)
+    })?;
+    stage.models.clients.borrow_mut()[0].take_snapshot("s".to_owned());
+    stage.cluster.stop_all(Stop::PowerLoss);
+    stage.pass(200)?;
+    stage.cluster.start_all();
+    stage.leader()?;
+    stage.finish()
+}
+
 /// Small writes, each synced on its way and acknowledged with its commit; then the power fails everywhere, at once. Others wrote to
 /// the same chunk before and did not sync, and one of them does so only now.
 pub(super) fn power_loss_after_small_syncs(stage: &mut Stage) -> anyhow::Result<()> {

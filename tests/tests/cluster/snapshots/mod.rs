@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use cairn_client::protocol::snapshot::live_inode;
 use cairn_client::{
-    Attributes, Bytes, ErrorCode, FileSystem, InodeKind, LimitChange, SnapshotPeriod, SnapshotSchedule,
-    TrashFilter, WriteOptions,
+    Attributes, Bytes, ErrorCode, FileSystem, InodeKind, LimitChange, SnapshotPeriod,
+    SnapshotSchedule, TrashFilter, WriteOptions,
 };
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 
@@ -228,7 +228,7 @@ async fn a_summary_counts_one_version_of_a_tree() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_counts_what_is_restored_but_not_what_only_snapshots_keep() {
     let (cluster, fs) = start(ClusterOptions::default()).await;
-    let one_file = Some(LimitChange::Set(2));
+    let one_file = Some(LimitChange { limit: Some(2) });
     fs.set_quota("/d", one_file, None).await.unwrap();
     put(&fs, "/d/old", 1, 100).await;
     fs.create_snapshot("/d", "s").await.unwrap();
@@ -236,7 +236,10 @@ async fn a_quota_counts_what_is_restored_but_not_what_only_snapshots_keep() {
     put(&fs, "/d/new", 2, 100).await;
     let restore = async || {
         let options = cairn_client::SnapshotRestoreOptions::default();
-        fs.restore_snapshot("/d/.snapshot/s", b"/d", options).await.unwrap().failures
+        fs.restore_snapshot("/d/.snapshot/s", b"/d", options)
+            .await
+            .unwrap()
+            .failures
     };
     assert_eq!(restore().await[0].code(), ErrorCode::QuotaExceeded);
     fs.unlink("/d/new").await.unwrap();

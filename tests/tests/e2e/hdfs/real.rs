@@ -55,6 +55,16 @@ fn random_namespace_calls_give_the_same_results_as_on_hdfs() {
 }
 
 #[test]
+fn snapshot_calls_give_the_same_results_as_on_hdfs() {
+    let Some(site) = Site::up(&["jars", "hdfs"]) else {
+        return;
+    };
+    let hdfs = RealHdfs::start(&site);
+    site.hadoop(&["Snapshots", &hdfs.url, NAMESERVICE]);
+    site.fsck();
+}
+
+#[test]
 fn the_migration_guide_copies_a_tree_from_hdfs() {
     let Some(site) = Site::up(&["jars", "hdfs"]) else {
         return;

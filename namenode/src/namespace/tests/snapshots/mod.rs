@@ -144,7 +144,7 @@ impl Site {
     /// Does all that the leader does to free space, and outwaits every grace.
     fn reclaim(&mut self) {
         self.seal();
-        for _ in 0..2 {
+        for _ in 0..4 {
             self.cluster.world.now_ns += GRACE_NS;
             self.cluster.sweep(4096);
         }
