@@ -32,6 +32,14 @@ pub(super) enum Enforcement {
 }
 
 impl Enforcement {
+    /// Whether the command was acknowledged under a delegation of this directory.
+    pub(super) fn holds(self, txn: &Txn, directory: InodeId) -> Result<bool, StoreError> {
+        let Self::Overdraft(session) = self else {
+            return Ok(false);
+        };
+        Ok(store::inode::get(txn, directory)?.is_some_and(|it| it.delegated_to == session))
+    }
+
     pub(super) fn of(operation: Option<&OperationKind>, session: u64) -> Self {
         let Some(OperationKind::WriteBehind(behind)) = operation else {
             return Self::Strict;
@@ -107,13 +115,8 @@ pub(super) fn delegation_to_recall(
     changed: &Deltas,
     enforcement: Enforcement,
 ) -> Result<Option<InodeId>, StoreError> {
-    let Enforcement::Overdraft(session) = enforcement else {
-        return Ok(None);
-    };
     for &id in changed.keys() {
-        if store::inode::get(txn, id)?.is_some_and(|it| it.delegated_to == session)
-            && is_tight(txn, id)?
-        {
+        if enforcement.holds(txn, id)? && is_tight(txn, id)? {
             return Ok(Some(id));
         }
     }

@@ -121,7 +121,7 @@ pub(super) fn update(
     changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<Option<InodeId>, OpError> {
-    let (deltas, involuntary) = deltas(txn, changes)?;
+    let (deltas, involuntary) = deltas(txn, changes, enforcement)?;
     let mut ancestors = Ancestors::default();
     for change in &changes.inodes {
         let new = change.new.as_ref().filter(|it| inode::is_directory(it));
@@ -170,8 +170,13 @@ pub(super) fn update(
 }
 
 /// The change in each directory, and the part of it that must not be refused: bytes that move to a
-/// file's remaining name because another was removed.
-fn deltas(txn: &Txn, changes: &TreeChanges) -> Result<(Deltas, Deltas), StoreError> {
+/// file's remaining name because another was removed, and moves that a mount has acknowledged,
+/// which no overdraft could cover.
+fn deltas(
+    txn: &Txn,
+    changes: &TreeChanges,
+    enforcement: Enforcement,
+) -> Result<(Deltas, Deltas), StoreError> {
     let (mut deltas, mut involuntary) = (Deltas::new(), Deltas::new());
     let cluster = txn.cluster();
     for name in changes
@@ -217,7 +222,8 @@ fn deltas(txn: &Txn, changes: &TreeChanges) -> Result<(Deltas, Deltas), StoreErr
             })
         };
         let was_linked = change.old.as_ref().is_some_and(links::is_linked);
-        if was_linked && change.old_home != change.new_home && !is_named_there() {
+        let has_moved = change.old_home.is_some_and(|old| old != home);
+        if has_moved && ((was_linked && !is_named_there()) || enforcement.holds(txn, home)?) {
             *involuntary.entry(home).or_default() += old;
         }
     }

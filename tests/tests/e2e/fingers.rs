@@ -134,7 +134,7 @@ fn times_marks_and_quotas_are_told_as_elsewhere() {
     assert_eq!(columns[0], titles);
     assert_eq!(
         columns[1],
-        ["none", "inf", "none", "inf", "1", "3", "1", "/d"]
+        ["none", "inf", "none", "inf", "1", "3", "0", "/d"]
     );
     assert_eq!(columns.len(), 2);
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{InodeKind, Location};
 use cairn_protocol::messages::operation::{
-    ChunkGrant, Commit, CommitPlace, Create, Delegate, OperationKind, RenameMode, SetAttributes,
-    Transaction,
+    ChunkGrant, CloneRange, Commit, CommitPlace, Create, Delegate, OperationKind, RenameMode,
+    SetAttributes, Transaction,
 };
 use cairn_protocol::messages::query::{QueryKind, QueryResult};
 use cairn_protocol::messages::quota::{GetUsage, LimitChange, ListQuotas, SetQuota, Totals, Usage};
@@ -264,6 +264,33 @@ fn acknowledged_steps_overdraw_and_lead_to_a_recall_and_no_new_delegation() {
         .world
         .outcome(&user(0), model::told_later(&symlink("b")));
     assert_eq!((flushed.code, flushed.id), (0, own));
+}
+
+#[test]
+fn an_acknowledged_move_into_a_delegated_directory_is_accepted_at_any_size() {
+    let mut site = Site::limited(None, Some(2 << 30));
+    site.run(model::told_later(&Step::Mkdir("/q/own".into(), 0o755)))
+        .unwrap();
+    site.put("/other/0", 60 << 20).unwrap();
+    for copy in 1..40 {
+        let path = format!("/other/{copy}");
+        site.run(OperationKind::Create(create(&path))).unwrap();
+        site.run(OperationKind::CloneRange(CloneRange {
+            source: Location::path("/other/0"),
+            target: Location::path(path),
+            length: 60 << 20,
+            ..CloneRange::default()
+        }))
+        .unwrap();
+    }
+    site.settle(100);
+    assert_eq!(
+        site.run(model::told_later(&rename("/other", "/q/moved"))),
+        REFUSED
+    );
+    site.run(model::told_later(&rename("/other", "/q/own/moved")))
+        .unwrap();
+    site.check();
 }
 
 #[test]
