@@ -65,6 +65,8 @@ final class Snapshots {
     for (String file : List.of("appended", "moved", "same/file", "deleted/file")) {
       Checks.write(fs, at(file), content);
     }
+    // The HDFS under test has one DataNode, and an append would look for two more.
+    fs.setReplication(at("appended"), (short) 1);
     ask("create before allow", () -> fs.createSnapshot(TOP, "one"));
     fs.allowSnapshot(TOP);
     ask("create", () -> fs.createSnapshot(TOP, "one").toUri().getPath());
