@@ -68,7 +68,7 @@ async fn a_restored_tree_equals_the_snapshot_and_shares_its_data() {
     assert_same(&fs, "/d/.snapshot/s", "/elsewhere").await;
 
     fs.delete_snapshot("/d", "s").await.unwrap();
-    wait_for_bytes(&cluster, &fs, 800, 0).await;
+    wait_for_bytes(&cluster, &fs, 400, 0).await;
     assert_same(&fs, "/d", "/elsewhere").await;
     cluster.check(&fs).await.unwrap();
 }
