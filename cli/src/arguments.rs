@@ -166,12 +166,14 @@ pub(crate) enum Command {
     Mv(commands::mv::Mv),
     #[command(alias = "copyFromLocal")]
     Put(commands::put::Put),
+    Quota(commands::quota::Quota),
     Readlink(commands::readlink::Readlink),
     Rm(commands::rm::Rm),
     Rmdir(commands::rmdir::Rmdir),
     Setfacl(commands::setfacl::Setfacl),
     Setfattr(commands::setfattr::Setfattr),
     Setrep(commands::setrep::Setrep),
+    Snapshot(commands::snapshot::Snapshot),
     Stat(commands::stat::Stat),
     Tail(commands::tail::Tail),
     Test(commands::test::Test),
@@ -179,6 +181,7 @@ pub(crate) enum Command {
     Token(commands::token::Token),
     #[command(alias = "touchz")]
     Touch(commands::touch::Touch),
+    Trash(commands::trash::Trash),
     Tree(commands::tree::Tree),
     Truncate(commands::truncate::Truncate),
     Umount(commands::umount::Umount),

@@ -16,20 +16,26 @@ pub(crate) const WITH_VALUE: [&str; 7] = [
     "--key",
 ];
 
-/// Commands of `hdfs dfs` that are one of ours with an option.
-const JOINED: [(&str, [&str; 2]); 4] = [
+/// Commands of `hdfs dfs` that are one of ours with an option or a subcommand.
+const JOINED: [(&str, [&str; 2]); 11] = [
+    ("allowSnapshot", ["snapshot", "allow"]),
+    ("disallowSnapshot", ["snapshot", "disallow"]),
+    ("createSnapshot", ["snapshot", "create"]),
+    ("deleteSnapshot", ["snapshot", "rm"]),
+    ("renameSnapshot", ["snapshot", "rename"]),
+    ("snapshotDiff", ["snapshot", "diff"]),
+    ("lsSnapshottableDir", ["snapshot", "ls"]),
     ("rmr", ["rm", "-r"]),
     ("lsr", ["ls", "-R"]),
     ("dus", ["du", "-s"]),
     ("moveFromLocal", ["put", "--remove-source"]),
 ];
 
-const NO_SNAPSHOTS: &str = "there are no snapshots; `dfs cp -r` makes a copy that shares its bytes with the files it is of";
-const NO_QUOTAS: &str = "there are no quotas; `dfs du` and `dfs count` tell what is used";
+const QUOTAS: &str = "`dfs quota` sets, clears and lists quotas, and `dfs count -q` shows them";
 const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it runs, or `kill` that process; the data is kept";
 
 /// Commands that people know from HDFS and elsewhere, and what there is instead.
-const ADVICE: [(&str, &str); 13] = [
+const ADVICE: [(&str, &str); 10] = [
     ("down", STOPPING),
     ("stop", STOPPING),
     (
@@ -48,13 +54,10 @@ const ADVICE: [(&str, &str); 13] = [
         "safemode",
         "there is no safe mode: what is there can be read as soon as a namenode leads, and `dfs admin pause` stops deletion and repair",
     ),
-    ("expunge", "there is no trash"),
-    ("createSnapshot", NO_SNAPSHOTS),
-    ("deleteSnapshot", NO_SNAPSHOTS),
-    ("renameSnapshot", NO_SNAPSHOTS),
-    ("setQuota", NO_QUOTAS),
-    ("setSpaceQuota", NO_QUOTAS),
-    ("clrQuota", NO_QUOTAS),
+    ("expunge", "`dfs trash purge /` empties your trash"),
+    ("setQuota", QUOTAS),
+    ("setSpaceQuota", QUOTAS),
+    ("clrQuota", QUOTAS),
 ];
 
 const FSCK: &str = "`dfs fsck` names the files that are at risk; where the replicas of one are, the console shows on its page";
@@ -65,8 +68,8 @@ const ADVICE_ON_OPTIONS: [(&str, &str, &str); 7] = [
     ("fsck", "-files", FSCK),
     ("fsck", "-blocks", FSCK),
     ("fsck", "-locations", FSCK),
-    ("count", "-u", NO_QUOTAS),
-    ("count", "-t", NO_QUOTAS),
+    ("count", "-u", QUOTAS),
+    ("count", "-t", "there are no storage types"),
     ("count", "-e", NO_CODES),
     ("ls", "-e", NO_CODES),
 ];
@@ -102,7 +105,7 @@ const LONG: [(&str, &str, &str); 5] = [
 ];
 
 /// Options of `hdfs dfs` that change nothing here, by command, and whether a value stands behind them: no checksum is ever left out, nothing is
-/// written in another way, as many threads work as can, and there are no snapshots to leave out.
+/// written in another way, as many threads work as can, and sums never include snapshots.
 const IDLE: [(&str, &str, bool); 24] = [
     ("cat", "-ignoreCrc", false),
     ("text", "-ignoreCrc", false),

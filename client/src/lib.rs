@@ -62,6 +62,13 @@ pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};
+pub use cairn_protocol::messages::quota::{
+    Allowance, DirectoryUsage, LimitChange, Quota, Totals, Usage,
+};
+pub use cairn_protocol::messages::snapshot::{
+    SnapshotInfo, SnapshotListing, SnapshotPeriod, SnapshotSchedule, SnapshottableDirectory,
+};
+pub use cairn_protocol::messages::trash::{TrashEntry, TrashPage};
 pub use cairn_protocol::net::Tls;
 pub use cairn_protocol::user_token::UserToken;
 pub use cairn_protocol::{ErrorCode, Failure};
@@ -81,9 +88,12 @@ pub use fs::objects::Object;
 pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
+pub use fs::snapshot_diff::{Difference, DifferenceKind};
+pub use fs::snapshot_restore::{SnapshotRestoreOptions, SnapshotRestoreReport};
 pub use fs::staged_object::StagedObject;
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
+pub use fs::trash::{RestoreReport, TrashFilter};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,

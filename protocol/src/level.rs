@@ -12,6 +12,15 @@ pub const DELEGATIONS: u32 = 3;
 /// Adds what HDFS clients need: write leases, request keys, block sizes, and the table of user and group names.
 pub const HDFS: u32 = 4;
 
+/// Adds the trash and protected hard links.
+pub const TRASH: u32 = 5;
+
+/// Adds the end-of-command pass, the table of hard links, and quotas.
+pub const QUOTAS: u32 = 6;
+
+/// Adds snapshots of directories.
+pub const SNAPSHOTS: u32 = 7;
+
 /// Adds what the S3 gateway needs: object records, implicit directories and S3 keys.
 pub const S3: u32 = 8;
 

@@ -32,12 +32,14 @@ pub(crate) mod mv;
 pub(crate) mod namenode;
 mod new_names;
 pub(crate) mod put;
+pub(crate) mod quota;
 pub(crate) mod readlink;
 pub(crate) mod rm;
 pub(crate) mod rmdir;
 pub(crate) mod setfacl;
 pub(crate) mod setfattr;
 pub(crate) mod setrep;
+pub(crate) mod snapshot;
 pub(crate) mod stat;
 pub(crate) mod status;
 pub(crate) mod tail;
@@ -46,6 +48,7 @@ pub(crate) mod text;
 pub(crate) mod token;
 pub(crate) mod touch;
 mod traced;
+pub(crate) mod trash;
 pub(crate) mod tree;
 pub(crate) mod truncate;
 pub(crate) mod umount;
@@ -233,18 +236,21 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         Command::Mkdir(mkdir) => mkdir.run(session).await?,
         Command::Mv(mv) => mv.run(session).await?,
         Command::Put(put) => put.run(session).await?,
+        Command::Quota(quota) => quota.run(session).await?,
         Command::Readlink(readlink) => readlink.run(session).await?,
         Command::Rm(rm) => rm.run(session).await?,
         Command::Rmdir(rmdir) => rmdir.run(session).await?,
         Command::Setfacl(setfacl) => setfacl.run(session).await?,
         Command::Setfattr(setfattr) => setfattr.run(session).await?,
         Command::Setrep(setrep) => setrep.run(session).await?,
+        Command::Snapshot(snapshot) => snapshot.run(session).await?,
         Command::Stat(stat) => stat.run(session).await?,
         Command::Tail(tail) => tail.run(session).await?,
         Command::Test(test) => return test.run(session).await,
         Command::Text(text) => text.run(session).await?,
         Command::Token(token) => token.run(session).await?,
         Command::Touch(touch) => touch.run(session).await?,
+        Command::Trash(trash) => trash.run(session).await?,
         Command::Tree(tree) => tree.run(session).await?,
         Command::Truncate(truncate) => truncate.run(session).await?,
         Command::Watch(watch) => watch.run(session).await?,

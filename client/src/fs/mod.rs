@@ -8,8 +8,11 @@
 //! | `copy`, `summary` | atomic copies of files, and totals of a tree |
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
+//! | `trash` | list, restore and purge deleted names |
+//! | `quota` | stored totals of directories, and limits on them |
 //! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
+//! | `snapshots`, `snapshot_diff`, `snapshot_restore` | snapshots of directories |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
 
@@ -28,10 +31,15 @@ mod names;
 mod namespace;
 pub(crate) mod objects;
 pub(crate) mod query;
+mod quota;
 pub(crate) mod small_files;
+pub(crate) mod snapshot_diff;
+pub(crate) mod snapshot_restore;
+mod snapshots;
 pub(crate) mod staged_object;
 pub(crate) mod summary;
 pub(crate) mod tokens;
+pub(crate) mod trash;
 pub(crate) mod watch;
 
 use std::sync::Arc;

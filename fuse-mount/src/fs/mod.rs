@@ -30,6 +30,7 @@ mod readdir;
 mod remove;
 mod rename;
 mod shutdown;
+mod snapshots;
 mod sqlite_shm;
 mod sync;
 mod xattr;
@@ -100,6 +101,8 @@ pub struct MountedFs {
     access_times: (AccessTimes, Clock),
     /// Held while access times are flushed to the cluster.
     atime_flush: tokio::sync::Mutex<()>,
+    /// The feed subscriber sends the log index of the last request to flush for a snapshot.
+    flush_requests: tokio::sync::watch::Sender<u64>,
 }
 
 impl MountedFs {
@@ -140,12 +143,24 @@ impl MountedFs {
             numbers: tokio::sync::Mutex::default(),
             access_times: (AccessTimes::Off, Clock::system()),
             atime_flush: tokio::sync::Mutex::default(),
+            flush_requests: tokio::sync::watch::Sender::default(),
         }
     }
 
     /// Allocates a file handle. The kernel passes it back when it locks or closes the open file.
     pub fn new_handle(&self) -> u64 {
         self.last_handle.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Returns the tightest quotas that apply to an inode.
+    pub async fn limits(&self, inode: InodeId) -> Outcome<cairn_client::Usage> {
+        // The cluster may not know the inode yet.
+        self.flush_log().await?;
+        match self.client.limits(inode).await.map_err(to_errno) {
+            // `fstatfs` works on a removed directory too.
+            Err(crate::errno::Errno::ENOENT) => Ok(cairn_client::Usage::default()),
+            limits => limits,
+        }
     }
 
     /// Returns the cluster's capacity and usage.

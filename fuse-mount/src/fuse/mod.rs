@@ -40,6 +40,7 @@ use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
 use cairn_protocol::messages::query::ListingEntry;
+use cairn_protocol::snapshot::is_read_only;
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, FileHandle, FileType, Filesystem, FopenFlags, Generation,
     INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents,
@@ -432,6 +433,10 @@ impl Filesystem for Adapter {
         _kill_suid_gid: bool,
         reply: ReplyOpen,
     ) {
+        // Writes are buffered, so the cluster's refusal would come only at the close.
+        if is_read_only(inode.0) && flags.0 & libc::O_ACCMODE != libc::O_RDONLY {
+            return reply.error(fuser::Errno::EROFS);
+        }
         let (fs, handle) = (
             self.fs.clone(),
             new_handle(&self.fs, flags.0, self.maps_direct),
@@ -759,18 +764,32 @@ impl Filesystem for Adapter {
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
-    fn statfs(&self, request: &Request, _inode: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, request: &Request, inode: INodeNo, reply: ReplyStatfs) {
         let fs = self.fs.clone();
         self.answer(
             request,
             reply,
-            async move { fs.space().await },
-            |reply, space| {
+            async move {
+                let space = fs.space().await?;
+                let limits = match space.has_quotas {
+                    true => fs.limits(InodeId(inode.0)).await?,
+                    false => cairn_client::Usage::default(),
+                };
+                Ok((space, limits))
+            },
+            |reply, (space, limits)| {
                 let unit = u64::from(BLOCK_BYTES) * u64::from(space.replication.max(1));
-                let free = space.available_bytes / unit;
-                let blocks = free + space.used_bytes / unit;
-                let inodes_max = u64::from(u32::MAX);
-                let inodes_free = inodes_max.saturating_sub(space.inode_count);
+                let mut free = space.available_bytes / unit;
+                let mut blocks = free + space.used_bytes / unit;
+                if let Some(quota) = limits.tightest_space {
+                    free = free.min(quota.remaining() / unit);
+                    blocks = (quota.limit / unit).min(free + quota.used.div_ceil(unit));
+                }
+                let mut inodes_max = u64::from(u32::MAX);
+                let mut inodes_free = inodes_max.saturating_sub(space.inode_count);
+                if let Some(quota) = limits.tightest_names {
+                    (inodes_max, inodes_free) = (quota.limit, quota.remaining());
+                }
                 reply.statfs(
                     blocks,
                     free,

@@ -2,6 +2,7 @@
 
 use cairn_client::Error;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::quota::{NAME_QUOTA, SPACE_QUOTA};
 
 /// The exceptions that clients of HDFS know and we use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,16 +20,20 @@ pub(crate) enum Exception {
     InvalidPath,
     Io,
     LeaseExpired,
+    NameQuotaExceeded,
     NameTooLong,
     NoErasureCodingPolicy,
     NoSuchMethod,
     NotEmpty,
+    NotDirectory,
     ParentNotDirectory,
     QuotaExceeded,
     Retriable,
     Runtime,
     Security,
     Snapshot,
+    SnapshotAccessControl,
+    SpaceQuotaExceeded,
     /// Of a namenode that does not lead, where the settings say so.
     Standby,
     /// An `IOException`: a body longer than the settings allow.
@@ -64,11 +69,17 @@ impl Exception {
             Self::NoErasureCodingPolicy => "org.apache.hadoop.hdfs.protocol.NoECPolicySetException",
             Self::NotEmpty => "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException",
             Self::ParentNotDirectory => "org.apache.hadoop.fs.ParentNotDirectoryException",
+            Self::NameQuotaExceeded => "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException",
+            Self::SpaceQuotaExceeded => "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException",
             Self::QuotaExceeded => "org.apache.hadoop.hdfs.protocol.QuotaExceededException",
             Self::Retriable | Self::TooOften => "org.apache.hadoop.ipc.RetriableException",
             Self::Runtime => "java.lang.RuntimeException",
             Self::Security => "java.lang.SecurityException",
             Self::Snapshot => "org.apache.hadoop.hdfs.protocol.SnapshotException",
+            Self::SnapshotAccessControl => {
+                "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException"
+            }
+            Self::NotDirectory => "org.apache.hadoop.fs.PathIsNotDirectoryException",
             Self::Standby => "org.apache.hadoop.ipc.StandbyException",
             Self::Unsupported => "java.lang.UnsupportedOperationException",
         }
@@ -129,7 +140,10 @@ impl Refusal {
 
     /// A failure of the file system, as `user` is told of it.
     pub(crate) fn of(error: &Error, user: &str) -> Self {
-        let exception = exception(error.code());
+        if let Some(refusal) = super::snapshots::as_read_only(error) {
+            return refusal;
+        }
+        let exception = quota_exception(error).unwrap_or_else(|| exception(error.code()));
         let message = match exception {
             // Clients look for these words.
             Exception::FileNotFound if error.code() == ErrorCode::NotFound => {
@@ -144,6 +158,22 @@ impl Refusal {
             _ => error.to_string(),
         };
         Self { exception, message }
+    }
+}
+
+/// Java's client unwraps only these two classes, and one error code stands for both.
+fn quota_exception(error: &Error) -> Option<Exception> {
+    let Error::Refused { failure, .. } = error else {
+        return None;
+    };
+    match failure.code {
+        ErrorCode::QuotaExceeded if failure.message.starts_with(NAME_QUOTA) => {
+            Some(Exception::NameQuotaExceeded)
+        }
+        ErrorCode::QuotaExceeded if failure.message.starts_with(SPACE_QUOTA) => {
+            Some(Exception::SpaceQuotaExceeded)
+        }
+        _ => None,
     }
 }
 

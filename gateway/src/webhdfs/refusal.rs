@@ -34,9 +34,13 @@ impl Exception {
             | Self::NoErasureCodingPolicy
             | Self::NotEmpty
             | Self::ParentNotDirectory
+            | Self::NameQuotaExceeded
+            | Self::SpaceQuotaExceeded
             | Self::QuotaExceeded
             | Self::Retriable
             | Self::Snapshot
+            | Self::SnapshotAccessControl
+            | Self::NotDirectory
             | Self::Standby => StatusCode::FORBIDDEN,
         }
     }

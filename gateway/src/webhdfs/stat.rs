@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::IntoResponse;
-use cairn_client::{ContentSummary, Error};
+use cairn_client::{ContentSummary, Error, Quota};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::query::ListingEntry;
@@ -13,12 +13,14 @@ use serde_json::json;
 
 use super::call::json_answer;
 use super::{Answer, Call, Exception, Refusal, is_java};
-use crate::hadoop::{FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, to_java_name};
+use crate::hadoop::{
+    FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, signed_limit, to_java_name,
+};
 
 /// What HDFS tells of a file.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct StatusDocument {
+pub(super) struct StatusDocument {
     /// Said only where there is a list: whoever copies a file looks for the list then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     acl_bit: bool,
@@ -33,6 +35,8 @@ struct StatusDocument {
     path_suffix: String,
     permission: String,
     replication: u32,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    snapshot_enabled: bool,
     storage_policy: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     symlink: Option<String>,
@@ -41,7 +45,7 @@ struct StatusDocument {
 }
 
 impl StatusDocument {
-    fn new(mut status: FileStatus, for_java: bool) -> Self {
+    pub(super) fn new(mut status: FileStatus, for_java: bool) -> Self {
         if for_java {
             to_java_name(&mut status.name);
         }
@@ -59,6 +63,7 @@ impl StatusDocument {
             path_suffix: text(&status.name),
             permission: format!("{:o}", status.permission),
             replication: status.replication,
+            snapshot_enabled: status.snapshottable,
             storage_policy: 0,
             symlink: status.symlink.as_deref().map(text),
             kind: match status.file_type {
@@ -194,23 +199,23 @@ fn end_at_text(entries: &mut Vec<ListingEntry>) -> bool {
     last.is_some()
 }
 
-async fn sums(call: &Call) -> Result<ContentSummary, Refusal> {
+async fn sums(call: &Call) -> Result<(ContentSummary, Quota), Refusal> {
     call.fs
-        .content_summary(call.place())
+        .summary_and_quota(call.place())
         .await
         .map_err(|error| call.fail(error))
 }
 
 pub(super) async fn content_summary(call: &Call) -> Answer {
-    let sums = sums(call).await?;
+    let (sums, quota) = sums(call).await?;
     Ok(json_answer(json!({ "ContentSummary": {
         "directoryCount": sums.directories,
         "ecPolicy": "",
         "fileCount": sums.files,
         "length": sums.length,
-        "quota": -1,
+        "quota": signed_limit(quota.names),
         "spaceConsumed": sums.space,
-        "spaceQuota": -1,
+        "spaceQuota": signed_limit(quota.space),
         "typeQuota": {},
         "snapshotDirectoryCount": 0,
         "snapshotFileCount": 0,
@@ -220,12 +225,12 @@ pub(super) async fn content_summary(call: &Call) -> Answer {
 }
 
 pub(super) async fn quota_usage(call: &Call) -> Answer {
-    let sums = sums(call).await?;
+    let (sums, quota) = sums(call).await?;
     Ok(json_answer(json!({ "QuotaUsage": {
         "fileAndDirectoryCount": sums.files + sums.directories,
-        "quota": -1,
+        "quota": signed_limit(quota.names),
         "spaceConsumed": sums.space,
-        "spaceQuota": -1,
+        "spaceQuota": signed_limit(quota.space),
         "typeQuota": {},
     }})))
 }

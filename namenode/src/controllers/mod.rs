@@ -9,8 +9,11 @@
 //! balance      from full datanodes to empty ones;   restraint: holds, pause and recovery, which all of these obey
 //! admission    refuses cloned datanodes;  adoption: matches replicas to a restored state
 //! instruct     orders to datanodes and what they answer;   reconcile: what reports and answers mean (pure)
+//! trash        expires entries, and purges the oldest when space is short
+//! usage        settles the totals of directories, and counts them after an upgrade
 //! lock_waits   who waits for a lock;      hosts: how many sessions a machine has
 //! sync         durable on every replica;  reclaim: sweeps, dropping dead chunks;  upkeep: token keys, decommissioning
+//! snapshots    pruning and schedules;     quiesce: flushes mounts and syncs chunks for a snapshot
 //! ```
 //!
 //! Committed state and soft state never mix: everything in `Soft` belongs to one term of leadership and is thrown away with
@@ -27,10 +30,12 @@ mod examine;
 mod hosts;
 mod instruct;
 mod leases;
+mod link_scan;
 mod liveness;
 mod lock_waits;
 mod options;
 mod placement;
+mod quiesce;
 mod reads;
 mod reclaim;
 mod reconcile;
@@ -38,9 +43,12 @@ mod registry;
 mod requests;
 mod restraint;
 mod sessions;
+mod snapshots;
 mod soft;
 mod sync;
+mod trash;
 mod upkeep;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -58,6 +66,7 @@ use cairn_protocol::messages::lock::WaitLockReply;
 use cairn_protocol::messages::maintenance::RecoveryStatus;
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
 use cairn_protocol::messages::session::FailedReplica;
+use cairn_protocol::messages::snapshot::FlushedRequest;
 use cairn_protocol::rpc::{Peers, RpcError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -100,6 +109,8 @@ pub struct Controllers {
     lock_waits: LockWaits,
     /// Held for a count. Taken inside nothing.
     hosts: Mutex<Hosts>,
+    /// The service sends the confirmations of mounts to the snapshots that wait for them.
+    flushed: tokio::sync::broadcast::Sender<FlushedRequest>,
 }
 
 /// Runs a loop until it is told to stop. It is dropped wherever it waits: proposals that are on their way stay on their way, and
@@ -136,6 +147,7 @@ impl Controllers {
             gates: SyncGates::default(),
             lock_waits: LockWaits::default(),
             hosts: Mutex::new(Hosts::default()),
+            flushed: tokio::sync::broadcast::Sender::new(quiesce::CONFIRMATIONS_MAX),
         })
     }
 
@@ -145,6 +157,7 @@ impl Controllers {
         tasks.component("controllers-liveness", |stop| liveness::run(own(), stop));
         tasks.component("controllers-sessions", |stop| sessions::run(own(), stop));
         tasks.component("controllers-leases", |stop| leases::run(own(), stop));
+        tasks.component("controllers-link-scan", |stop| link_scan::run(own(), stop));
         tasks.component("controllers-lock-waits", |stop| {
             lock_waits::run(own(), stop)
         });
@@ -155,6 +168,12 @@ impl Controllers {
             compaction::run(own(), stop)
         });
         tasks.component("controllers-reclaim", |stop| reclaim::run(own(), stop));
+        tasks.component("controllers-trash", |stop| trash::run(own(), stop));
+        tasks.component("controllers-usage", |stop| usage::run(own(), stop));
+        tasks.component("controllers-prune", |stop| snapshots::prune(own(), stop));
+        tasks.component("controllers-schedule", |stop| {
+            snapshots::schedule(own(), stop)
+        });
         tasks.component("controllers-upkeep", |stop| upkeep::run(own(), stop));
     }
 
@@ -191,7 +210,7 @@ impl Controllers {
     /// Where a new chunk goes, and which idle chunk may be handed on instead. `NotEnoughDatanodes` if fewer are alive, in
     /// service and not excluded than the replication asks for; `NoSpace` if there are enough, but full.
     pub fn place(&self, request: &AllocateChunk) -> Result<Placement, RpcError> {
-        requests::place(self, request)
+        requests::place(self, request).map_err(|error| trash::defer_refusal(self, request, error))
     }
 
     /// Bytes that [`Controllers::place`] can still place, at least, by replication from 1 up.

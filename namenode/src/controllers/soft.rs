@@ -16,9 +16,11 @@ use super::copies::{CopyJob, CopyQueue};
 use super::decide::Health;
 use super::instruct::Outbox;
 use super::leases::LeaseHolders;
+use super::quiesce::UnsyncedChunks;
 use super::registry::Registry;
 use super::restraint::Restraint;
 use super::sessions::Sessions;
+use super::trash::TrashProgress;
 use crate::store::records::DatanodeRecord;
 use crate::store::{Read, StoreError, datanode};
 
@@ -74,6 +76,8 @@ pub(super) struct Soft {
     pub restraint: Restraint,
     pub adoption: Adoption,
     pub refusals: Refusals,
+    pub trash: TrashProgress,
+    pub unsynced: UnsyncedChunks,
 }
 
 impl Soft {
@@ -115,6 +119,8 @@ impl Soft {
             restraint: Restraint::default(),
             adoption: Adoption::default(),
             refusals: Refusals::default(),
+            trash: TrashProgress::default(),
+            unsynced: UnsyncedChunks::default(),
         }
     }
 

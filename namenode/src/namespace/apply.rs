@@ -9,7 +9,9 @@ use cairn_protocol::{ErrorCode, Failure};
 use super::command::{Batch, ClientCommand, Command, CommandKind, Outcome};
 use super::context::{Context, Stamp};
 use super::error::OpError;
-use super::{internal, ops, retry, retry_cache, shared};
+use super::quota::Enforcement;
+use super::snapshot::history::{self, Writes};
+use super::{internal, ops, pass, retry, retry_cache, shared};
 use crate::store::{StoreError, Txn};
 
 /// Applies one log entry: a pure function of the state and the batch (I7). One outcome for each command, in
@@ -64,7 +66,13 @@ fn apply_command(
         Some(CommandKind::Client(client)) => apply_client(txn, client, stamp, no_growth),
         Some(kind) => {
             let ctx = Context::internal(stamp);
-            attempt(txn, |txn| internal::apply(txn, kind, &ctx))
+            let writes = match kind {
+                CommandKind::Repoint(_) => Writes::InPlace,
+                _ => Writes::Versioned,
+            };
+            attempt(txn, (stamp, writes), Enforcement::Strict, |txn| {
+                internal::apply(txn, kind, &ctx)
+            })
         }
         None => Ok(failed(Failure::new(
             ErrorCode::Malformed,
@@ -101,13 +109,17 @@ fn apply_client(
         extents_max: (command.extents_max != 0).then_some(command.extents_max),
         counts_writes: command.counts_writes,
         inherits_group: command.inherits_group,
+        skips_trash: command.skips_trash,
         respects_leases: command.respects_leases,
     };
     if let Some(outcome) = retry_cache::look_up(txn, command)? {
         retry::remember(txn, command, &outcome)?;
         return Ok(outcome);
     }
-    let outcome = attempt(txn, |txn| apply_operation(txn, command, &ctx))?;
+    let enforcement = Enforcement::of(command.operation.kind.as_ref(), command.session);
+    let outcome = attempt(txn, (stamp, Writes::Versioned), enforcement, |txn| {
+        apply_operation(txn, command, &ctx)
+    })?;
     let goes_on = outcome.code == ErrorCode::Delegated as u32;
     let closed = outcome.code == 0 && retry::ends_session(command);
     if !goes_on && !closed {
@@ -154,10 +166,18 @@ fn apply_operation(
 /// Runs one command under a savepoint: a failure undoes it and becomes an outcome.
 fn attempt(
     txn: &mut Txn,
+    (stamp, writes): (Stamp, Writes),
+    enforcement: Enforcement,
     run: impl FnOnce(&mut Txn) -> Result<Outcome, OpError>,
 ) -> Result<Outcome, StoreError> {
     txn.savepoint();
-    match run(txn) {
+    let result = run(txn).and_then(|mut outcome| {
+        if let Some(recalled) = pass::run(txn, enforcement)? {
+            outcome.id = recalled.0;
+        }
+        Ok(outcome)
+    });
+    match result.and_then(|outcome| history::record(txn, stamp, writes).map(|()| outcome)) {
         Ok(outcome) => {
             txn.release_savepoint();
             Ok(outcome)

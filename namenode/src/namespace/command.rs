@@ -6,6 +6,7 @@
 use cairn_protocol::level;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::operation::{Operation, OperationKind};
+use cairn_protocol::messages::snapshot::SnapshotPeriod;
 
 /// One Raft entry: concurrent commands packed together by the leader (group commit).
 #[derive(Clone, PartialEq, prost::Message)]
@@ -27,7 +28,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -114,6 +115,20 @@ pub enum CommandKind {
     ExpireLease(ExpireLease),
     #[prost(message, tag = "36")]
     RegisterNames(RegisterNames),
+    #[prost(message, tag = "40")]
+    ExpireTrash(ExpireTrash),
+    #[prost(message, tag = "41")]
+    SettleUsage(SettleUsage),
+    #[prost(message, tag = "42")]
+    ScanUsage(ScanUsage),
+    #[prost(message, tag = "55")]
+    ScanLinks(ScanLinks),
+    #[prost(message, tag = "56")]
+    Prune(Prune),
+    #[prost(message, tag = "57")]
+    TakeScheduledSnapshot(TakeScheduledSnapshot),
+    #[prost(message, tag = "58")]
+    RequestFlush(RequestFlush),
 }
 
 impl CommandKind {
@@ -129,17 +144,27 @@ impl CommandKind {
             | Self::AdoptDatanode(_)
             | Self::AdoptReplica(_) => level::BACKUP,
             Self::RevokeShared(_) => level::DELEGATIONS,
+            Self::ScanLinks(_) | Self::SettleUsage(_) | Self::ScanUsage(_) => level::QUOTAS,
+            Self::Prune(_) | Self::TakeScheduledSnapshot(_) | Self::RequestFlush(_) => {
+                level::SNAPSHOTS
+            }
             Self::RegisterNames(_) => level::HDFS,
             Self::ExpireLease(_) => level::HDFS,
             Self::IssueUserToken(token) if token.is_s3_key => level::S3,
-            Self::Client(client)
-                if client.inherits_group
+            Self::ExpireTrash(_) => level::TRASH,
+            Self::Client(client) => {
+                let of_options = if client.skips_trash {
+                    level::TRASH
+                } else if client.inherits_group
                     || client.respects_leases
-                    || !client.request_key.is_empty() =>
-            {
-                level::HDFS.max(operation_level(&client.operation))
+                    || !client.request_key.is_empty()
+                {
+                    level::HDFS
+                } else {
+                    level::FIRST
+                };
+                of_options.max(operation_level(&client.operation))
             }
-            Self::Client(client) => operation_level(&client.operation),
             _ => level::FIRST,
         }
     }
@@ -149,11 +174,18 @@ impl CommandKind {
 fn operation_level(operation: &Operation) -> u32 {
     let level = match &operation.kind {
         Some(OperationKind::Share(_)) => Some(level::DELEGATIONS),
+        Some(OperationKind::ChangeSnapshots(_)) => Some(level::SNAPSHOTS),
         Some(
             OperationKind::CreateLeased(_)
             | OperationKind::AcquireLease(_)
             | OperationKind::EndLease(_),
         ) => Some(level::HDFS),
+        Some(
+            OperationKind::RestoreTrash(_)
+            | OperationKind::PurgeTrash(_)
+            | OperationKind::SetTrashExempt(_),
+        ) => Some(level::TRASH),
+        Some(OperationKind::SetQuota(_)) => Some(level::QUOTAS),
         Some(OperationKind::Commit(it)) if it.lease != 0 => Some(level::HDFS),
         Some(
             OperationKind::StageObject(_)
@@ -213,6 +245,9 @@ pub struct ClientCommand {
     /// As in `MutateRequest`. Level 4.
     #[prost(bool, tag = "13")]
     pub inherits_group: bool,
+    /// As in `MutateRequest`. Level 5.
+    #[prost(bool, tag = "40")]
+    pub skips_trash: bool,
     /// As in `MutateRequest`. Level 4.
     #[prost(bool, tag = "14")]
     pub respects_leases: bool,
@@ -438,6 +473,56 @@ pub struct Sweep {
     pub limit: u32,
 }
 
+/// One bounded step of the scan that fills the table `link` after an upgrade.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct ScanLinks {
+    /// Directory entries to read at most.
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+}
+
+/// Removes kept records that no snapshot can reach.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Prune {
+    /// Their numbers, rising.
+    #[prost(uint64, repeated, tag = "1")]
+    pub numbers: Vec<u64>,
+    /// The cursor at which the leader began to judge records.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    /// The first number that it has not judged.
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
+    /// How many snapshots had been deleted then. After another deletion the cursor stays.
+    #[prost(uint64, tag = "4")]
+    pub deletions: u64,
+}
+
+/// Takes a snapshot that a directory's schedule asks for, and deletes those that it no longer keeps.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct TakeScheduledSnapshot {
+    /// The directory.
+    #[prost(uint64, tag = "1")]
+    pub directory: u64,
+    /// Hourly or daily.
+    #[prost(enumeration = "SnapshotPeriod", tag = "2")]
+    pub period: i32,
+    /// The hour or day since 1970. A repeated command changes nothing.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// The name of the snapshot.
+    #[prost(bytes = "vec", tag = "4")]
+    pub name: Vec<u8>,
+}
+
+/// Asks mounts, through the change feed, to flush their changes before a snapshot.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct RequestFlush {
+    /// The directory of the snapshot.
+    #[prost(uint64, tag = "1")]
+    pub directory: u64,
+}
+
 /// A new current token key; the present one becomes the previous one.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RotateKeys {
@@ -563,6 +648,9 @@ pub struct Recount {
     /// The count.
     #[prost(uint64, tag = "4")]
     pub live_bytes: u64,
+    /// The part of it that only snapshots use. Level 7.
+    #[prost(uint64, tag = "45")]
+    pub snapshot_bytes: u64,
 }
 
 /// Replaces the cluster's settings.
@@ -701,6 +789,30 @@ pub struct RegisterNames {
     pub groups: Vec<String>,
 }
 
+/// Purges trash entries whose retention is over, or whose space is needed.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ExpireTrash {
+    /// The ids of the entries.
+    #[prost(uint64, repeated, tag = "1")]
+    pub entries: Vec<u64>,
+}
+
+/// Carries the pending changes of some directories into their totals and those above them.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SettleUsage {
+    /// The directories.
+    #[prost(uint64, repeated, tag = "1")]
+    pub directories: Vec<u64>,
+}
+
+/// One bounded step of counting what existed before level 6.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ScanUsage {
+    /// Records to read at most.
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+}
+
 /// What apply answers for one command, as it is remembered and sent back to the proposer.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Outcome {
@@ -715,6 +827,7 @@ pub struct Outcome {
     pub value: Option<cairn_protocol::messages::operation::OutcomeValue>,
     /// Id that an internal command gave out (session, datanode, incarnation, chunk); of `Delegated` the directory.
     /// Of `RecallDelegation`, the `granted_before` that revokes the recalled shared holders, or 0.
+    /// Of a `WriteBehind`, a directory to recall because a quota above it is almost used up, or 0.
     #[prost(uint64, tag = "4")]
     pub id: u64,
     /// Sweep, Repoint: whether anything is left to do.

@@ -4,6 +4,7 @@
 //! ```text
 //! apply      a batch into outcomes: a savepoint per command
 //! retry      (session, sequence) makes each mutation happen exactly once (I6)
+//! pass       after each command, updates the tables that follow from it;  links: where hard links are
 //! path       from a location to an inode, with search permission on the way
 //! object     from a bucket and a key to an object, without following links
 //! reach      the same permission for who names an inode by number
@@ -11,10 +12,13 @@
 //! inode      attributes, times, versions
 //! xattr      extended attributes: their names, and who may use them
 //! tree       names come and go: entry counts, link counts, orphans (I2)
+//! trash      deleted names that can be restored (I12)
+//! usage      the totals below each directory (I13);  quota: limits on them
 //! extents    which bytes of a file are where (I3);  chunks: who uses a chunk (I4, I5)
 //! delegation directories whose names are one session's alone for a while
 //! shared     directories that sessions cache, and that change only after a recall
 //! locks      advisory locks on ranges (I10)
+//! snapshot   read-only versions of directories (I14)
 //! replication a file's wish for replicas reaches its chunks
 //! ops        what clients ask for; internal: what only the leader proposes; read: queries
 //! ```
@@ -31,18 +35,24 @@ mod inode;
 mod internal;
 pub mod invariants;
 mod lease;
+mod links;
 pub mod locks;
 mod object;
 mod ops;
+mod pass;
 mod path;
 mod permission;
+mod quota;
 mod reach;
 mod read;
 mod replication;
 mod retry;
 mod retry_cache;
 mod shared;
+mod snapshot;
+mod trash;
 mod tree;
+mod usage;
 mod xattr;
 
 pub use apply::apply_batch;
@@ -54,9 +64,13 @@ pub(crate) use internal::begin_recovery::succeeds;
 pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
 pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
+pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub use reach::check_reach;
-pub use read::{Interest, Onlooker, check_remove_tree, query, retain_reachable};
+pub use read::{Interest, Onlooker, check_remove_tree, list_trash, query, retain_reachable};
 pub use shared::is_shared_by_others;
+pub(crate) use snapshot::history::owner_of_map;
+pub use snapshot::prune::plan as plan_prune;
+pub use trash::retention_ms as trash_retention_ms;
 
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@ use cairn_protocol::messages::operation::{
     Commit, CommitExtent, Operation, OperationKind, SetAttributes,
 };
 use cairn_protocol::messages::session::MutateRequest;
+use cairn_protocol::messages::snapshot::SnapshotAction;
 use cairn_protocol::rpc::{Peer, RpcError};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -175,6 +176,24 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
         ),
         OperationKind::AcquireLease(it) => one("acquire lease", &it.location, none()),
         OperationKind::EndLease(it) => one("end lease", &it.location, none()),
+        OperationKind::ChangeSnapshots(it) => {
+            let (operation, details) = match &it.action {
+                Some(SnapshotAction::Allow(true)) => ("allow snapshots", none()),
+                Some(SnapshotAction::Allow(false)) => ("disallow snapshots", none()),
+                Some(SnapshotAction::Create(new)) => ("create snapshot", name(new)),
+                Some(SnapshotAction::Delete(old)) => ("delete snapshot", name(old)),
+                Some(SnapshotAction::Rename(names)) => {
+                    let to = String::from_utf8_lossy(&names.to);
+                    ("rename snapshot", format!("{} to={to}", name(&names.from)))
+                }
+                Some(SnapshotAction::Schedule(it)) => (
+                    "schedule snapshots",
+                    format!("hourly={} daily={}", it.hourly, it.daily),
+                ),
+                None => return,
+            };
+            one(operation, &it.location, details)
+        }
         OperationKind::Symlink(link) => {
             let target = String::from_utf8_lossy(&link.target);
             one("symlink", &link.location, format!("target={target}"))
@@ -186,6 +205,31 @@ fn describe(operation: &Operation, uid: u32, changes: &mut Vec<Change>) {
         OperationKind::Unlink(unlink) => one("unlink", &unlink.location, none()),
         OperationKind::Rmdir(rmdir) => one("rmdir", &rmdir.location, none()),
         OperationKind::RemoveTree(remove) => one("remove tree", &remove.location, none()),
+        OperationKind::RestoreTrash(it) => {
+            one("restore", &it.location, format!("entry={}", it.entry))
+        }
+        OperationKind::PurgeTrash(it) => Change {
+            operation: "purge trash",
+            details: format!("entries={:?}", it.entries),
+            uid,
+            ..Change::default()
+        },
+        OperationKind::SetTrashExempt(it) => one(
+            "set trash exempt",
+            &it.location,
+            format!("exempt={}", it.exempt),
+        ),
+        OperationKind::SetQuota(it) => {
+            let limits = [("names", it.names), ("space", it.space)]
+                .into_iter()
+                .filter_map(|(name, change)| {
+                    let limit = change?
+                        .limit
+                        .map_or_else(|| "none".to_owned(), |limit| limit.to_string());
+                    Some(format!("{name}={limit}"))
+                });
+            one("set quota", &it.location, Vec::from_iter(limits).join(" "))
+        }
         OperationKind::SetAttributes(set) => one("set attributes", &set.location, attributes(set)),
         OperationKind::Truncate(cut) => {
             one("truncate", &cut.location, format!("size={}", cut.size))

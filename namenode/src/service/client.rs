@@ -23,9 +23,11 @@ use cairn_protocol::{ErrorCode, Failure};
 
 use super::audit::Asked;
 use super::principal::Principal;
-use super::{NamenodeService, grants, internal, leases, outcome_failure, recall};
+use super::{NamenodeService, grants, internal, leases, outcome_failure, recall, snapshots};
 use crate::consensus::state_machine::operation_is_unknown;
-use crate::namespace::command::{ClientCommand, CommandKind, OpenSession, Placement};
+use crate::namespace::command::{
+    ClientCommand, CommandKind, OpenSession, Placement, RecallDelegation,
+};
 use crate::namespace::{self, OpError, locks};
 use crate::store::{Read, chunk, outcome, session};
 
@@ -221,6 +223,7 @@ impl NamenodeService {
         let renews_lease = operation.kind.as_ref().is_some_and(leases::is_by_holder);
         let unproved = handles.unproved(&operation, &request.handles);
         let (mut checked_inode, mut checked_index, mut extents_max) = (0, 0, 0);
+        let mut takes_snapshot = false;
         let placement = match &operation.kind {
             Some(OperationKind::AllocateChunk(allocate)) => {
                 let placed = self.place(allocate);
@@ -256,6 +259,11 @@ impl NamenodeService {
                 extents_max = COMMAND_EXTENTS_MAX;
                 None
             }
+            Some(OperationKind::SetQuota(_)) if caller.uid == 0 => {
+                // The limit is then exact from the start.
+                self.controllers.settle_usage().await?;
+                None
+            }
             Some(OperationKind::SetLock(lock)) => {
                 self.clear_locks(&caller, request.session, lock, &unproved)
                     .await?;
@@ -263,6 +271,13 @@ impl NamenodeService {
             }
             Some(OperationKind::Commit(commit)) if commit.place() == CommitPlace::Rewrite => {
                 self.prepare_rewrite(request.session, commit).await?;
+                None
+            }
+            Some(OperationKind::ChangeSnapshots(change)) => {
+                takes_snapshot = snapshots::is_creation(change);
+                if !self.is_remembered(request.session, request.sequence)? {
+                    self.prepare_snapshots(&caller, change).await?;
+                }
                 None
             }
             Some(_) => None,
@@ -285,11 +300,21 @@ impl NamenodeService {
             checked_index,
             request_key: request.request_key,
             inherits_group: request.inherits_group,
+            skips_trash: request.skips_trash && self.has_trash()?,
             respects_leases: request.respects_leases,
         };
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
             return Err(failure.into());
+        }
+        if proposed.outcome.id != 0 {
+            // If this fails, the mount's next flush asks for the recall again.
+            let directory = proposed.outcome.id;
+            let recall = CommandKind::RecallDelegation(RecallDelegation { directory });
+            let _ = self.group.propose(recall).await;
+        }
+        if takes_snapshot {
+            self.sync_snapshot().await?;
         }
         let mut value = proposed.outcome.value;
         if renews_lease {
@@ -426,6 +451,12 @@ impl NamenodeService {
             Ok(Freshness::Stale) => {}
             Err(_) => return Err(RpcError::new(ErrorCode::Malformed, "unknown freshness")),
         }
+        if matches!(&kind, QueryKind::GetUsage(usage) if !usage.limits_only)
+            && request.freshness == Freshness::Linearizable as i32
+        {
+            self.group.require_leader()?;
+            self.controllers.settle_usage().await?;
+        }
         let until = recall::patience();
         let store = self.group.state().store();
         let (applied_index, snapshot, changed_index, mut result) = loop {
@@ -489,8 +520,13 @@ impl NamenodeService {
             | QueryResult::Listing(_)
             | QueryResult::TreeListing(_)
             | QueryResult::Value(_)
+            | QueryResult::Usage(_)
+            | QueryResult::QuotaListing(_)
             | QueryResult::LockTest(_)
             | QueryResult::LockListing(_)
+            | QueryResult::SnapshotListing(_)
+            | QueryResult::SnapshottableListing(_)
+            | QueryResult::ChangedDirectories(_)
             | QueryResult::Names(_) => {}
         }
         handles.mint(&mut result);

@@ -21,8 +21,10 @@ mod recall;
 mod rewrite;
 mod s3_keys;
 mod slow;
+mod snapshots;
 mod status;
 mod tokens;
+mod trash;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -198,10 +200,12 @@ impl NamenodeService {
             Method::OpenSession => self.open_session(peer, principal, request).await,
             Method::KeepAlive => self.keep_alive(principal, request).await,
             Method::LeaseHolder => self.lease_holder(request),
+            Method::Flushed => self.flushed(principal, request),
             Method::Sync => self.sync(principal, request).await,
             Method::Changes => self.changes(principal, request).await,
             Method::ReportReplicas => self.report_replicas(request),
             Method::WaitLock => self.wait_lock(principal, request).await,
+            Method::ListTrash => self.list_trash(principal, request).await,
             Method::LookUpNames => self.look_up_names(request).await,
             Method::RegisterNames => self.register_names(principal, request).await,
             Method::RegisterDatanode => self.register_datanode(peer, request).await,
@@ -273,6 +277,7 @@ impl Service for NamenodeService {
     fn is_heavy(&self, method: u16) -> bool {
         [
             Method::Fsck,
+            Method::ListTrash,
             Method::ReadBackup,
             Method::Status,
             Method::RaftSnapshot,

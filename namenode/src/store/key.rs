@@ -82,6 +82,32 @@ pub enum KeyKind {
     Request = 0x81,
     /// time, user, request key
     RequestByAge = 0x82,
+    /// entry
+    Trash = 0x90,
+    /// directory, entry
+    TrashOfDirectory = 0x91,
+    /// directory
+    Usage = 0x92,
+    /// directory
+    PendingUsage = 0x93,
+    /// directory
+    Quota = 0x94,
+    /// inode, directory
+    Link = 0xa0,
+    /// snapshot
+    Snapshot = 0xa1,
+    /// directory, name
+    SnapshotName = 0xa2,
+    /// slot
+    SnapshotSlot = 0xa3,
+    /// directory
+    Snapshottable = 0xa4,
+    /// original key, last snapshot that may see it
+    History = 0xa5,
+    /// number
+    Kept = 0xa6,
+    /// inode, name
+    XattrBorn = 0xa7,
 }
 
 /// A key under construction.

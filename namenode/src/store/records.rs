@@ -131,6 +131,31 @@ pub struct InodeRecord {
     /// The block size that HDFS clients see; 0 for the chunk size. Level 4.
     #[prost(uint64, tag = "34")]
     pub block_size: u64,
+    /// The trash entry that keeps this inode, which has no name; 0 if none does. Level 5.
+    #[prost(uint64, tag = "40")]
+    pub trash_entry: u64,
+    /// Only the trash keeps it, or kept it: it is not counted, and its number is not found. Level 5.
+    #[prost(bool, tag = "41")]
+    pub is_retired: bool,
+    /// Names that are deleted in or below this directory skip the trash. Level 5.
+    #[prost(bool, tag = "42")]
+    pub is_trash_exempt: bool,
+    /// The trash entry with which the sweep of this detached directory continues. Level 5.
+    #[prost(uint64, tag = "43")]
+    pub purge_cursor: u64,
+    /// The table `quota` has a row for this directory. Level 6.
+    #[prost(bool, tag = "44")]
+    pub has_quota: bool,
+    /// The file got its second name during the scan of links, so the table `link` counts all its names. Level 6.
+    #[prost(bool, tag = "45")]
+    pub linked_during_scan: bool,
+    /// The directory may have snapshots. The table `snapshottable` mirrors this. Level 7.
+    #[prost(bool, tag = "46")]
+    pub snapshottable: bool,
+    // Field 47 is `born`: see `history.rs`.
+    /// Snapshots of this directory and of all below it; not counted for the root. Level 7.
+    #[prost(uint32, tag = "48")]
+    pub snapshots_below: u32,
     /// Describes the content that `PutObject` published; dropped when the content changes. Level 8.
     #[prost(bytes = "vec", tag = "50")]
     pub object_record: Vec<u8>,
@@ -263,6 +288,9 @@ pub struct ChunkRecord {
     /// Committed bytes at the end that no replica holds: they are lost. 0 unless sealed.
     #[prost(uint64, tag = "16")]
     pub lost_bytes: u64,
+    /// The part of `live_bytes` that only snapshots use; exact unless the chunk is listed as overcounted. Level 7.
+    #[prost(uint64, tag = "45")]
+    pub snapshot_bytes: u64,
 }
 
 impl ChunkRecord {
@@ -494,6 +522,39 @@ pub struct ClusterRecord {
     /// No remembered request is older than this, in ms since 1970. Level 4.
     #[prost(uint64, tag = "31")]
     pub oldest_request_ms: u64,
+    /// The id of the newest trash entry that was ever made. Level 5.
+    #[prost(uint64, tag = "41")]
+    pub last_trash_entry: u64,
+    /// Trash entries. Level 5.
+    #[prost(uint64, tag = "42")]
+    pub trash_entries: u64,
+    /// The sum of their bytes. Level 5.
+    #[prost(uint64, tag = "43")]
+    pub trash_bytes: u64,
+    /// A directory has been exempted from the trash at some time. Level 5.
+    #[prost(bool, tag = "44")]
+    pub has_trash_exemptions: bool,
+    /// The totals of all directories have been counted. Level 6.
+    #[prost(bool, tag = "60")]
+    pub usage_ready: bool,
+    /// Until then, the totals cover the inodes and directory entries below this key. Level 6.
+    #[prost(bytes = "vec", tag = "61")]
+    pub usage_scan_cursor: Vec<u8>,
+    /// Rows of `pending_usage`. Level 6.
+    #[prost(uint64, tag = "62")]
+    pub pending_usage_count: u64,
+    /// Rows of `quota`. Level 6.
+    #[prost(uint64, tag = "63")]
+    pub quota_count: u64,
+    /// The key of the first directory entry that the scan of links has not seen. Level 6.
+    #[prost(bytes = "vec", tag = "45")]
+    pub link_scan_cursor: Vec<u8>,
+    /// The scan of links has ended: the table `link` is complete. Level 6.
+    #[prost(bool, tag = "46")]
+    pub links_ready: bool,
+    /// Absent before the first snapshot. Level 7.
+    #[prost(message, optional, tag = "47")]
+    pub snapshots: Option<super::snapshot::SnapshotCounters>,
 }
 
 impl ClusterRecord {

@@ -60,7 +60,11 @@ impl NamesInodes for QueryKind {
             Self::SmallFiles(it) => inodes.extend(&it.inodes),
             Self::StatObject(it) => it.object.bucket.add_inodes(inodes),
             Self::ListTree(it) => it.bucket.add_inodes(inodes),
-            Self::Statfs(_) => {}
+            Self::ListSnapshots(it) => it.location.add_inodes(inodes),
+            Self::ListChangedDirectories(it) => it.location.add_inodes(inodes),
+            Self::ListSnapshottable(_) => {}
+            Self::GetUsage(it) => it.location.add_inodes(inodes),
+            Self::Statfs(_) | Self::ListQuotas(_) => {}
         }
     }
 }
@@ -91,6 +95,7 @@ impl NamesInodes for OperationKind {
             Self::CreateLeased(it) => it.create.location.add_inodes(inodes),
             Self::AcquireLease(it) => it.location.add_inodes(inodes),
             Self::EndLease(it) => it.location.add_inodes(inodes),
+            Self::ChangeSnapshots(it) => it.location.add_inodes(inodes),
             Self::StageObject(it) => it.object.bucket.add_inodes(inodes),
             Self::DeleteObject(it) => it.object.bucket.add_inodes(inodes),
             Self::PutObject(it) => {
@@ -98,6 +103,9 @@ impl NamesInodes for OperationKind {
                 inodes.insert(it.staged);
             }
             Self::Commit(it) => it.location.add_inodes(inodes),
+            Self::RestoreTrash(it) => it.location.add_inodes(inodes),
+            Self::SetTrashExempt(it) => it.location.add_inodes(inodes),
+            Self::SetQuota(it) => it.location.add_inodes(inodes),
             Self::Link(it) => add_all([&it.source, &it.location], inodes),
             Self::Rename(it) => add_all([&it.source, &it.target], inodes),
             Self::CloneRange(it) => add_all([&it.source, &it.target], inodes),
@@ -113,6 +121,7 @@ impl NamesInodes for OperationKind {
             Self::NoteReads(it) => inodes.extend(it.reads.iter().map(|read| read.inode)),
             Self::SetLock(it) if it.mode != LockMode::Unlocked as i32 => it.add_inodes(inodes),
             Self::SetLock(_)
+            | Self::PurgeTrash(_)
             | Self::ReleaseInode(_)
             | Self::AllocateChunk(_)
             | Self::ReturnChunk(_)
@@ -162,6 +171,13 @@ impl TellsInodes for QueryResult {
                     entry.attributes.visit_handles(visit);
                 }
             }
+            Self::SnapshotListing(it) => {
+                for snapshot in &mut it.snapshots {
+                    snapshot.root.visit_handles(visit);
+                }
+            }
+            // The caller has not reached these by a path.
+            Self::SnapshottableListing(_) | Self::ChangedDirectories(_) => {}
             Self::ObjectStatus(it) => {
                 it.attributes.visit_handles(visit);
                 if let Some(located) = &mut it.extents {
@@ -175,6 +191,8 @@ impl TellsInodes for QueryResult {
             }
             Self::Value(_)
             | Self::Names(_)
+            | Self::Usage(_)
+            | Self::QuotaListing(_)
             | Self::Space(_)
             | Self::LockTest(_)
             | Self::LockListing(_) => {}

@@ -2,6 +2,8 @@
 
 use super::common::{Attributes, Caller, DatanodeAddress, Extent, InodeKind, Location};
 use super::lock::{ListLocks, LockListing, LockTest, TestLock};
+use super::quota::{GetUsage, ListQuotas, QuotaListing, Usage};
+use super::snapshot;
 use super::object::{ListTree, ObjectStatus, StatObject, TreeListing};
 
 /// How fresh an answer must be.
@@ -29,7 +31,7 @@ pub struct QueryRequest {
     /// What.
     #[prost(
         oneof = "QueryKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 70, 71"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 40, 41, 55, 56, 57, 70, 71"
     )]
     pub kind: Option<QueryKind>,
     /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
@@ -61,6 +63,16 @@ pub enum QueryKind {
     ListLocks(ListLocks),
     #[prost(message, tag = "19")]
     SmallFiles(SmallFiles),
+    #[prost(message, tag = "40")]
+    GetUsage(GetUsage),
+    #[prost(message, tag = "41")]
+    ListQuotas(ListQuotas),
+    #[prost(message, tag = "55")]
+    ListSnapshots(snapshot::ListSnapshots),
+    #[prost(message, tag = "56")]
+    ListSnapshottable(snapshot::ListSnapshottable),
+    #[prost(message, tag = "57")]
+    ListChangedDirectories(snapshot::ListChangedDirectories),
     #[prost(message, tag = "70")]
     StatObject(StatObject),
     #[prost(message, tag = "71")]
@@ -83,7 +95,7 @@ pub struct QueryReply {
     /// What.
     #[prost(
         oneof = "QueryResult",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 70, 71"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 40, 41, 55, 56, 57, 70, 71"
     )]
     pub result: Option<QueryResult>,
 }
@@ -110,6 +122,16 @@ pub enum QueryResult {
     LockListing(LockListing),
     #[prost(message, tag = "18")]
     LocatedFiles(LocatedFiles),
+    #[prost(message, tag = "40")]
+    Usage(Usage),
+    #[prost(message, tag = "41")]
+    QuotaListing(QuotaListing),
+    #[prost(message, tag = "55")]
+    SnapshotListing(snapshot::SnapshotListing),
+    #[prost(message, tag = "56")]
+    SnapshottableListing(snapshot::SnapshottableListing),
+    #[prost(message, tag = "57")]
+    ChangedDirectories(snapshot::ChangedDirectories),
     #[prost(message, boxed, tag = "70")]
     ObjectStatus(Box<ObjectStatus>),
     #[prost(message, tag = "71")]
@@ -374,6 +396,9 @@ pub struct FilesystemSpace {
     /// The namenodes' disks are so full that they refuse new names.
     #[prost(bool, tag = "8")]
     pub namenodes_full: bool,
+    /// Some directory has a quota.
+    #[prost(bool, tag = "40")]
+    pub has_quotas: bool,
 }
 
 #[cfg(test)]

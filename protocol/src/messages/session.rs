@@ -120,6 +120,9 @@ pub struct MutateRequest {
     /// permissions, as in HDFS. Feature level 4.
     #[prost(bool, tag = "8")]
     pub inherits_group: bool,
+    /// Names that it deletes or replaces do not go to the trash.
+    #[prost(bool, tag = "40")]
+    pub skips_trash: bool,
     /// A change of a leased file's content fails with `WouldBlock` instead of ending the lease.
     /// Feature level 4.
     #[prost(bool, tag = "9")]

@@ -1,7 +1,10 @@
 //! What clients do: random operations, whose outcomes go into the model.
 
+mod quota;
 mod sharing;
+mod snapshots;
 mod syncing;
+mod trash;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -81,9 +84,11 @@ impl Worker {
             44..54 => self.record(fs).await,
             54..60 => self.rename(fs).await,
             60..64 => self.swap(fs).await,
-            64..70 => self.unlink(fs).await,
+            64..68 => self.unlink(fs).await,
+            68..70 => self.delete_and_restore(fs).await,
             70..74 => self.truncate(fs).await,
-            74..80 => self.sync(fs).await,
+            74..78 => self.sync(fs).await,
+            78..80 => self.fill_quota(fs).await,
             80..84 => self.make_directory(fs).await,
             84..86 => self.remove_tree(fs).await,
             86..89 => self.claim(fs).await,
@@ -93,6 +98,7 @@ impl Worker {
                 let history = self.models.history.clone();
                 history.act(fs, &mut self.rng, &self.trace).await;
             }
+            96..98 => self.snapshot(fs).await,
             _ => self.read(fs).await,
         }
     }

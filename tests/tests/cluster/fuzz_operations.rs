@@ -19,9 +19,12 @@ use cairn_protocol::messages::operation::{
     Rmdir, SealChunk, SetAttributes, SetXattr, Share, Step, Symlink, Transaction, Truncate, Unlink,
     WriteBehind,
 };
+use cairn_protocol::messages::quota::{LimitChange, SetQuota};
 use cairn_protocol::messages::session::{
     MutateReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
 };
+use cairn_protocol::messages::snapshot::{ChangeSnapshots, SnapshotAction};
+use cairn_protocol::messages::trash::{PurgeTrash, RestoreTrash, SetTrashExempt};
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers, RpcError};
 use cairn_protocol::{ErrorCode, Method};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
@@ -147,6 +150,12 @@ impl Imagination {
         (0..count).map(|_| make(self)).collect()
     }
 
+    fn limit(&mut self) -> LimitChange {
+        LimitChange {
+            limit: self.maybe(Self::number),
+        }
+    }
+
     fn maybe<T>(&mut self, make: impl FnOnce(&mut Self) -> T) -> Option<T> {
         self.chance(0.3).then(|| make(self))
     }
@@ -215,6 +224,30 @@ impl Imagination {
             }),
             Kind::Unlink(_) => Kind::Unlink(Unlink {
                 location: self.location(),
+            }),
+            Kind::RestoreTrash(_) => Kind::RestoreTrash(RestoreTrash {
+                entry: self.number(),
+                location: self.location(),
+            }),
+            Kind::PurgeTrash(_) => Kind::PurgeTrash(PurgeTrash {
+                entries: self.some(Self::number),
+            }),
+            Kind::SetTrashExempt(_) => Kind::SetTrashExempt(SetTrashExempt {
+                location: self.location(),
+                exempt: self.chance(0.2),
+            }),
+            Kind::SetQuota(_) => Kind::SetQuota(SetQuota {
+                location: self.location(),
+                names: self.maybe(Self::limit),
+                space: self.maybe(Self::limit),
+            }),
+            Kind::ChangeSnapshots(_) => Kind::ChangeSnapshots(ChangeSnapshots {
+                location: self.location(),
+                action: Some(match self.number() % 4 {
+                    0 => SnapshotAction::Allow(self.chance(0.9)),
+                    1 => SnapshotAction::Delete(b"a".to_vec()),
+                    _ => SnapshotAction::Create(b"a".to_vec()),
+                }),
             }),
             Kind::Rmdir(_) => Kind::Rmdir(Rmdir {
                 location: self.location(),
@@ -523,6 +556,7 @@ async fn nothing_that_a_client_may_ask_for_ends_a_namenode() {
     let seed = seed();
     let options = ClusterOptions {
         chunk_size: 1 << 20,
+        trash_retention: TIMEOUT,
         ..ClusterOptions::default()
     };
     let mut cluster = MiniCluster::start(options).await.unwrap();
@@ -583,6 +617,8 @@ async fn nothing_that_a_client_may_ask_for_ends_a_namenode() {
     }
     assert!(done > SESSIONS * TURNS, "hardly anything was possible");
     assert_eq!(panics(), 0, "DFS_SEED={seed}");
+    let removal = Some(LimitChange::default());
+    fs.set_quota("/", removal, removal).await.unwrap();
     let path = format!("/after-{seed}");
     let options = WriteOptions {
         // Whatever has been said of the root.

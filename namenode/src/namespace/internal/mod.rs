@@ -22,6 +22,7 @@ mod end_delegations;
 mod end_recovery;
 mod expire_lease;
 mod expire_session;
+mod expire_trash;
 mod forget_datanode;
 mod found_cluster;
 pub(super) mod issue_user_token;
@@ -40,6 +41,7 @@ mod set_datanode_state;
 mod set_paused;
 mod set_settings;
 mod settle_replication;
+mod snapshots;
 mod sweep;
 
 /// Success: the id that was given out (0 for none), and whether the same command should come again.
@@ -71,6 +73,15 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::AdvanceSynced(cmd) => advance_synced::apply(txn, cmd, ctx),
         CommandKind::DropChunk(cmd) => drop_chunk::apply(txn, cmd, ctx),
         CommandKind::Sweep(cmd) => sweep::apply(txn, cmd, ctx),
+        CommandKind::ScanUsage(cmd) => Ok(done(0, super::usage::scan(txn, cmd.limit)?)),
+        CommandKind::SettleUsage(cmd) => Ok(done(0, super::usage::settle(txn, &cmd.directories)?)),
+        CommandKind::ScanLinks(cmd) => Ok(done(0, super::links::scan(txn, cmd.limit)?)),
+        CommandKind::Prune(cmd) => {
+            super::snapshot::prune::apply(txn, cmd, ctx.stamp)?;
+            Ok(done(0, false))
+        }
+        CommandKind::TakeScheduledSnapshot(cmd) => snapshots::take_scheduled(txn, cmd, ctx),
+        CommandKind::RequestFlush(cmd) => Ok(snapshots::request_flush(txn, *cmd)),
         CommandKind::Repoint(cmd) => repoint::apply(txn, cmd, ctx),
         CommandKind::AllocateCompactionChunk(cmd) => {
             allocate_compaction_chunk::apply(txn, cmd, ctx)
@@ -81,6 +92,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::RegisterNames(cmd) => register_names::apply(txn, cmd),
         CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd, ctx),
         CommandKind::ExpireLease(cmd) => expire_lease::apply(txn, *cmd),
+        CommandKind::ExpireTrash(cmd) => expire_trash::apply(txn, cmd),
         CommandKind::RevokeShared(cmd) => revoke_shared::apply(txn, *cmd),
         CommandKind::EndDelegations(cmd) => end_delegations::apply(txn, *cmd, ctx),
         CommandKind::Recount(cmd) => recount::apply(txn, *cmd, ctx),

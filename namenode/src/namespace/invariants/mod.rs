@@ -1,5 +1,5 @@
 //! The invariants of the state (`docs/design/invariants.md`), checked over any view of it: I2 the tree, I3 extents inside committed
-//! bytes, I4 live bytes, I5 writers, I10 locks, I11 delegations, and that each table agrees with its mirror.
+//! bytes, I4 live bytes, I5 writers, I10 locks, I11 delegations, I14 snapshots, and that each table agrees with its mirror.
 //!
 //! [`check_page`] looks at records one by one with a few lookups each, so that `dfs fsck` walks a live cluster in pages;
 //! [`check_all`] adds what only the sum of all records tells, for tests.
@@ -7,18 +7,22 @@
 mod chunk_tables;
 mod file_tables;
 mod lease_tables;
+mod link_table;
 mod lock_tables;
 mod name_tables;
 mod session_tables;
+mod snapshot_tables;
 mod token_tables;
 mod totals;
+mod trash_tables;
+mod usage_tables;
 
-use crate::store::{Read, StoreError};
+use crate::store::{Read, SnapshotReader, StoreError};
 
 /// Something that must not be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// `I2` to `I5`, `I7`, `I10`, `I11`.
+    /// `I2` to `I5`, `I7`, `I10` to `I14`.
     pub invariant: &'static str,
     /// What is wrong.
     pub message: String,
@@ -61,6 +65,9 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
         cursor
     };
     let mut page = Page::default();
+    let cluster = read.cluster_record()?;
+    let reader = SnapshotReader::new(read);
+    let mut snapshots = snapshot_tables::Checker::new(read, &reader, &cluster)?;
     let mut left = limit.max(1);
     read.scan(start, &END_KEY, &mut |key, value| {
         if left == 0 {
@@ -69,12 +76,16 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
         }
         left -= 1;
         lease_tables::check_inode(read, key, value, &mut page)?;
-        let known = file_tables::check(read, key, value, &mut page)?
+        let known = link_table::check(read, &cluster, (key, value), &mut page)?
+            || usage_tables::check(read, &cluster, (key, value), &mut page)?
+            || snapshots.check(key, value, &mut page)?
+            || file_tables::check(read, key, value, &mut page)?
             || chunk_tables::check(read, key, value, &mut page)?
             || lease_tables::check(read, key, &mut page)?
             || lock_tables::check(read, key, value, &mut page)?
             || name_tables::check(read, key, value, &mut page)?
             || session_tables::check(read, key, value, &mut page)?
+            || trash_tables::check(read, key, value, &mut page)?
             || token_tables::check(read, key, &mut page)?;
         if !known && !is_free_standing(key) {
             page.problem("I7", format!("key of an unknown kind {:#04x}", key[0]));
@@ -93,5 +104,9 @@ fn is_free_standing(key: &[u8]) -> bool {
 pub fn check_all(read: &impl Read) -> Result<Vec<Problem>, StoreError> {
     let mut page = check_page(read, &[], usize::MAX)?;
     totals::check(read, &mut page)?;
+    usage_tables::check_counts(read, &mut page)?;
+    trash_tables::check_totals(read, &mut page)?;
+    link_table::check_counts(read, &mut page)?;
+    snapshot_tables::check_totals(read, &mut page)?;
     Ok(page.problems)
 }

@@ -3,6 +3,7 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeValue};
+use cairn_protocol::messages::snapshot::SnapshotAction;
 
 use super::command::Placement;
 use super::context::Context;
@@ -11,6 +12,7 @@ use crate::store::Txn;
 
 mod acquire_lease;
 mod allocate_chunk;
+mod change_snapshots;
 mod claim_inode;
 mod clone_range;
 mod close_session;
@@ -26,18 +28,22 @@ mod link;
 mod mkdir;
 mod note_reads;
 mod punch_hole;
+mod purge_trash;
 mod put_object;
 mod release_inode;
 mod remove_tree;
 mod remove_xattr;
 mod rename;
 mod reserve_inodes;
+mod restore_trash;
 mod return_chunk;
 mod rewrite;
 mod rmdir;
 mod seal_chunk;
 mod set_attributes;
 mod set_lock;
+mod set_quota;
+mod set_trash_exempt;
 mod set_xattr;
 mod share;
 mod stage_object;
@@ -54,6 +60,7 @@ const NO_ROOM: &str = "the namenodes' disks are almost full (`dfs status` says w
 /// must still be able to give some back. Steps of a transaction or of a mount are judged one by one.
 fn needs_room(kind: &OperationKind) -> bool {
     match kind {
+        OperationKind::ChangeSnapshots(it) => matches!(it.action, Some(SnapshotAction::Create(_))),
         OperationKind::Mkdir(_)
         | OperationKind::Create(_)
         | OperationKind::CreateLeased(_)
@@ -61,6 +68,7 @@ fn needs_room(kind: &OperationKind) -> bool {
         | OperationKind::StageObject(_)
         | OperationKind::PutObject(_)
         | OperationKind::Link(_)
+        | OperationKind::RestoreTrash(_)
         | OperationKind::SetXattr(_)
         | OperationKind::Commit(_)
         | OperationKind::AllocateChunk(_)
@@ -71,6 +79,9 @@ fn needs_room(kind: &OperationKind) -> bool {
         | OperationKind::Rmdir(_)
         | OperationKind::DeleteObject(_)
         | OperationKind::RemoveTree(_)
+        | OperationKind::SetQuota(_)
+        | OperationKind::PurgeTrash(_)
+        | OperationKind::SetTrashExempt(_)
         | OperationKind::SetAttributes(_)
         | OperationKind::Truncate(_)
         | OperationKind::PunchHole(_)
@@ -114,6 +125,10 @@ pub(super) fn apply(
         OperationKind::Unlink(cmd) => unlink::apply(txn, cmd, ctx),
         OperationKind::Rmdir(cmd) => rmdir::apply(txn, cmd, ctx),
         OperationKind::RemoveTree(cmd) => remove_tree::apply(txn, cmd, ctx),
+        OperationKind::RestoreTrash(cmd) => restore_trash::apply(txn, cmd, ctx),
+        OperationKind::PurgeTrash(cmd) => purge_trash::apply(txn, cmd, ctx),
+        OperationKind::SetTrashExempt(cmd) => set_trash_exempt::apply(txn, cmd, ctx),
+        OperationKind::SetQuota(cmd) => set_quota::apply(txn, cmd, ctx),
         OperationKind::SetAttributes(cmd) => set_attributes::apply(txn, cmd, ctx),
         OperationKind::SetXattr(cmd) => set_xattr::apply(txn, cmd, ctx),
         OperationKind::RemoveXattr(cmd) => remove_xattr::apply(txn, cmd, ctx),
@@ -137,6 +152,7 @@ pub(super) fn apply(
         OperationKind::WriteBehind(cmd) => write_behind::apply(txn, cmd, ctx),
         OperationKind::Delegate(cmd) => delegate::apply(txn, cmd, ctx),
         OperationKind::Share(cmd) => share::apply(txn, cmd, ctx),
+        OperationKind::ChangeSnapshots(cmd) => change_snapshots::apply(txn, cmd, ctx),
         OperationKind::ReserveInodes(cmd) => reserve_inodes::apply(txn, *cmd, ctx),
         OperationKind::NoteReads(cmd) => note_reads::apply(txn, cmd, ctx),
     }

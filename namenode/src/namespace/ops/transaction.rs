@@ -169,6 +169,10 @@ fn may_be_inside(kind: &OperationKind) -> bool {
         | OperationKind::Concat(_)
         | OperationKind::CloneRange(_) => true,
         OperationKind::AllocateChunk(_)
+        | OperationKind::RestoreTrash(_)
+        | OperationKind::SetQuota(_)
+        | OperationKind::PurgeTrash(_)
+        | OperationKind::SetTrashExempt(_)
         | OperationKind::ReturnChunk(_)
         | OperationKind::SealChunk(_)
         | OperationKind::StageObject(_)
@@ -179,6 +183,7 @@ fn may_be_inside(kind: &OperationKind) -> bool {
         | OperationKind::WriteBehind(_)
         | OperationKind::Delegate(_)
         | OperationKind::Share(_)
+        | OperationKind::ChangeSnapshots(_)
         | OperationKind::CreateLeased(_)
         | OperationKind::AcquireLease(_)
         | OperationKind::EndLease(_)

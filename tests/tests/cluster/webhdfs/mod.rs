@@ -1,8 +1,10 @@
 //! WebHDFS against a cluster in this process: each operation, as clients written for Hadoop see it.
 
 mod names;
+mod quotas;
 mod redirects;
 mod refusals;
+mod snapshots;
 mod transfers;
 mod users;
 

@@ -333,7 +333,7 @@ async function directories(page) {
   await page.getByRole("link", { name: "root" }).click();
   // Esc is no.
   await act(page, "a dir", "Delete …");
-  await page.getByText("It cannot be undone").waitFor();
+  await page.getByText("It can be restored only").waitFor();
   await page.keyboard.press("Escape");
   await row(page, "a dir/").waitFor();
   for (const name of ["a dir", "renamed.txt"]) {
@@ -401,6 +401,63 @@ async function looks() {
   }
 }
 
+async function trash(page) {
+  await go(page, "#/");
+  await page.evaluate(async () => {
+    for (const name of ["<b>back", "gone"]) {
+      const url = `/webhdfs/v1/bin/${encodeURIComponent(name)}?user.name=root`;
+      await fetch(`${url}&op=CREATE&namenoderpcaddress=test`, { method: "PUT", body: "kept" });
+      await fetch(`${url}&op=DELETE`, { method: "DELETE" });
+    }
+  });
+  await go(page, "#/trash/bin");
+  await row(page, "/bin/gone").waitFor();
+  await violations(page, "trash");
+  for (const [action, path] of [["Restore", "/bin/<b>back"], ["Purge", "/bin/gone"]]) {
+    await page.getByRole("button", { name: `${action} ${path}` }).click();
+    await page.getByRole("dialog").getByRole("button", { name: action }).click();
+    await row(page, path).waitFor({ state: "detached" });
+  }
+  await go(page, "#/files/bin");
+  await row(page, "<b>back").waitFor();
+}
+
+async function space(page) {
+  await page.evaluate(() => fetch("/webhdfs/v1/bin?user.name=root&op=SETQUOTA&namespacequota=50", { method: "PUT" }));
+  await go(page, "#/space/");
+  await row(page, "/bin").getByText("2 of 50").waitFor();
+  await violations(page, "space");
+  await page.getByRole("link", { name: "/bin", exact: true }).click();
+  await page.getByRole("heading", { name: "Directory /bin" }).waitFor();
+}
+
+async function snapshots(page) {
+  const send = (method, rest, body) => page.evaluate(async ([method, rest, body]) => {
+    await fetch(`/webhdfs/v1/versions${rest}&user.name=root`, { method, body });
+  }, [method, rest, body]);
+  const press = async (name, confirm) => {
+    await page.getByRole("button", { name, exact: true }).click();
+    await page.getByRole("dialog").getByRole("button", { name: confirm, exact: true }).click();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+  };
+  await go(page, "#/");
+  await send("PUT", "/plan?op=CREATE&namenoderpcaddress=test", "kept");
+  await send("PUT", "?op=ALLOWSNAPSHOT");
+  await go(page, "#/snapshots");
+  await page.getByRole("link", { name: "/versions" }).click();
+  await page.getByRole("button", { name: "Take a snapshot …" }).click();
+  await page.getByRole("dialog").getByRole("textbox").fill("<b>one");
+  await page.getByRole("dialog").getByRole("button", { name: "Take" }).click();
+  await row(page, "<b>one").waitFor();
+  await violations(page, "snapshots");
+  await send("DELETE", "/plan?op=DELETE");
+  await press("Restore <b>one", "Restore");
+  await press("Delete <b>one", "Delete");
+  await row(page, "<b>one").waitFor({ state: "detached" });
+  await go(page, "#/files/versions");
+  await row(page, "plan").waitFor();
+}
+
 async function keyboard(page) {
   await page.goto("about:blank");
   await go(page, "#/");
@@ -426,7 +483,7 @@ async function description(page) {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page, "console-overview");
-  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, traffic, keyboard, description]) await step(page);
+  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, space, snapshots, traffic, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);
