@@ -18,6 +18,8 @@ Figures = dict[str, float]
 
 # The largest ratio of a time in the large tree to that in the small tree.
 GROWTH_MAX = {"snapshot": 2.0, "du -s": 2.0}
+# The same for a diff, which lists the directories above each change. The large tree is twice as deep.
+DIFF_GROWTH_MAX = 4.0
 # The largest loss of rate against the baseline.
 LOSS_MAX = {"without snapshots": 0.10, "with a snapshot": 0.25}
 SMALL_TREE = 1000
@@ -51,7 +53,7 @@ def compare_trees(options: argparse.Namespace) -> bool:
     for work, time in small.items():
         ratio = large[work] / time
         line = f"{work:<14}{time:>16,.0f}{large[work]:>18,.0f}{ratio:>8.2f}"
-        results.append(report(line, ratio <= GROWTH_MAX.get(work, ratio)))
+        results.append(report(line, ratio <= GROWTH_MAX.get(work, DIFF_GROWTH_MAX)))
     return all(results)
 
 

@@ -54,7 +54,10 @@ const ADVICE: [(&str, &str); 10] = [
         "safemode",
         "there is no safe mode: what is there can be read as soon as a namenode leads, and `dfs admin pause` stops deletion and repair",
     ),
-    ("expunge", "`dfs trash purge /` empties your trash"),
+    (
+        "expunge",
+        "`dfs trash purge /` empties your trash; as the superuser, that of every user",
+    ),
     ("setQuota", QUOTAS),
     ("setSpaceQuota", QUOTAS),
     ("clrQuota", QUOTAS),

@@ -16,8 +16,9 @@ use crate::session::Session;
 /// Show the space that files and directories use.
 ///
 /// The columns are bytes before replication, bytes across all replicas, and path. Files that share
-/// data, such as copies, each count in full. A file with several hard links counts once. The
-/// total of a directory whose contents are not listed, as with -s, takes constant time.
+/// data, such as copies, each count in full. The total of a directory whose contents are not
+/// listed, as with -s, takes constant time. It has the bytes of a file with several hard links
+/// only if they are charged there: the cluster charges them to one of the file's directories.
 #[derive(Debug, Args)]
 pub(crate) struct Du {
     /// Print only a total for each path, not a line for each subdirectory.

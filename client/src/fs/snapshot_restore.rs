@@ -3,13 +3,15 @@
 //! Each file appears in one step, but the tree does not. Directories are addressed by inode, so a symbolic link that takes the place
 //! of one cannot lead the restore elsewhere.
 
+mod top;
+
 use std::collections::BTreeMap;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::{IfExists, XattrMode};
-use cairn_protocol::snapshot::{DIRECTORY_SLOT, is_read_only, live_inode, slot};
+use cairn_protocol::snapshot::live_inode;
 use futures::stream::{self, StreamExt};
 
 use super::FileSystem;
@@ -50,6 +52,8 @@ struct Item {
     /// For errors.
     path: Vec<u8>,
     existing: Option<Attributes>,
+    /// The target is a directory that the caller chose, and its attributes stay.
+    keeps_attributes: bool,
 }
 
 enum Task {
@@ -71,36 +75,28 @@ impl FileSystem {
     /// Makes `target` equal to `source`, a file or directory in a snapshot. Files that have changed are replaced, with their
     /// attributes; their owner is restored if the caller may set it. Not cancel-safe: part of the tree may be restored.
     ///
+    /// If `target` is the original path, deleted parents are restored too. A directory that exists at any other target receives
+    /// the contents and keeps its own attributes.
+    ///
     /// # Errors
-    /// `InvalidArgument` if `source` is not in a snapshot. Refusals of single files are in the report.
+    /// `InvalidArgument` if `source` is not in a snapshot. `NotADirectory` if a parent of the original path is now a file or a
+    /// symbolic link. `IsADirectory` or `NotADirectory` if another target exists and is of the wrong kind. Refusals of single
+    /// files are in the report.
     pub async fn restore_snapshot(
         &self,
-        source: impl Into<Place>,
+        source: impl AsRef<[u8]>,
         target: &[u8],
         options: SnapshotRestoreOptions,
     ) -> Result<SnapshotRestoreReport> {
-        let place = source.into();
-        let source = self.stat_link(&place).await?;
-        if !is_read_only(source.inode) || slot(source.inode) == DIRECTORY_SLOT {
-            return Err(Error::invalid(&place.subject(), "not in a snapshot"));
-        }
-        let existing = match self.stat_link(target).await {
-            Err(error) if error.code() == ErrorCode::NotFound => None,
-            found => Some(found?),
-        };
-        let top = Item {
-            source,
-            target: target.into(),
-            path: target.to_vec(),
-            existing,
-        };
         let mut restore = Restore {
             fs: self,
             options,
-            tasks: vec![Task::Enter(Box::new(top))],
+            tasks: Vec::new(),
             linked: BTreeMap::new(),
             report: SnapshotRestoreReport::default(),
         };
+        let top = restore.top(source.as_ref(), target).await?;
+        restore.tasks.push(Task::Enter(Box::new(top)));
         while let Some(task) = restore.tasks.pop() {
             let (path, done) = match task {
                 Task::Enter(item) => (item.path.clone(), restore.enter(item).await),
@@ -181,7 +177,9 @@ impl Restore<'_> {
         let mut existing = self.entries(&directory).await?;
         // Its attributes hold the handle that the entries below need.
         item.existing = Some(directory);
-        self.tasks.push(Task::Leave(item, id));
+        if !item.keeps_attributes {
+            self.tasks.push(Task::Leave(item, id));
+        }
         let mut files = Vec::new();
         for (name, source) in sources {
             let entry = Item {
@@ -189,6 +187,7 @@ impl Restore<'_> {
                 path: join(&path, &name),
                 target: Place::entry(id, name),
                 source,
+                keeps_attributes: false,
             };
             let is_plain = entry.source.kind() == InodeKind::File && entry.source.nlink == 1;
             if is_plain

@@ -13,8 +13,8 @@ use crate::path::Place;
 const PENDING_MAX: usize = 4 << 20;
 
 /// Totals of a tree. Symbolic links and special files are not counted. A file counts once for each
-/// hard link; from feature level 6 its bytes count only once. Files that share data each count in
-/// full.
+/// hard link; from feature level 6 its bytes count only in one of its directories, which may be
+/// outside the tree. Files that share data each count in full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContentSummary {
     /// Directories, including the top one.

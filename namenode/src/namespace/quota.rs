@@ -1,7 +1,7 @@
 //! Enforces the limits on names and space (ADR 24).
 //!
 //! A mount acknowledges changes in its delegated directories before the cluster sees them, so those
-//! may overdraw a quota. To keep that rare, no directory below a quota that is almost used up is
+//! are never refused. To keep that rare, no directory below a quota that is almost used up is
 //! delegated.
 
 use cairn_protocol::ErrorCode;
@@ -16,7 +16,7 @@ use super::usage::{self, Ancestors, Deltas};
 use crate::store::records::InodeRecord;
 use crate::store::{self, Read, StoreError, Txn};
 
-/// By how much acknowledged changes may exceed a limit.
+/// By how much write-behind may exceed a limit outside the directories that its session holds.
 const OVERDRAFT_NAMES: u64 = 65_536;
 const OVERDRAFT_BYTES: u64 = 4 << 30;
 /// A quota with less than this remaining is almost used up.
@@ -27,6 +27,9 @@ const TIGHT_BYTES: u64 = 1 << 30;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Enforcement {
     Strict,
+    /// Strict, except in the directories that this session holds: a mount streams a large file
+    /// after it has acknowledged the close.
+    Commit(u64),
     /// Its client has already acknowledged it, and holds delegations in this session.
     Overdraft(u64),
 }
@@ -34,15 +37,18 @@ pub(super) enum Enforcement {
 impl Enforcement {
     /// Whether the command was acknowledged under a delegation of this directory.
     pub(super) fn holds(self, txn: &Txn, directory: InodeId) -> Result<bool, StoreError> {
-        let Self::Overdraft(session) = self else {
+        let (Self::Commit(session) | Self::Overdraft(session)) = self else {
             return Ok(false);
         };
-        Ok(store::inode::get(txn, directory)?.is_some_and(|it| it.delegated_to == session))
+        let record = store::inode::get(txn, directory)?;
+        Ok(session != 0 && record.is_some_and(|it| it.delegated_to == session))
     }
 
     pub(super) fn of(operation: Option<&OperationKind>, session: u64) -> Self {
-        let Some(OperationKind::WriteBehind(behind)) = operation else {
-            return Self::Strict;
+        let behind = match operation {
+            Some(OperationKind::WriteBehind(behind)) => behind,
+            Some(OperationKind::Commit(_)) => return Self::Commit(session),
+            _ => return Self::Strict,
         };
         // A mount waits for the reply to a single mkdir without a reserved number.
         match &behind.steps[..] {
@@ -113,9 +119,14 @@ pub(super) fn is_tight(txn: &Txn, directory: InodeId) -> Result<bool, StoreError
 pub(super) fn delegation_to_recall(
     txn: &Txn,
     changed: &Deltas,
+    changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<Option<InodeId>, StoreError> {
-    for &id in changed.keys() {
+    let inodes = changes.inodes.iter().filter_map(|it| it.new.as_ref());
+    let of_unnamed = inodes
+        .filter(|it| it.nlink == 0)
+        .map(|it| InodeId(it.parent));
+    for id in changed.keys().copied().chain(of_unnamed) {
         if enforcement.holds(txn, id)? && is_tight(txn, id)? {
             return Ok(Some(id));
         }
@@ -151,7 +162,7 @@ pub(super) fn check_unnamed(
             continue;
         };
         let contents = usage::of_contents(file);
-        if contents.space > before {
+        if contents.space > before && !enforcement.holds(txn, InodeId(file.parent))? {
             for id in limited(txn, InodeId(file.parent))? {
                 let mut totals = store::usage::get(txn, id)?;
                 totals += contents;
@@ -189,10 +200,9 @@ fn check(
         ),
     ];
     for (which, unit, limit, growth, used, overdraft) in limits {
-        let overdraft = if enforcement == Enforcement::Strict {
-            0
-        } else {
-            overdraft
+        let overdraft = match enforcement {
+            Enforcement::Strict | Enforcement::Commit(_) => 0,
+            Enforcement::Overdraft(_) => overdraft,
         };
         if let Some(limit) =
             limit.filter(|limit| growth > 0 && used > limit.saturating_add(overdraft))

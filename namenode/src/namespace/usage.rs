@@ -121,7 +121,7 @@ pub(super) fn update(
     changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<Option<InodeId>, OpError> {
-    let (deltas, involuntary) = deltas(txn, changes, enforcement)?;
+    let (deltas, involuntary) = deltas(txn, changes)?;
     let mut ancestors = Ancestors::default();
     for change in &changes.inodes {
         let new = change.new.as_ref().filter(|it| inode::is_directory(it));
@@ -152,10 +152,14 @@ pub(super) fn update(
             store::usage::add_pending(txn, directory, delta)?;
         }
         ancestors.carry(txn, &chain, delta, &mut settled)?;
+        let mut refusable = delta;
+        refusable += -involuntary.get(&directory).copied().unwrap_or_default();
+        if !chain.is_empty() && enforcement.holds(txn, directory)? {
+            refusable.names = refusable.names.min(0);
+            refusable.space = refusable.space.min(0);
+        }
         for (id, _) in chain.iter().filter(|(_, has_quota)| *has_quota) {
-            let growth = growth.entry(*id).or_default();
-            *growth += delta;
-            *growth += -involuntary.get(&directory).copied().unwrap_or_default();
+            *growth.entry(*id).or_default() += refusable;
         }
     }
     for (directory, delta) in settled {
@@ -166,17 +170,17 @@ pub(super) fn update(
     }
     quota::check_growth(txn, &growth, enforcement)?;
     quota::check_unnamed(txn, changes, enforcement)?;
-    Ok(quota::delegation_to_recall(txn, &deltas, enforcement)?)
+    Ok(quota::delegation_to_recall(
+        txn,
+        &deltas,
+        changes,
+        enforcement,
+    )?)
 }
 
 /// The change in each directory, and the part of it that must not be refused: bytes that move to a
-/// file's remaining name because another was removed, and moves that a mount has acknowledged,
-/// which no overdraft could cover.
-fn deltas(
-    txn: &Txn,
-    changes: &TreeChanges,
-    enforcement: Enforcement,
-) -> Result<(Deltas, Deltas), StoreError> {
+/// file's remaining name because another was removed.
+fn deltas(txn: &Txn, changes: &TreeChanges) -> Result<(Deltas, Deltas), StoreError> {
     let (mut deltas, mut involuntary) = (Deltas::new(), Deltas::new());
     let cluster = txn.cluster();
     for name in changes
@@ -223,7 +227,7 @@ fn deltas(
         };
         let was_linked = change.old.as_ref().is_some_and(links::is_linked);
         let has_moved = change.old_home.is_some_and(|old| old != home);
-        if has_moved && ((was_linked && !is_named_there()) || enforcement.holds(txn, home)?) {
+        if has_moved && was_linked && !is_named_there() {
             *involuntary.entry(home).or_default() += old;
         }
     }

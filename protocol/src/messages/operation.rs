@@ -3,9 +3,9 @@
 use super::common::{Attributes, Caller, InodeKind, Location, ReplicaTarget};
 use super::lease::{AcquireLease, CreateLeased, EndLease};
 use super::lock::{LockOutcome, SetLock};
+use super::object::{DeleteObject, PutObject, StageObject};
 use super::quota::SetQuota;
 use super::trash::{PurgeTrash, RestoreTrash, SetTrashExempt};
-use super::object::{DeleteObject, PutObject, StageObject};
 
 /// A directory.
 #[derive(Clone, PartialEq, prost::Message)]

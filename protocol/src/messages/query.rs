@@ -2,9 +2,9 @@
 
 use super::common::{Attributes, Caller, DatanodeAddress, Extent, InodeKind, Location};
 use super::lock::{ListLocks, LockListing, LockTest, TestLock};
+use super::object::{ListTree, ObjectStatus, StatObject, TreeListing};
 use super::quota::{GetUsage, ListQuotas, QuotaListing, Usage};
 use super::snapshot;
-use super::object::{ListTree, ObjectStatus, StatObject, TreeListing};
 
 /// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

@@ -75,9 +75,13 @@ fn show(what: &str, report: &cairn_tests::sim::Report) -> ExitCode {
                 damaged,
                 held,
             } = report.drills;
+            let tallies = report.tallies.iter();
+            let tallies: String = tallies
+                .map(|(what, count)| format!("{count} {what}, "))
+                .collect();
             println!(
                 "{what}: passed, {events} events in {time:?}, {recycled} segments recycled, {full} windows full, \
-                 {rolled_back} namenodes rolled back, {damaged} namenodes damaged, {held} chunks held, trace {hash:016x}"
+                 {rolled_back} namenodes rolled back, {damaged} namenodes damaged, {held} chunks held, {tallies}trace {hash:016x}"
             );
             ExitCode::SUCCESS
         }

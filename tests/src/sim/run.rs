@@ -43,6 +43,8 @@ pub struct Report {
     pub full_windows: u64,
     /// What its drills achieved.
     pub drills: Coverage,
+    /// What its workloads achieved, and how often.
+    pub tallies: std::collections::BTreeMap<&'static str, u64>,
     /// The invariant that does not hold, and what happened before.
     pub failure: Option<(String, Vec<String>)>,
 }
@@ -61,6 +63,7 @@ impl Report {
             recycled: 0,
             full_windows: 0,
             drills: Coverage::default(),
+            tallies: trace.tallies(),
             failure: failure.map(|failure| (failure, trace.kept())),
         }
     }

@@ -1,7 +1,7 @@
 //! What happened, in order, and its hash: two runs of a seed must agree.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use cairn_protocol::checksum::crc32c;
@@ -20,6 +20,7 @@ struct Record {
     count: u64,
     kept: VecDeque<String>,
     violations: Vec<String>,
+    tallies: BTreeMap<&'static str, u64>,
 }
 
 impl Trace {
@@ -51,6 +52,15 @@ impl Trace {
     /// A state that is not worth a line.
     pub(crate) fn sample(&self, state: &str) {
         self.0.borrow_mut().mix(state.as_bytes());
+    }
+
+    /// Counts something that `scripts/sim` expects some seeds to achieve.
+    pub(crate) fn tally(&self, what: &'static str) {
+        *self.0.borrow_mut().tallies.entry(what).or_default() += 1;
+    }
+
+    pub(crate) fn tallies(&self) -> BTreeMap<&'static str, u64> {
+        self.0.borrow().tallies.clone()
     }
 
     /// An invariant does not hold.

@@ -21,7 +21,8 @@ pub(super) struct Restore {
     /// Also delete what the snapshot does not have.
     #[arg(long)]
     delete: bool,
-    /// Restore to this path instead of the original one.
+    /// Restore to this path instead of the original one. A directory that exists there receives the
+    /// contents of a restored directory.
     #[arg(long, value_name = "TARGET")]
     to: Option<OsString>,
     /// The snapshottable directory.
@@ -64,10 +65,6 @@ impl Restore {
         ))?;
         let target = match &self.to {
             Some(to) => session.path(to)?,
-            // A symbolic link to the directory must not be replaced by it.
-            None if original == directory => {
-                crate::commands::without_links(&session.fs, &directory).await?
-            }
             None => original,
         };
         let options = SnapshotRestoreOptions {

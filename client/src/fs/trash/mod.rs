@@ -149,16 +149,19 @@ impl FileSystem {
     }
 
     /// Deletes the caller's entries at and below `path` that match the filter for good, each with
-    /// everything below it. Returns how many matched.
+    /// everything below it. A directory that another user deleted stays while it holds entries of
+    /// other users. Returns how many entries were purged.
     pub async fn purge_trash(&self, path: impl AsRef<[u8]>, filter: TrashFilter) -> Result<usize> {
         let (location, subject) = Place::from(path.as_ref()).resolve()?;
         let entries = self.list_trash(&location.path, true).await?.entries;
         let is_below = |entry: &&TrashEntry| depth(&entry.path) >= depth(&location.path);
-        let selected = entries
+        let mut selected: Vec<_> = entries
             .iter()
             .filter(is_below)
-            .filter(|entry| filter.matches(entry));
-        let ids: Vec<u64> = selected.map(|entry| entry.id).collect();
+            .filter(|entry| filter.matches(entry))
+            .collect();
+        selected.sort_by_cached_key(|entry| std::cmp::Reverse(depth(&entry.path)));
+        let ids: Vec<u64> = selected.iter().map(|entry| entry.id).collect();
         for entries in ids.chunks(PURGE_ENTRIES_MAX).map(<[u64]>::to_vec) {
             let purge = OperationKind::PurgeTrash(PurgeTrash { entries });
             self.core()
@@ -166,7 +169,9 @@ impl FileSystem {
                 .mutate_as(&subject, purge, self.caller())
                 .await?;
         }
-        Ok(ids.len())
+        let left = self.list_trash(&location.path, true).await?.entries;
+        let left: BTreeSet<u64> = left.iter().map(|entry| entry.id).collect();
+        Ok(ids.iter().filter(|id| !left.contains(id)).count())
     }
 }
 

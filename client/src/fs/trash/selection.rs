@@ -72,9 +72,11 @@ pub(super) fn to_restore<'a>(
         all
     } else {
         let of_path = at_path.map(|last| deletion(last, true, &newest_first, &directories));
+        let last_ns = newest_first.first().map_or(0, |it| it.deleted_ns);
+        let is_last = at_path.is_some_and(|it| it.deleted_ns >= last_ns);
         // An empty directory adds nothing to the one that exists.
         match of_path {
-            Some(all) if all.len() > 1 || !exists || filter.id.is_some() => all,
+            Some(all) if (all.len() > 1 && is_last) || !exists || filter.id.is_some() => all,
             _ if filter.id.is_some() => Vec::new(),
             _ => {
                 newest_first.retain(|entry| entry.path != path);
@@ -255,5 +257,19 @@ mod tests {
     fn an_emptied_entry_of_an_existing_directory_does_not_hide_a_later_deletion_in_it() {
         let entries = trash(&[("/d", 2, 1, 10, "dt"), ("/d/f", 4, 3, 100, "")]);
         assert_eq!(ids(&entries, "/d", TrashFilter::default(), true), [2]);
+    }
+
+    #[test]
+    fn an_older_directory_of_the_same_name_does_not_hide_a_later_deletion() {
+        let entries = trash(&[
+            ("/d", 2, 1, 10, "dt"),
+            ("/d/f", 3, 2, 10, ""),
+            ("/d/f", 5, 4, 100, ""),
+        ]);
+        assert_eq!(ids(&entries, "/d", TrashFilter::default(), true), [3]);
+        assert_eq!(
+            ids(&entries[..2], "/d", TrashFilter::default(), true),
+            [1, 2]
+        );
     }
 }

@@ -7,7 +7,7 @@ use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::{require_level, trash};
+use crate::namespace::{require_level, trash, tree};
 use crate::store::Txn;
 
 /// Skips entries that the caller may not use, so that the outcome reveals nothing about them.
@@ -23,7 +23,13 @@ pub(super) fn apply(
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
     for &entry in &cmd.entries {
-        if trash::find(txn, &ctx.caller, entry)?.is_some() {
+        let Some((record, node)) = trash::find(txn, &ctx.caller, entry)? else {
+            continue;
+        };
+        // The owner of a directory may have had no right to delete what was in it.
+        let may_purge = [0, record.deleter].contains(&ctx.caller.uid)
+            || (tree::is_empty(&node.inode) && !trash::has_entries(txn, node.id)?);
+        if may_purge {
             trash::purge(txn, entry)?;
         }
     }

@@ -3,7 +3,8 @@
 //! With `n` the newest snapshot, a changed or deleted record with `born < n` is kept with `until = n`, and every record written
 //! gets `born = n`.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
 
@@ -70,8 +71,9 @@ pub(in crate::namespace) fn record(
         history::put(txn, record);
     }
     // After all rows are there, because the replication of an extent is that of its kept inode.
+    let mut of_maps = BTreeMap::new();
     kept.iter()
-        .try_for_each(|record| hold_chunks(txn, stamp, record))
+        .try_for_each(|record| hold_chunks(txn, stamp, record, &mut of_maps))
 }
 
 /// Whether a snapshot may see the new value in place of the old one.
@@ -101,13 +103,26 @@ fn looks_the_same(key: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<bool, St
 }
 
 /// The operation has already released the bytes, and may have lowered the replication of their chunks. This takes both back.
-fn hold_chunks(txn: &mut Txn, stamp: Stamp, kept: &KeptRecord) -> Result<(), OpError> {
+/// `of_maps` caches the replication of each map, which takes a scan of its file's versions.
+fn hold_chunks(
+    txn: &mut Txn,
+    stamp: Stamp,
+    kept: &KeptRecord,
+    of_maps: &mut BTreeMap<MapId, u32>,
+) -> Result<(), OpError> {
     for extent in kept.extents()? {
         let id = ChunkId(extent.chunk);
         let mut chunk = chunks::load_used(txn, id)?;
         let chunk_use = extents::use_of(UseOwner::Kept(kept.number), &extent);
         chunks::add_use(txn, stamp, id, &mut chunk, &chunk_use)?;
-        let replication = replication_of(txn, kept)?;
+        let replication = if kept.is(KeyKind::Extent) {
+            match of_maps.entry(store::extent::decode(&kept.key)?.0) {
+                Entry::Occupied(known) => *known.get(),
+                Entry::Vacant(unknown) => *unknown.insert(replication_of(txn, kept)?),
+            }
+        } else {
+            replication_of(txn, kept)?
+        };
         chunks::raise_replication(txn, id, &mut chunk, replication);
         store::chunk::put(txn, id, &chunk);
     }

@@ -6,7 +6,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{InodeKind, Location};
 use cairn_protocol::messages::operation::{
     ChunkGrant, CloneRange, Commit, CommitPlace, Create, Delegate, OperationKind, RenameMode,
-    SetAttributes, Transaction,
+    SetAttributes, Step as FlushedStep, Transaction, WriteBehind,
 };
 use cairn_protocol::messages::query::{QueryKind, QueryResult};
 use cairn_protocol::messages::quota::{GetUsage, LimitChange, ListQuotas, SetQuota, Totals, Usage};
@@ -57,16 +57,21 @@ impl Site {
         self.run(model::operation(&step))
     }
 
-    fn append(&mut self, location: Location, length: usize) -> Result<(), ErrorCode> {
+    fn commit(&mut self, location: Location, length: usize) -> OperationKind {
         let extents = vec![piece(&self.grant, self.written, 0, &vec![1; length])];
         self.written += length as u64;
         let place = CommitPlace::Append as i32;
-        self.run(OperationKind::Commit(Commit {
+        OperationKind::Commit(Commit {
             location,
             extents,
             place,
             ..Commit::default()
-        }))
+        })
+    }
+
+    fn append(&mut self, location: Location, length: usize) -> Result<(), ErrorCode> {
+        let commit = self.commit(location, length);
+        self.run(commit)
     }
 
     fn put(&mut self, path: &str, length: usize) -> Result<(), ErrorCode> {
@@ -290,6 +295,37 @@ fn an_acknowledged_move_into_a_delegated_directory_is_accepted_at_any_size() {
     );
     site.run(model::told_later(&rename("/other", "/q/own/moved")))
         .unwrap();
+    // The directory is now far over its limit, and what the mount acknowledges next still lands.
+    site.put("/q/own/next", 1).unwrap();
+    let commit = site.commit(Location::path("/q/own/next"), 1);
+    let steps = vec![FlushedStep {
+        operation: commit.into(),
+        ..FlushedStep::default()
+    }];
+    site.run(OperationKind::WriteBehind(WriteBehind { steps }))
+        .unwrap();
+    site.check();
+}
+
+#[test]
+fn a_file_that_is_streamed_after_its_close_is_accepted_until_the_delegation_is_returned() {
+    let mut site = Site::limited(None, Some(2 << 30));
+    let own = site.world.change(
+        &user(0),
+        model::told_later(&Step::Mkdir("/q/own".into(), 0o755)),
+    );
+    let own = own.unwrap().attributes.inode;
+    site.put("/q/own/f", 1).unwrap();
+    site.run(set_quota("/q", None, Some(100))).unwrap();
+    let commit = site.commit(Location::path("/q/own/f"), 1000);
+    let streamed = site.world.outcome(&user(0), commit);
+    assert_eq!((streamed.code, streamed.id), (0, own));
+    let give_back = Delegate {
+        take: Vec::new(),
+        give_back: vec![own],
+    };
+    site.run(OperationKind::Delegate(give_back)).unwrap();
+    assert_eq!(site.append(Location::path("/q/own/f"), 1), REFUSED);
     site.check();
 }
 

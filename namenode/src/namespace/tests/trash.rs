@@ -368,6 +368,25 @@ fn only_the_deleter_the_owner_and_the_superuser_use_an_entry_that_they_can_reach
 }
 
 #[test]
+fn the_owner_of_a_directory_does_not_purge_the_files_of_others_with_it() {
+    let mut world = world();
+    world.change(&user(0), mkdir("/open", 0o777)).unwrap();
+    world.change(&user(1), mkdir("/open/d", 0o777)).unwrap();
+    file(&mut world, 2, "/open/d/f");
+    world.unlink(&user(0), "/open/d/f").unwrap();
+    step(&mut world, 0, Step::Rmdir("/open/d".into())).unwrap();
+    let mut purge = |uid, entry| {
+        let purge = OperationKind::PurgeTrash(PurgeTrash {
+            entries: vec![entry],
+        });
+        world.apply(&user(uid), purge).unwrap();
+        sweep(&mut world);
+        paths(&world, 0, "/", true).len()
+    };
+    assert_eq!([purge(1, 2), purge(2, 1), purge(1, 2)], [2, 1, 0]);
+}
+
+#[test]
 fn a_listing_reveals_no_name_out_of_a_directory_that_the_caller_cannot_read() {
     let mut world = world();
     world.change(&user(0), mkdir("/home", 0o711)).unwrap();

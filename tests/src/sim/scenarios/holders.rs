@@ -12,6 +12,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{InodeKind, Location};
 use cairn_protocol::messages::operation::{Create, IfExists, OperationKind, Step};
+use cairn_protocol::snapshot::live_inode;
 use tokio::time::{sleep, timeout};
 
 use super::super::cluster::Stop;
@@ -439,4 +440,63 @@ async fn is_wanted(watch: &mut Watch, directory: InodeId) -> anyhow::Result<bool
             .any(|change| change.inode == directory.0),
         _ => true,
     })
+}
+
+/// A holder that never answers a request to flush writes on while snapshots are taken. Each snapshot has its committed batches
+/// and whole ones only, and later batches leave it unchanged.
+pub(super) fn snapshots_of_a_silent_holder(stage: &mut Stage) -> anyhow::Result<()> {
+    make_root(stage)?;
+    let (batches, over) = (Batches::new(), Rc::new(Cell::new(false)));
+    let (written, is_over) = (batches.clone(), over.clone());
+    stage.begin(move |fs| async move {
+        let mut holder = Teller::new(fs, &format!("{ROOT}/silent"), written).await?;
+        holder.take().await?;
+        for batch in 0..BATCHES_MAX {
+            holder.tell(&format!("{batch:02}")).await?;
+            holder.keep();
+            sleep(PAUSE * 15).await;
+            if is_over.get() {
+                break;
+            }
+        }
+        Ok(holder.give_back().await?)
+    });
+    stage.pass(500)?;
+    stage.act(move |fs| async move {
+        fs.allow_snapshots(ROOT).await?;
+        let names = async |snapshot| -> anyhow::Result<BTreeMap<String, u64>> {
+            let entries = fs
+                .list_all(format!("{ROOT}/.snapshot/{snapshot}/silent"))
+                .await?;
+            let entries = entries.into_iter();
+            entries
+                .map(|it| Ok((String::from_utf8(it.name)?, live_inode(it.inode))))
+                .collect()
+        };
+        let mut taken = Vec::new();
+        for snapshot in ["a", "b", "c"] {
+            let look = batches.states.borrow().look();
+            fs.create_snapshot(ROOT, snapshot).await?;
+            let found = names(snapshot).await?;
+            batches
+                .states
+                .borrow_mut()
+                .seen(look, |state| *state == found)?;
+            taken.push((snapshot, found));
+        }
+        ensure!(
+            taken[0].1.len() < taken[2].1.len(),
+            "the holder stood still"
+        );
+        ensure!(batches.turns.get() == 1, "the holder lost its delegation");
+        for (snapshot, found) in taken {
+            ensure!(
+                names(snapshot).await? == found,
+                "snapshot {snapshot} changed"
+            );
+        }
+        over.set(true);
+        Ok(())
+    })?;
+    stage.finish()
 }

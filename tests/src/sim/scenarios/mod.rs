@@ -53,6 +53,14 @@ const SCENARIOS: &[Scenario] = &[
         replicas::power_loss_after_snapshot,
     ),
     plain(
+        "power-loss-after-retried-snapshot",
+        replicas::power_loss_after_retried_snapshot,
+    ),
+    plain(
+        "snapshots-of-a-silent-holder",
+        holders::snapshots_of_a_silent_holder,
+    ),
+    plain(
         "power-loss-after-small-syncs",
         replicas::power_loss_after_small_syncs,
     ),

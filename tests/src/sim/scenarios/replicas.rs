@@ -1,7 +1,9 @@
 //! Replicas that are not what they were: stale, short, damaged, or all of them without power.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -9,6 +11,7 @@ use bytes::Bytes;
 use cairn_client::WriteOptions;
 use cairn_daemon::disk::sim::SimDisk;
 use cairn_daemon::disk::{Caching, Disk, OpenMode};
+use cairn_namenode::store::Read;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::query::rendezvous_weight;
 
@@ -123,14 +126,45 @@ pub(super) fn power_loss_after_sync(stage: &mut Stage) -> anyhow::Result<()> {
 
 /// Files are written without a sync and a snapshot is taken; then the power fails everywhere, at once.
 pub(super) fn power_loss_after_snapshot(stage: &mut Stage) -> anyhow::Result<()> {
+    snapshot_and_power_loss(stage, false)
+}
+
+/// The same, but the leader dies as soon as it has applied the snapshot, so the next one answers a retry.
+pub(super) fn power_loss_after_retried_snapshot(stage: &mut Stage) -> anyhow::Result<()> {
+    snapshot_and_power_loss(stage, true)
+}
+
+fn snapshot_and_power_loss(stage: &mut Stage, leader_dies: bool) -> anyhow::Result<()> {
     for (path, len) in [("/c0/small", 4_000), ("/c0/large", (2 << 20) + 77)] {
         let bytes = write(stage, path, len as u64, len)?;
         stage.expect(path, &bytes, true);
     }
-    stage.act(|fs| async move {
+    let (leader, limit) = (stage.leader()?, Duration::from_secs(30));
+    let is_answered = Rc::new(Cell::new(false));
+    let answered = is_answered.clone();
+    stage.begin(|fs| async move {
         fs.allow_snapshots("/c0").await?;
-        Ok(fs.create_snapshot("/c0", "s").await?)
-    })?;
+        fs.create_snapshot("/c0", "s").await?;
+        answered.set(true);
+        Ok(())
+    });
+    if leader_dies {
+        stage
+            .cluster
+            .run_until(limit, "the snapshot", |cluster, _| {
+                let record = cluster
+                    .store(leader)
+                    .and_then(|it| it.snapshot().cluster_record().ok());
+                record
+                    .and_then(|it| it.snapshots)
+                    .is_some_and(|it| it.newest > 0)
+            })?;
+        ensure!(!is_answered.get(), "the first request was answered");
+        stage.cluster.stop_namenode(leader, Stop::PowerLoss);
+    }
+    stage
+        .cluster
+        .run_until(limit, "the answer", |_, _| is_answered.get())?;
     stage.models.clients.borrow_mut()[0].take_snapshot("s".to_owned());
     stage.cluster.stop_all(Stop::PowerLoss);
     stage.pass(200)?;

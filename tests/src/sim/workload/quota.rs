@@ -30,6 +30,12 @@ impl Worker {
             let written = fs
                 .write_file(&path, self.bytes(length), &WriteOptions::default())
                 .await;
+            if written
+                .as_ref()
+                .is_err_and(|it| it.code() == ErrorCode::QuotaExceeded)
+            {
+                self.trace.tally("quotas hit");
+            }
             self.expect(
                 &format!("create {path}"),
                 written,

@@ -15,13 +15,15 @@ impl Worker {
         if fs.feature_level() < level::SNAPSHOTS {
             return;
         }
-        if model.snapshots.len() == SNAPSHOTS_MAX {
-            let chosen = self.rng.random_range(0..SNAPSHOTS_MAX);
+        let chosen = self.rng.random_range(0..SNAPSHOTS_MAX);
+        if chosen < model.snapshots.len() {
             let (name, _) = self.models.clients.borrow_mut()[self.index]
                 .snapshots
                 .remove(chosen);
             let deleted = fs.delete_snapshot(&model.root, name.as_str()).await;
-            self.judge(&format!("delete snapshot {name}"), deleted);
+            if let Outcome::Done(()) = self.judge(&format!("delete snapshot {name}"), deleted) {
+                self.trace.tally("snapshots deleted");
+            }
             return;
         }
         self.next_name += 1;
@@ -38,6 +40,7 @@ impl Worker {
             self.say(&what, "hard links are not indexed yet");
         } else if let Outcome::Done(()) = self.judge(&what, result) {
             self.models.clients.borrow_mut()[self.index].take_snapshot(name);
+            self.trace.tally("snapshots taken");
         }
     }
 }

@@ -54,6 +54,7 @@ impl Worker {
         let Outcome::Done(restored) = self.judge(&what, result) else {
             return false;
         };
+        self.trace.tally("restores from the trash");
         let mut expected = self.models.clients.borrow()[self.index].children(path);
         expected.insert(path.to_owned());
         expected

@@ -104,3 +104,42 @@ async fn a_user_restores_only_what_they_could_read() {
     let live = user.restore_snapshot("/d/public", b"/tmp/f", KEEP).await;
     assert_eq!(live.unwrap_err().code(), ErrorCode::InvalidArgument);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_makes_missing_parents_and_touches_nothing_but_its_target() {
+    let (_cluster, fs) = start(ClusterOptions::default()).await;
+    put(&fs, "/d/sub/deep/f", 1, 10).await;
+    put(&fs, "/other/deep/f", 2, 20).await;
+    fs.create_snapshot("/d", "s").await.unwrap();
+    fs.remove_tree("/d/sub").await.unwrap();
+    fs.symlink("/other", "/d/sub").await.unwrap();
+    let file = "/d/.snapshot/s/sub/deep/f";
+    for (source, target, code) in [
+        (file, "/other", ErrorCode::IsADirectory),
+        (file, "/d/sub/deep/f", ErrorCode::NotADirectory),
+        ("/d/.snapshot/s", "/other/deep/f", ErrorCode::NotADirectory),
+        ("/d/.snapshot/s", "/d/sub", ErrorCode::NotADirectory),
+    ] {
+        let refused = fs.restore_snapshot(source, target.as_bytes(), DELETE).await;
+        assert_eq!(refused.unwrap_err().code(), code, "{target}");
+    }
+    assert_eq!(fs.read_file("/other/deep/f").await.unwrap(), content(2, 20));
+
+    fs.unlink("/d/sub").await.unwrap();
+    let report = fs.restore_snapshot(file, b"/d/sub/deep/f", KEEP).await;
+    assert_eq!(report.unwrap().restored, 3);
+    assert_same(&fs, "/d/.snapshot/s/sub", "/d/sub").await;
+
+    let mode = fs.mkdir("/tmp", 0o777).await.unwrap().mode;
+    fs.restore_snapshot("/d/.snapshot/s", b"/tmp", KEEP)
+        .await
+        .unwrap();
+    assert_eq!(fs.stat("/tmp").await.unwrap().mode, mode);
+    assert_same(&fs, "/d/sub", "/tmp/sub").await;
+
+    fs.symlink("/d", "/link").await.unwrap();
+    fs.restore_snapshot("/link/.snapshot/s", b"/link", DELETE)
+        .await
+        .unwrap();
+    assert_eq!(fs.stat_link("/link").await.unwrap().symlink_target, b"/d");
+}
