@@ -155,6 +155,22 @@ impl Context {
             .await
     }
 
+    /// Sends an operation that takes no option but whether to skip the trash.
+    pub(crate) async fn mutate(
+        &self,
+        subject: &Subject,
+        operation: OperationKind,
+    ) -> Result<OutcomeKind> {
+        let options = crate::session::MutationOptions {
+            skips_trash: self.mutation_options.skips_trash,
+            ..Default::default()
+        };
+        let sessions = &self.core().sessions;
+        sessions
+            .mutate_with(subject, operation, self.caller(), options)
+            .await
+    }
+
     pub(crate) async fn change(
         &self,
         subject: &Subject,

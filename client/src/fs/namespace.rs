@@ -384,11 +384,7 @@ impl FileSystem {
             preconditions,
             operations,
         });
-        let sessions = &self.core().sessions;
-        match sessions
-            .mutate_as(&subject, transaction, self.caller())
-            .await?
-        {
+        match self.context.mutate(&subject, transaction).await? {
             OutcomeKind::Transaction(outcome) => {
                 let kinds = outcome.outcomes.into_iter().map(|outcome| outcome.kind);
                 kinds

@@ -175,9 +175,7 @@ impl FileSystem {
     ) -> Result<()> {
         let (subject, object) = (subject(object), object.clone());
         let delete = OperationKind::DeleteObject(DeleteObject { object, if_version });
-        let sessions = &self.core().sessions;
-        let deleted = sessions.mutate_as(&subject, delete, self.caller());
-        deleted.await.map(drop)
+        self.context.mutate(&subject, delete).await.map(drop)
     }
 }
 

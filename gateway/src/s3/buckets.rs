@@ -56,6 +56,7 @@ pub(super) async fn list_buckets(
         ));
     }
     let after = input.continuation_token.unwrap_or_default();
+    let is_elsewhere = input.bucket_region.is_some_and(|region| region != REGION);
     let prefix = input.prefix.clone().unwrap_or_default();
     let mut entries = call
         .fs
@@ -69,7 +70,8 @@ pub(super) async fn list_buckets(
         };
         let Some(entry) = entry else { break };
         let name = String::from_utf8_lossy(&entry.name).into_owned();
-        if name <= after || !name.starts_with(&prefix) || !check_bucket_name(&name) {
+        if is_elsewhere || name <= after || !name.starts_with(&prefix) || !check_bucket_name(&name)
+        {
             continue;
         }
         let directory = match entry.kind == InodeKind::Symlink as i32 {
@@ -169,7 +171,7 @@ pub(super) async fn delete_bucket(
     removed.map_err(|error| match error.code() {
         ErrorCode::NotEmpty => s3_error!(
             BucketNotEmpty,
-            "the bucket has objects, other files, or multipart uploads"
+            "the bucket has objects, other files, multipart uploads or snapshots"
         ),
         ErrorCode::NotADirectory => s3_error!(
             InvalidBucketState,

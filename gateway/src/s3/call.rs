@@ -11,7 +11,7 @@ use s3s::{S3Error, S3Request, S3Result, TrailingHeaders, s3_error};
 use super::claims::Claims;
 use super::error::translate;
 use super::front::Exchange;
-use super::guard::{Query, text};
+use super::guard::{Query, check_parameters, text};
 use crate::server::Shared;
 
 /// The directory in a bucket that holds its multipart uploads.
@@ -68,15 +68,21 @@ pub(super) fn check_version(version: Option<&str>) -> S3Result<()> {
 }
 
 impl Call {
-    pub(super) fn of<T>(mut request: S3Request<T>) -> S3Result<(Self, T)> {
+    /// `parameters` are the names that the operation's query may have, between spaces.
+    pub(super) fn of<T>(mut request: S3Request<T>, parameters: &str) -> S3Result<(Self, T)> {
         let identity = request.extensions.remove::<Identity>();
-        let call = Self {
+        let mut call = Self {
             identity: identity.ok_or_else(|| s3_error!(AccessDenied))?,
             headers: request.headers,
             query: Query::parse(request.uri.query().unwrap_or_default()),
             trailers: request.trailing_headers,
         };
+        check_parameters(&call.query, parameters)?;
         check_version(call.query.get("versionId"))?;
+        if call.query.get("uploadId").is_some() && call.query.get("partNumber").is_some() {
+            // A part that is sent again is no deletion to undo.
+            call.identity.fs = call.fs.skipping_trash();
+        }
         Ok((call, request.input))
     }
 

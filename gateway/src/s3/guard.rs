@@ -103,6 +103,21 @@ pub(super) fn check(request: &mut Parts, query: &Query) -> S3Result<()> {
     Ok(())
 }
 
+/// `s3s` takes a request with an unknown subresource for one without, so `PUT ?annotation` would
+/// replace the object. Names that start with `x-` belong to signatures, or are the client's own.
+pub(super) fn check_parameters(query: &Query, known: &str) -> S3Result<()> {
+    for (name, _) in &query.0 {
+        let is_free = name.to_ascii_lowercase().starts_with("x-") || name.starts_with("response-");
+        if !is_free && !known.split(' ').any(|known| known == name) {
+            return Err(s3_error!(
+                NotImplemented,
+                "the parameter {name:?} is not supported in this request"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// The names that the signature covers, from the same place as `s3s` takes them.
 fn signed_headers(headers: &HeaderMap, query: &Query) -> S3Result<String> {
     let authorization = text(headers, "authorization");

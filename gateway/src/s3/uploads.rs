@@ -157,14 +157,14 @@ async fn remove(call: &Call, bucket: &str, name: &str) -> S3Result<()> {
     let at = call.locate_unchecked(bucket, format!("{UPLOADS}/{name}/"));
     let found = call.fs.stat_object(&at, &[]).await.map_err(translate)?;
     let uploads = InodeId(found.ok_or_else(no_such_upload)?.attributes.parent);
-    let removed = call.fs.remove_tree(Place::entry(uploads, name)).await;
+    let fs = call.fs.skipping_trash();
+    let removed = fs.remove_tree(Place::entry(uploads, name)).await;
     removed.map_err(|error| match error.code() {
         ErrorCode::NotFound => no_such_upload(),
         _ => translate(error),
     })?;
     // This fails while there are other uploads.
-    let _ = call
-        .fs
+    let _ = fs
         .rmdir(format!("{}/{UPLOADS}", call.bucket_path(bucket)))
         .await;
     Ok(())

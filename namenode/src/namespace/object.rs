@@ -4,11 +4,12 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::object::{InodeVersion, ObjectLocation, XATTRS_MAX, check_key};
+use cairn_protocol::snapshot::DIRECTORY_NAME;
 
 use super::error::OpError;
 use super::path::{self, Node};
 use super::permission::{self, EXECUTE};
-use super::{delegation, inode, tree};
+use super::{delegation, inode, snapshot, tree};
 use crate::store::records::InodeRecord;
 use crate::store::{self, Read};
 
@@ -50,6 +51,10 @@ impl<'a> KeyWalk<'a> {
             }
             delegation::check(read, caller, parent)?;
             let Some(dirent) = store::dirent::get(read, parent.id, walk.name().as_bytes())? else {
+                // Only queries see the snapshots.
+                if parent.inode.snapshottable && walk.name().as_bytes() == DIRECTORY_NAME {
+                    return Err(snapshot::guard::read_only(&walk.shown));
+                }
                 return Ok(walk);
             };
             let node = path::load(read, dirent)?;

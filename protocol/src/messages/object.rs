@@ -8,8 +8,11 @@ use super::common::{Attributes, Location};
 use super::operation::CommitExtent;
 use super::query::LocatedExtents;
 use super::user_token::TokenInfo;
-use crate::limits::{NAME_BYTES_MAX, PATH_BYTES_MAX};
+use crate::limits::NAME_BYTES_MAX;
 use crate::{ErrorCode, Failure};
+
+/// The longest key, as in S3.
+pub const KEY_BYTES_MAX: usize = 1024;
 
 /// Largest object record.
 pub const RECORD_BYTES_MAX: usize = 256;
@@ -19,8 +22,8 @@ pub const XATTRS_MAX: usize = 8;
 
 /// Fails unless `key` is a relative path in normal form, with an optional slash at its end.
 pub fn check_key(key: &str) -> Result<(), Failure> {
-    if key.len() > PATH_BYTES_MAX {
-        let message = format!("a key has at most {PATH_BYTES_MAX} bytes");
+    if key.len() > KEY_BYTES_MAX {
+        let message = format!("a key has at most {KEY_BYTES_MAX} bytes");
         return Err(Failure::new(ErrorCode::NameTooLong, message));
     }
     for name in key.strip_suffix('/').unwrap_or(key).split('/') {

@@ -15,7 +15,7 @@ use crate::namespace::inode::{self, FILE_BYTES_MAX};
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::READ;
 use crate::store::records::ExtentRecord;
-use crate::store::{SnapshotReader, Txn};
+use crate::store::{self, SnapshotReader, Txn};
 
 /// Fails with `InvalidArgument` if the ranges overlap in one file.
 pub(super) fn apply(
@@ -35,8 +35,15 @@ pub(super) fn apply(
         .length
         .min(source.inode.size.saturating_sub(cmd.source_offset));
     check_ranges(cmd, &source, &target, length)?;
+    let was_empty = target.inode.size == 0;
     let length_done = share(txn, ctx, cmd, &source, &mut target, length)?;
     inode::store_content(txn, ctx, &mut target, 0)?;
+    let is_whole = was_empty && cmd.target_offset == 0 && length_done == source.inode.size;
+    if is_whole && is_read_only(source.id.0) && !source.inode.object_record.is_empty() {
+        // An object that is restored from a snapshot keeps its ETag and its metadata.
+        target.inode.object_record = source.inode.object_record;
+        store::inode::put(txn, target.id, &target.inode);
+    }
     let mut outcome = inode::outcome(&target);
     outcome.length_done = length_done;
     outcome.done = length_done == length;

@@ -48,7 +48,8 @@ fn prune(txn: &mut Txn, ctx: &Context, mut walk: KeyWalk) -> Result<(), OpError>
     {
         // The walk saw each directory before it lost its entry.
         let record = &directory.inode;
-        let is_unused = record.is_implicit && record.entry_count == 1;
+        let is_set_up = record.snapshottable || record.has_quota || record.is_trash_exempt;
+        let is_unused = record.is_implicit && record.entry_count == 1 && !is_set_up;
         if !is_unused
             || tree::check_may_remove(&ctx.caller, &walk.shown, walk.parent(), record).is_err()
         {

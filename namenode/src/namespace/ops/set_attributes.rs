@@ -37,6 +37,16 @@ pub(super) fn apply(
     if let Some(replication) = cmd.replication {
         record.replication = replication;
     }
+    if cmd
+        .mode
+        .or(cmd.uid)
+        .or(cmd.gid)
+        .or(cmd.replication)
+        .is_some()
+    {
+        // S3 must not remove a directory that has been set up, and make a plain one later.
+        record.is_implicit = false;
+    }
     inode::touch(record, ctx.stamp);
     store::inode::put(txn, node.id, &node.inode);
     if cmd.replication.is_some() && inode::is_file(&node.inode) {

@@ -42,6 +42,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetXattr, ctx: &Context) -> Result<Outc
         account(cmd, &mut node.inode, old.as_deref())?;
         store::xattr::put(txn, node.id, &cmd.name, cmd.value.clone());
     }
+    node.inode.is_implicit = false;
     inode::touch(&mut node.inode, ctx.stamp);
     store::inode::put(txn, node.id, &node.inode);
     Ok(inode::answer(&node))

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::NAME_BYTES_MAX;
 use cairn_protocol::messages::common::InodeKind;
+use cairn_protocol::snapshot::{DIRECTORY_SLOT, slot};
 
 use crate::store::records::DirentRecord;
 use crate::store::{self, Read, StoreError};
@@ -62,7 +63,11 @@ impl KeyOrder {
     ) -> Result<Self, StoreError> {
         let child = |name: &[u8]| -> Result<Option<Child>, StoreError> {
             let dirent = store::dirent::get(read, directory, name)?;
-            Ok(dirent.map(|dirent| Child::new(name, dirent)))
+            // `.snapshot` can be looked up, but is in no listing.
+            let is_listed = |it: &DirentRecord| slot(it.inode) != DIRECTORY_SLOT;
+            Ok(dirent
+                .filter(is_listed)
+                .map(|dirent| Child::new(name, dirent)))
         };
         let slash = start.iter().position(|&byte| byte == b'/');
         let name = &start[..slash.unwrap_or(start.len())];

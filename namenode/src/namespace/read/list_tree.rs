@@ -9,6 +9,7 @@ use cairn_protocol::messages::common::{Caller, InodeKind};
 use cairn_protocol::messages::object::{
     ListTree, ObjectLocation, TreeEntry, TreeListing, check_key,
 };
+use cairn_protocol::snapshot::is_read_only;
 use prost::Message;
 
 use super::key_order::{Child, KeyOrder};
@@ -139,7 +140,8 @@ impl<'a, R: Read> Scan<'a, R> {
 
     /// The key of an entry, unless it can neither be nor contain an object.
     fn key_of<'k>(&self, directory: &str, child: &Child, position: &'k [u8]) -> Option<&'k str> {
-        let is_hidden = directory.is_empty() && child.name() == self.query.hidden.as_bytes();
+        let may_hide = directory.is_empty() || is_read_only(child.dirent.inode);
+        let is_hidden = may_hide && child.name() == self.query.hidden.as_bytes();
         let is_file = child.dirent.kind == InodeKind::File as i32;
         let key = str::from_utf8(position).ok();
         key.filter(|_| !is_hidden && (is_file || child.is_directory()))

@@ -41,6 +41,7 @@ scenarios! {
     api::listings_and_head_agree_with_a_sorted_map(SMALL);
     api::copies_share_their_data(SMALL);
     api::unsupported_features_are_refused(SMALL);
+    api::unknown_subresources_leave_the_object_alone(SMALL);
     api::a_directory_of_mkdir_outlives_its_objects(SMALL);
     api::links_do_not_lead_out_of_a_bucket(SMALL);
     api::a_download_outlives_the_replacement_of_its_object(SMALL);
@@ -54,6 +55,10 @@ scenarios! {
     signing::every_kind_of_body_is_decoded_and_verified_over_https(SECURE);
     signing::a_presigned_url_permits_only_what_it_says(SMALL);
     signing::s3_keys_act_as_their_users_until_they_are_revoked(SECURE);
+    undo::objects_go_to_the_trash_and_parts_do_not(SMALL);
+    undo::a_quota_refuses_an_object_and_keeps_its_upload(SMALL);
+    undo::a_directory_that_was_set_up_outlives_its_objects(SMALL);
+    undo::snapshots_are_read_only_and_listed_only_by_name(SMALL);
     races::conditional_writers_have_one_winner_while_the_leader_dies(REPLICATED);
     races::deletes_lose_no_object_of_the_same_prefix(SMALL);
     races::a_bucket_is_not_removed_under_a_new_upload(SMALL);

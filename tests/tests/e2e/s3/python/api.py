@@ -216,6 +216,20 @@ def unsupported_features_are_refused():
     assert keys(s3) == ["k"]
 
 
+def unknown_subresources_leave_the_object_alone():
+    put(client(), "k", b"old")
+    for query in ["annotation", "encryption", "renameObject", "partNumber=1", "uploadId=1"]:
+        s3 = client()
+
+        def extend(request, query=query, **_):
+            request.url += f"?{query}"
+
+        s3.meta.events.register("before-sign.s3", extend)
+        assert outcome(put, s3, "k", b"new") == "NotImplemented", query
+        assert outcome(s3.delete_object, Bucket=BUCKET, Key="k") != "ok", query
+    assert get(client(), "k") == b"old"
+
+
 def a_directory_of_mkdir_outlives_its_objects():
     s3 = client()
     dfs("mkdir", f"{ROOT}/made")

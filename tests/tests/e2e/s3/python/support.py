@@ -130,3 +130,29 @@ def leader():
 def kill_namenode(index):
     """Kills a namenode of this test's cluster with its gateway. `dfs up` starts it again."""
     os.kill(int((CLUSTER / f"pids/namenode-{index + 1}").read_text()), signal.SIGKILL)
+
+
+class Upload:
+    def __init__(self, s3, key, **more):
+        self.s3 = s3
+        self.id = s3.create_multipart_upload(Bucket=BUCKET, Key=key, **more)["UploadId"]
+        self.where = {"Bucket": BUCKET, "Key": key, "UploadId": self.id}
+
+    def send(self, number, body, **more):
+        sent = self.s3.upload_part(**self.where, PartNumber=number, Body=body, **more)
+        return {"PartNumber": number, "ETag": sent["ETag"]}
+
+    def copy(self, number, **more):
+        copied = self.s3.upload_part_copy(
+            **self.where, PartNumber=number, CopySource=f"{BUCKET}/part", **more
+        )
+        return {"PartNumber": number, "ETag": copied["CopyPartResult"]["ETag"]}
+
+    def complete(self, parts, s3=None, **more):
+        return (s3 or self.s3).complete_multipart_upload(
+            **self.where, MultipartUpload={"Parts": parts}, **more
+        )
+
+    def listed(self, size):
+        pages = self.s3.get_paginator("list_parts").paginate(**self.where, MaxParts=size)
+        return [part["PartNumber"] for page in pages for part in page["Parts"]]
