@@ -124,7 +124,13 @@ impl User {
     pub(crate) async fn allow_snapshot(&self, path: &[u8]) -> Result<()> {
         let own = normal(path);
         let is_below = |path: &[u8], top: &[u8]| path != top && path.starts_with(&join(top, b""));
-        if self.caller.uid == 0 && self.fs.stat(path).await.is_ok_and(|it| !it.snapshottable) {
+        if self.caller.uid == 0
+            && self
+                .fs
+                .stat(path)
+                .await
+                .is_ok_and(|it| it.kind() == InodeKind::Directory && !it.snapshottable)
+        {
             let others = self.fs.snapshottable_directories().await;
             for other in others.map_err(|error| self.fail(error))? {
                 let relation = match (is_below(&own, &other.path), is_below(&other.path, &own)) {

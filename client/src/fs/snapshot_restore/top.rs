@@ -13,6 +13,10 @@ fn refusal(path: &[u8], code: ErrorCode, message: &str) -> Error {
     Error::refused(&Subject::Path(path.to_vec()), Failure::new(code, message))
 }
 
+fn normal_path(path: &[u8]) -> Result<Vec<u8>> {
+    normalise(path).map_err(|failure| Error::refused(&Subject::Path(path.to_vec()), failure))
+}
+
 fn path_of(names: &[&[u8]]) -> Vec<u8> {
     names
         .iter()
@@ -21,7 +25,7 @@ fn path_of(names: &[&[u8]]) -> Vec<u8> {
 
 impl Restore<'_> {
     pub(super) async fn top(&mut self, source: &[u8], target: &[u8]) -> Result<Item> {
-        let normal = normalise(source)?;
+        let normal = normal_path(source)?;
         let names = normal.split(|&byte| byte == b'/');
         let names: Vec<&[u8]> = names.filter(|name| !name.is_empty()).collect();
         let found = self.fs.stat_link(&normal).await?;
@@ -29,7 +33,7 @@ impl Restore<'_> {
             return Err(Error::invalid(&Subject::Path(normal), "not in a snapshot"));
         };
         let (directory, below) = (&names[..at], &names[at + 2..]);
-        if normalise(target)? == path_of(&[directory, below].concat()) {
+        if normal_path(target)? == path_of(&[directory, below].concat()) {
             let root = self.fs.stat_link(path_of(&names[..at + 2])).await?;
             return self.original(root, path_of(directory), below).await;
         }

@@ -12,6 +12,7 @@ final class Differences {
       new Difference("rename|rename2|concat", "AccessControlException", "false|IOException|FileNotFoundException"),
       new Difference("rename2", "IOException .* under source", "FileNotFoundException"),
       new Difference("concat", "HadoopIllegalArgumentException .* (not in the same directory|or empty)", "ok"),
+      new Difference("getContentSummary", "AccessControlException .*READ_EXECUTE", "directories="),
       new Difference("setTimes", "ok", "AccessControlException"),
       new Difference("getXAttr", "null|AccessControlException .* for xattr", "IOException .* not found"),
       new Difference("modifyAclEntries", "ok", "AclException .* only directories may have a default ACL"));

@@ -87,7 +87,9 @@ def pandas_round_trips_through_s3fs():
     assert pandas.read_csv(f"s3://{BUCKET}/frame.csv").equals(frame)
     frame.to_parquet(f"{BUCKET}/deep/frame.parquet", filesystem=fs)
     assert pandas.read_parquet(f"{BUCKET}/deep/frame.parquet", filesystem=fs).equals(frame)
-    fs.mv(f"{BUCKET}/deep", f"{BUCKET}/moved", recursive=True)
+    # A recursive `mv` would copy the key `deep`, which no S3 server has.
+    fs.copy(f"{BUCKET}/deep", f"{BUCKET}/moved", recursive=True)
+    fs.rm(f"{BUCKET}/deep", recursive=True)
     assert fs.find(BUCKET) == [f"{BUCKET}/frame.csv", f"{BUCKET}/moved/frame.parquet"]
 
 

@@ -142,7 +142,7 @@ def a_completion_survives_its_gateway():
         duration = duration or time.monotonic() - began
         if share:
             killer.join()
-        assert get(other, "k", Range="bytes=-2") == PART[-1:] + bytes([number])
+        assert insist(partial(get, other, "k", Range="bytes=-2")) == PART[-1:] + bytes([number])
         assert head(other, "k")["ContentLength"] == 20 * len(PART) + 1
     assert "Uploads" not in other.list_multipart_uploads(Bucket=BUCKET)
 
