@@ -21,6 +21,7 @@ use super::call::{Identity, bucket_path};
 use super::claims::Claims;
 use super::error::translate;
 use super::front::Exchange;
+use super::range;
 use crate::server::Shared;
 use crate::who::Who;
 
@@ -150,6 +151,7 @@ impl S3Access for Authenticator {
             path = format!("{path}/{key}");
         }
         let operation = context.s3_op().name().to_owned();
+        let is_read = matches!(operation.as_str(), "GetObject" | "HeadObject");
         let creates = CREATING.contains(&operation.as_str());
         let exchange = context.extensions_mut().get::<Exchange>().cloned();
         let exchange = exchange.unwrap_or_default();
@@ -173,13 +175,17 @@ impl S3Access for Authenticator {
             ..who.caller
         };
         let fs = shared.fs().await.map_err(translate)?;
-        context.extensions_mut().insert(Identity {
+        let identity = Identity {
             shared: Arc::clone(shared),
             claims: self.claims.clone(),
             fs: fs.on_behalf_of(caller.clone()),
             caller,
-            exchange,
-        });
+            exchange: exchange.clone(),
+        };
+        if is_read && range::is_ignored(context.headers()) {
+            exchange.with(|facts| facts.range_ignored_for = Some(identity.clone()));
+        }
+        context.extensions_mut().insert(identity);
         Ok(())
     }
 }

@@ -17,8 +17,9 @@ use tokio::time::Instant;
 
 use super::api::Api;
 use super::auth::{Authenticator, Secret};
-use super::body;
+use super::call::Identity;
 use super::guard::{self, Query};
+use super::{body, range};
 use crate::connections::{ClientAddress, body_patience, bounded_head};
 use crate::record::Entry;
 use crate::server::Shared;
@@ -30,6 +31,8 @@ const XML_BYTES_MAX: usize = 4 << 20;
 struct Front {
     shared: Arc<Shared>,
     service: S3Service,
+    /// Verifies no signature, and serves only requests that carry an [`Identity`].
+    authenticated: S3Service,
 }
 
 /// What the layers behind the front learn about a request; an extension of it.
@@ -46,6 +49,8 @@ pub(super) struct Facts {
     pub(super) details: Option<String>,
     /// Why the body could not be read. It replaces the response.
     pub(super) body_error: Option<S3Error>,
+    /// The caller of a read that is to be served without its `Range`.
+    pub(super) range_ignored_for: Option<Identity>,
 }
 
 impl Exchange {
@@ -63,12 +68,17 @@ pub(crate) fn router(shared: Arc<Shared>, secret: Option<Secret>) -> Router {
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
     builder.set_host(authenticator.clone());
     builder.set_auth(authenticator.clone());
-    builder.set_access(authenticator);
-    let service = builder.build();
+    builder.set_access(authenticator.clone());
+    let mut authenticated = S3ServiceBuilder::new(Api);
+    authenticated.set_host(authenticator);
     Router::new()
         .fallback(serve)
         .layer(middleware::from_fn(bounded_head))
-        .with_state(Front { shared, service })
+        .with_state(Front {
+            shared,
+            service: builder.build(),
+            authenticated: authenticated.build(),
+        })
 }
 
 async fn serve(State(front): State<Front>, request: Request) -> Response {
@@ -112,10 +122,19 @@ async fn answer(front: &Front, request: Request, exchange: &Exchange) -> S3Resul
     let patience = body_patience(front.shared.settings().idle_timeout);
     let body = body::guarded(body, (&parts.headers, &query), patience, exchange.clone())?;
     parts.extensions.insert(exchange.clone());
-    let response = front
+    let original = range::is_ignored(&parts.headers).then(|| parts.clone());
+    let mut response = front
         .service
         .call(HttpRequest::from_parts(parts, body))
         .await;
+    if let Some(parts) = original
+        && let Some(identity) = exchange.with(|facts| facts.range_ignored_for.take())
+    {
+        response = front
+            .authenticated
+            .call(range::whole(parts, identity)?)
+            .await;
+    }
     if let Some(error) = exchange.with(|facts| facts.body_error.take()) {
         return Err(error);
     }

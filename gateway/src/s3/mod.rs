@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `front` | surrounds `s3s`: runs the guards, corrects responses, writes metrics and the audit log |
 //! | `guard`, `body`, `framing` | refuse what `s3s` would let through or ignore; bound request bodies |
+//! | `range` | serves the whole object if its `Range` is malformed |
 //! | `auth`, `call` | access keys and virtual hosts; one authenticated request |
 //! | `api` | the operations that are served |
 //! | `buckets`, `list`, `get`, `put`, `copy`, `delete`, `tags` | those operations |
@@ -35,6 +36,7 @@ mod list;
 mod metadata;
 mod parts;
 mod put;
+mod range;
 mod record;
 mod tags;
 mod uploads;

@@ -127,6 +127,11 @@ fn the_logs_of_level_4_replay_to_the_recorded_states() {
     replay(4);
 }
 
+#[test]
+fn the_logs_of_levels_5_to_8_replay_to_the_recorded_states() {
+    replay(8);
+}
+
 fn replay(level: u32) {
     for log in recording(level).logs {
         let mut world = World::unfounded();

@@ -50,6 +50,11 @@ def reads_serve_ranges_and_conditions():
     assert etag == f'"{hashlib.md5(data).hexdigest()}"'
     for text, part in [("0-0", data[:1]), ("7-", data[7:]), ("-9", data[-9:]), (f"5-{9 * MIB}", data[5:])]:
         assert get(s3, "k", Range=f"bytes={text}") == part
+    for ignored in ["bytes=5-2", "bytes=0-1,3-4", "bytes=", "lines=1-2"]:
+        assert get(s3, "k", Range=ignored) == data
+        assert head(s3, "k", Range=ignored)["ContentLength"] == len(data)
+        assert outcome(get, client(secret="not the secret"), "k", Range=ignored) == "SignatureDoesNotMatch"
+        assert outcome(get, client(key="s3-stranger"), "k", Range=ignored) == "AccessDenied"
     ranged = head(s3, "k", Range="bytes=1-2")
     assert (ranged["ResponseMetadata"]["HTTPStatusCode"], ranged["ContentLength"]) == (206, 2)
     assert ranged["ContentRange"] == f"bytes 1-2/{len(data)}"
