@@ -52,7 +52,11 @@ pub(super) fn home(
 pub(super) fn update(txn: &mut Txn, changes: &mut TreeChanges) -> Result<(), StoreError> {
     let TreeChanges { inodes, names } = changes;
     let mut names_of: BTreeMap<u64, Vec<(&NameChange, i32)>> = BTreeMap::new();
-    if inodes.iter().flat_map(|it| &it.new).any(is_linked) {
+    if inodes
+        .iter()
+        .filter_map(|it| it.new.as_deref())
+        .any(is_linked)
+    {
         for name in names.iter() {
             for (dirent, sign) in [(name.old, -1), (name.new, 1)] {
                 if let Some(dirent) = dirent {
@@ -80,7 +84,7 @@ fn update_inode(
     names: &[(&NameChange, i32)],
 ) -> Result<(), StoreError> {
     let id = change.id;
-    let was_linked = change.old.as_ref().is_some_and(is_linked);
+    let was_linked = change.old.as_deref().is_some_and(is_linked);
     let Some(new) = change.new.as_mut().filter(|new| is_linked(new)) else {
         return if was_linked { clear(txn, id) } else { Ok(()) };
     };

@@ -13,14 +13,14 @@ use super::{links, snapshot, usage};
 use crate::store::records::{DirentRecord, InodeRecord};
 use crate::store::{self, KeyChange, KeyKind, StoreError, Txn};
 
-/// An inode that the command wrote.
+/// An inode that the command wrote. The records are boxed because the allocator is slow for a vector of them.
 #[derive(Clone, Debug)]
 pub(super) struct InodeChange {
     pub id: InodeId,
     /// `None` if the command created it.
-    pub old: Option<InodeRecord>,
+    pub old: Option<Box<InodeRecord>>,
     /// `None` if the command deleted it.
-    pub new: Option<InodeRecord>,
+    pub new: Option<Box<InodeRecord>>,
     /// Its [`links::home`] before the command.
     pub old_home: Option<InodeId>,
     /// Its [`links::home`] now.
@@ -59,9 +59,10 @@ pub(super) fn run(txn: &mut Txn, enforcement: Enforcement) -> Result<Option<Inod
 fn collect(txn: &Txn) -> Result<TreeChanges, StoreError> {
     let mut changes = TreeChanges::default();
     for KeyChange { key, old, new } in txn.key_changes(&[KeyKind::Inode, KeyKind::Dirent])? {
+        let old = old.as_deref();
         if key[0] == KeyKind::Inode as u8 {
-            let id = store::inode::decode(&key)?;
-            let decode = |value: Vec<u8>| store::inode::decode_value(id, &value);
+            let id = store::inode::decode(key)?;
+            let decode = |value: &[u8]| store::inode::decode_value(id, value).map(Box::new);
             changes.inodes.push(InodeChange {
                 id,
                 old: old.map(decode).transpose()?,
@@ -71,13 +72,13 @@ fn collect(txn: &Txn) -> Result<TreeChanges, StoreError> {
             });
             continue;
         }
-        let (directory, name) = store::dirent::decode(&key)?;
-        let decode = |value: Vec<u8>| store::dirent::decode_value(directory, name, &value);
+        let (directory, name) = store::dirent::decode(key)?;
+        let decode = |value: &[u8]| store::dirent::decode_value(directory, name, value);
         let (old, new) = (old.map(decode).transpose()?, new.map(decode).transpose()?);
         if old != new {
             changes.names.push(NameChange {
                 directory,
-                key,
+                key: key.to_vec(),
                 old,
                 new,
             });

@@ -122,7 +122,7 @@ pub(super) fn delegation_to_recall(
     changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<Option<InodeId>, StoreError> {
-    let inodes = changes.inodes.iter().filter_map(|it| it.new.as_ref());
+    let inodes = changes.inodes.iter().filter_map(|it| it.new.as_deref());
     let of_unnamed = inodes
         .filter(|it| it.nlink == 0)
         .map(|it| InodeId(it.parent));
@@ -156,9 +156,9 @@ pub(super) fn check_unnamed(
     for change in &changes.inodes {
         let before = change
             .old
-            .as_ref()
+            .as_deref()
             .map_or(0, |old| usage::of_contents(old).space);
-        let Some(file) = change.new.as_ref().filter(|it| it.nlink == 0) else {
+        let Some(file) = change.new.as_deref().filter(|it| it.nlink == 0) else {
             continue;
         };
         let contents = usage::of_contents(file);

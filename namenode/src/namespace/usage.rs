@@ -124,7 +124,7 @@ pub(super) fn update(
     let (deltas, involuntary) = deltas(txn, changes)?;
     let mut ancestors = Ancestors::default();
     for change in &changes.inodes {
-        let new = change.new.as_ref().filter(|it| inode::is_directory(it));
+        let new = change.new.as_deref().filter(|it| inode::is_directory(it));
         if let Some(new) = new {
             let step = (new.nlink > 0).then_some((InodeId(new.parent), new.has_quota));
             ancestors.known.insert(change.id, step);
@@ -197,7 +197,7 @@ fn deltas(txn: &Txn, changes: &TreeChanges) -> Result<(Deltas, Deltas), StoreErr
             .old
             .iter()
             .chain(&change.new)
-            .any(inode::is_directory);
+            .any(|it| inode::is_directory(it));
         let (old, new) = if is_directory {
             if change.old.is_none() || change.old_home == change.new_home {
                 continue;
@@ -206,8 +206,9 @@ fn deltas(txn: &Txn, changes: &TreeChanges) -> Result<(Deltas, Deltas), StoreErr
             let totals = store::usage::get(txn, change.id)?;
             (totals, totals)
         } else if cluster.usage_ready || is_counted(cluster, &store::inode::encode(change.id)) {
-            let contents =
-                |record: &Option<InodeRecord>| record.as_ref().map(of_contents).unwrap_or_default();
+            let contents = |record: &Option<Box<InodeRecord>>| {
+                record.as_deref().map(of_contents).unwrap_or_default()
+            };
             (contents(&change.old), contents(&change.new))
         } else {
             continue;
@@ -225,7 +226,7 @@ fn deltas(txn: &Txn, changes: &TreeChanges) -> Result<(Deltas, Deltas), StoreErr
                 it.directory == home && it.new.is_some_and(|new| new.inode == change.id.0)
             })
         };
-        let was_linked = change.old.as_ref().is_some_and(links::is_linked);
+        let was_linked = change.old.as_deref().is_some_and(links::is_linked);
         let has_moved = change.old_home.is_some_and(|old| old != home);
         if has_moved && was_linked && !is_named_there() {
             *involuntary.entry(home).or_default() += old;
@@ -236,7 +237,7 @@ fn deltas(txn: &Txn, changes: &TreeChanges) -> Result<(Deltas, Deltas), StoreErr
 
 /// Drops the totals of a directory that has lost its name. Its quota stays while the trash keeps it.
 fn forget_removed(txn: &mut Txn, change: &InodeChange) -> Result<(), StoreError> {
-    let Some(old) = change.old.as_ref().filter(|it| inode::is_directory(it)) else {
+    let Some(old) = change.old.as_deref().filter(|it| inode::is_directory(it)) else {
         return Ok(());
     };
     if change.old_home.is_some() && change.new_home.is_none() {

@@ -118,16 +118,12 @@ pub fn split_born<'v>(
     Ok((born.born, &value[..value.len() - born.encoded_len()]))
 }
 
-/// Writes a live record with its `born`.
-pub fn put_born(txn: &mut Txn<'_>, key: Vec<u8>, mut value: Vec<u8>, born: u64) {
-    match xattr_born_key(&key) {
+/// Gives a live record that the running command has written its `born`.
+pub fn add_born(txn: &mut Txn<'_>, key: &[u8], born: u64) {
+    match xattr_born_key(key) {
         Some(side_key) if born == 0 => txn.delete(side_key),
         Some(side_key) => txn.put(side_key, born.to_be_bytes().to_vec()),
-        None if born == 0 => {}
-        None => {
-            value.extend(Born { born }.encode_to_vec());
-            txn.put(key, value);
-        }
+        None => txn.extend_written(key, &Born { born }),
     }
 }
 

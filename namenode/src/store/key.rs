@@ -221,7 +221,7 @@ pub(super) fn get_record<M: Message + Default>(
     key: &[u8],
     object: impl FnOnce() -> String,
 ) -> Result<Option<M>, StoreError> {
-    match reader.get(key)? {
+    match reader.get_borrowed(key)? {
         None => Ok(None),
         Some(bytes) => decode_record(&bytes, object).map(Some),
     }

@@ -1,5 +1,7 @@
 //! Reading the state: what a snapshot and a transaction have in common.
 
+use std::borrow::Cow;
+
 use cairn_protocol::ids::InodeId;
 use rocksdb::{DBRawIterator, ReadOptions};
 
@@ -19,6 +21,11 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 pub trait Read {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+
+    /// Like `get`, without a copy if the value is in memory.
+    fn get_borrowed(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, StoreError> {
+        Ok(self.get(key)?.map(Cow::Owned))
+    }
 
     /// Calls `visit(key, value)` in key order for start <= key < end until it returns false.
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError>;

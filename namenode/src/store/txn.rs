@@ -3,6 +3,7 @@
 //! Savepoints nest: each command has one, and each operation of a transaction inside it; what fails is rolled back
 //! and leaves no trace.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -30,13 +31,13 @@ struct Undo {
 
 /// A key that the running command has written, with its value before the command and now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyChange {
+pub struct KeyChange<'t> {
     /// The key.
-    pub key: Vec<u8>,
+    pub key: &'t [u8],
     /// `None` if the key did not exist.
-    pub old: Option<Vec<u8>>,
+    pub old: Option<Cow<'t, [u8]>>,
     /// `None` if the key was deleted. May equal `old`.
-    pub new: Option<Vec<u8>>,
+    pub new: Option<&'t [u8]>,
 }
 
 /// What a savepoint has to remember.
@@ -67,6 +68,8 @@ pub struct Txn<'a> {
     savepoints: Vec<Savepoint>,
     cluster: ClusterRecord,
     cluster_changed: bool,
+    /// The store has no inode from this number on.
+    first_new_inode: u64,
     touched: Vec<ChunkId>,
     unlocked: Vec<InodeId>,
     extents_counted: u64,
@@ -86,6 +89,7 @@ impl<'a> Txn<'a> {
             read: RefCell::default(),
             undo: Vec::new(),
             savepoints: Vec::new(),
+            first_new_inode: cluster.next_inode,
             cluster,
             cluster_changed: false,
             touched: Vec::new(),
@@ -165,7 +169,7 @@ impl<'a> Txn<'a> {
     }
 
     /// The keys of these kinds that were written since the outermost savepoint, each once, in order.
-    pub fn key_changes(&self, kinds: &[KeyKind]) -> Result<Vec<KeyChange>, StoreError> {
+    pub fn key_changes(&self, kinds: &[KeyKind]) -> Result<Vec<KeyChange<'_>>, StoreError> {
         let wanted = |undo: &&Undo| {
             kinds
                 .iter()
@@ -175,18 +179,28 @@ impl<'a> Txn<'a> {
         // The sort is stable, so the first write of each key is the one that stays.
         writes.sort_by(|a, b| a.key.cmp(&b.key));
         writes.dedup_by(|later, first| later.key == first.key);
-        let change = |undo: &Undo| {
-            let old = match &undo.before {
-                Some(written) => written.clone(),
-                None => self.stored(&undo.key)?,
+        let mut changes = Vec::with_capacity(writes.len());
+        for Undo { key, before } in writes {
+            let old = match before {
+                Some(written) => written.as_deref().map(Cow::Borrowed),
+                None if self.is_new_inode(key) => None,
+                None => self.stored(key)?.map(Cow::Owned),
             };
-            Ok(KeyChange {
-                key: undo.key.clone(),
-                old,
-                new: self.get(&undo.key)?,
-            })
-        };
-        writes.into_iter().map(change).collect()
+            let new = self.overlay.get(key).and_then(Option::as_deref);
+            changes.push(KeyChange { key, old, new });
+        }
+        Ok(changes)
+    }
+
+    fn is_new_inode(&self, key: &[u8]) -> bool {
+        key[0] == KeyKind::Inode as u8 && key[1..] >= self.first_new_inode.to_be_bytes()[..]
+    }
+
+    /// Extends a value that the running command has written. A rollback of the command undoes both.
+    pub(super) fn extend_written(&mut self, key: &[u8], suffix: &impl Message) {
+        let value = self.overlay.get_mut(key).and_then(Option::as_mut);
+        let value = value.expect("the command has written the key");
+        suffix.encode(value).expect("a vector grows");
     }
 
     /// Counters, identity, settings.
@@ -342,11 +356,15 @@ impl<'a> Txn<'a> {
 }
 
 impl Read for Txn<'_> {
+    fn get_borrowed(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, StoreError> {
+        Ok(match self.overlay.get(key) {
+            Some(written) => written.as_deref().map(Cow::Borrowed),
+            None => self.stored(key)?.map(Cow::Owned),
+        })
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(written) = self.overlay.get(key) {
-            return Ok(written.clone());
-        }
-        self.stored(key)
+        Ok(self.get_borrowed(key)?.map(Cow::into_owned))
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {

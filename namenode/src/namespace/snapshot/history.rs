@@ -40,27 +40,30 @@ pub(in crate::namespace) fn record(
     } else {
         &VERSIONED
     };
-    let mut kept = Vec::new();
+    let (mut kept, mut written) = (Vec::new(), Vec::new());
     for KeyChange { key, old, new } in txn.key_changes(kinds)? {
         let mut born = newest;
         if let Some(old) = &old
-            && let (old_born, old) = history::split_born(txn, &key, old)?
+            && let (old_born, old) = history::split_born(txn, key, old)?
             && old_born < newest
         {
-            if writes == Writes::InPlace || looks_the_same(&key, old, new.as_deref())? {
+            if writes == Writes::InPlace || looks_the_same(key, old, new)? {
                 born = old_born;
             } else {
                 kept.push(KeptRecord {
                     number: counters(txn).next_kept + kept.len() as u64,
-                    key: key.clone(),
+                    key: key.to_vec(),
                     value: old.to_vec(),
                     born: old_born,
                     until: newest,
                 });
             }
         }
-        match new {
-            Some(value) => history::put_born(txn, key, value, born),
+        written.push((key.to_vec(), new.map(|_| born)));
+    }
+    for (key, born) in written {
+        match born {
+            Some(born) => history::add_born(txn, &key, born),
             None => history::delete_born(txn, &key),
         }
     }

@@ -98,7 +98,8 @@ pub(crate) async fn tree(
         median_us(async |round| Ok(fs.create_snapshot("/tree", format!("s{round}")).await?));
     report.add("snapshot", snapshot.await?, "us", None, None);
 
-    for changed in [1, 10, 100] {
+    // More changes than the small tree has directories would favour it.
+    for changed in [1, 10] {
         let name = format!("before-{changed}");
         fs.create_snapshot("/tree", name.as_str()).await?;
         for index in 0..changed {
