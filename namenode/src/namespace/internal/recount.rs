@@ -64,7 +64,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: Recount, ctx: &Context) -> Result<Outcom
     };
     store::overcounted_chunk::delete(txn, id);
     chunks::remove_live(txn, ctx.stamp, id, &mut chunk, surplus)?;
-    chunks::set_snapshot_bytes(txn, &mut chunk, cmd.snapshot_bytes);
+    chunks::set_snapshot_bytes(txn, &mut chunk, cmd.snapshot_bytes.min(cmd.live_bytes));
     store::chunk::put(txn, id, &chunk);
     Ok(done(0, false))
 }
