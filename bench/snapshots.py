@@ -73,7 +73,9 @@ def compare_rates(options: argparse.Namespace) -> bool:
         print(f"{work:<8}{'baseline':<20}{rates['baseline']:>10,.0f} ops/s")
         for case, limit in LOSS_MAX.items():
             loss = 1 - rates[case] / rates["baseline"]
-            results.append(report(f"{work:<8}{case:<20}{rates[case]:>10,.0f} ops/s{-loss:>+8.1%}", loss <= limit))
+            results.append(
+                report(f"{work:<8}{case:<20}{rates[case]:>10,.0f} ops/s{-loss:>+8.1%}", loss <= limit)
+            )
     return all(results)
 
 
@@ -85,7 +87,9 @@ def main() -> int:
     parser.add_argument("--files", type=int, default=1_000_000, help="files in the large tree")
     parser.add_argument("--operations", type=int, default=100_000, help="operations for each rate")
     parser.add_argument("--rounds", type=int, default=3, help="measurements of each rate")
-    parser.add_argument("--directory", type=Path, default=Path("/var/tmp"), help="where the clusters keep their data")
+    parser.add_argument(
+        "--directory", type=Path, default=Path("/var/tmp"), help="where the clusters keep their data"
+    )
     parser.add_argument("--port", type=int, default=17400, help="the first of 100 free ports")
     options = parser.parse_args()
     results = [compare_trees(options), options.baseline is None or compare_rates(options)]
