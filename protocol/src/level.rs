@@ -24,8 +24,11 @@ pub const SNAPSHOTS: u32 = 7;
 /// Adds what the S3 gateway needs: object records, implicit directories and S3 keys.
 pub const S3: u32 = 8;
 
+/// Adds what exact restores need, and corrects the rules of the trash, quotas, snapshots and objects.
+pub const RESTORES: u32 = 9;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = S3;
+pub const SUPPORTED: u32 = RESTORES;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {
