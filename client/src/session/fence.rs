@@ -41,6 +41,10 @@ impl Fence {
 }
 
 /// Files whose content an operation changes, as it names them.
+#[deny(
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
 pub(crate) fn changed_files(operation: &OperationKind) -> Vec<&Location> {
     match operation {
         OperationKind::Commit(commit) => vec![&commit.location],
@@ -54,7 +58,40 @@ pub(crate) fn changed_files(operation: &OperationKind) -> Vec<&Location> {
             .filter_map(|operation| operation.kind.as_ref())
             .flat_map(changed_files)
             .collect(),
-        _ => Vec::new(),
+        OperationKind::Mkdir(_)
+        | OperationKind::Create(_)
+        | OperationKind::Symlink(_)
+        | OperationKind::PutObject(_)
+        | OperationKind::DeleteObject(_)
+        | OperationKind::Link(_)
+        | OperationKind::Rename(_)
+        | OperationKind::Unlink(_)
+        | OperationKind::Rmdir(_)
+        | OperationKind::RemoveTree(_)
+        | OperationKind::SetAttributes(_)
+        | OperationKind::SetXattr(_)
+        | OperationKind::RemoveXattr(_)
+        | OperationKind::AllocateChunk(_)
+        | OperationKind::RestoreTrash(_)
+        | OperationKind::SetQuota(_)
+        | OperationKind::PurgeTrash(_)
+        | OperationKind::SetTrashExempt(_)
+        | OperationKind::ReturnChunk(_)
+        | OperationKind::SealChunk(_)
+        | OperationKind::StageObject(_)
+        | OperationKind::ClaimInode(_)
+        | OperationKind::ReleaseInode(_)
+        | OperationKind::CloseSession(_)
+        | OperationKind::SetLock(_)
+        | OperationKind::WriteBehind(_)
+        | OperationKind::Delegate(_)
+        | OperationKind::Share(_)
+        | OperationKind::ChangeSnapshots(_)
+        | OperationKind::CreateLeased(_)
+        | OperationKind::AcquireLease(_)
+        | OperationKind::EndLease(_)
+        | OperationKind::ReserveInodes(_)
+        | OperationKind::NoteReads(_) => Vec::new(),
     }
 }
 

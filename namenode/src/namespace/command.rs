@@ -3,9 +3,8 @@
 //! Clients' operations travel as they came (`protocol::messages::operation`); what only the leader may propose is
 //! defined here. The leader stamps time and nothing else; ids come from replicated counters inside apply.
 
-use cairn_protocol::level;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
-use cairn_protocol::messages::operation::{Operation, OperationKind};
+use cairn_protocol::messages::operation::Operation;
 use cairn_protocol::messages::snapshot::SnapshotPeriod;
 
 /// One Raft entry: concurrent commands packed together by the leader (group commit).
@@ -129,77 +128,6 @@ pub enum CommandKind {
     TakeScheduledSnapshot(TakeScheduledSnapshot),
     #[prost(message, tag = "58")]
     RequestFlush(RequestFlush),
-}
-
-impl CommandKind {
-    /// The feature level that the cluster needs for this command. Software of a lower level stops when it finds the command in
-    /// its log, so the leader must not propose it earlier. `RaiseLevel` is the exception: its proposer asks all members first.
-    pub fn level(&self) -> u32 {
-        match self {
-            Self::BeginBackup(_)
-            | Self::EndBackup(_)
-            | Self::SetPaused(_)
-            | Self::BeginRecovery(_)
-            | Self::EndRecovery(_)
-            | Self::AdoptDatanode(_)
-            | Self::AdoptReplica(_) => level::BACKUP,
-            Self::RevokeShared(_) => level::DELEGATIONS,
-            Self::ScanLinks(_) | Self::SettleUsage(_) | Self::ScanUsage(_) => level::QUOTAS,
-            Self::Prune(_) | Self::TakeScheduledSnapshot(_) | Self::RequestFlush(_) => {
-                level::SNAPSHOTS
-            }
-            Self::RegisterNames(_) => level::HDFS,
-            Self::ExpireLease(_) => level::HDFS,
-            Self::IssueUserToken(token) if token.is_s3_key => level::S3,
-            Self::ExpireTrash(_) => level::TRASH,
-            Self::Client(client) => {
-                let of_options = if client.skips_trash {
-                    level::TRASH
-                } else if client.inherits_group
-                    || client.respects_leases
-                    || !client.request_key.is_empty()
-                {
-                    level::HDFS
-                } else {
-                    level::FIRST
-                };
-                of_options.max(operation_level(&client.operation))
-            }
-            _ => level::FIRST,
-        }
-    }
-}
-
-/// Nested operations count even where apply rejects them, because older software cannot decode them.
-fn operation_level(operation: &Operation) -> u32 {
-    let level = match &operation.kind {
-        Some(OperationKind::Share(_)) => Some(level::DELEGATIONS),
-        Some(OperationKind::ChangeSnapshots(_)) => Some(level::SNAPSHOTS),
-        Some(
-            OperationKind::CreateLeased(_)
-            | OperationKind::AcquireLease(_)
-            | OperationKind::EndLease(_),
-        ) => Some(level::HDFS),
-        Some(
-            OperationKind::RestoreTrash(_)
-            | OperationKind::PurgeTrash(_)
-            | OperationKind::SetTrashExempt(_),
-        ) => Some(level::TRASH),
-        Some(OperationKind::SetQuota(_)) => Some(level::QUOTAS),
-        Some(OperationKind::Commit(it)) if it.lease != 0 => Some(level::HDFS),
-        Some(
-            OperationKind::StageObject(_)
-            | OperationKind::PutObject(_)
-            | OperationKind::DeleteObject(_),
-        ) => Some(level::S3),
-        Some(OperationKind::Transaction(it)) => it.operations.iter().map(operation_level).max(),
-        Some(OperationKind::WriteBehind(it)) => {
-            let operations = it.steps.iter().map(|step| &step.operation);
-            operations.map(operation_level).max()
-        }
-        _ => None,
-    };
-    level.unwrap_or(level::FIRST)
 }
 
 /// A client's mutation, exactly once under (session, sequence).

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! apply      a batch into outcomes: a savepoint per command
+//! properties the feature level of each command, and where an operation is allowed
 //! retry      (session, sequence) makes each mutation happen exactly once (I6)
 //! pass       after each command, updates the tables that follow from it;  links: where hard links are
 //! path       from a location to an inode, with search permission on the way
@@ -42,6 +43,7 @@ mod ops;
 mod pass;
 mod path;
 mod permission;
+mod properties;
 mod quota;
 mod reach;
 mod read;

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_protocol::ids::{ChunkId, InodeId, Sequence, SessionId};
+use cairn_protocol::ids::{ChunkId, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::lock::SetLock;
-use cairn_protocol::messages::operation::{
-    AllocateChunk, CommitPlace, OperationKind, OutcomeKind, OutcomeValue,
-};
+use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, OutcomeValue};
 use cairn_protocol::messages::query::{
     Extents, Freshness, QueryKind, QueryReply, QueryRequest, QueryResult,
 };
@@ -25,11 +23,9 @@ use super::audit::Asked;
 use super::principal::Principal;
 use super::{NamenodeService, grants, internal, leases, outcome_failure, recall, snapshots};
 use crate::consensus::state_machine::operation_is_unknown;
-use crate::namespace::command::{
-    ClientCommand, CommandKind, OpenSession, Placement, RecallDelegation,
-};
+use crate::namespace::command::{ClientCommand, CommandKind, OpenSession, RecallDelegation};
 use crate::namespace::{self, OpError, locks};
-use crate::store::{Read, chunk, outcome, session};
+use crate::store::{Read, chunk, session};
 
 /// Longest name of a client.
 const CLIENT_NAME_BYTES_MAX: usize = 255;
@@ -41,9 +37,6 @@ const GROUPS_MAX: usize = 1024;
 const EVIDENCE_MAX: usize = 256;
 /// Extents looked at in one step of a sync.
 const SYNC_PAGE: u32 = 4096;
-/// Extents that the operations of one command may touch together: as many as the largest may alone. It goes into the command,
-/// so that an entry keeps its outcome when this changes.
-const COMMAND_EXTENTS_MAX: u64 = 65_536;
 
 /// How the names of gateways' sessions begin.
 const GATEWAY: &str = "gateway ";
@@ -222,87 +215,24 @@ impl NamenodeService {
         leases::check_request_key(&request.request_key, operation.kind.as_ref())?;
         let renews_lease = operation.kind.as_ref().is_some_and(leases::is_by_holder);
         let unproved = handles.unproved(&operation, &request.handles);
-        let (mut checked_inode, mut checked_index, mut extents_max) = (0, 0, 0);
-        let mut takes_snapshot = false;
-        let placement = match &operation.kind {
-            Some(OperationKind::AllocateChunk(allocate)) => {
-                let placed = self.place(allocate);
-                // A retry of what has happened needs no place: apply answers it from memory.
-                if placed.is_err() && self.is_remembered(request.session, request.sequence)? {
-                    None
-                } else {
-                    placed?
-                }
-            }
-            Some(OperationKind::RemoveTree(remove)) => {
-                let caller = Caller {
-                    session: request.session,
-                    ..caller.clone()
-                };
-                let checked = self
-                    .check_remove_tree(&caller, &remove.location, &unproved)
-                    .await;
-                // A retry of what has happened finds no tree any more: apply answers it from memory.
-                // The root is never removed, so nothing unchecked goes if the outcome expires first.
-                if caller.uid != 0 && !request.request_key.is_empty() {
-                    checked_inode = InodeId::ROOT.0;
-                }
-                if !self.is_remembered(request.session, request.sequence)?
-                    && !self.is_cached(caller.uid, &request.request_key)?
-                    && let Some((inode, index)) = checked?
-                {
-                    (checked_inode, checked_index) = (inode.0, index);
-                }
-                None
-            }
-            Some(OperationKind::Transaction(_) | OperationKind::WriteBehind(_)) => {
-                extents_max = COMMAND_EXTENTS_MAX;
-                None
-            }
-            Some(OperationKind::SetQuota(_)) if caller.uid == 0 => {
-                // The limit is then exact from the start.
-                self.controllers.settle_usage().await?;
-                None
-            }
-            Some(OperationKind::SetLock(lock)) => {
-                self.clear_locks(&caller, request.session, lock, &unproved)
-                    .await?;
-                None
-            }
-            Some(OperationKind::Commit(commit)) if commit.place() == CommitPlace::Rewrite => {
-                self.prepare_rewrite(request.session, commit).await?;
-                None
-            }
-            Some(OperationKind::ChangeSnapshots(change)) => {
-                takes_snapshot = snapshots::is_creation(change);
-                if !self.is_remembered(request.session, request.sequence)? {
-                    self.prepare_snapshots(&caller, change).await?;
-                }
-                None
-            }
-            Some(_) => None,
-            None => {
-                let message = "this version does not know the operation";
-                return Err(RpcError::new(ErrorCode::NotSupported, message));
-            }
-        };
-        let command = ClientCommand {
+        let takes_snapshot = matches!(
+            &operation.kind,
+            Some(OperationKind::ChangeSnapshots(change)) if snapshots::is_creation(change)
+        );
+        let mut command = ClientCommand {
             session: request.session,
             sequence: request.sequence,
             lowest_unanswered: request.lowest_unanswered,
             caller,
             operation,
-            placement,
-            checked_inode,
-            extents_max,
-            counts_writes: extents_max != 0,
             unproved,
-            checked_index,
             request_key: request.request_key,
             inherits_group: request.inherits_group,
             skips_trash: request.skips_trash && self.has_trash()?,
             respects_leases: request.respects_leases,
+            ..ClientCommand::default()
         };
+        self.prepare(&mut command).await?;
         let proposed = self.propose_recalling(command).await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
             return Err(failure.into());
@@ -332,7 +262,7 @@ impl NamenodeService {
     }
 
     /// What a silent client holds is no obstacle for long to whoever may have it.
-    async fn clear_locks(
+    pub(super) async fn clear_locks(
         &self,
         caller: &Caller,
         session: u64,
@@ -359,16 +289,6 @@ impl NamenodeService {
         feed.changed_by_others(SessionId(session))
     }
 
-    fn is_remembered(&self, session: u64, sequence: u64) -> Result<bool, RpcError> {
-        let store = self.group.state().store();
-        let found = outcome::get(&store.snapshot(), SessionId(session), Sequence(sequence));
-        Ok(found.map_err(internal)?.is_some())
-    }
-
-    fn place(&self, allocate: &AllocateChunk) -> Result<Option<Placement>, RpcError> {
-        self.controllers.place(allocate).map(Some)
-    }
-
     /// Adds to an outcome what is not replicated with it.
     fn complete(&self, value: &mut Option<OutcomeValue>) -> Result<(), RpcError> {
         if let Some(OutcomeValue {
@@ -380,40 +300,6 @@ impl NamenodeService {
             self.controllers.limit_grant(grant);
         }
         Ok(())
-    }
-
-    /// Apply detaches a tree in one step, so who may not remove something in it is found out before, page by page.
-    /// Answers which inode was checked, and as of which entry of the log at the earliest; none for the superuser.
-    async fn check_remove_tree(
-        &self,
-        caller: &Caller,
-        location: &Location,
-        unproved: &[u64],
-    ) -> Result<Option<(InodeId, u64)>, RpcError> {
-        if caller.uid == 0 {
-            return Ok(None);
-        }
-        self.group.linearize().await?;
-        let (session, until) = (caller.session.into(), recall::patience());
-        let store = self.group.state().store();
-        loop {
-            let (store, caller, location) = (store.clone(), caller.clone(), location.clone());
-            let unproved = unproved.to_vec();
-            // Before the snapshot is taken.
-            let index = self.applied_index();
-            let checked = cairn_daemon::blocking(move || {
-                let snapshot = store.snapshot();
-                // First, for a refusal tells of what is in the tree.
-                namespace::check_reach(&snapshot, &caller, &unproved)?;
-                namespace::check_remove_tree(&snapshot, &caller, &location)
-            });
-            match checked.await {
-                Err(OpError::Delegated(directory)) => {
-                    self.recall(directory, session, until).await?;
-                }
-                checked => return checked.map(|inode| Some((inode, index))).map_err(op_error),
-            }
-        }
     }
 
     pub(crate) async fn query(

@@ -16,6 +16,7 @@ mod leases;
 mod locks;
 mod maintenance;
 mod names;
+mod prepare;
 pub(crate) mod principal;
 mod recall;
 mod rewrite;

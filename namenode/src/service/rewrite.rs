@@ -3,17 +3,13 @@
 use std::collections::BTreeSet;
 
 use cairn_protocol::ids::ChunkId;
-use cairn_protocol::level;
 use cairn_protocol::messages::operation::Commit;
 use cairn_protocol::rpc::RpcError;
 
 use super::{NamenodeService, internal};
-use crate::namespace::require_level;
-use crate::store::{Read, chunk};
+use crate::store::chunk;
 
 impl NamenodeService {
-    /// Refuses a rewrite below its feature level.
-    ///
     /// Apply believes that the copy is synced only if the bytes of earlier writers in its chunk
     /// are (ADR 8), so the leader syncs those. It trusts no length that the client sent.
     pub(super) async fn prepare_rewrite(
@@ -25,8 +21,6 @@ impl NamenodeService {
         {
             let store = self.group.state().store();
             let snapshot = store.snapshot();
-            let cluster = snapshot.cluster_record().map_err(internal)?;
-            require_level(&cluster, level::DELEGATIONS)?;
             let chunks: BTreeSet<_> = commit.extents.iter().map(|it| ChunkId(it.chunk)).collect();
             for id in chunks {
                 let record = chunk::get(&snapshot, id).map_err(internal)?;

@@ -1,12 +1,12 @@
 //! Grants the write lease of an existing file, for an append.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::lease::AcquireLease;
 use cairn_protocol::messages::operation::OutcomeValue;
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::{inode, lease, path, require_level};
+use crate::namespace::{inode, lease, path};
 use crate::store::Txn;
 
 /// Fails with `WouldBlock` if the file has a lease, whoever holds it.
@@ -15,7 +15,6 @@ pub(super) fn apply(
     cmd: &AcquireLease,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::HDFS)?;
     let mut node = path::resolve_file(txn, &ctx.caller, &cmd.location)?;
     inode::check_write_and_clear_suid(ctx, &cmd.location, &mut node.inode)?;
     if node.inode.nlink == 0 {

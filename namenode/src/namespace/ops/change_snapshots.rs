@@ -1,16 +1,16 @@
 //! Allows snapshots of a directory, takes, renames and deletes them, and sets their schedule.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::OutcomeValue;
 use cairn_protocol::messages::snapshot::{ChangeSnapshots, SnapshotAction, SnapshotPeriod};
 use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot};
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
 use crate::namespace::snapshot::catalog::{Catalog, note_entry};
-use crate::namespace::{delegation, inode, permission, require_level};
+use crate::namespace::{delegation, inode, permission};
 use crate::store::records::Delegation;
 use crate::store::snapshottable::SnapshottableRecord;
 use crate::store::{self, Txn, What};
@@ -20,7 +20,6 @@ pub(super) fn apply(
     cmd: &ChangeSnapshots,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::SNAPSHOTS)?;
     let location = &cmd.location;
     let mut node = path::resolve(txn, &ctx.caller, location, true)?;
     if !inode::is_directory(&node.inode) {

@@ -3,18 +3,17 @@
 //! After a pipeline recovery two gateways may commit the same bytes. Those that the file already has
 //! are skipped, not replaced: a late commit must not put unsynced bytes in place of synced ones.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{Commit, CommitPlace, OutcomeKind, OutcomeValue};
-use cairn_protocol::{ErrorCode, level};
 
 use super::commit;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::{inode, lease, path, permission, require_level};
+use crate::namespace::{inode, lease, path, permission};
 use crate::store::Txn;
 
 /// Fails with `LockLost` if the lease has ended, and with `PreconditionFailed` for a gap.
 pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::HDFS)?;
     if cmd.place != CommitPlace::At as i32 || cmd.size_at_least != 0 {
         let message = "a commit under a lease names its offsets and leaves no hole";
         return Err(OpError::new(ErrorCode::InvalidArgument, message));

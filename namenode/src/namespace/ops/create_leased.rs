@@ -1,15 +1,15 @@
 //! Creates an empty, named file and grants its write lease.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::lease::CreateLeased;
 use cairn_protocol::messages::operation::{IfExists, OutcomeKind, OutcomeValue};
-use cairn_protocol::{ErrorCode, level};
 
 use super::create;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::Node;
-use crate::namespace::{inode, lease, require_level};
+use crate::namespace::{inode, lease};
 use crate::store::{self, StoreError, Txn};
 
 /// Replacing a file ends its lease, like any loss of the last name.
@@ -18,7 +18,6 @@ pub(super) fn apply(
     cmd: &CreateLeased,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::HDFS)?;
     let file = &cmd.create;
     let is_new = matches!(
         IfExists::try_from(file.if_exists),

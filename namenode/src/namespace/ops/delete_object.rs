@@ -1,7 +1,6 @@
 //! Deletes an object, and in the same step the implicit parents that this leaves empty. A
 //! concurrent `PutObject` therefore either keeps those parents or creates them again.
 
-use cairn_protocol::level;
 use cairn_protocol::messages::object::DeleteObject;
 use cairn_protocol::messages::operation::{Done, OutcomeKind, OutcomeValue, Rmdir, Unlink};
 
@@ -9,7 +8,7 @@ use super::{rmdir, unlink};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::object::KeyWalk;
-use crate::namespace::{inode, require_level, tree};
+use crate::namespace::{inode, tree};
 use crate::store::{self, Txn};
 
 pub(super) fn apply(
@@ -17,7 +16,6 @@ pub(super) fn apply(
     cmd: &DeleteObject,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::S3)?;
     let done = Ok(OutcomeKind::Done(Done {}).into());
     let walk = KeyWalk::new(txn, &ctx.caller, &cmd.object)?;
     walk.check_version(cmd.if_version)?;

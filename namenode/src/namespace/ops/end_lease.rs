@@ -1,20 +1,19 @@
 //! Ends a write lease: its holder closes the file, or another writer revokes it.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::lease::EndLease;
 use cairn_protocol::messages::operation::OutcomeValue;
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{Ancestry, Node};
 use crate::namespace::permission::WRITE;
-use crate::namespace::{delegation, inode, lease, path, require_level};
+use crate::namespace::{delegation, inode, lease, path};
 use crate::store::{self, Txn};
 
 /// Succeeds for a file without a lease, so that it can be repeated. Fails with `LockLost` if the
 /// file has another lease, and with `PreconditionFailed` if it has another size.
 pub(super) fn apply(txn: &mut Txn, cmd: &EndLease, ctx: &Context) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::HDFS)?;
     let mut node = path::resolve_file(txn, &ctx.caller, &cmd.location)?;
     if cmd.holder == 0 {
         inode::check_access(&ctx.caller, &cmd.location, &node.inode, WRITE)?;

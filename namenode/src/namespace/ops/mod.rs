@@ -3,11 +3,12 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeValue};
-use cairn_protocol::messages::snapshot::SnapshotAction;
 
 use super::command::Placement;
 use super::context::Context;
 use super::error::OpError;
+use super::properties::Properties;
+use super::require_level;
 use crate::store::Txn;
 
 mod acquire_lease;
@@ -56,53 +57,6 @@ mod write_behind;
 /// Says which disks, and what helps.
 const NO_ROOM: &str = "the namenodes' disks are almost full (`dfs status` says which): remove files, or make room on those disks";
 
-/// Whether it adds records for good. What removes, ends or replaces does not, nor what holds others together: a group with little room
-/// must still be able to give some back. Steps of a transaction or of a mount are judged one by one.
-fn needs_room(kind: &OperationKind) -> bool {
-    match kind {
-        OperationKind::ChangeSnapshots(it) => matches!(it.action, Some(SnapshotAction::Create(_))),
-        OperationKind::Mkdir(_)
-        | OperationKind::Create(_)
-        | OperationKind::CreateLeased(_)
-        | OperationKind::Symlink(_)
-        | OperationKind::StageObject(_)
-        | OperationKind::PutObject(_)
-        | OperationKind::Link(_)
-        | OperationKind::RestoreTrash(_)
-        | OperationKind::SetXattr(_)
-        | OperationKind::Commit(_)
-        | OperationKind::AllocateChunk(_)
-        | OperationKind::Concat(_)
-        | OperationKind::CloneRange(_) => true,
-        OperationKind::Rename(_)
-        | OperationKind::Unlink(_)
-        | OperationKind::Rmdir(_)
-        | OperationKind::DeleteObject(_)
-        | OperationKind::RemoveTree(_)
-        | OperationKind::SetQuota(_)
-        | OperationKind::PurgeTrash(_)
-        | OperationKind::SetTrashExempt(_)
-        | OperationKind::SetAttributes(_)
-        | OperationKind::Truncate(_)
-        | OperationKind::PunchHole(_)
-        | OperationKind::RemoveXattr(_)
-        | OperationKind::ReturnChunk(_)
-        | OperationKind::SealChunk(_)
-        | OperationKind::ClaimInode(_)
-        | OperationKind::ReleaseInode(_)
-        | OperationKind::CloseSession(_)
-        | OperationKind::SetLock(_)
-        | OperationKind::Transaction(_)
-        | OperationKind::WriteBehind(_)
-        | OperationKind::Delegate(_)
-        | OperationKind::Share(_)
-        | OperationKind::AcquireLease(_)
-        | OperationKind::EndLease(_)
-        | OperationKind::ReserveInodes(_)
-        | OperationKind::NoteReads(_) => false,
-    }
-}
-
 /// Applies one operation. `placement` is what the leader chose for a new chunk.
 pub(super) fn apply(
     txn: &mut Txn,
@@ -110,8 +64,13 @@ pub(super) fn apply(
     placement: Option<&Placement>,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    if ctx.no_growth && needs_room(kind) {
+    let properties = Properties::of(kind);
+    if ctx.no_growth && properties.needs_space {
         return Err(OpError::new(ErrorCode::NoSpace, NO_ROOM));
+    }
+    // Below its level, `commit` refuses a rewrite in the words of the software that did not know it.
+    if !matches!(kind, OperationKind::Commit(cmd) if cmd.lease == 0) {
+        require_level(txn.cluster(), properties.level)?;
     }
     match kind {
         OperationKind::Mkdir(cmd) => mkdir::apply(txn, cmd, ctx),

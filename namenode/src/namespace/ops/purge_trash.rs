@@ -1,9 +1,9 @@
 //! Deletes trash entries for good, at the request of their deleter, their owner or the superuser.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::limits::PURGE_ENTRIES_MAX;
 use cairn_protocol::messages::operation::{Done, OutcomeKind, OutcomeValue};
 use cairn_protocol::messages::trash::PurgeTrash;
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
@@ -16,7 +16,6 @@ pub(super) fn apply(
     cmd: &PurgeTrash,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::TRASH)?;
     let count = cmd.entries.len();
     if count > PURGE_ENTRIES_MAX {
         let message = format!("{count} trash entries, at most {PURGE_ENTRIES_MAX} are allowed");

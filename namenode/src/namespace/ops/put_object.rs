@@ -1,5 +1,6 @@
 //! Publishes an object: conditions, parents, name, record and extended attributes in one step.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{InodeKind, Location};
 use cairn_protocol::messages::object::{Publication, PutObject, RECORD_BYTES_MAX};
@@ -7,14 +8,13 @@ use cairn_protocol::messages::operation::{
     Create, IfExists, InodeOutcome, Link, Mkdir, OutcomeKind, OutcomeValue, RemoveXattr, SetXattr,
     XattrMode,
 };
-use cairn_protocol::{ErrorCode, level};
 
 use super::{create, link, mkdir, remove_xattr, set_xattr};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::object::{self, KeyWalk};
 use crate::namespace::path::{self, Node, Walk};
-use crate::namespace::{inode, require_level, tree};
+use crate::namespace::{inode, tree};
 use crate::store::{self, StoreError, Txn};
 
 /// The mode of implicit directories, before the umask or the default access control list.
@@ -26,7 +26,6 @@ pub(super) fn apply(
     cmd: &PutObject,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::S3)?;
     let publication = &cmd.publication;
     // Fails if the bucket is named by inode and lies in a removed tree.
     Walk::start_change(txn, &ctx.caller, &cmd.object.bucket)?;

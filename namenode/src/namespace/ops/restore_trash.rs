@@ -1,14 +1,14 @@
 //! Gives the inode of a trash entry a name again, under the checks of any new name.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::OutcomeValue;
 use cairn_protocol::messages::trash::RestoreTrash;
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
-use crate::namespace::{delegation, inode, require_level, shared, trash, tree};
+use crate::namespace::{delegation, inode, shared, trash, tree};
 use crate::store::{self, Txn};
 
 /// An entry that the caller may not use is `NotFound`, like one that does not exist.
@@ -17,7 +17,6 @@ pub(super) fn apply(
     cmd: &RestoreTrash,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::TRASH)?;
     let Some((record, mut node)) = trash::find(txn, &ctx.caller, cmd.entry)? else {
         let message = format!("trash entry {}", cmd.entry);
         return Err(OpError::new(ErrorCode::NotFound, message));

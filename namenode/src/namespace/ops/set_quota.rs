@@ -1,12 +1,12 @@
 //! Sets or removes the limits of a directory.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::OutcomeValue;
 use cairn_protocol::messages::quota::{Quota, SetQuota};
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, inode, path, quota, require_level};
+use crate::namespace::{delegation, inode, path, quota};
 use crate::store::quota::QuotaRecord;
 use crate::store::{self, Txn};
 
@@ -14,7 +14,6 @@ use crate::store::{self, Txn};
 const LIMIT_MAX: u64 = i64::MAX as u64 - 1;
 
 pub(super) fn apply(txn: &mut Txn, cmd: &SetQuota, ctx: &Context) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::QUOTAS)?;
     if ctx.caller.uid != 0 {
         return Err(OpError::new(
             ErrorCode::NotPermitted,

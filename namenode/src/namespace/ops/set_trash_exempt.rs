@@ -1,12 +1,12 @@
 //! Turns the trash off, or on again, for a directory and everything below it.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::OutcomeValue;
 use cairn_protocol::messages::trash::SetTrashExempt;
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, inode, path, permission, require_level};
+use crate::namespace::{delegation, inode, path, permission};
 use crate::store::{self, Txn};
 
 /// Entries that are in the trash already stay there.
@@ -15,7 +15,6 @@ pub(super) fn apply(
     cmd: &SetTrashExempt,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::TRASH)?;
     let mut node = path::resolve(txn, &ctx.caller, &cmd.location, true)?;
     if !inode::is_directory(&node.inode) {
         return Err(path::failure(ErrorCode::NotADirectory, &cmd.location));

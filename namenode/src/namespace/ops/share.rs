@@ -1,20 +1,19 @@
 //! Grants and takes back shared delegations. Neither appears in the change feed.
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::{SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN};
 use cairn_protocol::messages::operation::{OutcomeKind, OutcomeValue, Share, Shared};
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{self, EXECUTE, READ};
-use crate::namespace::{delegation, inode, require_level, shared};
+use crate::namespace::{delegation, inode, shared};
 use crate::store::records::SharedHolder;
 use crate::store::{self, StoreError, Txn};
 
 /// Skips a directory that cannot be granted, so that the returns in the same command take effect.
 pub(super) fn apply(txn: &mut Txn, cmd: &Share, ctx: &Context) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::DELEGATIONS)?;
     let count = cmd.take.len().max(cmd.give_back.len());
     if count > SHARE_DIRECTORIES_MAX {
         let message = format!("{count} directories, at most {SHARE_DIRECTORIES_MAX} are allowed");

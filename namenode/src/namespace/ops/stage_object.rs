@@ -1,6 +1,5 @@
 //! Creates the unnamed file into which a large object is written before it is published.
 
-use cairn_protocol::level;
 use cairn_protocol::messages::common::{InodeKind, Location};
 use cairn_protocol::messages::object::StageObject;
 use cairn_protocol::messages::operation::{Create, OutcomeValue};
@@ -9,7 +8,6 @@ use super::create;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::object::KeyWalk;
-use crate::namespace::require_level;
 use crate::store::Txn;
 
 /// Creates no parents, so an upload that is abandoned leaves nothing behind.
@@ -18,7 +16,6 @@ pub(super) fn apply(
     cmd: &StageObject,
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
-    require_level(txn.cluster(), level::S3)?;
     let walk = KeyWalk::new(txn, &ctx.caller, &cmd.object)?;
     walk.check_unobstructed()?;
     let orphan = Create {

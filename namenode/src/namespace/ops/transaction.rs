@@ -9,6 +9,7 @@ use cairn_protocol::messages::operation::{
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
+use crate::namespace::properties::Properties;
 use crate::namespace::{delegation, inode, path, tree};
 use crate::store::Txn;
 
@@ -115,7 +116,7 @@ pub(super) fn apply_one(
             "an operation of an unknown kind",
         ));
     };
-    if !may_be_inside(kind) {
+    if !Properties::of(kind).is_nestable {
         let message =
             "transactions, sessions, claims, locks and chunks have no place in a transaction";
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
@@ -146,49 +147,4 @@ fn check_remove_tree(txn: &Txn, cmd: &RemoveTree, ctx: &Context) -> Result<(), O
         return Err(OpError::new(ErrorCode::NotSupported, message));
     }
     Ok(())
-}
-
-fn may_be_inside(kind: &OperationKind) -> bool {
-    match kind {
-        OperationKind::Mkdir(_)
-        | OperationKind::Create(_)
-        | OperationKind::Symlink(_)
-        | OperationKind::PutObject(_)
-        | OperationKind::DeleteObject(_)
-        | OperationKind::Link(_)
-        | OperationKind::Rename(_)
-        | OperationKind::Unlink(_)
-        | OperationKind::Rmdir(_)
-        | OperationKind::RemoveTree(_)
-        | OperationKind::SetAttributes(_)
-        | OperationKind::Truncate(_)
-        | OperationKind::PunchHole(_)
-        | OperationKind::SetXattr(_)
-        | OperationKind::RemoveXattr(_)
-        | OperationKind::Commit(_)
-        | OperationKind::Concat(_)
-        | OperationKind::CloneRange(_) => true,
-        OperationKind::AllocateChunk(_)
-        | OperationKind::RestoreTrash(_)
-        | OperationKind::SetQuota(_)
-        | OperationKind::PurgeTrash(_)
-        | OperationKind::SetTrashExempt(_)
-        | OperationKind::ReturnChunk(_)
-        | OperationKind::SealChunk(_)
-        | OperationKind::StageObject(_)
-        | OperationKind::ClaimInode(_)
-        | OperationKind::ReleaseInode(_)
-        | OperationKind::CloseSession(_)
-        | OperationKind::SetLock(_)
-        | OperationKind::WriteBehind(_)
-        | OperationKind::Delegate(_)
-        | OperationKind::Share(_)
-        | OperationKind::ChangeSnapshots(_)
-        | OperationKind::CreateLeased(_)
-        | OperationKind::AcquireLease(_)
-        | OperationKind::EndLease(_)
-        | OperationKind::ReserveInodes(_)
-        | OperationKind::NoteReads(_)
-        | OperationKind::Transaction(_) => false,
-    }
 }

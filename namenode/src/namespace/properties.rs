@@ -1,0 +1,172 @@
+//! Declares the properties of every command and operation. No match has a catch-all, so a new one
+//! does not compile until it is listed here.
+
+#![deny(
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
+
+use cairn_protocol::level;
+use cairn_protocol::messages::operation::{CommitPlace, Operation, OperationKind as Kind};
+use cairn_protocol::messages::snapshot::SnapshotAction;
+
+use super::command::CommandKind;
+
+/// The properties of one operation, without those of the operations in it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Properties {
+    /// The feature level that introduced it.
+    pub(super) level: u32,
+    /// It adds records for good, so namenodes with full disks refuse it. An operation that removes,
+    /// ends or replaces something must still work then.
+    pub(super) needs_space: bool,
+    /// It may be a step of a transaction or of a mount's write-behind.
+    pub(super) is_nestable: bool,
+}
+
+impl Properties {
+    pub(super) fn of(kind: &Kind) -> Self {
+        let since = |level| Self {
+            level,
+            ..Self::default()
+        };
+        match kind {
+            Kind::Commit(it) if it.lease != 0 => since(level::HDFS).growing().nestable(),
+            Kind::Commit(it) if it.place() == CommitPlace::Rewrite => {
+                since(level::DELEGATIONS).growing().nestable()
+            }
+            Kind::Mkdir(_)
+            | Kind::Create(_)
+            | Kind::Symlink(_)
+            | Kind::Link(_)
+            | Kind::SetXattr(_)
+            | Kind::Commit(_)
+            | Kind::Concat(_)
+            | Kind::CloneRange(_) => since(level::FIRST).growing().nestable(),
+            Kind::Rename(_)
+            | Kind::Unlink(_)
+            | Kind::Rmdir(_)
+            | Kind::RemoveTree(_)
+            | Kind::SetAttributes(_)
+            | Kind::Truncate(_)
+            | Kind::PunchHole(_)
+            | Kind::RemoveXattr(_) => since(level::FIRST).nestable(),
+            Kind::AllocateChunk(_) => since(level::FIRST).growing(),
+            Kind::ReturnChunk(_)
+            | Kind::SealChunk(_)
+            | Kind::ClaimInode(_)
+            | Kind::ReleaseInode(_)
+            | Kind::CloseSession(_)
+            | Kind::SetLock(_)
+            | Kind::WriteBehind(_)
+            | Kind::Delegate(_)
+            | Kind::ReserveInodes(_)
+            | Kind::NoteReads(_)
+            | Kind::Transaction(_) => since(level::FIRST),
+            Kind::Share(_) => since(level::DELEGATIONS),
+            Kind::CreateLeased(_) => since(level::HDFS).growing(),
+            Kind::AcquireLease(_) | Kind::EndLease(_) => since(level::HDFS),
+            Kind::RestoreTrash(_) => since(level::TRASH).growing(),
+            Kind::PurgeTrash(_) | Kind::SetTrashExempt(_) => since(level::TRASH),
+            Kind::SetQuota(_) => since(level::QUOTAS),
+            Kind::PutObject(_) => since(level::S3).growing().nestable(),
+            Kind::DeleteObject(_) => since(level::S3).nestable(),
+            Kind::StageObject(_) => since(level::S3).growing(),
+            Kind::ChangeSnapshots(it) => Self {
+                needs_space: matches!(it.action, Some(SnapshotAction::Create(_))),
+                ..since(level::SNAPSHOTS)
+            },
+        }
+    }
+
+    fn growing(mut self) -> Self {
+        self.needs_space = true;
+        self
+    }
+
+    fn nestable(mut self) -> Self {
+        self.is_nestable = true;
+        self
+    }
+}
+
+impl CommandKind {
+    /// The feature level that the cluster needs for this command. Software of a lower level stops when it finds the command in
+    /// its log, so the leader must not propose it earlier. `RaiseLevel` is the exception: its proposer asks all members first.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::BeginBackup(_)
+            | Self::EndBackup(_)
+            | Self::SetPaused(_)
+            | Self::BeginRecovery(_)
+            | Self::EndRecovery(_)
+            | Self::AdoptDatanode(_)
+            | Self::AdoptReplica(_) => level::BACKUP,
+            Self::RevokeShared(_) => level::DELEGATIONS,
+            Self::ScanLinks(_) | Self::SettleUsage(_) | Self::ScanUsage(_) => level::QUOTAS,
+            Self::Prune(_) | Self::TakeScheduledSnapshot(_) | Self::RequestFlush(_) => {
+                level::SNAPSHOTS
+            }
+            Self::RegisterNames(_) | Self::ExpireLease(_) => level::HDFS,
+            Self::IssueUserToken(token) if token.is_s3_key => level::S3,
+            Self::ExpireTrash(_) => level::TRASH,
+            Self::Client(client) => {
+                let of_options = if client.skips_trash {
+                    level::TRASH
+                } else if client.inherits_group
+                    || client.respects_leases
+                    || !client.request_key.is_empty()
+                {
+                    level::HDFS
+                } else {
+                    level::FIRST
+                };
+                of_options.max(operation_level(&client.operation))
+            }
+            Self::OpenSession(_)
+            | Self::ExpireSession(_)
+            | Self::FoundCluster(_)
+            | Self::RegisterDatanode(_)
+            | Self::SetDatanodeState(_)
+            | Self::ForgetDatanode(_)
+            | Self::SealOpenChunk(_)
+            | Self::BeginCopy(_)
+            | Self::AddReplica(_)
+            | Self::RemoveReplica(_)
+            | Self::AdvanceSynced(_)
+            | Self::DropChunk(_)
+            | Self::Sweep(_)
+            | Self::RotateKeys(_)
+            | Self::SetSettings(_)
+            | Self::Repoint(_)
+            | Self::AllocateCompactionChunk(_)
+            | Self::DeclareLost(_)
+            | Self::IssueUserToken(_)
+            | Self::ChangeUserToken(_)
+            | Self::RecallDelegation(_)
+            | Self::SettleReplication(_)
+            | Self::EndDelegations(_)
+            | Self::Recount(_)
+            | Self::RaiseLevel(_) => level::FIRST,
+        }
+    }
+}
+
+/// Nested operations count even where apply rejects them, because older software cannot decode them.
+fn operation_level(operation: &Operation) -> u32 {
+    let Some(kind) = &operation.kind else {
+        return level::FIRST;
+    };
+    let own = Properties::of(kind).level;
+    if let Kind::Transaction(it) = kind {
+        it.operations
+            .iter()
+            .map(operation_level)
+            .fold(own, u32::max)
+    } else if let Kind::WriteBehind(it) = kind {
+        let operations = it.steps.iter().map(|step| &step.operation);
+        operations.map(operation_level).fold(own, u32::max)
+    } else {
+        own
+    }
+}

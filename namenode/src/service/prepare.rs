@@ -1,0 +1,117 @@
+//! What the leader does for an operation before it proposes it: placement, checks that are too long
+//! for apply, and waits for background work.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::{InodeId, Sequence, SessionId};
+use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::messages::operation::{CommitPlace, OperationKind};
+use cairn_protocol::rpc::RpcError;
+
+use super::client::op_error;
+use super::{NamenodeService, internal, recall};
+use crate::namespace::command::ClientCommand;
+use crate::namespace::{self, OpError};
+use crate::store::outcome;
+
+/// Extents that the operations of one command may touch together: as many as the largest may alone. It goes into the command,
+/// so that an entry keeps its outcome when this changes.
+const COMMAND_EXTENTS_MAX: u64 = 65_536;
+
+impl NamenodeService {
+    /// Fills in the fields of a command that the leader decides.
+    pub(super) async fn prepare(&self, command: &mut ClientCommand) -> Result<(), RpcError> {
+        let (caller, session) = (&command.caller, command.session);
+        match &command.operation.kind {
+            Some(OperationKind::AllocateChunk(allocate)) => {
+                let placed = self.controllers.place(allocate);
+                if placed.is_ok() || !self.is_remembered(command)? {
+                    command.placement = Some(placed?);
+                }
+            }
+            Some(OperationKind::RemoveTree(remove)) => {
+                let caller = Caller {
+                    session,
+                    ..caller.clone()
+                };
+                let checked = self
+                    .check_remove_tree(&caller, &remove.location, &command.unproved)
+                    .await;
+                // The root is never removed, so nothing unchecked goes if a retry's outcome expires first.
+                if caller.uid != 0 && !command.request_key.is_empty() {
+                    command.checked_inode = InodeId::ROOT.0;
+                }
+                if !self.is_remembered(command)?
+                    && !self.is_cached(caller.uid, &command.request_key)?
+                    && let Some((inode, index)) = checked?
+                {
+                    (command.checked_inode, command.checked_index) = (inode.0, index);
+                }
+            }
+            Some(OperationKind::Transaction(_) | OperationKind::WriteBehind(_)) => {
+                (command.extents_max, command.counts_writes) = (COMMAND_EXTENTS_MAX, true);
+            }
+            Some(OperationKind::SetQuota(_)) if caller.uid == 0 => {
+                // The limit is then exact from the start.
+                self.controllers.settle_usage().await?;
+            }
+            Some(OperationKind::SetLock(lock)) => {
+                self.clear_locks(caller, session, lock, &command.unproved)
+                    .await?;
+            }
+            Some(OperationKind::Commit(commit)) if commit.place() == CommitPlace::Rewrite => {
+                self.prepare_rewrite(session, commit).await?;
+            }
+            Some(OperationKind::ChangeSnapshots(change)) if !self.is_remembered(command)? => {
+                self.prepare_snapshots(caller, change).await?;
+            }
+            Some(_) => {}
+            None => {
+                let message = "this version does not know the operation";
+                return Err(RpcError::new(ErrorCode::NotSupported, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether this is a retry that apply answers from memory. Its preparation must not fail it.
+    fn is_remembered(&self, command: &ClientCommand) -> Result<bool, RpcError> {
+        let store = self.group.state().store();
+        let (session, sequence) = (SessionId(command.session), Sequence(command.sequence));
+        let found = outcome::get(&store.snapshot(), session, sequence);
+        Ok(found.map_err(internal)?.is_some())
+    }
+
+    /// Apply detaches a tree in one step, so who may not remove something in it is found out before, page by page.
+    /// Answers which inode was checked, and as of which entry of the log at the earliest; none for the superuser.
+    async fn check_remove_tree(
+        &self,
+        caller: &Caller,
+        location: &Location,
+        unproved: &[u64],
+    ) -> Result<Option<(InodeId, u64)>, RpcError> {
+        if caller.uid == 0 {
+            return Ok(None);
+        }
+        self.group.linearize().await?;
+        let (session, until) = (caller.session.into(), recall::patience());
+        let store = self.group.state().store();
+        loop {
+            let (store, caller, location) = (store.clone(), caller.clone(), location.clone());
+            let unproved = unproved.to_vec();
+            // Before the snapshot is taken.
+            let index = self.applied_index();
+            let checked = cairn_daemon::blocking(move || {
+                let snapshot = store.snapshot();
+                // First, for a refusal tells of what is in the tree.
+                namespace::check_reach(&snapshot, &caller, &unproved)?;
+                namespace::check_remove_tree(&snapshot, &caller, &location)
+            });
+            match checked.await {
+                Err(OpError::Delegated(directory)) => {
+                    self.recall(directory, session, until).await?;
+                }
+                checked => return checked.map(|inode| Some((inode, index))).map_err(op_error),
+            }
+        }
+    }
+}
