@@ -6,6 +6,7 @@ mod fragmented;
 mod lost_bytes;
 mod open_files;
 mod reading;
+mod released;
 mod sessions;
 mod syncing;
 mod tampered;
