@@ -82,7 +82,7 @@ test-bench:
 test-package: debug ## Packs the debug build, then installs and uses the package and the tarball; needs root.
 	@$(ENV) out=$$CARGO_TARGET_DIR/debug/dist && rm -rf "$$out" && scripts/package $(DEBUG_DFS) "$$out" && scripts/test-install "$$out"/*
 
-test-upgrade: debug ## Upgrades and downgrades a cluster of the first release under load; needs root.
+test-upgrade: debug ## Upgrades and downgrades a cluster of each release under load; needs root.
 	@scripts/test-upgrade
 
 sim: bootstrap ## Deterministic simulation: make sim SEEDS=200

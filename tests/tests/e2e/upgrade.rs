@@ -1,4 +1,4 @@
-//! The rolling upgrade of docs/guide/upgrade.md, from the real program of level 1. `make test-upgrade` builds that and runs this.
+//! The rolling upgrade of docs/guide/upgrade.md, from the real program of each release. `make test-upgrade` builds those and runs this.
 
 use std::fs;
 use std::path::PathBuf;
@@ -6,6 +6,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
+
+use cairn_protocol::level;
 
 use super::mounted::{Mounted, can_mount, tool};
 use super::nodes::Nodes;
@@ -81,9 +83,20 @@ fn roll(nodes: &mut Nodes, load: &Load, names: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs the program of level 1: make test-upgrade"]
-fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
-    let old = PathBuf::from(std::env::var_os("CAIRN_LEVEL_1_DFS").expect("the old program"));
+#[ignore = "needs the released program: make test-upgrade"]
+fn a_cluster_of_0_1_0_is_upgraded_downgraded_and_upgraded_under_load() {
+    upgrade("35f5d3d", level::FIRST);
+}
+
+#[test]
+#[ignore = "needs the released program: make test-upgrade"]
+fn a_cluster_of_0_2_0_is_upgraded_downgraded_and_upgraded_under_load() {
+    upgrade("b725415", level::S3);
+}
+
+fn upgrade(commit: &str, old_level: u32) {
+    let releases = PathBuf::from(std::env::var_os("CAIRN_RELEASES").expect("the old programs"));
+    let old = releases.join(commit).join("dfs");
     if !can_mount() {
         return;
     }
@@ -104,10 +117,17 @@ fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
     nodes.make_leader("n2");
     let refused = nodes.dfs(&["admin", "upgrade"]);
     refused.fails(1, &format!("datanode {} runs older", nodes.address("d3")));
-    nodes.dfs(&["admin", "pause"]).fails(1, "feature level 2");
+    if old_level < level::BACKUP {
+        nodes.dfs(&["admin", "pause"]).fails(1, "feature level 2");
+    }
+    let has_trash = old_level >= level::TRASH;
+    if has_trash {
+        nodes.put_tree("deleted", 5);
+        nodes.dfs(&["rm", "-r", "/deleted"]).ok();
+    }
     nodes.dfs(&["admin", "settings", "session_ttl=20s"]).ok();
     roll(&mut nodes, &load, &["d3", "n3", "n1"]);
-    assert_eq!(nodes.status()["level"], 1);
+    assert_eq!(nodes.status()["level"], old_level);
 
     nodes.program = old.clone();
     roll(&mut nodes, &load, &all);
@@ -117,12 +137,17 @@ fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
     roll(&mut nodes, &load, &all);
     eventually("the status offers the upgrade", || {
         let status = nodes.dfs(&["status"]);
-        String::from_utf8_lossy(&status.out).contains("all nodes support 3")
+        String::from_utf8_lossy(&status.out)
+            .contains(&format!("all nodes support {}", level::SUPPORTED))
     });
     nodes.dfs(&["admin", "upgrade"]).ok();
     nodes
         .dfs(&["namenode", "backup", &nodes.path("backups")])
         .ok();
+    if has_trash {
+        nodes.dfs(&["trash", "restore", "/deleted"]).ok();
+        nodes.check_tree("deleted");
+    }
     // A new member replays the log from its first entry.
     nodes.start("n4");
     let add = ["namenode", "add", &nodes.address("n4")];
@@ -138,6 +163,10 @@ fn a_cluster_of_level_1_is_upgraded_downgraded_and_upgraded_under_load() {
     )
     .ok();
     mount.unmount();
+    if has_trash {
+        nodes.dfs(&["rm", "-r", "/before"]).ok();
+        nodes.dfs(&["trash", "restore", "/before"]).ok();
+    }
     nodes.check_tree("before");
     nodes.check_tree("load");
     assert!(nodes.dfs(&["fsck"]).out.ends_with(b"healthy\n"));
