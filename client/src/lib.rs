@@ -93,7 +93,7 @@ pub use fs::snapshot_restore::{SnapshotRestoreOptions, SnapshotRestoreReport};
 pub use fs::staged_object::StagedObject;
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
-pub use fs::trash::{RestoreReport, TrashFilter};
+pub use fs::trash::{RestoreReport, TrashFilter, TrashRestoreOptions, TrashRestoreReport};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,

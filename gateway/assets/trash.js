@@ -63,9 +63,9 @@ function columns(reload) {
     },
     { title: "Size", kind: "number", of: (entry) => (entry.kind === "file" ? size(entry.size) : "–") },
     { title: "When", of: (entry) => time(entry.deleted_ms) },
-    { title: "How", kind: "wide", of: (entry) => `${entry.replaced ? "replaced" : "deleted"} by ${entry.deleted_by}` },
-    { title: "Restore", of: action("Restore", askRestore) },
-    { title: "Purge", of: action("Purge", askPurge) },
+    { title: "How", of: (entry) => `${entry.replaced ? "replaced" : "deleted"} by ${entry.deleted_by}` },
+    { title: "Restore", kind: "action", of: action("Restore", askRestore) },
+    { title: "Purge", kind: "action", of: action("Purge", askPurge) },
   ];
   return all;
 }
@@ -87,6 +87,8 @@ export function trashPage(main, path) {
   const list = table("Trash", columns(() => load(0)), (/** @type {Entry} */ entry) => entry.id);
   const note = el("p", { role: "status" }, "Loading …");
   const below = field("Show what was deleted below", readable(path));
+  const search = field("Name contains", "", "search");
+  let searched = "";
   /** @type {Entry[]} */
   let entries = [];
   /** @type {number | null} */
@@ -104,7 +106,7 @@ export function trashPage(main, path) {
     try {
       let page = { entries: [], next: cursor, retention_ms: 0 };
       do {
-        page = await api("/trash", `path=${path}&cursor=${page.next}`);
+        page = await api("/trash", `path=${path}&name=${encodeURIComponent(searched)}&cursor=${page.next}`);
         if (mine !== generation) return;
         found.push(...page.entries);
       } while (page.next !== null && found.length < enough);
@@ -112,7 +114,8 @@ export function trashPage(main, path) {
       list.show(entries);
       more.hidden = next === null;
       const kept = page.retention_ms ? `Entries are kept for ${duration(page.retention_ms / 1000)}, or until their space is needed.` : "The trash is off.";
-      setText(note, entries.length ? kept : `Nothing of yours is in the trash here. ${kept}`);
+      const nothing = searched ? `No name here contains "${searched}".` : "Nothing of yours is in the trash here.";
+      setText(note, entries.length ? kept : `${nothing} ${kept}`);
     } catch (error) {
       if (mine === generation) setText(note, message(error));
     }
@@ -127,8 +130,17 @@ export function trashPage(main, path) {
     else location.hash = hash;
   }
 
+  /** @param {Event} event */
+  function find(event) {
+    event.preventDefault();
+    searched = search.input.value.trim();
+    load(0);
+  }
+
+  list.node.classList.add("cards");
+  const searchForm = el("form", { role: "search", onsubmit: find }, search.node, el("p", {}, el("button", { type: "submit" }, "Search")));
   const form = el("form", { onsubmit: go }, below.node, el("p", {}, el("button", { type: "submit" }, "Show")));
-  main.replaceChildren(el("h1", {}, "Trash"), form, note, list.node, el("p", {}, more));
+  main.replaceChildren(el("h1", {}, "Trash"), form, searchForm, note, list.node, el("p", {}, more));
   load(0);
   return { show() {}, changed() {}, refresh: () => load(0), close: () => { generation += 1; } };
 }

@@ -62,6 +62,7 @@ async fn is_large(session: &Session, path: &[u8]) -> bool {
 
 impl Rm {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        session.fs = session.fs.as_one_deletion();
         for typed in &self.paths {
             let paths = match expand_guarded(session, typed, "remove").await {
                 Ok(paths) => paths,

@@ -1,28 +1,33 @@
 //! `dfs trash`: lists, restores and purges deleted files.
 
-use std::ffi::{OsStr, OsString};
+mod locate;
+mod restore;
+
+use std::ffi::OsString;
 use std::io::Write;
 
 use anyhow::{Context, bail};
-use cairn_client::{Place, TrashEntry, TrashFilter, counted, normalise};
+use cairn_client::{TrashEntry, TrashFilter, counted};
 use cairn_daemon::config::duration;
-use cairn_protocol::ErrorCode;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use serde_json::json;
 
+use self::locate::Scope;
+use self::restore::Restore;
+use super::expand;
 use super::touch::parse_time;
-use super::{expand, target};
 use crate::output::{
     Align, JsonArray, Table, escape, is_directory, json_attributes, size, time_to_minute,
 };
+use crate::paths::base_name;
 use crate::session::{self, Session};
 
 /// List, restore and purge deleted files.
 ///
 /// Every deleted or replaced name stays in the trash for the cluster's `trash_retention`, or until
 /// its space is needed. You see what you deleted and what you own; the superuser sees everything.
-/// Paths are taken literally, without patterns or symbolic links.
+/// `ls` and `restore` also take patterns, and paths through symbolic links or a mount on this machine.
 #[derive(Debug, Args)]
 pub(crate) struct Trash {
     #[command(subcommand)]
@@ -37,8 +42,10 @@ enum TrashCommand {
     /// Restore a file, a tree, or everything that was deleted below a path.
     ///
     /// Without options this undoes the last deletion of PATH or, if PATH is a directory that still
-    /// exists, the last deletion below it. With --since or --deleted-by it restores the last version
-    /// of every matching name. Existing files are never overwritten.
+    /// exists, the last deletion below it. --since and --deleted-by undo every matching deletion.
+    /// Journals, lock files and other files that a program wrote and removed in its normal work stay
+    /// away unless you name them. Existing files are never overwritten. The exit status is 1 if
+    /// anything is missing, and the same command continues an incomplete restore.
     Restore(Restore),
     /// Delete the entries at and below paths for good.
     Purge(Purge),
@@ -82,22 +89,11 @@ struct Ls {
     json: bool,
     #[command(flatten)]
     conditions: Conditions,
+    /// Only names that contain TEXT in any case, including those in deleted directories.
+    #[arg(long, value_name = "TEXT")]
+    name: Option<String>,
     /// Where the files were.
     #[arg(default_value = "/")]
-    path: OsString,
-}
-
-#[derive(Debug, Args)]
-struct Restore {
-    /// Restore PATH under this new name.
-    #[arg(long, value_name = "NEW_PATH")]
-    to: Option<OsString>,
-    /// Print each path that is restored.
-    #[arg(short = 'v', long)]
-    verbose: bool,
-    #[command(flatten)]
-    conditions: Conditions,
-    /// Where the file or directory was.
     path: OsString,
 }
 
@@ -137,10 +133,6 @@ impl Conditions {
     }
 }
 
-fn literal_path(session: &Session, typed: &OsStr) -> anyhow::Result<Vec<u8>> {
-    Ok(normalise(&session.path(typed)?)?)
-}
-
 impl Trash {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         match self.command {
@@ -171,12 +163,20 @@ async fn set_exempt(session: &mut Session, typed: &[OsString], exempt: bool) -> 
 
 impl Ls {
     async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let path = literal_path(session, &self.path)?;
+        let mut scope = Scope::literal(session, &self.path)?;
         let filter = self.conditions.filter(session).await?;
-        let page = session
-            .fs
-            .list_trash(&path, self.recursive || filter.id.is_some())
-            .await?;
+        let complete = self.recursive || filter.id.is_some() || self.name.is_some();
+        let mut page = scope.list(session, complete).await?;
+        if page.entries.is_empty() {
+            for other in Scope::alternatives(session, &self.path).await? {
+                let found = other.list(session, complete).await?;
+                if !found.entries.is_empty() {
+                    (scope, page) = (other, found);
+                    break;
+                }
+            }
+        }
+        let path = scope.path;
         if page.retention_ms == 0 {
             session::complain(
                 "the trash is off; `dfs admin settings trash_retention=24h` turns it on",
@@ -188,7 +188,13 @@ impl Ls {
             ));
         }
         let mut entries = page.entries;
-        entries.retain(|entry| filter.matches(entry) && entry.path.len() >= path.len());
+        let text = self.name.unwrap_or_default().to_lowercase();
+        let has_text = |path: &[u8]| {
+            String::from_utf8_lossy(&base_name(path))
+                .to_lowercase()
+                .contains(&text)
+        };
+        entries.retain(|entry| filter.matches(entry) && has_text(&entry.path));
         entries.sort_by(|a, b| (a.deleted_ns, &a.path).cmp(&(b.deleted_ns, &b.path)));
         if self.json {
             return print_json(session, &entries);
@@ -237,33 +243,19 @@ fn print_json(session: &mut Session, entries: &[TrashEntry]) -> anyhow::Result<(
     Ok(array.end(&mut session.out)?)
 }
 
-impl Restore {
-    async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let path = literal_path(session, &self.path)?;
-        let filter = self.conditions.filter(session).await?;
-        let to = match &self.to {
-            Some(typed) => Some(Place::from(target(session, typed).await?)),
-            None => None,
-        };
-        let report = session.fs.restore_trash(&path, filter, to).await?;
-        for path in report.restored.iter().filter(|_| self.verbose) {
-            writeln!(session.out, "restored {}", escape(path))?;
+/// A purge cannot be undone, so it only names what a pattern, a link or a mount's path may mean.
+async fn refuse_guess(session: &mut Session, typed: &OsString) -> anyhow::Result<()> {
+    for other in Scope::alternatives(session, typed).await? {
+        if let Some(entry) = other.list(session, true).await?.entries.first() {
+            session.report(format!(
+                "{}: a purge needs the path as `dfs trash ls` shows it, such as {}",
+                escape(typed.as_encoded_bytes()),
+                escape(&entry.path)
+            ));
+            break;
         }
-        writeln!(
-            session.out,
-            "{} restored",
-            counted(report.restored.len() as u64, "entry", "entries")
-        )?;
-        for error in report.errors {
-            let hint = match error.code() {
-                ErrorCode::AlreadyExists => "; --to restores it under another name",
-                ErrorCode::WouldBlock => "; nothing is swept until `dfs admin resume`",
-                _ => "",
-            };
-            session.report(format!("{error}{hint}"));
-        }
-        Ok(())
     }
+    Ok(())
 }
 
 impl Purge {
@@ -271,10 +263,12 @@ impl Purge {
         let filter = self.conditions.filter(session).await?;
         let mut purged = 0;
         for typed in &self.paths {
-            purged += session
-                .fs
-                .purge_trash(literal_path(session, typed)?, filter)
-                .await?;
+            let scope = Scope::literal(session, typed)?;
+            let count = session.fs.purge_trash(&scope.path, filter).await?;
+            purged += count;
+            if count == 0 && scope.list(session, true).await?.entries.is_empty() {
+                refuse_guess(session, typed).await?;
+            }
         }
         if let (Some(id), 0) = (filter.id, purged) {
             bail!("no trash entry of yours has the ID {id} there");

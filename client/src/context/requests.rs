@@ -155,7 +155,7 @@ impl Context {
             .await
     }
 
-    /// Sends an operation that takes no option but whether to skip the trash.
+    /// Sends an operation that takes no option but those of the trash.
     pub(crate) async fn mutate(
         &self,
         subject: &Subject,
@@ -163,6 +163,7 @@ impl Context {
     ) -> Result<OutcomeKind> {
         let options = crate::session::MutationOptions {
             skips_trash: self.mutation_options.skips_trash,
+            origins: self.mutation_options.origins.clone(),
             ..Default::default()
         };
         let sessions = &self.core().sessions;

@@ -12,12 +12,13 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::{
     Delegate, NoteReads, OperationKind, OutcomeKind, ReadNote, ReserveInodes, Step, WriteBehind,
 };
+use cairn_protocol::messages::trash::DeletionOrigin;
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::time::sleep;
 
 use super::FileSystem;
 use crate::error::{Error, Result, Subject};
-use crate::session::{Answer, Fence, MutateError, Tenure};
+use crate::session::{Answer, Fence, MutateError, MutationOptions, Tenure};
 
 /// Pause between resends of a mutation that has no reply.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -84,12 +85,27 @@ impl FileSystem {
     /// steps touch too many extents together: they are to be sent in parts.
     #[doc(hidden)]
     pub async fn write_behind(&self, session: u64, steps: Vec<Step>) -> Result<()> {
+        self.write_behind_from(session, steps, Vec::new()).await
+    }
+
+    /// Like [`FileSystem::write_behind`], with the origin of each step's deletion.
+    #[doc(hidden)]
+    pub async fn write_behind_from(
+        &self,
+        session: u64,
+        steps: Vec<Step>,
+        origins: Vec<DeletionOrigin>,
+    ) -> Result<()> {
+        let options = MutationOptions {
+            origins,
+            ..MutationOptions::default()
+        };
         let subject = Subject::Cluster;
         let sessions = &self.core().sessions;
         let operation = OperationKind::WriteBehind(WriteBehind { steps });
         let fence = Fence::Only(session);
         let result = sessions
-            .mutate_or_keep(&subject, operation, self.caller(), fence)
+            .mutate_once(&subject, operation, self.caller(), fence, options)
             .await;
         let MutateError { error, unanswered } = match result {
             Ok(_) => return Ok(()),
@@ -106,6 +122,14 @@ impl FileSystem {
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// The same file system, whose deletions the trash records with this origin.
+    #[doc(hidden)]
+    pub fn deleting_from(&self, origin: DeletionOrigin) -> Self {
+        let mut fs = self.clone();
+        fs.context.mutation_options().origins = vec![origin];
+        fs
     }
 
     /// Acquires or returns delegations of directories. Waits for the current holder. Not

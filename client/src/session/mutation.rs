@@ -10,6 +10,7 @@ use cairn_protocol::messages::operation::{
     Commit, CommitExtent, InodeOutcome, OperationKind, OutcomeKind,
 };
 use cairn_protocol::messages::session::{MutateReply, MutateRequest};
+use cairn_protocol::messages::trash::DeletionOrigin;
 use cairn_protocol::{ErrorCode, Failure, Method};
 
 use super::fence::Fence;
@@ -52,6 +53,8 @@ pub(crate) struct MutationOptions {
     pub(crate) inherits_group: bool,
     /// Deleted and replaced names do not go to the trash.
     pub(crate) skips_trash: bool,
+    /// The origin of its deletions, or of those of each step; empty for a plain deletion.
+    pub(crate) origins: Vec<DeletionOrigin>,
     /// A change of content fails rather than end a lease.
     pub(crate) respects_leases: bool,
 }
@@ -78,6 +81,18 @@ impl From<Error> for MutateError {
         let unanswered = None;
         Self { error, unanswered }
     }
+}
+
+/// Replaced names do not count, because a restore brings them back only by name.
+fn may_delete(operation: &OperationKind) -> bool {
+    matches!(
+        operation,
+        OperationKind::Unlink(_)
+            | OperationKind::Rmdir(_)
+            | OperationKind::RemoveTree(_)
+            | OperationKind::DeleteObject(_)
+            | OperationKind::Transaction(_)
+    )
 }
 
 impl Sessions {
@@ -165,18 +180,21 @@ impl Sessions {
         .await
     }
 
-    async fn mutate_once(
+    pub(crate) async fn mutate_once(
         &self,
         subject: &Subject,
         operation: OperationKind,
         caller: Caller,
         fence: Fence,
-        options: MutationOptions,
+        mut options: MutationOptions,
     ) -> std::result::Result<(u64, OutcomeKind), MutateError> {
         let turn = unless_given_up(self.turns.acquire()).await;
         let _turn = turn.map_err(|_| Error::given_up(subject))?;
         self.turns_taken.fetch_add(1, Ordering::SeqCst);
         let handles = self.namenode.handles.of(&caller, &operation);
+        if options.origins.is_empty() && may_delete(&operation) {
+            options.origins.push(DeletionOrigin::plain());
+        }
         let mut operation = Some(operation.into());
         for _ in 0..OPENINGS_MAX {
             let ticket = self.ticket_within(subject, fence).await?;
@@ -190,6 +208,7 @@ impl Sessions {
                 request_key: options.request_key.clone(),
                 inherits_group: options.inherits_group,
                 skips_trash: options.skips_trash,
+                origins: options.origins.clone(),
                 respects_leases: options.respects_leases,
             };
             let error = match self.send(&request).await {

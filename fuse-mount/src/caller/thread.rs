@@ -24,6 +24,23 @@ const MAPS_BYTES_MAX: usize = 512 << 10;
 pub struct Thread(pub u32);
 
 impl Thread {
+    /// Returns the main thread of its process.
+    pub(super) fn process(self) -> Option<Self> {
+        let status = self.read("status")?;
+        let id = status.lines().find_map(|line| line.strip_prefix("Tgid:"))?;
+        id.trim().parse().ok().map(Self)
+    }
+
+    /// Returns the name of the program. Unlike `stat`, this can be read while an `exec` waits for
+    /// this mount to close a file.
+    pub(super) fn name(self) -> Option<[u8; 16]> {
+        let mut name = [0; 16];
+        let mut file = File::open(format!("/proc/{}/comm", self.0)).ok()?;
+        file.read(&mut name)
+            .is_ok_and(|len| len > 0)
+            .then_some(name)
+    }
+
     fn read(self, what: &str) -> Option<String> {
         if self.0 == 0 {
             return None;

@@ -163,7 +163,10 @@ impl MountedFs {
         loop {
             let steps = batch.steps.clone();
             let sent_after = self.client.applied_index();
-            let flushed = self.client.write_behind(batch.session, steps).await;
+            let flushed = self
+                .client
+                .write_behind_from(batch.session, steps, batch.origins())
+                .await;
             let error = match flushed {
                 Ok(()) => return self.write_behind.flushed(batch),
                 Err(error) => error,

@@ -33,6 +33,7 @@ mod shutdown;
 mod snapshots;
 mod sqlite_shm;
 mod sync;
+mod trash;
 mod xattr;
 
 use self::defragment::DefragmentQueue;
@@ -50,6 +51,7 @@ use cairn_protocol::messages::query::FilesystemSpace;
 
 pub use self::attr::NewAttributes;
 pub(crate) use self::readdir::GONE;
+use crate::caller::Activity;
 use crate::coherence::invalidate::Invalidator;
 use crate::coherence::tracker::CacheTracker;
 use crate::config::AccessTimes;
@@ -82,6 +84,7 @@ pub struct MountedFs {
     locks: Locks,
     shared_memory: SharedMemory,
     pub(crate) openers: Openers,
+    pub(crate) activity: Activity,
     last_handle: AtomicU64,
     pub(crate) invalidator: Invalidator,
     pub(crate) tracker: CacheTracker,
@@ -131,6 +134,7 @@ impl MountedFs {
             locks: Locks::default(),
             shared_memory: SharedMemory::default(),
             openers: Openers::default(),
+            activity: Activity::default(),
             last_handle: AtomicU64::new(0),
             tracker: CacheTracker::new(keep, cache_bytes / 512),
             write_behind: Arc::new(WriteBehind::new(cache_bytes / 2048)),

@@ -1,6 +1,7 @@
 //! Removes files and directories.
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::trash::DeletionOrigin;
 
 use super::MountedFs;
 use super::entry;
@@ -11,10 +12,21 @@ use crate::write_behind::{Dirent, LocalChange};
 impl MountedFs {
     /// Removes a name of anything but a directory.
     pub async fn unlink(&self, parent: InodeId, name: &[u8]) -> Outcome<()> {
+        self.unlink_from(DeletionOrigin::plain(), parent, name)
+            .await
+    }
+
+    pub(crate) async fn unlink_from(
+        &self,
+        origin: DeletionOrigin,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Outcome<()> {
+        self.store_for_trash(parent, name).await;
         while self.can_change(parent).await? {
             self.local_attributes(parent).await?;
             let is_open = |inode| self.inodes.is_open(inode);
-            match self.write_behind.unlink(parent, name, is_open) {
+            match self.write_behind.unlink(origin, parent, name, is_open) {
                 LocalChange::Done(inode) => {
                     if self.write_behind.attributes(inode).is_none() {
                         self.small_files.evict(inode);
@@ -32,7 +44,11 @@ impl MountedFs {
             self.downgrade(inode).await?;
         }
         let unlink = async {
-            let removed = self.client.unlink(entry(parent, name)).await;
+            let removed = self
+                .client
+                .deleting_from(origin)
+                .unlink(entry(parent, name))
+                .await;
             removed.map_err(to_errno)
         };
         let removed = self
@@ -47,9 +63,18 @@ impl MountedFs {
 
     /// Removes an empty directory.
     pub async fn rmdir(&self, parent: InodeId, name: &[u8]) -> Outcome<()> {
+        self.rmdir_from(DeletionOrigin::plain(), parent, name).await
+    }
+
+    pub(crate) async fn rmdir_from(
+        &self,
+        origin: DeletionOrigin,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Outcome<()> {
         while self.can_change(parent).await? {
             self.local_attributes(parent).await?;
-            match self.write_behind.rmdir(parent, name) {
+            match self.write_behind.rmdir(origin, parent, name) {
                 LocalChange::Done(inode) => {
                     self.inodes.note_removed(inode);
                     self.note_local_change(parent, Some(inode));
@@ -63,7 +88,11 @@ impl MountedFs {
         // Operations in the directory may still be pending.
         self.flush_log().await?;
         let remove = async {
-            let removed = self.client.rmdir(entry(parent, name)).await;
+            let removed = self
+                .client
+                .deleting_from(origin)
+                .rmdir(entry(parent, name))
+                .await;
             removed.map_err(to_errno)
         };
         let removed = self.change_inode(parent, remove).await?;

@@ -6,6 +6,7 @@ use cairn_client::{Error, Subject};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{Create, OperationKind, OutcomeKind, Rename, RenameMode};
+use cairn_protocol::messages::trash::DeletionOrigin;
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::MountedFs;
@@ -17,11 +18,23 @@ impl MountedFs {
     /// Moves a name.
     pub async fn rename(
         &self,
+        from: (InodeId, &[u8]),
+        to: (InodeId, &[u8]),
+        mode: RenameMode,
+    ) -> Outcome<()> {
+        self.rename_from(DeletionOrigin::plain(), from, to, mode)
+            .await
+    }
+
+    pub(crate) async fn rename_from(
+        &self,
+        origin: DeletionOrigin,
         (parent, name): (InodeId, &[u8]),
         (new_parent, new_name): (InodeId, &[u8]),
         mode: RenameMode,
     ) -> Outcome<()> {
         self.store_linked().await?;
+        self.store_for_trash(new_parent, new_name).await;
         while self.can_change(parent).await? && self.can_change(new_parent).await? {
             self.store_before_rename((parent, name), (new_parent, new_name))
                 .await?;
@@ -31,7 +44,7 @@ impl MountedFs {
             let target = (new_parent, new_name);
             match self
                 .write_behind
-                .rename((parent, name), target, mode, is_open)
+                .rename(origin, (parent, name), target, mode, is_open)
             {
                 LocalChange::Done(inode) => {
                     self.note_local_change(inode, None);
@@ -46,9 +59,8 @@ impl MountedFs {
             }
         }
         let (from, to) = ((parent, name), (new_parent, new_name));
-        let rename = self
-            .client
-            .rename(entry(parent, name), entry(new_parent, new_name), mode);
+        let client = self.client.deleting_from(origin);
+        let rename = client.rename(entry(parent, name), entry(new_parent, new_name), mode);
         Box::pin(self.rename_in_cluster(from, to, mode, rename)).await
     }
 

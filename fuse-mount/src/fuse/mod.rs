@@ -29,7 +29,7 @@ use self::dispatch::Refuse;
 pub(crate) use self::interrupts::Interrupts;
 use self::reply::{add_entries, reply_if_nothing, reply_lookup, with_attributes};
 pub(crate) use self::workers::Workers;
-use crate::caller::Thread;
+use crate::caller::{Target, Thread};
 use crate::coherence::tracker::CacheTracker;
 use crate::errno::Outcome;
 use crate::fs::{MountedFs, NewAttributes};
@@ -40,6 +40,7 @@ use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
 use cairn_protocol::messages::query::ListingEntry;
+use cairn_protocol::messages::trash::DeletionOrigin;
 use cairn_protocol::snapshot::is_read_only;
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, FileHandle, FileType, Filesystem, FopenFlags, Generation,
@@ -95,6 +96,19 @@ async fn read_directory(
         fs.note_read_of(own.clone());
     }
     Ok((own, entries))
+}
+
+impl Adapter {
+    fn note_new_name(&self, request: &Request, parent: INodeNo, name: &OsStr) {
+        let target = Target::Name(parent.0, name.as_bytes());
+        self.fs.activity.note_write(Thread(request.pid()), target);
+    }
+
+    fn note_use(&self, request: &Request, inode: INodeNo, handle: FileHandle) {
+        if is_writable(handle) {
+            self.fs.activity.note_use(Thread(request.pid()), inode.0);
+        }
+    }
 }
 
 impl Filesystem for Adapter {
@@ -259,6 +273,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyEntry,
     ) {
+        self.note_new_name(request, parent, name);
         let kind = match mode & libc::S_IFMT {
             libc::S_IFREG | 0 => InodeKind::File,
             libc::S_IFIFO => InodeKind::Fifo,
@@ -288,6 +303,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyEntry,
     ) {
+        self.note_new_name(request, parent, name);
         let (fs, who, bytes) = (
             self.fs.clone(),
             maker(request, umask),
@@ -301,13 +317,21 @@ impl Filesystem for Adapter {
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
-        let work = async move { fs.unlink(InodeId(parent.0), &name).await };
+        let (who, parent) = (requester(request), InodeId(parent.0));
+        let work = async move {
+            let origin = fs.origin(who, parent, &name).await;
+            fs.unlink_from(origin, parent, &name).await
+        };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
-        let work = async move { fs.rmdir(InodeId(parent.0), &name).await };
+        let (who, parent) = (requester(request), InodeId(parent.0));
+        let work = async move {
+            let origin = fs.origin(who, parent, &name).await;
+            fs.rmdir_from(origin, parent, &name).await
+        };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
@@ -320,6 +344,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyEntry,
     ) {
+        self.note_new_name(request, parent, name);
         let (fs, who, bytes) = (
             self.fs.clone(),
             requester(request),
@@ -342,6 +367,11 @@ impl Filesystem for Adapter {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
+        self.note_new_name(request, new_parent, new_name);
+        let origin = DeletionOrigin {
+            deleter: Some(requester(request).uid),
+            ..DeletionOrigin::default()
+        };
         let whiteout = flags.contains(RenameFlags::RENAME_WHITEOUT);
         let flags = flags - RenameFlags::RENAME_WHITEOUT;
         let mode = if flags.is_empty() {
@@ -362,7 +392,7 @@ impl Filesystem for Adapter {
             );
             match whiteout {
                 true => Box::pin(fs.rename_with_whiteout(from, to, mode)).await,
-                false => fs.rename(from, to, mode).await,
+                false => fs.rename_from(origin, from, to, mode).await,
             }
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
@@ -376,6 +406,7 @@ impl Filesystem for Adapter {
         name: &OsStr,
         reply: ReplyEntry,
     ) {
+        self.note_new_name(request, parent, name);
         let (fs, bytes) = (self.fs.clone(), name.as_bytes().to_vec());
         self.answer_entry(request, reply, (parent, name), async move {
             fs.link(InodeId(inode.0), InodeId(parent.0), &bytes).await
@@ -394,6 +425,7 @@ impl Filesystem for Adapter {
         _owner: Owner,
         reply: ReplyCreate,
     ) {
+        self.note_new_name(request, parent, name);
         let (fs, name, who) = (
             self.fs.clone(),
             name.as_bytes().to_vec(),
@@ -447,6 +479,7 @@ impl Filesystem for Adapter {
             fs.opened_as(InodeId(inode.0), handle.0);
             if is_writable(handle) {
                 fs.openers.note(InodeId(inode.0), handle.0, thread);
+                fs.activity.note_write(thread, Target::Inode(inode.0));
             }
             if unchanged && flags.0 & libc::O_ACCMODE != libc::O_WRONLY {
                 fs.note_read_in_cache(InodeId(inode.0));
@@ -540,6 +573,7 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
+        self.note_use(request, inode, handle);
         let fs = self.fs.clone();
         let work = async move {
             let synced = match is_writable(handle) {
@@ -606,6 +640,7 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
+        self.note_use(request, inode, handle);
         let owner = (LockSpace::Posix, owner);
         let call = lock_call((inode, handle), owner, (start, end), kind, pid);
         self.answer_lock(request, reply, call, sleep);
@@ -622,6 +657,7 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
+        self.note_use(request, inode, handle);
         let owner = (LockSpace::Flock, owner);
         let call = lock_call((inode, handle), owner, (0, u64::MAX), kind, pid);
         self.answer_lock(request, reply, call, sleep);

@@ -8,6 +8,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::{OperationKind, SetAttributes, Step};
+use cairn_protocol::messages::trash::DeletionOrigin;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -53,6 +54,7 @@ pub(super) struct PendingOp {
     /// Directories in which later operations depend on this one, because it frees a name or gives a
     /// file another one.
     sources: Vec<InodeId>,
+    origin: Option<DeletionOrigin>,
 }
 
 /// Keeps the flusher from lingering while a caller waits.
@@ -72,6 +74,16 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
+    /// Returns the origin of each operation, up to the last one that deletes a name.
+    pub(crate) fn origins(&self) -> Vec<DeletionOrigin> {
+        let last = self.waiting.iter().rposition(|it| it.origin.is_some());
+        let operations = &self.waiting[..last.map_or(0, |index| index + 1)];
+        operations
+            .iter()
+            .map(|it| it.origin.unwrap_or_default())
+            .collect()
+    }
+
     /// Whether a caller waits for the result of the first operation, and so handles its failure.
     pub(crate) fn has_waiter(&self) -> bool {
         self.waiting
@@ -248,6 +260,7 @@ impl State {
             step,
             completion,
             sources: Vec::new(),
+            origin: None,
         });
         self.touch();
         number
@@ -265,6 +278,13 @@ impl State {
             waiting.sources = sources;
         }
         number
+    }
+
+    /// Sets the origin of the last queued operation.
+    pub(super) fn set_origin(&mut self, origin: DeletionOrigin) {
+        if let Some(last) = self.log.pending.back_mut() {
+            last.origin = Some(origin);
+        }
     }
 
     /// Merges an attribute change into the last queued operation, if that sets attributes of the

@@ -7,6 +7,7 @@ use cairn_protocol::messages::operation::{
     Create, IfExists, Link, Mkdir, OperationKind, Rename, RenameMode, Rmdir, Symlink, Unlink,
 };
 use cairn_protocol::messages::query::ListingEntry;
+use cairn_protocol::messages::trash::DeletionOrigin;
 
 use super::{Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, State, WriteBehind};
 use crate::errno::Errno;
@@ -212,6 +213,7 @@ impl WriteBehind {
     /// Removes an entry other than a directory. `is_open` says whether a program has an inode open.
     pub(crate) fn unlink(
         &self,
+        origin: DeletionOrigin,
         parent: InodeId,
         name: &[u8],
         is_open: impl Fn(InodeId) -> bool,
@@ -233,6 +235,7 @@ impl WriteBehind {
         let now = state.now();
         let unlink = OperationKind::Unlink(Unlink { location });
         let step = state.push_naming(unlink, now, vec![parent]);
+        state.set_origin(origin);
         state.remove(parent, name, (now, step));
         state.drop_link(named.inode, (now, step));
         drop(state);
@@ -241,7 +244,12 @@ impl WriteBehind {
     }
 
     /// Removes an empty directory.
-    pub(crate) fn rmdir(&self, parent: InodeId, name: &[u8]) -> LocalChange {
+    pub(crate) fn rmdir(
+        &self,
+        origin: DeletionOrigin,
+        parent: InodeId,
+        name: &[u8],
+    ) -> LocalChange {
         let mut state = self.lock();
         if state.phase == Phase::Returning {
             return LocalChange::Busy;
@@ -264,6 +272,7 @@ impl WriteBehind {
         let now = state.now();
         let rmdir = OperationKind::Rmdir(Rmdir { location });
         let step = state.push(rmdir, InodeId(0), now, None, None);
+        state.set_origin(origin);
         state.remove(parent, name, (now, step));
         state.take(named.inode);
         state.own.remove(&named.inode);
@@ -276,6 +285,7 @@ impl WriteBehind {
     /// locally only to a free name in the same parent.
     pub(crate) fn rename(
         &self,
+        origin: DeletionOrigin,
         (parent, name): (InodeId, &[u8]),
         (new_parent, new_name): (InodeId, &[u8]),
         mode: RenameMode,
@@ -318,6 +328,7 @@ impl WriteBehind {
         };
         let now = state.now();
         let step = state.push_naming(OperationKind::Rename(rename), now, both.to_vec());
+        state.set_origin(origin);
         if let Some(target) = target {
             state.remove(new_parent, new_name, (now, step));
             state.drop_link(target.inode, (now, step));

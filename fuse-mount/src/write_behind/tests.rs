@@ -121,10 +121,10 @@ fn names_are_counted_and_when_there_are_too_many_all_are_given_back() {
     assert_eq!(names(), 4);
     let open = |_| false;
     let (a, b) = ((TOP, &b"a"[..]), (TOP, &b"b"[..]));
-    let moved = write_behind.rename(a, b, RenameMode::Replace, open);
+    let moved = write_behind.rename(Default::default(), a, b, RenameMode::Replace, open);
     assert_eq!(moved, LocalChange::Done(InodeId(1)));
     assert_eq!(
-        write_behind.unlink(TOP, b"c", open),
+        write_behind.unlink(Default::default(), TOP, b"c", open),
         LocalChange::Done(InodeId(3))
     );
     assert_eq!(names(), 2);
@@ -187,7 +187,7 @@ fn a_change_to_a_shared_inode_is_pending_until_it_is_flushed() {
     let write_behind = delegate(&[("a", 50)]);
     assert!(!write_behind.has_pending(InodeId(50)));
     assert_eq!(
-        write_behind.unlink(TOP, b"a", |_| false),
+        write_behind.unlink(Default::default(), TOP, b"a", |_| false),
         LocalChange::Done(InodeId(50))
     );
     assert!(write_behind.has_pending(InodeId(50)));
@@ -268,16 +268,16 @@ fn a_file_goes_with_its_last_name_however_it_loses_them() {
     assert_eq!(links(), Some(3));
     assert!(write_behind.close_soon(file, 0));
     assert_eq!(
-        write_behind.unlink(TOP, b"a", |_| false),
+        write_behind.unlink(Default::default(), TOP, b"a", |_| false),
         LocalChange::Done(file)
     );
     make(&write_behind, "other");
     let (from, to) = ((TOP, &b"other"[..]), (TOP, &b"b"[..]));
-    write_behind.rename(from, to, RenameMode::Replace, |_| false);
+    write_behind.rename(Default::default(), from, to, RenameMode::Replace, |_| false);
     assert_eq!(links(), Some(1));
     assert!(write_behind.is_closing(file) && !write_behind.is_gone(file));
     assert_eq!(
-        write_behind.unlink(TOP, b"c", |_| false),
+        write_behind.unlink(Default::default(), TOP, b"c", |_| false),
         LocalChange::Done(file)
     );
     assert!(links().is_none() && write_behind.is_gone(file));
@@ -320,7 +320,7 @@ fn a_link_knows_where_the_other_names_are_by_then() {
     }
     let file = make(&write_behind, "a");
     let (from, to) = ((TOP, &b"a"[..]), (InodeId(TOP.0 + 1), &b"a"[..]));
-    write_behind.rename(from, to, RenameMode::Replace, |_| false);
+    write_behind.rename(Default::default(), from, to, RenameMode::Replace, |_| false);
     link(&write_behind, file, InodeId(TOP.0 + 2), "b");
     write_behind.flushed(write_behind.take_batch().unwrap());
     link(&write_behind, file, InodeId(TOP.0 + 3), "c");
@@ -332,7 +332,7 @@ fn a_link_knows_where_the_other_names_are_by_then() {
 #[test]
 fn nothing_counts_on_a_name_being_free_that_could_not_be_removed() {
     let write_behind = delegate(&[("a", 50)]);
-    write_behind.unlink(TOP, b"a", |_| false);
+    write_behind.unlink(Default::default(), TOP, b"a", |_| false);
     let batch = write_behind.take_batch().unwrap();
     assert_eq!(batch.sources(ErrorCode::PreconditionFailed), [TOP].into());
     assert!(batch.sources(ErrorCode::NotFound).is_empty());

@@ -1,7 +1,7 @@
 //! The trash: lists, restores and purges deleted names.
 
 use axum::Json;
-use cairn_client::{Place, TrashFilter};
+use cairn_client::{Place, TrashFilter, TrashRestoreOptions};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -51,7 +51,11 @@ pub(super) struct TrashPage {
 pub(super) struct Restored {
     /// Entries that were restored.
     restored: u64,
-    /// Entries that stayed in the trash, not counting the contents of a directory that did.
+    /// Entries of the same deletion that an earlier restore brought back.
+    already_restored: u64,
+    /// Entries below the path that stay in the trash, as temporary files or other deletions.
+    left: u64,
+    /// Entries that are missing, not counting the contents of a directory that is.
     failed: u64,
     /// The reasons for the first 100 of them.
     errors: Vec<String>,
@@ -70,15 +74,17 @@ pub(super) struct Purged {
 #[utoipa::path(get, path = "/trash", tag = "trash", operation_id = "list_trash",
     params(
         ("path" = String, Query, description = "Absolute path, which need not exist", example = "/"),
+        ("name" = Option<String>, Query, description = "Only names that contain this text in any case, including those in deleted directories"),
         ("cursor" = Option<u64>, Query, description = "From `next` of the previous page"),
         ("user.name" = Option<String>, Query, description = "The user")
     ),
     responses((status = 200, description = "The page", body = TrashPage), ReadProblems))]
 pub(super) async fn list(asker: Asker) -> Answer<Json<TrashPage>> {
     let cursor = asker.params.number("cursor")?.unwrap_or(0);
+    let name = asker.params.text("name").unwrap_or_default();
     let mut page = asker
         .fs
-        .trash_page(asker.path("path")?, cursor, false)
+        .search_trash(asker.path("path")?, &name, cursor)
         .await?;
     let next = page
         .entries
@@ -120,6 +126,7 @@ pub(super) async fn list(asker: Asker) -> Answer<Json<TrashPage>> {
 #[utoipa::path(post, path = "/trash/restore", tag = "trash", operation_id = "restore_trash",
     params(
         ("path" = String, Query, description = "Absolute former path", example = "/a"),
+        ("dry_run" = Option<bool>, Query, description = "Only report what would be restored"),
         ("to" = Option<String>, Query, description = "Absolute new path"),
         ("id" = Option<u64>, Query, description = "The entry at the path; by default the last"),
         ("since_ms" = Option<u64>, Query, description = "Everything deleted since this time"),
@@ -135,14 +142,16 @@ pub(super) async fn restore(asker: Asker) -> Answer<Json<Restored>> {
         .has("to")
         .then(|| asker.path("to"))
         .transpose()?;
-    let filter = filter(&asker).await?;
-    let report = asker
-        .fs
-        .restore_trash(path, filter, to.map(Place::from))
-        .await?;
+    let mut options = TrashRestoreOptions::default();
+    options.filter = filter(&asker).await?;
+    options.to = to.map(Place::from);
+    options.dry_run = asker.params.flag("dry_run")?.unwrap_or(false);
+    let report = asker.fs.restore_trash_with(path, &options).await?;
     let errors = report.errors.iter().take(ERRORS_MAX);
     Ok(Json(Restored {
         restored: report.restored.len() as u64,
+        already_restored: report.already_restored as u64,
+        left: report.left as u64,
         failed: report.errors.len() as u64,
         errors: errors.map(ToString::to_string).collect(),
     }))

@@ -88,7 +88,7 @@ impl Controllers {
             }
         };
         if timeout(FLUSH_TIMEOUT, all_confirmed).await.is_err() {
-            tracing::info!(sessions = ?awaited, "a snapshot is taken before these mounts have flushed");
+            tracing::info!(sessions = ?awaited, "mounts did not flush in time for a snapshot or a restore");
         }
         Ok(())
     }

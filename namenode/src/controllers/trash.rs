@@ -1,15 +1,16 @@
 //! Expires trash entries, and purges the oldest files early when datanodes run short of space.
 //!
 //! Purged bytes take `reclaim_grace` to leave the disks. Purging therefore starts at a low-water
-//! mark, and a writer that finds no space meanwhile is told to retry.
+//! mark, and a writer that finds no space meanwhile is told to retry. A file whose purge would free
+//! nothing stays.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::AllocateChunk;
 use cairn_protocol::rpc::RpcError;
+use cairn_protocol::{ErrorCode, level};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,7 @@ use super::requests::reserve_bytes;
 use super::soft::Soft;
 use super::{Controllers, NS_PER_MS, until_stopped};
 use crate::namespace::command::{CommandKind, ExpireTrash};
-use crate::namespace::trash_retention_ms;
+use crate::namespace::{PurgeGain, trash_retention_ms};
 use crate::store::records::ClusterRecord;
 use crate::store::{Read, StoreError, detached, trash};
 
@@ -33,6 +34,9 @@ const MARK_BYTES_MAX: u64 = 32 << 30;
 const SWEEP_DELAY: Duration = Duration::from_secs(2);
 /// Allows for sealing, compaction and heartbeats, on top of the grace.
 const RETURN_DELAY: Duration = Duration::from_secs(20);
+/// The pause before files that freed nothing are examined again, and its growth with each entry.
+const RESCAN_DELAY: Duration = Duration::from_secs(5);
+const RESCAN_MICROS_PER_ENTRY: u64 = 500;
 
 /// The soft state of this controller.
 #[derive(Debug, Default)]
@@ -41,6 +45,8 @@ pub(super) struct TrashProgress {
     oldest: u64,
     /// Where the search for files to purge early continues.
     oldest_file: u64,
+    /// When that search starts again from the oldest entry.
+    rescan_at: Option<Instant>,
     /// The highest replication that was refused for lack of space since the last early purge.
     refused_replication: u32,
     last_purge: Option<EarlyPurge>,
@@ -57,6 +63,13 @@ struct EarlyPurge {
 }
 
 impl TrashProgress {
+    /// A hold, a snapshot or a copy may have gone, and a file that was deleted while open may have grown.
+    fn rewind_if_due(&mut self) {
+        if self.rescan_at.take_if(|at| *at <= Instant::now()).is_some() {
+            self.oldest_file = 0;
+        }
+    }
+
     fn note_purge(&mut self, cluster: &ClusterRecord) {
         let ended = Instant::now();
         let first = EarlyPurge {
@@ -135,7 +148,15 @@ async fn expire(controllers: &Controllers, term: u64) -> Result<bool, StoreError
         soft.trash.oldest = oldest;
     }
     let has_more = entries.len() == STEP_ENTRIES && !is_full;
-    Ok(purge(controllers, entries).await && has_more)
+    Ok(purge(
+        controllers,
+        ExpireTrash {
+            entries,
+            is_early: false,
+        },
+    )
+    .await
+        && has_more)
 }
 
 /// Purges the oldest files until their bytes cover the shortage. Directories stay, because purging
@@ -144,6 +165,7 @@ async fn relieve(controllers: &Controllers, term: u64) -> Result<(), StoreError>
     let store = controllers.store();
     let cluster = store.snapshot().cluster_record()?;
     let Some((mut needed, mut cursor)) = controllers.soft_of(term).and_then(|mut soft| {
+        soft.trash.rewind_if_due();
         let recent = soft.trash.recent_purge(&cluster);
         if cluster.trash_bytes == 0 || recent.is_some_and(|it| it.ended.elapsed() < SWEEP_DELAY) {
             return None;
@@ -154,46 +176,81 @@ async fn relieve(controllers: &Controllers, term: u64) -> Result<(), StoreError>
     }) else {
         return Ok(());
     };
-    tracing::warn!(
-        bytes = needed,
-        "space is short, purging the oldest files in the trash"
-    );
-    while needed > 0 {
-        let (mut entries, mut scanned) = (Vec::new(), 0);
-        trash::scan(&store.snapshot(), cursor, &mut |id, record| {
-            (cursor, scanned) = (id + 1, scanned + 1);
-            entries.extend((record.bytes > 0).then_some(id));
-            needed = needed.saturating_sub(record.bytes);
-            Ok(needed > 0 && entries.len() < STEP_ENTRIES && scanned < SCANNED_MAX)
-        })?;
-        if scanned == 0 {
-            // A file that was open when it was deleted may have grown behind the cursor.
-            if let Some(mut soft) = controllers.soft_of(term) {
-                soft.trash.oldest_file = 0;
-            }
-            break;
-        }
-        // Before the purge is applied, so that writers keep waiting once the trash is empty.
-        if let Some(mut soft) = controllers.soft_of(term) {
+    while needed > 0 && cursor <= cluster.last_trash_entry {
+        let store = store.clone();
+        let step =
+            cairn_daemon::blocking(move || choose(&store.snapshot(), cursor, needed)).await?;
+        (cursor, needed) = (step.next, needed.saturating_sub(step.bytes));
+        if !step.entries.is_empty()
+            && let Some(mut soft) = controllers.soft_of(term)
+        {
+            let (files, bytes) = (step.entries.len(), step.bytes);
+            tracing::warn!(
+                files,
+                bytes,
+                "space is short, purging the oldest files in the trash"
+            );
+            // Before the purge is applied, so that writers keep waiting once the trash is empty.
             soft.trash.note_purge(&cluster);
         }
-        if !purge(controllers, entries).await {
+        let command = ExpireTrash {
+            entries: step.entries,
+            is_early: cluster.feature_level >= level::RESTORES,
+        };
+        if !purge(controllers, command).await {
             break;
         }
-        if let Some(mut soft) = controllers.soft_of(term) {
-            soft.trash.oldest_file = cursor;
-        }
-        tokio::task::yield_now().await;
+        let Some(mut soft) = controllers.soft_of(term) else {
+            break;
+        };
+        soft.trash.oldest_file = cursor;
+        let delay =
+            RESCAN_DELAY + Duration::from_micros(cluster.trash_entries * RESCAN_MICROS_PER_ENTRY);
+        soft.trash.rescan_at.get_or_insert(Instant::now() + delay);
     }
     Ok(())
 }
 
+/// The files of one early purge.
+struct PurgeStep {
+    entries: Vec<u64>,
+    /// The bytes that they are expected to free.
+    bytes: u64,
+    /// The first entry that was not examined.
+    next: u64,
+}
+
+/// Chooses files from `start` on that free up to `needed` bytes. Blocks.
+fn choose(read: &impl Read, start: u64, needed: u64) -> Result<PurgeStep, StoreError> {
+    let gain = PurgeGain::new(read)?;
+    let mut step = PurgeStep {
+        entries: Vec::new(),
+        bytes: 0,
+        next: read.cluster_record()?.last_trash_entry + 1,
+    };
+    let mut scanned = 0;
+    trash::scan(read, start, &mut |id, record| {
+        if step.bytes >= needed || step.entries.len() == STEP_ENTRIES || scanned == SCANNED_MAX {
+            step.next = id;
+            return Ok(false);
+        }
+        scanned += 1;
+        if record.bytes > 0 {
+            let bytes = gain.of(InodeId(record.inode))?;
+            step.entries.extend((bytes > 0).then_some(id));
+            step.bytes += bytes;
+        }
+        Ok(true)
+    })?;
+    Ok(step)
+}
+
 /// Returns whether the entries are gone.
-async fn purge(controllers: &Controllers, entries: Vec<u64>) -> bool {
-    if entries.is_empty() {
+async fn purge(controllers: &Controllers, command: ExpireTrash) -> bool {
+    if command.entries.is_empty() {
         return true;
     }
-    let command = CommandKind::ExpireTrash(ExpireTrash { entries });
+    let command = CommandKind::ExpireTrash(command);
     match controllers.group.propose(command).await {
         Ok(proposed) => proposed.outcome.code == 0,
         Err(error) => {
@@ -260,10 +317,10 @@ fn will_free_space(controllers: &Controllers, request: &AllocateChunk) -> Result
     let snapshot = store.snapshot();
     let cluster = snapshot.cluster_record()?;
     // The files of a removed tree count only once they are swept.
-    let mut has_bytes = cluster.trash_bytes > 0;
-    if !has_bytes && cluster.trash_entries > 0 {
+    let mut is_sweeping = false;
+    if cluster.trash_entries > 0 {
         detached::scan(&snapshot, InodeId(0), &mut |_| {
-            has_bytes = true;
+            is_sweeping = true;
             Ok(false)
         })?;
     }
@@ -277,7 +334,9 @@ fn will_free_space(controllers: &Controllers, request: &AllocateChunk) -> Result
         request.replication
     };
     soft.trash.refused_replication = soft.trash.refused_replication.max(replication);
+    let has_unexamined =
+        cluster.trash_bytes > 0 && soft.trash.oldest_file <= cluster.last_trash_entry;
     // Without a shortage, nothing would be purged: the writer has excluded the datanodes with space.
-    let will_purge = has_bytes && soft.shortage_bytes(&cluster) > 0;
+    let will_purge = (has_unexamined || is_sweeping) && soft.shortage_bytes(&cluster) > 0;
     Ok(will_purge || soft.trash.recent_purge(&cluster).is_some())
 }

@@ -110,6 +110,8 @@ fn apply_client(
         counts_writes: command.counts_writes,
         inherits_group: command.inherits_group,
         skips_trash: command.skips_trash,
+        origins: command.origins.as_slice().into(),
+        step_index: 0,
         respects_leases: command.respects_leases,
     };
     if let Some(outcome) = retry_cache::look_up(txn, command)? {

@@ -6,6 +6,7 @@
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::operation::Operation;
 use cairn_protocol::messages::snapshot::SnapshotPeriod;
+use cairn_protocol::messages::trash::DeletionOrigin;
 
 /// One Raft entry: concurrent commands packed together by the leader (group commit).
 #[derive(Clone, PartialEq, prost::Message)]
@@ -179,6 +180,9 @@ pub struct ClientCommand {
     /// As in `MutateRequest`. Level 4.
     #[prost(bool, tag = "14")]
     pub respects_leases: bool,
+    /// As in `MutateRequest`. Level 9.
+    #[prost(message, repeated, tag = "140")]
+    pub origins: Vec<DeletionOrigin>,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.
@@ -723,6 +727,9 @@ pub struct ExpireTrash {
     /// The ids of the entries.
     #[prost(uint64, repeated, tag = "1")]
     pub entries: Vec<u64>,
+    /// Their retention is not over, so they leave tombstones. Level 9.
+    #[prost(bool, tag = "2")]
+    pub is_early: bool,
 }
 
 /// Carries the pending changes of some directories into their totals and those above them.

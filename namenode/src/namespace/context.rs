@@ -1,7 +1,10 @@
 //! What an operation knows beside the state and its own message: when, who, and in which session.
 
+use std::sync::Arc;
+
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::trash::DeletionOrigin;
 
 /// When a command happens, the same on every namenode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +50,10 @@ pub struct Context {
     pub inherits_group: bool,
     /// Deleted and replaced names do not go to the trash.
     pub skips_trash: bool,
+    /// The origin of the deletions of each step.
+    pub origins: Arc<[DeletionOrigin]>,
+    /// The index of the running step of a WriteBehind; else 0.
+    pub step_index: usize,
     /// A change of content fails rather than end a lease.
     pub respects_leases: bool,
 }
@@ -74,6 +81,8 @@ impl Context {
             counts_writes: false,
             inherits_group: false,
             skips_trash: false,
+            origins: Arc::default(),
+            step_index: 0,
             respects_leases: false,
         }
     }

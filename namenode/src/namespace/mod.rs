@@ -68,7 +68,9 @@ pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
 pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub use reach::check_reach;
-pub use read::{Interest, Onlooker, check_remove_tree, list_trash, query, retain_reachable};
+pub use read::{
+    Interest, Onlooker, PurgeGain, check_remove_tree, list_trash, query, retain_reachable,
+};
 pub use shared::is_shared_by_others;
 pub(crate) use snapshot::history::owner_of_map;
 pub use snapshot::prune::plan as plan_prune;

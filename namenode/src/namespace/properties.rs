@@ -109,9 +109,12 @@ impl CommandKind {
             }
             Self::RegisterNames(_) | Self::ExpireLease(_) => level::HDFS,
             Self::IssueUserToken(token) if token.is_s3_key => level::S3,
+            Self::ExpireTrash(it) if it.is_early => level::RESTORES,
             Self::ExpireTrash(_) => level::TRASH,
             Self::Client(client) => {
-                let of_options = if client.skips_trash {
+                let of_options = if !client.origins.is_empty() {
+                    level::RESTORES
+                } else if client.skips_trash {
                     level::TRASH
                 } else if client.inherits_group
                     || client.respects_leases

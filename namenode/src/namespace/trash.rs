@@ -8,11 +8,13 @@
 //! ```
 //!
 //! An entry's directory always exists: the sweep purges the entries of a directory before it
-//! deletes the directory (I12).
+//! deletes the directory (I12). From level 9 on, a restored or purged entry leaves a tombstone
+//! until its retention is over.
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::trash::{Fate, TrashDetails};
 
 use super::context::Context;
 use super::error::OpError;
@@ -20,7 +22,7 @@ use super::path::{DEPTH_MAX, Node};
 use super::permission::{self, EXECUTE};
 use super::{inode, tree};
 use crate::store::records::{ClusterRecord, Delegation, InodeRecord, OrphanRecord};
-use crate::store::trash::TrashRecord;
+use crate::store::trash::{Tombstone, TrashRecord};
 use crate::store::{self, Read, StoreError, Txn};
 
 /// How a name was lost.
@@ -53,10 +55,21 @@ pub(super) fn record(
     if txn.cluster().has_trash_exemptions && is_exempt(txn, directory.id)? {
         return Ok(());
     }
+    let origin = ctx.origins.get(ctx.step_index).copied().unwrap_or_default();
+    let details = (txn.cluster().feature_level >= level::RESTORES).then(|| TrashDetails {
+        run_ns: origin.run_ns,
+        kind: origin.kind,
+        delay_ns: ctx.stamp.time_ns.saturating_sub(ctx.stamp.at_ns),
+        ..TrashDetails::default()
+    });
+    let deleter = origin
+        .deleter
+        .filter(|_| details.is_some() && ctx.caller.uid == 0);
     let record = TrashRecord {
+        details,
         directory: directory.id.0,
         name: name.to_vec(),
-        deleter: ctx.caller.uid,
+        deleter: deleter.unwrap_or(ctx.caller.uid),
         deleted_ns: ctx.stamp.time_ns,
         is_replaced: removal == Removal::Replaced,
         is_tree: !tree::is_empty(&node.inode),
@@ -73,6 +86,7 @@ pub(super) fn record_swept(txn: &mut Txn, parent: &TrashRecord, name: &[u8], nod
         directory: parent.inode,
         name: name.to_vec(),
         deleter: parent.deleter,
+        details: parent.details,
         deleted_ns: parent.deleted_ns,
         is_tree: inode::is_directory(&node.inode),
         ..TrashRecord::default()
@@ -84,6 +98,13 @@ fn add(txn: &mut Txn, mut record: TrashRecord, node: &mut Node) {
     let is_last = inode::is_directory(&node.inode) || node.inode.nlink == 1;
     record.inode = node.id.0;
     record.bytes = if is_last { node.inode.allocated } else { 0 };
+    if let Some(details) = &mut record.details {
+        // `rm -r` on a mount has emptied the directory by now.
+        let was_emptied =
+            !record.is_tree && details.run_ns != 0 && node.inode.mtime_ns >= details.run_ns;
+        details.lacks_contents =
+            node.inode.is_trash_exempt && (was_emptied || !tree::is_empty(&node.inode));
+    }
     let entry = store::trash::add(txn, &record);
     if is_last {
         node.inode.trash_entry = entry;
@@ -138,11 +159,15 @@ pub(super) fn find(
     Ok(is_allowed.then_some((record, node)))
 }
 
-/// The inode of an entry. `None` if it had other names, and the last of them was deleted for good.
+/// The inode of an entry. `None` for a tombstone, and if the inode had other names, the last of
+/// which was deleted for good.
 pub(super) fn restorable(
     read: &impl Read,
     record: &TrashRecord,
 ) -> Result<Option<Node>, StoreError> {
+    if record.tombstone.is_some() {
+        return Ok(None);
+    }
     let id = InodeId(record.inode);
     let inode = store::inode::get(read, id)?;
     let inode = inode.filter(|inode| inode.nlink > 0 || inode.trash_entry != 0);
@@ -198,6 +223,30 @@ pub(super) fn purge(txn: &mut Txn, entry: u64) -> Result<(), OpError> {
         store::orphan::put(txn, id, &OrphanRecord::default());
     }
     Ok(())
+}
+
+/// Writes the tombstone of an entry that was just removed. With it, a repeated restore selects the
+/// same deletion, and can name what is missing.
+pub(super) fn add_tombstone(
+    txn: &mut Txn,
+    entry: u64,
+    mut record: TrashRecord,
+    node: &Node,
+    fate: Fate,
+) {
+    if txn.cluster().feature_level < level::RESTORES {
+        return;
+    }
+    let attributes = inode::attributes(node.id, &node.inode);
+    record.bytes = 0;
+    record.details.get_or_insert_default().set_fate(fate);
+    record.tombstone = Some(Tombstone {
+        kind: attributes.kind,
+        uid: attributes.uid,
+        btime_ns: attributes.btime_ns,
+        mtime_ns: attributes.mtime_ns,
+    });
+    store::trash::put(txn, entry, &record);
 }
 
 /// Whether names that were deleted in a directory are in the trash.

@@ -17,7 +17,7 @@ use cairn_protocol::messages::session::{
     SyncRequest,
 };
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
-use cairn_protocol::{ErrorCode, Failure};
+use cairn_protocol::{ErrorCode, Failure, level};
 
 use super::audit::Asked;
 use super::principal::Principal;
@@ -228,7 +228,8 @@ impl NamenodeService {
             unproved,
             request_key: request.request_key,
             inherits_group: request.inherits_group,
-            skips_trash: request.skips_trash && self.has_trash()?,
+            skips_trash: request.skips_trash && self.has_level(level::TRASH)?,
+            origins: self.accepted_origins(request.origins)?,
             respects_leases: request.respects_leases,
             ..ClientCommand::default()
         };

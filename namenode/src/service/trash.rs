@@ -1,7 +1,8 @@
-//! Lists the trash, and decides whether a request may skip it.
+//! Lists the trash, and decides which of its options a command may carry.
 
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
-use cairn_protocol::messages::trash::ListTrashRequest;
+use cairn_protocol::messages::trash::{DeletionOrigin, ListTrashRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 
 use super::client::op_error;
@@ -18,6 +19,10 @@ impl NamenodeService {
     ) -> Result<Reply, RpcError> {
         let request: ListTrashRequest = request.decode()?;
         let caller = self.caller(principal, request.caller.clone()).await?;
+        if request.flushes_mounts && self.has_level(level::SNAPSHOTS)? {
+            self.group.require_leader()?;
+            self.controllers.flush_mounts(InodeId::ROOT).await?;
+        }
         self.group.linearize().await?;
         let store = self.group.state().store();
         let page = cairn_daemon::blocking(move || {
@@ -28,9 +33,18 @@ impl NamenodeService {
         Ok(Reply::new(&page.await.map_err(op_error)?))
     }
 
-    /// Below level 5 there is no trash to skip, and older members would drop the flag.
-    pub(super) fn has_trash(&self) -> Result<bool, RpcError> {
+    /// The origins that may go into the log.
+    pub(super) fn accepted_origins(
+        &self,
+        origins: Vec<DeletionOrigin>,
+    ) -> Result<Vec<DeletionOrigin>, RpcError> {
+        let is_accepted = !origins.is_empty() && self.has_level(level::RESTORES)?;
+        Ok(if is_accepted { origins } else { Vec::new() })
+    }
+
+    /// An option of a higher level stays out of the log, because older members would drop it.
+    pub(super) fn has_level(&self, needed: u32) -> Result<bool, RpcError> {
         let level = self.group.state().store().snapshot().feature_level();
-        Ok(level.map_err(internal)? >= level::TRASH)
+        Ok(level.map_err(internal)? >= needed)
     }
 }

@@ -534,6 +534,9 @@ pub struct ClusterRecord {
     /// A directory has been exempted from the trash at some time. Level 5.
     #[prost(bool, tag = "44")]
     pub has_trash_exemptions: bool,
+    /// The latest deletion whose trash entry has expired. Level 9.
+    #[prost(fixed64, tag = "140")]
+    pub trash_expired_ns: u64,
     /// The totals of all directories have been counted. Level 6.
     #[prost(bool, tag = "60")]
     pub usage_ready: bool,

@@ -1,7 +1,9 @@
 //! Tables `trash` and `trash_of_directory`: deleted names in the order of their deletion, and the
 //! same entries by directory. Both change together with the cluster's trash counters.
+//! A tombstone is only in the first table, and is not counted.
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::trash::TrashDetails;
 use prost::Message;
 
 use super::error::StoreError;
@@ -36,6 +38,29 @@ pub struct TrashRecord {
     /// A directory that was removed together with its contents.
     #[prost(bool, tag = "8")]
     pub is_tree: bool,
+    /// Level 9.
+    #[prost(message, optional, tag = "9")]
+    pub details: Option<TrashDetails>,
+    /// Present once the entry was restored or purged. Level 9.
+    #[prost(message, optional, tag = "10")]
+    pub tombstone: Option<Tombstone>,
+}
+
+/// What a restored or purged entry remembers of its inode.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Tombstone {
+    /// `InodeKind`.
+    #[prost(int32, tag = "1")]
+    pub kind: i32,
+    /// The owner.
+    #[prost(uint32, tag = "2")]
+    pub uid: u32,
+    /// When it was created.
+    #[prost(fixed64, tag = "3")]
+    pub btime_ns: u64,
+    /// When it was last modified.
+    #[prost(fixed64, tag = "4")]
+    pub mtime_ns: u64,
 }
 
 /// Is called with each entry and its id until it returns false.
@@ -88,10 +113,13 @@ pub fn add(txn: &mut Txn<'_>, record: &TrashRecord) -> u64 {
 
 /// Writes an entry that does not exist.
 pub fn put(txn: &mut Txn<'_>, entry: u64, record: &TrashRecord) {
+    txn.put(encode(entry), record.encode_to_vec());
+    if record.tombstone.is_some() {
+        return;
+    }
     let cluster = txn.cluster_mut();
     cluster.trash_entries += 1;
     cluster.trash_bytes = cluster.trash_bytes.wrapping_add(record.bytes);
-    txn.put(encode(entry), record.encode_to_vec());
     txn.put(
         encode_of_directory(InodeId(record.directory), entry),
         Vec::new(),
@@ -100,10 +128,13 @@ pub fn put(txn: &mut Txn<'_>, entry: u64, record: &TrashRecord) {
 
 /// Removes an entry that exists. `record` is its value.
 pub fn delete(txn: &mut Txn<'_>, entry: u64, record: &TrashRecord) {
+    txn.delete(encode(entry));
+    if record.tombstone.is_some() {
+        return;
+    }
     let cluster = txn.cluster_mut();
     cluster.trash_entries = cluster.trash_entries.saturating_sub(1);
     cluster.trash_bytes = cluster.trash_bytes.wrapping_sub(record.bytes);
-    txn.delete(encode(entry));
     txn.delete(encode_of_directory(InodeId(record.directory), entry));
 }
 

@@ -127,6 +127,10 @@ pub struct MutateRequest {
     /// Feature level 4.
     #[prost(bool, tag = "9")]
     pub respects_leases: bool,
+    /// The origin of the operation's deletions; for `WriteBehind`, that of each step. Ignored below
+    /// feature level 9.
+    #[prost(message, repeated, tag = "140")]
+    pub origins: Vec<super::trash::DeletionOrigin>,
 }
 
 /// The outcome of a mutation that succeeded (failures travel as error replies).

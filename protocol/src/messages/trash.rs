@@ -19,6 +19,16 @@ pub struct ListTrashRequest {
     /// directories below the path.
     #[prost(bool, tag = "4")]
     pub complete: bool,
+    /// Also lists the entries whose [`Fate`] is not `Kept`.
+    #[prost(bool, tag = "140")]
+    pub with_tombstones: bool,
+    /// Asks all mounts to flush their pending deletions first.
+    #[prost(bool, tag = "141")]
+    pub flushes_mounts: bool,
+    /// If not empty, lists only the names that contain this text in any case, including those in
+    /// deleted directories.
+    #[prost(string, tag = "142")]
+    pub name: String,
 }
 
 /// One page of the trash. It may be empty although more pages follow.
@@ -39,6 +49,108 @@ pub struct TrashPage {
     /// The trash is turned off for the path or for a directory above it.
     #[prost(bool, tag = "5")]
     pub is_exempt: bool,
+}
+
+/// The reply to [`ListTrashRequest`]. It extends [`TrashPage`], and each decodes as the other.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ListTrashReply {
+    /// As in [`TrashPage`].
+    #[prost(message, repeated, tag = "1")]
+    pub entries: Vec<TrashEntry>,
+    /// As in [`TrashPage`].
+    #[prost(uint64, optional, tag = "2")]
+    pub next: Option<u64>,
+    /// As in [`TrashPage`].
+    #[prost(bool, tag = "3")]
+    pub is_waiting: bool,
+    /// As in [`TrashPage`].
+    #[prost(uint64, tag = "4")]
+    pub retention_ms: u64,
+    /// As in [`TrashPage`].
+    #[prost(bool, tag = "5")]
+    pub is_exempt: bool,
+    /// One for each entry. Version 0.2.0 sends none.
+    #[prost(message, repeated, tag = "140")]
+    pub details: Vec<TrashDetails>,
+    /// The latest deletion whose entry has expired.
+    #[prost(uint64, tag = "141")]
+    pub expired_ns: u64,
+}
+
+/// What a client knows about the program that deletes a name.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct DeletionOrigin {
+    /// The user to record in place of the caller. Ignored unless the caller is the superuser.
+    #[prost(uint32, optional, tag = "1")]
+    pub deleter: Option<u32>,
+    /// Identifies a run, which is the names that one program deletes in a row, by the time of its
+    /// start. 0 if the deletion stands alone.
+    #[prost(fixed64, tag = "2")]
+    pub run_ns: u64,
+    /// What else the program did.
+    #[prost(enumeration = "DeletionKind", tag = "3")]
+    pub kind: i32,
+}
+
+impl DeletionOrigin {
+    /// A deletion that the caller asks for directly.
+    pub fn plain() -> Self {
+        Self {
+            kind: DeletionKind::Plain as i32,
+            ..Self::default()
+        }
+    }
+}
+
+/// How the program that deleted a name relates to the file. Numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum DeletionKind {
+    /// The client or the cluster is too old to say, or a mount cannot see the process.
+    Unknown = 0,
+    /// It only deletes, as `rm` does, or it does not use a mount.
+    Plain = 1,
+    /// It writes other files, as `git gc` and `rsync --delete` do.
+    ByWriter = 2,
+    /// It created this file or opened it for writing: a journal, a lock file, a temporary file.
+    OwnFile = 3,
+}
+
+/// What has become of an entry. Numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Fate {
+    /// It can be restored.
+    Kept = 0,
+    /// It was restored.
+    Restored = 1,
+    /// A user purged it.
+    Purged = 2,
+    /// The leader purged it early for its space.
+    Evicted = 3,
+    /// Only in listings: it lies in a directory of the caller, who may not use it. It has no
+    /// attributes, and `?` for a name.
+    Foreign = 4,
+}
+
+/// What an entry records from feature level 9 on. It is also stored.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct TrashDetails {
+    /// As in [`DeletionOrigin`].
+    #[prost(fixed64, tag = "1")]
+    pub run_ns: u64,
+    /// As in [`DeletionOrigin`].
+    #[prost(enumeration = "DeletionKind", tag = "2")]
+    pub kind: i32,
+    /// How long before `deleted_ns` a mount acknowledged the deletion.
+    #[prost(uint64, tag = "3")]
+    pub delay_ns: u64,
+    /// Any other than `Kept` makes the entry a tombstone, which keeps no inode.
+    #[prost(enumeration = "Fate", tag = "4")]
+    pub fate: i32,
+    /// A directory that had contents for which the trash was off.
+    #[prost(bool, tag = "5")]
+    pub lacks_contents: bool,
 }
 
 /// One deleted or replaced name.

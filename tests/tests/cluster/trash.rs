@@ -183,6 +183,11 @@ async fn a_full_trash_makes_no_write_fail_and_the_oldest_files_go_first() {
         left[0].id > 1 && left[0].id + left.len() as u64 == count + 1,
         "{left:?}"
     );
+    let purged = fs
+        .restore_trash("/old-0", TrashFilter::default(), None)
+        .await
+        .unwrap();
+    assert!(purged.errors[0].to_string().contains("for lack of space"));
     for n in count / 3..count - 3 {
         put(&fs, &format!("/new-{n}"), n, FILE_BYTES).await;
     }
@@ -232,4 +237,41 @@ async fn a_deletion_over_http_is_listed_restored_and_purged_over_http() {
         1
     );
     assert_eq!(fs.status().await.unwrap().counts.trash_entries, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_names_what_is_missing_and_is_continued_by_the_same_call() {
+    let mut cluster = MiniCluster::start(options()).await.unwrap();
+    let root = cluster.client_as(Caller::default()).await.unwrap();
+    let user = cluster
+        .client_as(Caller {
+            uid: 7,
+            ..Caller::default()
+        })
+        .await
+        .unwrap();
+    root.mkdir("/home", 0o777).await.unwrap();
+    for (fs, name) in [(&user, "own"), (&user, "purged"), (&root, "secret")] {
+        put(fs, &format!("/home/d/{name}"), 1, 10).await;
+    }
+    root.remove_tree("/home/d").await.unwrap();
+    user.purge_trash("/home/d/purged", TrashFilter::default())
+        .await
+        .unwrap();
+    let mut options = cairn_client::TrashRestoreOptions::default();
+    options.to = Some("/home/e".into());
+    let first = user.restore_trash_with("/home/d", &options).await.unwrap();
+    assert_eq!(first.restored, [b"/home/d".as_slice(), b"/home/d/own"]);
+    let errors = Vec::from_iter(first.errors.iter().map(ToString::to_string)).join("\n");
+    assert!(
+        errors.contains("/home/d/purged")
+            && errors.contains("other users")
+            && !errors.contains("secret"),
+        "{errors}"
+    );
+    let second = root.restore_trash_with("/home/d", &options).await.unwrap();
+    assert_eq!(second.restored, [b"/home/d/secret"]);
+    assert_eq!((second.already_restored, second.errors.len()), (2, 1));
+    assert!(root.read_file("/home/e/secret").await.unwrap() == content(1, 10));
+    cluster.check(&root).await.unwrap();
 }

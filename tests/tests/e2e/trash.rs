@@ -1,10 +1,14 @@
 //! `dfs trash` in a new cluster: deletions by `dfs` and on a mount are undone.
 
+use std::process::Command;
+use std::time::Duration;
+
 use serde_json::Value;
 use tempfile::tempdir;
 
-use crate::mounted::{Mounted, can_mount, shell};
+use crate::mounted::{Mounted, can_mount, has, shell};
 use crate::program::Cluster;
+use crate::program::{Running, binary};
 
 fn listed(cluster: &Cluster, arguments: &[&str]) -> Vec<String> {
     let out = cluster
@@ -43,10 +47,13 @@ fn removing_everything_is_undone_by_one_command() {
             .text()
             .contains("8 B in 5 entries in the trash")
     );
-    let restored = cluster
-        .run(["trash", "restore", "--since", "1h", "/"])
-        .text();
-    assert_eq!(restored, "5 entries restored\n");
+    let restored = cluster.run(["trash", "restore", "--since", "1h", "/"]);
+    assert_eq!(restored.out, b"5 entries restored\n");
+    assert!(
+        restored.status == Some(1) && restored.err.contains("the trash is off for it"),
+        "{}",
+        restored.err
+    );
     assert_eq!(cluster.run(["cat", "/a/b/f", "/g"]).text(), "/a/b/f/g");
 
     cluster.run_with(["put", "-f", "-", "/g"], b"new").ok();
@@ -96,4 +103,52 @@ fn a_tree_that_a_mount_removed_comes_back_on_that_mount() {
          cmp d/soft <(seq 1000) && [ d/hard -ef d/e/f ] && echo more >> d/hard && touch d/e/new",
     );
     assert_eq!(cluster.run(["stat", "-c", "%s", "/d/e/f"]).text(), "3898\n");
+}
+
+/// Runs a function of `restores.py` against a new cluster and its mount.
+fn drive(function: &str) {
+    if !can_mount() || !has("python3") || !has("git") {
+        return;
+    }
+    let work = tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]);
+    let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
+    let dfs = cluster.command([""; 0]);
+    let mut python = Command::new("python3");
+    python
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/e2e/restores.py"
+        ))
+        .arg(function)
+        .arg(binary())
+        .args(dfs.get_args())
+        .envs(
+            dfs.get_envs()
+                .filter_map(|(name, value)| Some((name, value?))),
+        )
+        .current_dir(mount.path());
+    Running::start(&mut python)
+        .finish_within(Duration::from_secs(550))
+        .ok();
+}
+
+#[test]
+fn every_restore_from_the_trash_returns_the_tree_of_real_programs_as_it_was() {
+    drive("from_the_trash");
+}
+
+#[test]
+fn every_restore_from_a_snapshot_returns_the_tree_of_real_programs_as_it_was() {
+    drive("from_a_snapshot");
+}
+
+#[test]
+fn the_trash_finds_a_file_by_any_path_that_the_user_knew() {
+    drive("known_paths");
+}
+
+#[test]
+fn the_trash_has_the_last_data_and_the_user_of_a_deletion_on_a_mount() {
+    drive("mount_details");
 }

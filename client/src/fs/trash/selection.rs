@@ -1,23 +1,32 @@
-//! Chooses the trash entries that a restore brings back.
+//! Chooses the trash entries that a restore brings back, by the rule of ADR 23.
 //!
-//! The trash also holds what programs deleted on purpose long before, such as a database's journal,
-//! so a restore without a filter undoes only the last deletion. `rm -r` on a mount deletes name by
-//! name; its entries are recognised by their deleter and by the short pauses between them.
+//! The trash also holds what programs deleted in their normal work, and a journal that returns can
+//! destroy its database. The choice depends on who wrote a file, on its lifetime and on the order
+//! of deletions, never on its name. Tombstones take part, so a repeated restore chooses alike.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_protocol::messages::common::InodeKind;
-use cairn_protocol::messages::trash::TrashEntry;
+use cairn_protocol::messages::trash::{DeletionKind, Fate, TrashEntry};
 
-/// The longest pause between two entries of one deletion.
-const PAUSE_NS_MAX: u64 = 5_000_000_000;
+use super::history::{Record, depth};
+
+const SECOND_NS: u64 = 1_000_000_000;
+/// The longest pause between two runs of one deletion.
+const PAUSE_NS_MAX: u64 = 5 * SECOND_NS;
+/// A file with a shorter lifetime is taken for a script's temporary file.
+const LIFETIME_NS_MIN: u64 = SECOND_NS;
+/// The same, if a program that writes other files deleted it.
+const WRITER_LIFETIME_NS_MIN: u64 = 3600 * SECOND_NS;
+/// An unknown program that deletes a file this soon after its last change may have written it.
+const QUIET_NS_MIN: u64 = 5 * SECOND_NS;
 
 /// Selects trash entries. For a restore, the default selects the last deletion of the path or, if
 /// the path is a directory that still exists, the last deletion below it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrashFilter {
-    /// Only this entry. A restore needs it to be at the path, and adds a directory's contents.
+    /// Only this entry. A restore adds a directory's contents. If the entry lies below the path, it
+    /// adds all that the same program deleted in a row.
     pub id: Option<u64>,
     /// Only what this user deleted.
     pub deleter: Option<u32>,
@@ -34,242 +43,389 @@ impl TrashFilter {
     }
 }
 
-pub(super) fn depth(path: &[u8]) -> usize {
-    path.split(|&byte| byte == b'/')
-        .filter(|name| !name.is_empty())
-        .count()
+pub(super) type PathTest = dyn Fn(&[u8]) -> bool + Send + Sync;
+
+/// What the user asks for.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Request<'a> {
+    pub(super) path: &'a [u8],
+    pub(super) filter: TrashFilter,
+    /// The inode at the destination, if there is one.
+    pub(super) occupant: Option<u64>,
+    /// The path is an existing directory, and is itself the destination.
+    pub(super) is_directory: bool,
+    /// The destination is another path.
+    pub(super) is_moved: bool,
+    /// Limits the restore to these paths, and the directories above them.
+    pub(super) only: Option<&'a PathTest>,
 }
 
-pub(super) fn is_directory(entry: &TrashEntry) -> bool {
-    entry.attributes.kind() == InodeKind::Directory
+#[derive(Default)]
+pub(super) struct Selection<'a> {
+    /// What to restore, parents first.
+    pub(super) records: Vec<&'a Record>,
+    /// Files that belong to it, but whose name a later file had. They may not fit their neighbours.
+    pub(super) superseded: Vec<&'a Record>,
+    /// How many other deleted names match the request and stay in the trash.
+    pub(super) left_count: usize,
 }
 
-/// The entries to restore out of a complete listing of `path`, parents first. `exists`: a directory
-/// has that path now.
-pub(super) fn to_restore<'a>(
-    entries: &'a [TrashEntry],
-    path: &[u8],
-    filter: TrashFilter,
-    exists: bool,
-) -> Vec<&'a TrashEntry> {
-    let directories: Directories = entries
-        .iter()
-        .filter(|entry| is_directory(entry))
-        .map(|entry| (entry.attributes.inode, entry))
-        .collect();
-    let top = depth(path);
-    let mut newest_first: Vec<_> = entries.iter().filter(|it| depth(&it.path) >= top).collect();
-    newest_first.sort_by_key(|entry| Reverse((entry.deleted_ns, entry.id)));
-    let at_path = newest_first
-        .iter()
-        .copied()
-        .find(|it| it.path == path && filter.matches(it));
-    // The name of a replaced file is taken, so it comes back only if it is asked for.
-    newest_first.retain(|entry| !entry.is_replaced);
-    let mut selected = if filter.id.is_none() && filter != TrashFilter::default() {
-        let mut all = newest_first;
-        all.retain(|entry| filter.matches(entry));
-        all
-    } else {
-        let of_path = at_path.map(|last| deletion(last, true, &newest_first, &directories));
-        let last_ns = newest_first.first().map_or(0, |it| it.deleted_ns);
-        let is_last = at_path.is_some_and(|it| it.deleted_ns >= last_ns);
-        // An empty directory adds nothing to the one that exists.
-        match of_path {
-            Some(all) if (all.len() > 1 && is_last) || !exists || filter.id.is_some() => all,
-            _ if filter.id.is_some() => Vec::new(),
-            _ => {
-                newest_first.retain(|entry| entry.path != path);
-                let last = newest_first.first();
-                last.map_or_else(Vec::new, |last| {
-                    deletion(last, false, &newest_first, &directories)
-                })
-            }
-        }
-    };
-    let mut paths = BTreeSet::new();
-    selected.retain(|entry| paths.insert(&entry.path) || is_directory(entry));
-    add_parents(&mut selected, &directories);
-    selected.sort_by_cached_key(|entry| (depth(&entry.path), Reverse(entry.id)));
-    selected
-}
+/// Records are referred to by their index, which orders them by time.
+type Indexes = BTreeSet<usize>;
 
-/// The entries of deleted directories, by inode.
-type Directories<'a> = BTreeMap<u64, &'a TrashEntry>;
-
-/// The entries of the deletion that ended with `last`, newest first for each path. With
-/// `only_contents` they are `last` and what was in it.
-fn deletion<'a>(
-    last: &'a TrashEntry,
-    only_contents: bool,
-    newest_first: &[&'a TrashEntry],
-    directories: &Directories<'a>,
-) -> Vec<&'a TrashEntry> {
-    let mut run = Vec::new();
-    let mut begin_ns = last.deleted_ns;
-    for &entry in newest_first {
-        if entry.deleter == last.deleter && entry.deleted_ns <= last.deleted_ns {
-            if begin_ns - entry.deleted_ns > PAUSE_NS_MAX {
-                break;
-            }
-            begin_ns = entry.deleted_ns;
-            run.push(entry);
-        }
+/// `records` is the complete history of the path.
+pub(super) fn select<'a>(records: &'a [Record], request: Request<'_>) -> Selection<'a> {
+    let selector = Selector::new(records, request);
+    let Request { filter, .. } = request;
+    let last = selector.last_deletion();
+    let mut chosen = last.map(|it| selector.deletion(it)).unwrap_or_default();
+    if filter.id.is_none() && filter != TrashFilter::default() {
+        chosen.extend(selector.losses());
     }
-    run.sort_by_cached_key(|entry| depth(&entry.path));
-    let mut selected = Vec::from_iter(only_contents.then_some(last));
-    let mut parents = BTreeSet::from_iter(only_contents.then_some(last.attributes.inode));
-    let mut paths = BTreeSet::new();
-    let in_run: BTreeSet<u64> = run.iter().map(|entry| entry.id).collect();
-    for entry in run {
-        let belongs = match directories.get(&entry.directory) {
-            Some(parent) if parents.contains(&entry.directory) => {
-                !parent.is_tree || parent.deleted_ns == entry.deleted_ns
-            }
-            Some(parent) => !only_contents && !in_run.contains(&parent.id),
-            None => !only_contents,
+    selector.finish(chosen, last)
+}
+
+struct Selector<'a, 'r> {
+    request: Request<'r>,
+    /// Oldest first.
+    records: Vec<&'a Record>,
+    /// For each record, the next deletion of its directory.
+    parents: Vec<Option<usize>>,
+    /// For each record, the first record of its run.
+    run_of: Vec<usize>,
+    /// The deleted names of each run that match the request.
+    runs: BTreeMap<usize, Vec<usize>>,
+    /// The runs that removed directories together with their files. Such a directory needs no other run.
+    recursive_runs: Indexes,
+}
+
+impl<'a, 'r> Selector<'a, 'r> {
+    fn new(records: &'a [Record], request: Request<'r>) -> Self {
+        let mut records = Vec::from_iter(records);
+        records.sort_by_key(|it| (it.entry.deleted_ns, it.entry.id));
+        let mut directories = BTreeMap::new();
+        for (index, record) in records.iter().enumerate().filter(|it| it.1.is_directory()) {
+            directories.insert((record.inode(), record.entry.deleted_ns), index);
+        }
+        let mut selector = Self {
+            request,
+            records,
+            parents: Vec::new(),
+            run_of: Vec::new(),
+            runs: BTreeMap::new(),
+            recursive_runs: Indexes::new(),
         };
-        if belongs && paths.insert(&entry.path) {
-            parents.insert(entry.attributes.inode);
-            selected.push(entry);
+        let mut firsts = BTreeMap::new();
+        for (index, Record { entry, details }) in selector.records.iter().enumerate() {
+            let later = (entry.directory, entry.deleted_ns)..=(entry.directory, u64::MAX);
+            let parent = directories.range(later).next().map(|it| *it.1);
+            // A directory that was restored into its former child would make a cycle.
+            let parent =
+                parent.filter(|&it| selector.records[it].entry.path.len() < entry.path.len());
+            selector.parents.push(parent);
+            selector.run_of.push(match parent {
+                // The sweep records a tree's contents after the tree, with the same time.
+                Some(parent) if parent < index => selector.run_of[parent],
+                _ if details.run_ns == 0 => index,
+                _ => *firsts
+                    .entry((entry.deleter, details.run_ns))
+                    .or_insert(index),
+            });
+        }
+        for (index, record) in selector.records.iter().enumerate() {
+            let run = selector.run_of[index];
+            // A writer's run ends whenever it writes, which may be in the middle of a tree.
+            let is_whole = record.details.kind() == DeletionKind::Plain && !record.is_directory();
+            if record.entry.is_tree || (is_whole && selector.parent_in_run(index).is_some()) {
+                selector.recursive_runs.insert(run);
+            }
+            if !record.entry.is_replaced && selector.matches(index) {
+                selector.runs.entry(run).or_default().push(index);
+            }
+        }
+        selector
+    }
+
+    fn matches(&self, index: usize) -> bool {
+        let Request {
+            path, filter, only, ..
+        } = self.request;
+        let entry = &self.records[index].entry;
+        depth(&entry.path) >= depth(path)
+            && TrashFilter { id: None, ..filter }.matches(entry)
+            && only.is_none_or(|only| only(&entry.path))
+    }
+
+    fn is_at_path(&self, index: usize) -> bool {
+        self.records[index].entry.path == self.request.path
+    }
+
+    fn ancestors(&self, index: usize) -> impl Iterator<Item = usize> {
+        std::iter::successors(self.parents[index], |&it| self.parents[it])
+    }
+
+    fn parent_in_run(&self, index: usize) -> Option<usize> {
+        self.parents[index].filter(|&it| self.run_of[it] == self.run_of[index])
+    }
+
+    /// The topmost name that the same run removed, of this one and its directories.
+    fn top(&self, index: usize) -> usize {
+        std::iter::successors(Some(index), |&it| self.parent_in_run(it))
+            .last()
+            .unwrap_or(index)
+    }
+
+    /// Whether the program that deleted it, or the tree around it, had written it or may have.
+    fn is_temporary(&self, index: usize) -> bool {
+        let top = self.records[self.top(index)];
+        match top.details.kind() {
+            DeletionKind::OwnFile => true,
+            DeletionKind::Unknown => !top.is_directory() && quiet_ns(top) < QUIET_NS_MIN,
+            DeletionKind::Plain | DeletionKind::ByWriter => false,
         }
     }
-    selected
+
+    /// Whether it existed at the time of `--since`, or lived too long for a by-product.
+    fn is_established(&self, index: usize) -> bool {
+        let record = self.records[index];
+        let lifetime_ns_min = match record.details.kind() {
+            DeletionKind::ByWriter | DeletionKind::OwnFile => WRITER_LIFETIME_NS_MIN,
+            DeletionKind::Plain | DeletionKind::Unknown => LIFETIME_NS_MIN,
+        };
+        record.lifetime_ns() >= lifetime_ns_min
+            || self
+                .request
+                .filter
+                .since_ns
+                .is_some_and(|since| record.entry.attributes.btime_ns < since)
+    }
+
+    /// Whether its deletion can be one that the user wants to undo without naming it.
+    fn is_candidate(&self, index: usize) -> bool {
+        !matches!(self.records[index].fate(), Fate::Purged | Fate::Foreign)
+            && !self.is_temporary(index)
+    }
+
+    fn is_by_writer(&self, index: usize) -> bool {
+        matches!(
+            self.records[index].details.kind(),
+            DeletionKind::ByWriter | DeletionKind::OwnFile
+        )
+    }
+
+    /// The record that the user names, or else the last one of the last deletion below the path.
+    fn last_deletion(&self) -> Option<usize> {
+        let Request {
+            filter,
+            occupant,
+            is_directory,
+            ..
+        } = self.request;
+        let newest_first = (0..self.records.len()).rev().filter(|&it| {
+            let record = self.records[it];
+            let is_elsewhere = self.is_at_path(it)
+                && record.fate() == Fate::Restored
+                && occupant != Some(record.inode());
+            self.matches(it) && !is_elsewhere
+        });
+        if let Some(id) = filter.id {
+            return newest_first
+                .clone()
+                .find(|&it| self.records[it].entry.id == id);
+        }
+        let named = newest_first.clone().find(|&it| self.is_at_path(it));
+        if !is_directory && self.request.only.is_none() {
+            return named;
+        }
+        // An empty directory adds nothing to the one that exists, unless it is that one.
+        let named = named.filter(|&it| {
+            self.parents.contains(&Some(it)) || occupant == Some(self.records[it].inode())
+        });
+        let mut below = newest_first.filter(|&it| {
+            !self.is_at_path(it) && !self.records[it].entry.is_replaced && self.is_candidate(it)
+        });
+        let last = below
+            .clone()
+            .find(|&it| !self.is_by_writer(it) || self.is_established(it));
+        match (named, last) {
+            (Some(named), Some(last)) if self.run_of[named] == self.run_of[last] => Some(named),
+            _ => named.max(last).or_else(|| below.next()),
+        }
+    }
+
+    /// The records of the deletion that ended with `last`.
+    fn deletion(&self, last: usize) -> Indexes {
+        let is_named = self.is_at_path(last);
+        let is_explicit = is_named || self.request.filter.id.is_some();
+        let is_within = |it: &usize| !is_named || self.ancestors(*it).any(|above| above == last);
+        let own_run = self
+            .runs
+            .get(&self.run_of[last])
+            .into_iter()
+            .flatten()
+            .copied();
+        let mut chosen: Indexes = own_run
+            .filter(|it| is_within(it) && (is_explicit || !self.is_temporary(*it)))
+            .collect();
+        chosen.insert(last);
+        if is_explicit && !is_named {
+            return chosen;
+        }
+        let mut span = self.span(&chosen);
+        let mut earlier = Vec::from_iter(self.runs.values().filter(|run| run.last() < Some(&last)));
+        earlier.sort_by_key(|run| Reverse(run.last()));
+        for run in earlier {
+            let members = run
+                .iter()
+                .copied()
+                .filter(|it| is_within(it) && self.may_join(*it, last, &chosen));
+            let members = Indexes::from_iter(members);
+            let other = self.span(&members);
+            let pause_ns = span.begin_ns.saturating_sub(other.end_ns);
+            // All names of a deletion existed at one instant, and for longer than the pause.
+            if pause_ns <= other.age_ns.min(PAUSE_NS_MAX) && span.born_ns <= other.end_ns {
+                span.begin_ns = span.begin_ns.min(other.begin_ns);
+                span.born_ns = span.born_ns.max(other.born_ns);
+                chosen.extend(members);
+            }
+        }
+        chosen
+    }
+
+    /// Whether a record of an earlier run can be part of the deletion that ended with `last`.
+    fn may_join(&self, index: usize, last: usize, chosen: &Indexes) -> bool {
+        let is_complete =
+            |it: usize| chosen.contains(&it) && self.recursive_runs.contains(&self.run_of[it]);
+        let is_unknown = |it: usize| self.records[it].details.kind() == DeletionKind::Unknown;
+        self.records[index].entry.deleter == self.records[last].entry.deleter
+            && (!self.is_temporary(index) || (is_unknown(index) && is_unknown(last)))
+            && (!self.is_by_writer(index) || self.is_by_writer(last))
+            && !self.ancestors(index).any(is_complete)
+    }
+
+    fn span(&self, indexes: &Indexes) -> Span {
+        let mut span = Span {
+            begin_ns: u64::MAX,
+            end_ns: 0,
+            born_ns: 0,
+            age_ns: 0,
+        };
+        for &index in indexes {
+            let record = self.records[index];
+            span.begin_ns = span.begin_ns.min(record.end_ns());
+            span.end_ns = span.end_ns.max(record.end_ns());
+            span.born_ns = span.born_ns.max(record.entry.attributes.btime_ns);
+            span.age_ns = span.age_ns.max(match self.is_temporary(index) {
+                true => quiet_ns(record),
+                false => record.lifetime_ns(),
+            });
+        }
+        span
+    }
+
+    /// The records of every run that deleted an established file.
+    fn losses(&self) -> impl Iterator<Item = usize> {
+        let is_loss = |&it: &usize| self.is_candidate(it) && self.is_established(it);
+        let runs = self
+            .runs
+            .values()
+            .filter(move |run| run.iter().any(is_loss));
+        runs.flatten().copied().filter(|&it| !self.is_temporary(it))
+    }
+
+    /// Adds the deleted directories that the chosen records need.
+    fn add_parents(&self, chosen: &mut Indexes) {
+        let kept = self
+            .records
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.is_directory() && it.fate() == Fate::Kept);
+        let kept: BTreeMap<u64, usize> = kept.map(|(index, it)| (it.inode(), index)).collect();
+        let mut pending = Vec::from_iter(
+            chosen
+                .iter()
+                .copied()
+                .filter(|&it| self.records[it].fate() == Fate::Kept),
+        );
+        while let Some(index) = pending.pop() {
+            let parent = kept.get(&self.records[index].entry.directory);
+            pending.extend(parent.filter(|&&it| chosen.insert(it)));
+        }
+    }
+
+    /// Keeps the last version of each path. Two versions of a directory are not mixed.
+    fn keep_last_versions(&self, chosen: &mut Indexes, last: Option<usize>) {
+        let filled: BTreeSet<u64> = chosen
+            .iter()
+            .map(|&it| self.records[it].entry.directory)
+            .collect();
+        let mut ordered = Vec::from_iter(chosen.iter().copied());
+        ordered.sort_by_cached_key(|&it| (depth(&self.records[it].entry.path), Reverse(it)));
+        let (mut taken, mut dropped) = (BTreeMap::new(), BTreeSet::new());
+        for index in ordered {
+            let record = self.records[index];
+            // What a user purged counts as missing only from a tree.
+            let is_unwanted = record.fate() == Fate::Purged
+                && Some(index) != last
+                && self.parents[index].is_none_or(|it| !chosen.contains(&it));
+            let later = taken.get(&record.entry.path).copied();
+            if is_unwanted || later.is_some() || dropped.contains(&record.entry.directory) {
+                chosen.remove(&index);
+                dropped.extend((later != Some(record.inode())).then_some(record.inode()));
+            } else if !record.is_directory() || filled.contains(&record.inode()) {
+                taken.insert(&record.entry.path, record.inode());
+            }
+        }
+    }
+
+    fn finish(&self, mut chosen: Indexes, last: Option<usize>) -> Selection<'a> {
+        self.add_parents(&mut chosen);
+        self.keep_last_versions(&mut chosen, last);
+        // A tree that goes elsewhere, or an older version, does not meet the files of its successor.
+        let is_apart = self.request.is_moved || self.request.filter.id.is_some();
+        let key = |it: &'a Record| (is_apart.then_some(it.entry.directory), &it.entry.path);
+        let newest: BTreeMap<_, usize> = self.records.iter().map(|it| key(it)).zip(0..).collect();
+        let is_kept = |index: usize| self.records[index].fate() == Fate::Kept;
+        let mut selection = Selection {
+            left_count: self
+                .runs
+                .values()
+                .flatten()
+                .filter(|&&it| is_kept(it) && !chosen.contains(&it))
+                .count(),
+            ..Selection::default()
+        };
+        for index in chosen {
+            let record = self.records[index];
+            let is_superseded = newest[&key(record)] != index && !record.is_directory();
+            if is_superseded && is_kept(index) && !self.is_at_path(index) {
+                selection.superseded.push(record);
+            } else {
+                selection.records.push(record);
+            }
+        }
+        selection
+            .records
+            .sort_by_cached_key(|it| (depth(&it.entry.path), Reverse(it.entry.id)));
+        selection
+    }
 }
 
-fn add_parents<'a>(selected: &mut Vec<&'a TrashEntry>, directories: &Directories<'a>) {
-    let mut ids: BTreeSet<u64> = selected.iter().map(|entry| entry.id).collect();
-    let mut next = 0;
-    while let Some(entry) = selected.get(next) {
-        if let Some(parent) = directories.get(&entry.directory)
-            && ids.insert(parent.id)
-        {
-            selected.push(parent);
-        }
-        next += 1;
-    }
+/// The times of a set of records.
+struct Span {
+    /// The first and the last deletion.
+    begin_ns: u64,
+    end_ns: u64,
+    /// The last creation.
+    born_ns: u64,
+    /// The longest that one of them had lasted.
+    age_ns: u64,
+}
+
+/// The time from a file's last change to its deletion.
+fn quiet_ns(record: &Record) -> u64 {
+    record.end_ns().abs_diff(record.entry.attributes.mtime_ns)
 }
 
 #[cfg(test)]
-mod tests {
-    use cairn_protocol::messages::common::Attributes;
-
-    use super::*;
-
-    /// Each row is the path, the inode, the directory's inode, the second of the deletion, and flags:
-    /// `d`irectory, `t`ree, `r`eplaced, by an`o`ther user. Ids count from 1.
-    fn trash(rows: &[(&str, u64, u64, u64, &str)]) -> Vec<TrashEntry> {
-        let entry = |(&(path, inode, directory, second, flags), id): (
-            &(&str, u64, u64, u64, &str),
-            u64,
-        )| {
-            let kind = if flags.contains('d') {
-                InodeKind::Directory
-            } else {
-                InodeKind::File
-            };
-            TrashEntry {
-                id,
-                path: path.into(),
-                directory,
-                attributes: Attributes {
-                    inode,
-                    kind: kind as i32,
-                    ..Attributes::default()
-                },
-                deleter: flags.contains('o').into(),
-                deleted_ns: second * 1_000_000_000,
-                is_replaced: flags.contains('r'),
-                is_tree: flags.contains('t'),
-                ..TrashEntry::default()
-            }
-        };
-        rows.iter().zip(1..).map(entry).collect()
-    }
-
-    fn ids(entries: &[TrashEntry], path: &str, filter: TrashFilter, exists: bool) -> Vec<u64> {
-        let selected = to_restore(entries, path.as_bytes(), filter, exists);
-        selected.iter().map(|entry| entry.id).collect()
-    }
-
-    #[test]
-    fn a_tree_comes_back_without_what_was_deleted_from_it_a_moment_before() {
-        let entries = trash(&[
-            ("/d/journal", 3, 2, 99, ""),
-            ("/d", 2, 1, 100, "dt"),
-            ("/d/db", 4, 2, 100, ""),
-        ]);
-        assert_eq!(ids(&entries, "/d", TrashFilter::default(), false), [2, 3]);
-        assert_eq!(ids(&entries, "/", TrashFilter::default(), true), [2, 3]);
-    }
-
-    #[test]
-    fn a_removal_name_by_name_reaches_back_to_the_first_long_pause() {
-        let entries = trash(&[
-            ("/d/old", 3, 2, 10, ""),
-            ("/d/a", 4, 2, 90, ""),
-            ("/d/s/b", 6, 5, 94, ""),
-            ("/d/theirs", 7, 2, 95, "o"),
-            ("/d/s", 5, 2, 98, "d"),
-            ("/d", 2, 1, 100, "d"),
-        ]);
-        assert_eq!(
-            ids(&entries, "/d", TrashFilter::default(), false),
-            [6, 5, 2, 3]
-        );
-    }
-
-    #[test]
-    fn a_file_comes_back_in_its_last_version_or_the_one_asked_for_with_its_parents() {
-        let entries = trash(&[
-            ("/d/f", 3, 2, 10, "r"),
-            ("/d/f", 4, 2, 20, ""),
-            ("/d", 2, 1, 30, "d"),
-        ]);
-        let id = |id| TrashFilter {
-            id: Some(id),
-            ..TrashFilter::default()
-        };
-        assert_eq!(ids(&entries, "/d/f", TrashFilter::default(), false), [3, 2]);
-        assert_eq!(ids(&entries, "/d/f", id(1), false), [3, 1]);
-        assert_eq!(ids(&entries, "/d/f", id(3), false), [0; 0]);
-    }
-
-    #[test]
-    fn a_filter_selects_the_last_version_of_all_that_a_user_deleted_since_a_time() {
-        let entries = trash(&[
-            ("/early", 2, 1, 5, ""),
-            ("/f", 3, 1, 10, ""),
-            ("/theirs", 4, 1, 50, "o"),
-            ("/g", 5, 1, 60, ""),
-            ("/f", 6, 1, 200, ""),
-            ("/saved", 7, 1, 300, "r"),
-        ]);
-        let filter = TrashFilter {
-            id: None,
-            deleter: Some(0),
-            since_ns: Some(10_000_000_000),
-        };
-        assert_eq!(ids(&entries, "/", filter, true), [5, 4]);
-    }
-
-    #[test]
-    fn an_emptied_entry_of_an_existing_directory_does_not_hide_a_later_deletion_in_it() {
-        let entries = trash(&[("/d", 2, 1, 10, "dt"), ("/d/f", 4, 3, 100, "")]);
-        assert_eq!(ids(&entries, "/d", TrashFilter::default(), true), [2]);
-    }
-
-    #[test]
-    fn an_older_directory_of_the_same_name_does_not_hide_a_later_deletion() {
-        let entries = trash(&[
-            ("/d", 2, 1, 10, "dt"),
-            ("/d/f", 3, 2, 10, ""),
-            ("/d/f", 5, 4, 100, ""),
-        ]);
-        assert_eq!(ids(&entries, "/d", TrashFilter::default(), true), [3]);
-        assert_eq!(
-            ids(&entries[..2], "/d", TrashFilter::default(), true),
-            [1, 2]
-        );
-    }
-}
+mod tests;

@@ -21,7 +21,7 @@ pub(super) fn check(
             .get(&trash::encode_of_directory(directory, id))?
             .is_some();
         let exists = store::inode::get(read, directory)?.is_some_and(|it| inode::is_directory(&it));
-        if !is_indexed || !exists {
+        if record.tombstone.is_none() && !(is_indexed && exists) {
             page.problem(
                 "I12",
                 format!("trash entry {id} is not listed in an existing directory"),
@@ -36,7 +36,9 @@ pub(super) fn check(
         }
     } else if key[0] == KeyKind::TrashOfDirectory as u8 {
         let (directory, id) = trash::decode_of_directory(key)?;
-        if trash::get(read, id)?.is_none_or(|record| record.directory != directory.0) {
+        if trash::get(read, id)?
+            .is_none_or(|record| record.directory != directory.0 || record.tombstone.is_some())
+        {
             page.problem(
                 "I12",
                 format!("directory {directory} lists trash entry {id}, which it lacks"),
@@ -63,7 +65,9 @@ pub(super) fn check_inode(
     if record.trash_entry == 0 {
         return Ok(());
     }
-    if trash::get(read, record.trash_entry)?.is_none_or(|entry| entry.inode != id.0) {
+    if trash::get(read, record.trash_entry)?
+        .is_none_or(|entry| entry.inode != id.0 || entry.tombstone.is_some())
+    {
         page.problem(
             "I12",
             format!("inode {id} is kept by a trash entry that does not name it"),
@@ -82,7 +86,10 @@ pub(super) fn check_inode(
 pub(super) fn check_totals(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
     let mut found = (0, 0u64);
     trash::scan(read, 0, &mut |_, record| {
-        found = (found.0 + 1, found.1.wrapping_add(record.bytes));
+        found = (
+            found.0 + u64::from(record.tombstone.is_none()),
+            found.1.wrapping_add(record.bytes),
+        );
         Ok(true)
     })?;
     let cluster = read.cluster_record()?;

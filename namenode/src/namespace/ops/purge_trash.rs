@@ -3,11 +3,11 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::limits::PURGE_ENTRIES_MAX;
 use cairn_protocol::messages::operation::{Done, OutcomeKind, OutcomeValue};
-use cairn_protocol::messages::trash::PurgeTrash;
+use cairn_protocol::messages::trash::{Fate, PurgeTrash};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::{require_level, trash, tree};
+use crate::namespace::{trash, tree};
 use crate::store::Txn;
 
 /// Skips entries that the caller may not use, so that the outcome reveals nothing about them.
@@ -30,6 +30,7 @@ pub(super) fn apply(
             || (tree::is_empty(&node.inode) && !trash::has_entries(txn, node.id)?);
         if may_purge {
             trash::purge(txn, entry)?;
+            trash::add_tombstone(txn, entry, record, &node, Fate::Purged);
         }
     }
     Ok(OutcomeKind::Done(Done {}).into())

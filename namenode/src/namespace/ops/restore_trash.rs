@@ -3,7 +3,7 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::OutcomeValue;
-use cairn_protocol::messages::trash::RestoreTrash;
+use cairn_protocol::messages::trash::{Fate, RestoreTrash};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
@@ -44,6 +44,7 @@ pub(super) fn apply(
     node.inode.parent = entry.parent.id.0;
     inode::touch(&mut node.inode, ctx.stamp);
     store::inode::put(txn, node.id, &node.inode);
+    trash::add_tombstone(txn, cmd.entry, record, &node, Fate::Restored);
     tree::add_name(txn, ctx, &mut entry.parent, &entry.name, &node)?;
     Ok(inode::answer(&node))
 }

@@ -34,7 +34,7 @@ pub(super) fn apply(
     let mut extents = 0;
     for (index, step) in cmd.steps.iter().enumerate() {
         let before = txn.extents_counted();
-        let done = take(txn, step, ctx, &mut session);
+        let done = take(txn, (index, step), ctx, &mut session);
         outcome = done.map_err(|error| error.within(&format!("step {index}")))?;
         if is_counted(step, count, ctx) {
             extents += txn.extents_counted() - before;
@@ -64,7 +64,7 @@ fn is_counted(step: &Step, step_count: usize, ctx: &Context) -> bool {
 
 fn take(
     txn: &mut Txn,
-    step: &Step,
+    (step_index, step): (usize, &Step),
     ctx: &Context,
     session: &mut SessionRecord,
 ) -> Result<OutcomeValue, OpError> {
@@ -75,6 +75,7 @@ fn take(
         },
         inode: number(step, session)?,
         caller: caller_of(step, ctx)?,
+        step_index,
         ..ctx.clone()
     };
     if let Some(kind) = &step.operation.kind {

@@ -15,6 +15,7 @@ mod list;
 mod list_tree;
 mod lock;
 mod paths;
+mod purge_gain;
 mod remove_tree;
 mod small_files;
 mod snapshots;
@@ -26,6 +27,7 @@ mod usage;
 mod xattr;
 
 pub use changes::{Interest, Onlooker};
+pub use purge_gain::PurgeGain;
 pub use remove_tree::check_remove_tree;
 pub use small_files::retain_reachable;
 pub use trash::list_trash;

@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::HEADER_BYTES_MAX;
-use cairn_protocol::messages::common::{Caller, InodeKind};
-use cairn_protocol::messages::trash::{ListTrashRequest, TrashEntry, TrashPage};
+use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
+use cairn_protocol::messages::trash::{
+    Fate, ListTrashReply, ListTrashRequest, TrashDetails, TrashEntry,
+};
 use prost::Message;
 
 use crate::namespace::error::OpError;
@@ -34,7 +36,7 @@ pub fn list_trash(
     read: &impl Read,
     caller: &Caller,
     request: &ListTrashRequest,
-) -> Result<TrashPage, OpError> {
+) -> Result<ListTrashReply, OpError> {
     let wanted = request.path.split(|&byte| byte == b'/');
     let wanted: Vec<&[u8]> = wanted.filter(|name| !matches!(*name, b"" | b".")).collect();
     if !request.path.starts_with(b"/") || wanted.contains(&b"..".as_slice()) {
@@ -48,13 +50,15 @@ pub fn list_trash(
         read,
         caller,
         wanted,
+        searched: request.name.to_lowercase(),
         directories: BTreeMap::new(),
         subdirectories: BTreeMap::new(),
     };
-    let mut page = TrashPage {
+    let mut page = ListTrashReply {
         retention_ms: trash::retention_ms(&cluster),
         is_exempt: finder.is_exempt()?,
-        ..TrashPage::default()
+        expired_ns: cluster.trash_expired_ns,
+        ..ListTrashReply::default()
     };
     let (mut scanned, mut bytes) = (0, 0);
     let mut visit = |id, record: TrashRecord| {
@@ -70,8 +74,9 @@ pub fn list_trash(
             (page.next, page.is_waiting) = (Some(id), true);
             return Ok(false);
         }
-        if found.concerns_caller {
-            bytes += found.entry.encoded_len();
+        if found.is_visible && (request.with_tombstones || found.details.fate() == Fate::Kept) {
+            bytes += found.entry.encoded_len() + found.details.encoded_len();
+            page.details.push(found.details);
             page.entries.push(found.entry);
         }
         Ok(true)
@@ -84,6 +89,19 @@ pub fn list_trash(
     Ok(page)
 }
 
+/// What an entry still knows of an inode that it no longer keeps.
+fn former_attributes(record: &TrashRecord) -> Attributes {
+    let tombstone = record.tombstone.unwrap_or_default();
+    Attributes {
+        inode: record.inode,
+        kind: tombstone.kind,
+        uid: tombstone.uid,
+        btime_ns: tombstone.btime_ns,
+        mtime_ns: tombstone.mtime_ns,
+        ..Attributes::default()
+    }
+}
+
 /// A directory above, at or below the wanted path, which the caller may search.
 #[derive(Clone)]
 struct Directory {
@@ -92,13 +110,16 @@ struct Directory {
     depth: usize,
     is_readable: bool,
     is_deleted: bool,
+    /// The caller owns it or deleted it.
+    concerns_caller: bool,
     /// It is listed, or lies in a deleted directory that is listed, below the wanted path.
     is_collapsed: bool,
 }
 
 struct Match {
     entry: TrashEntry,
-    concerns_caller: bool,
+    details: TrashDetails,
+    is_visible: bool,
     is_sweeping: bool,
 }
 
@@ -114,6 +135,8 @@ struct PathFinder<'a, R> {
     caller: &'a Caller,
     /// The components of the wanted path.
     wanted: Vec<&'a [u8]>,
+    /// The text that names must contain, in lower case.
+    searched: String,
     /// `None` for a directory that lies elsewhere, or that the caller may not see.
     directories: BTreeMap<InodeId, Option<Directory>>,
     subdirectories: BTreeMap<InodeId, Subdirectories>,
@@ -141,31 +164,58 @@ impl<R: Read> PathFinder<'_, R> {
         record: &TrashRecord,
         complete: bool,
     ) -> Result<Option<Match>, StoreError> {
+        let is_search = !self.searched.is_empty();
+        if is_search
+            && !String::from_utf8_lossy(&record.name)
+                .to_lowercase()
+                .contains(&self.searched)
+        {
+            return Ok(None);
+        }
         let Some(directory) = self.directory(InodeId(record.directory))? else {
             return Ok(None);
         };
         let is_above = directory.depth + 1 < self.wanted.len();
         if !self.is_on_path(&directory, &record.name)
-            || (!complete && (is_above || directory.is_collapsed))
+            || (!complete && (is_above || (directory.is_collapsed && !is_search)))
         {
             return Ok(None);
         }
-        let Some(node) = trash::restorable(self.read, record)? else {
-            return Ok(None);
+        let node = trash::restorable(self.read, record)?;
+        let mut details = record.details.unwrap_or_default();
+        let mut attributes = match &node {
+            Some(node) => inode::attributes(node.id, &node.inode),
+            None => former_attributes(record),
         };
-        let is_directory = inode::is_directory(&node.inode);
+        if node.is_none() && record.tombstone.is_none() {
+            details.set_fate(Fate::Purged);
+        }
+        let is_directory = attributes.kind() == InodeKind::Directory;
         if is_above && !is_directory {
             return Ok(None);
         }
+        let concerns_caller = [0, record.deleter, attributes.uid].contains(&self.caller.uid);
+        // Only below the wanted path, so that a caller cannot probe for names.
+        let is_foreign = !concerns_caller
+            && !is_search
+            && directory.concerns_caller
+            && directory.depth >= self.wanted.len()
+            && details.fate() != Fate::Restored;
+        let mut name = record.name.as_slice();
+        if is_foreign {
+            (name, attributes) = (b"?", Attributes::default());
+            details.set_fate(Fate::Foreign);
+        }
         Ok(Some(Match {
-            concerns_caller: trash::concerns(self.caller, record, &node.inode),
-            is_sweeping: is_directory && !node.inode.is_retired,
+            details,
+            is_visible: concerns_caller || is_foreign,
+            is_sweeping: is_directory && node.is_some_and(|it| !it.inode.is_retired),
             entry: TrashEntry {
                 id,
-                path: [&directory.path, b"/".as_slice(), &record.name].concat(),
+                path: [&directory.path, b"/".as_slice(), name].concat(),
                 directory: record.directory,
                 is_directory_deleted: directory.is_deleted,
-                attributes: inode::attributes(node.id, &node.inode),
+                attributes,
                 deleter: record.deleter,
                 deleted_ns: record.deleted_ns,
                 is_replaced: record.is_replaced,
@@ -196,6 +246,7 @@ impl<R: Read> PathFinder<'_, R> {
                         depth: 0,
                         is_readable: permission::allows(self.caller, &root, READ),
                         is_deleted: false,
+                        concerns_caller: false,
                         is_collapsed: false,
                     });
                 }
@@ -253,6 +304,7 @@ impl<R: Read> PathFinder<'_, R> {
             depth: parent.depth + 1,
             is_readable: permission::allows(self.caller, record, READ),
             is_deleted: record.nlink == 0,
+            concerns_caller: is_listed || permission::owns(self.caller, record),
             is_collapsed: parent.is_collapsed || (is_below && is_listed),
         }))
     }

@@ -6,7 +6,7 @@ use cairn_protocol::messages::operation::{
     ClaimInode, CommitPlace, Create, IfExists, OperationKind, ReleaseInode, RenameMode,
 };
 use cairn_protocol::messages::trash::{
-    ListTrashRequest, PurgeTrash, RestoreTrash, SetTrashExempt, TrashEntry,
+    DeletionOrigin, Fate, ListTrashRequest, PurgeTrash, RestoreTrash, SetTrashExempt, TrashEntry,
 };
 use cairn_protocol::{ErrorCode, level};
 use proptest::prelude::{ProptestConfig, prop, proptest};
@@ -97,7 +97,10 @@ pub(super) fn restore(
 fn expire(world: &mut World, entries: Vec<u64>) {
     assert_eq!(
         world
-            .command(CommandKind::ExpireTrash(ExpireTrash { entries }))
+            .command(CommandKind::ExpireTrash(ExpireTrash {
+                entries,
+                is_early: false
+            }))
             .code,
         0
     );
@@ -511,4 +514,72 @@ proptest! {
         sweep(&mut world);
         assert_eq!((rows(&world, KeyKind::Inode), rows(&world, KeyKind::Trash)), (1, 0));
     }
+}
+
+#[test]
+fn only_the_superuser_names_another_deleter() {
+    let mut world = World::new();
+    enable(&mut world, level::RESTORES);
+    for (uid, recorded) in [(0, 7), (1, 1)] {
+        file(&mut world, 1, "/f");
+        let mut remove = world.next(&user(uid), model::operation(&Step::RemoveTree("/f".into())));
+        remove.origins = vec![DeletionOrigin {
+            deleter: Some(7),
+            run_ns: 5,
+            ..DeletionOrigin::plain()
+        }];
+        let command = CommandKind::Client(remove);
+        assert_eq!(command.level(), level::RESTORES);
+        world.command(command);
+        assert_eq!(list(&world, &user(0), "/f", false)[0].deleter, recorded);
+    }
+}
+
+#[test]
+fn a_tombstone_keeps_nothing_and_expires_without_harm_to_the_restored_file() {
+    let mut world = World::new();
+    enable(&mut world, level::RESTORES);
+    for path in ["/restored", "/purged", "/evicted"] {
+        file(&mut world, 1, path);
+        world.unlink(&user(1), path).unwrap();
+    }
+    restore(&mut world, 1, 1, "/restored").unwrap();
+    world
+        .apply(
+            &user(1),
+            OperationKind::PurgeTrash(PurgeTrash {
+                entries: vec![1, 2],
+            }),
+        )
+        .unwrap();
+    world.command(CommandKind::ExpireTrash(ExpireTrash {
+        entries: vec![1, 2, 3],
+        is_early: true,
+    }));
+    sweep(&mut world);
+    let request = ListTrashRequest {
+        path: "/".into(),
+        complete: true,
+        with_tombstones: true,
+        ..ListTrashRequest::default()
+    };
+    let history = |world: &World| list_trash(&world.store.snapshot(), &user(1), &request).unwrap();
+    let before = history(&world);
+    assert_eq!(
+        Vec::from_iter(before.details.iter().map(|it| it.fate())),
+        [Fate::Restored, Fate::Purged, Fate::Evicted]
+    );
+    assert_eq!(paths(&world, 0, "/", true), [""; 0]);
+    assert_eq!(
+        restore(&mut world, 1, 1, "/again"),
+        Err(ErrorCode::NotFound)
+    );
+    expire(&mut world, vec![1, 2, 3]);
+    sweep(&mut world);
+    assert_eq!(history(&world).expired_ns, before.entries[2].deleted_ns);
+    assert_eq!(
+        (rows(&world, KeyKind::Trash), rows(&world, KeyKind::Inode)),
+        (0, 2)
+    );
+    assert_eq!(world.names(&user(1), "/").unwrap(), ["restored"]);
 }

@@ -413,6 +413,17 @@ async function trash(page) {
   await go(page, "#/trash/bin");
   await row(page, "/bin/gone").waitFor();
   await violations(page, "trash");
+  for (const [text, state] of [["<B>", "detached"], ["", "visible"]]) {
+    await page.getByLabel("Name contains").fill(text);
+    await page.getByRole("button", { name: "Search" }).click();
+    await row(page, "/bin/gone").waitFor({ state });
+    await row(page, "/bin/<b>back").waitFor();
+  }
+  const desktop = page.viewportSize();
+  await page.setViewportSize({ width: 360, height: 740 });
+  const box = await page.getByRole("button", { name: "Purge /bin/gone" }).boundingBox();
+  if (box.x + box.width > 360) throw new Error("the trash's buttons do not fit a phone");
+  await page.setViewportSize(desktop);
   for (const [action, path] of [["Restore", "/bin/<b>back"], ["Purge", "/bin/gone"]]) {
     await page.getByRole("button", { name: `${action} ${path}` }).click();
     await page.getByRole("dialog").getByRole("button", { name: action }).click();

@@ -1,6 +1,7 @@
 //! Snapshots, against full copies of their trees that include the bytes on simulated disks.
 
 mod model;
+mod purge_gain;
 mod traps;
 
 use std::collections::BTreeMap;

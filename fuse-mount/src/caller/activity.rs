@@ -1,0 +1,184 @@
+//! Remembers what each program has written on this mount, so that the trash can tell a loss from a
+//! program's removal of its own journal or lock file (ADR 23).
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cairn_protocol::messages::trash::{DeletionKind, DeletionOrigin};
+use tokio::time::Instant;
+
+use super::Thread;
+
+/// How long a thread is taken to belong to the same process without a look at `/proc`.
+const THREAD_TTL: Duration = Duration::from_secs(1);
+/// A longer pause ends a program's run of deletions.
+const RUN_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Entries in one generation of each table. Closing a file renews its entry, so a journal is
+/// remembered however long its transaction takes.
+const GENERATION_LEN: usize = 14_000;
+
+/// What a program writes to.
+#[derive(Clone, Copy, Hash)]
+pub(crate) enum Target<'a> {
+    /// A name that it creates in a directory.
+    Name(u64, &'a [u8]),
+    /// An inode that it has open for writing.
+    Inode(u64),
+}
+
+/// The recent activity of programs. The lock is never held while `/proc` is read.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    hasher: RandomState,
+    tables: Mutex<Tables>,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    threads: RecentMap<Membership>,
+    programs: RecentMap<Program>,
+    /// The hashes of pairs of a program and a target.
+    written: RecentMap<()>,
+    last_run_ns: u64,
+}
+
+/// The process and the program of a thread.
+#[derive(Clone, Copy, Debug)]
+struct Membership {
+    process: Thread,
+    read_at: Instant,
+    /// The hash of the process's id and name. An `exec` changes it.
+    program: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Program {
+    has_written: bool,
+    /// Its current run of deletions, and the time of the last one.
+    run: Option<(u64, Instant)>,
+}
+
+impl Activity {
+    /// Records that a program creates a name or opens a file for writing.
+    pub(crate) fn note_write(&self, thread: Thread, target: Target<'_>) {
+        self.record(self.read_program(thread), target);
+    }
+
+    /// Records that a program locks or closes a file that it has open for writing.
+    pub(crate) fn note_use(&self, thread: Thread, inode: u64) {
+        self.record(self.program(thread), Target::Inode(inode));
+    }
+
+    /// Also ends the program's run of deletions.
+    fn record(&self, program: Option<u64>, target: Target<'_>) {
+        if let Some(key) = program {
+            let mut tables = self.lock();
+            tables.programs.insert(
+                key,
+                Program {
+                    has_written: true,
+                    run: None,
+                },
+            );
+            tables
+                .written
+                .insert(self.hasher.hash_one((key, target)), ());
+        }
+    }
+
+    pub(crate) fn has_written(&self, thread: Thread, target: Target<'_>) -> bool {
+        self.program(thread).is_some_and(|key| {
+            self.lock()
+                .written
+                .get(self.hasher.hash_one((key, target)))
+                .is_some()
+        })
+    }
+
+    /// Adds a deletion to the program's run. `now_ns` is the cluster's time.
+    pub(crate) fn note_deletion(&self, thread: Thread, now_ns: u64) -> DeletionOrigin {
+        let Some(key) = self.read_program(thread) else {
+            return DeletionOrigin::default();
+        };
+        let mut tables = self.lock();
+        let mut program = tables.programs.get(key).unwrap_or_default();
+        let run_ns = match program.run {
+            Some((run_ns, last)) if last.elapsed() <= RUN_PAUSE_MAX => run_ns,
+            _ => now_ns.max(tables.last_run_ns + 1),
+        };
+        tables.last_run_ns = tables.last_run_ns.max(run_ns);
+        program.run = Some((run_ns, Instant::now()));
+        tables.programs.insert(key, program);
+        let kind = match program.has_written {
+            true => DeletionKind::ByWriter,
+            false => DeletionKind::Plain,
+        };
+        DeletionOrigin {
+            deleter: None,
+            run_ns,
+            kind: kind as i32,
+        }
+    }
+
+    fn program(&self, thread: Thread) -> Option<u64> {
+        let cached = self.membership(thread).map(|it| it.program);
+        cached.or_else(|| self.read_program(thread))
+    }
+
+    fn membership(&self, thread: Thread) -> Option<Membership> {
+        let cached = self.lock().threads.get(thread.0.into());
+        cached.filter(|it| it.read_at.elapsed() < THREAD_TTL)
+    }
+
+    fn read_program(&self, thread: Thread) -> Option<u64> {
+        let (process, read_at) = match self.membership(thread) {
+            Some(cached) => (cached.process, cached.read_at),
+            None => (thread.process()?, Instant::now()),
+        };
+        let program = self.hasher.hash_one((process.0, process.name()?));
+        self.lock().threads.insert(
+            thread.0.into(),
+            Membership {
+                process,
+                read_at,
+                program,
+            },
+        );
+        Some(program)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Tables> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A bounded map that evicts the older of two generations.
+#[derive(Debug)]
+struct RecentMap<V> {
+    young: HashMap<u64, V>,
+    old: HashMap<u64, V>,
+}
+
+impl<V> Default for RecentMap<V> {
+    fn default() -> Self {
+        Self {
+            young: HashMap::new(),
+            old: HashMap::new(),
+        }
+    }
+}
+
+impl<V: Copy> RecentMap<V> {
+    fn get(&self, key: u64) -> Option<V> {
+        self.young.get(&key).or_else(|| self.old.get(&key)).copied()
+    }
+
+    fn insert(&mut self, key: u64, value: V) {
+        if self.young.len() == GENERATION_LEN {
+            self.old = std::mem::take(&mut self.young);
+        }
+        self.young.insert(key, value);
+    }
+}

@@ -1,0 +1,50 @@
+//! What an early purge of a file in the trash would free.
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::level;
+
+use super::Site;
+use crate::namespace::PurgeGain;
+use crate::namespace::command::{BeginBackup, CommandKind};
+use crate::namespace::tests::trash::enable;
+use crate::namespace::tests::world::mkdir;
+
+/// Writes a file of `extents` times 10 bytes.
+fn file(site: &mut Site, path: &str, extents: u64) -> InodeId {
+    let id = site.cluster.create(path);
+    for index in 0..extents {
+        site.write(path, index * 20, &[7; 10]).unwrap();
+    }
+    id
+}
+
+fn gain(site: &Site, id: InodeId) -> u64 {
+    PurgeGain::new(&site.cluster.world.store.snapshot())
+        .unwrap()
+        .of(id)
+        .unwrap()
+}
+
+#[test]
+fn bytes_that_a_snapshot_a_live_copy_or_a_backup_keeps_are_no_gain() {
+    for extents in [1, 20] {
+        let mut site = Site::at_level_1();
+        enable(&mut site.cluster.world, level::RESTORES);
+        site.run(mkdir("/s", 0o755)).unwrap();
+        let files = ["/s/kept", "/free", "/copied"].map(|path| file(&mut site, path, extents));
+        let copy = site.cluster.create("/copy");
+        site.cluster
+            .clone_range((files[2], 0), extents * 20 - 10, (copy, 0))
+            .unwrap();
+        site.take("/s", "one").unwrap();
+        for path in ["/s/kept", "/free", "/copied"] {
+            site.cluster.unlink(path);
+        }
+        assert_eq!(files.map(|id| gain(&site, id)), [0, extents * 10, 0]);
+        site.delete("/s", "one");
+        site.cluster.unlink("/copy");
+        assert_eq!(files.map(|id| gain(&site, id)), [extents * 10; 3]);
+        site.command(CommandKind::BeginBackup(BeginBackup { hold_ms: 1000 }));
+        assert_eq!(files.map(|id| gain(&site, id)), [0; 3]);
+    }
+}
