@@ -1,5 +1,7 @@
 //! Methods of [`OpenFile`] that only the mount calls. They are hidden from the documentation.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Attributes;
@@ -11,6 +13,7 @@ use super::writeback::Writeback;
 use crate::cancel::unless_given_up;
 use crate::error::{Error, Result};
 use crate::mutex::lock;
+use crate::write::packet::Packet;
 
 impl OpenFile {
     /// Empties a file whose custodian orders the truncation among its commits. `defer` runs while
@@ -66,6 +69,24 @@ impl OpenFile {
         let inner = self.inner();
         let free = inner.room.available_permits();
         inner.room_bytes.saturating_sub(free) as u64
+    }
+
+    /// The replication with which this file's data is written.
+    #[doc(hidden)]
+    pub fn replication(&self) -> u32 {
+        self.inner().replication.load(Ordering::Relaxed).max(1)
+    }
+
+    /// Tests whether the datanodes accept data for this file, with one byte that is never
+    /// committed. Cancel-safe.
+    #[doc(hidden)]
+    pub async fn probe_space(&self) -> Result<()> {
+        let (inner, byte) = (self.inner(), Packet::new(Bytes::from_static(&[0])));
+        let chunks = inner.context.shared_chunks();
+        chunks
+            .append(&inner.subject, self.replication(), byte, false)
+            .await
+            .map(drop)
     }
 
     /// How often dirty bytes of this inode were discarded. After that, cached content may hold

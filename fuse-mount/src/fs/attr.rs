@@ -33,6 +33,14 @@ impl MountedFs {
         inode: InodeId,
         new: NewAttributes,
     ) -> Outcome<Attributes> {
+        if new.size == Some(0) {
+            // The kernel sends `O_TRUNC` after the open, and without its handle.
+            if !new.is_open {
+                Box::pin(self.admit_rewrite(inode)).await?;
+            }
+            // The content that lost data is being replaced.
+            self.write_behind.take_close_error(inode);
+        }
         if new.change.atime_ns.is_some() || new.change.atime_now {
             self.forget_read(inode).await;
         }

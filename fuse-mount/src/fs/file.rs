@@ -250,6 +250,7 @@ impl MountedFs {
     }
 
     pub(super) async fn close_handle(&self, inode: InodeId) {
+        self.write_budgets.revoke(inode);
         if self.inodes.close(inode) {
             Box::pin(self.release_claim(inode)).await;
         }
@@ -263,6 +264,7 @@ impl MountedFs {
             true => Ok(()),
             false => Box::pin(self.flush_as(inode, handle)).await,
         };
+        self.keep_close_error(inode, flushed);
         self.end_locks(inode, |it, _| it == (LockSpace::Posix, owner))
             .await;
         flushed
@@ -283,6 +285,7 @@ impl MountedFs {
             true => Ok(()),
             false => Box::pin(self.flush_as(inode, handle)).await,
         };
+        self.keep_close_error(inode, flushed);
         self.inodes.close_as(handle);
         self.close_handle(inode).await;
         if self.local_locks.has_file(inode) && !self.inodes.is_open(inode) {

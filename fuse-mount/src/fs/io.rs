@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::MountedFs;
+use super::admission::Admission;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Outcome, to_errno};
 
@@ -82,11 +83,26 @@ impl MountedFs {
 
     /// Buffers a write.
     pub async fn write(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
-        let taken = self.buffer(inode, offset, bytes).await;
+        let taken = self.admit_and_buffer(inode, offset, bytes).await;
         if taken.is_err() {
             self.inodes.note_refused(inode);
         }
         taken
+    }
+
+    async fn admit_and_buffer(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
+        let file = self.file(inode)?;
+        let admission = self.admit_write(&file, offset, bytes.len() as u64).await?;
+        self.buffer(inode, offset, bytes).await?;
+        if admission == Admission::WriteThrough {
+            // The kernel holds the pages until the reply, so this must not invalidate them.
+            let _no_linger = self.write_behind.flush_now();
+            let flushed = Box::pin(self.while_answered(inode, file.flush())).await?;
+            flushed
+                .inspect_err(|_| self.small_files.evict(inode))
+                .map_err(to_errno)?;
+        }
+        Ok(())
     }
 
     /// Writes through a handle that bypasses the page cache and whose `O_APPEND` was cleared. Then

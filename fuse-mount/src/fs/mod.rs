@@ -5,6 +5,7 @@
 //! run as the user who mounted. Only an operation whose result depends on the caller runs as the
 //! calling process: a create, for the owner and group, and setting an ACL.
 
+mod admission;
 mod atime;
 mod attr;
 mod change;
@@ -36,6 +37,7 @@ mod sync;
 mod trash;
 mod xattr;
 
+use self::admission::WriteBudgets;
 use self::defragment::DefragmentQueue;
 use crate::config::CACHE_BYTES_DEFAULT;
 use crate::locks::local::LocalLocks;
@@ -90,6 +92,7 @@ pub struct MountedFs {
     pub(crate) tracker: CacheTracker,
     pub(crate) write_behind: Arc<WriteBehind>,
     free_space: FreeSpace,
+    write_budgets: WriteBudgets,
     small_files: SmallFileCache,
     shared: SharedDelegations,
     local_locks: LocalLocks,
@@ -139,6 +142,7 @@ impl MountedFs {
             tracker: CacheTracker::new(keep, cache_bytes / 512),
             write_behind: Arc::new(WriteBehind::new(cache_bytes / 2048)),
             free_space: FreeSpace::default(),
+            write_budgets: WriteBudgets::default(),
             small_files: SmallFileCache::new(cache_bytes / 4),
             local_locks: LocalLocks::default(),
             grants: tokio::sync::Mutex::default(),

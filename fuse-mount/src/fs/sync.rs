@@ -51,15 +51,35 @@ impl MountedFs {
     /// handle.
     pub async fn sync_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         let synced = self.sync_as(inode, handle).await;
-        synced.and(self.check_write_back_error(inode))
+        let closed = self
+            .write_behind
+            .take_close_error(inode)
+            .map_or(Ok(()), Err);
+        synced.and(closed).and(self.check_write_back_error(inode))
+    }
+
+    /// If a close failed because data was discarded, the file's next fsync fails too. Shells ignore
+    /// the result of `close`, and the kernel ignores that of a release.
+    pub(super) fn keep_close_error(&self, inode: InodeId, closed: Outcome<()>) {
+        if let Err(errno) = closed
+            && errno != Errno::EINTR
+            && self
+                .inodes
+                .file(inode)
+                .is_some_and(|file| file.losses() > 0)
+        {
+            self.write_behind.record_close_error(inode, errno);
+        }
     }
 
     /// Syncs a writable file before it is closed, if the cluster has `sync_on_close` set.
     pub async fn sync_before_close(&self, inode: InodeId, handle: u64) -> Outcome<()> {
-        match self.client.settings().sync_on_close {
-            true => Box::pin(self.sync_for(inode, handle)).await,
-            false => Ok(()),
+        if !self.client.settings().sync_on_close {
+            return Ok(());
         }
+        let synced = Box::pin(self.sync_as(inode, handle)).await;
+        self.keep_close_error(inode, synced);
+        synced.and(self.check_write_back_error(inode))
     }
 
     /// Implements fsync(2) of a directory. A flushed operation is on the disks of a majority of

@@ -2,11 +2,12 @@
 //! next fsync of such an inode fails.
 
 use cairn_protocol::ids::InodeId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::messages::operation::{OperationKind, Step};
 
 use super::{State, WriteBehind};
+use crate::errno::Errno;
 
 /// Most inodes with an unreported error.
 const FAILED_MAX: usize = 1 << 18;
@@ -19,6 +20,8 @@ pub(super) struct Errors {
     /// How many of those failures have been reported to a caller.
     pub(super) failures_reported: u64,
     pub(super) failed_inodes: FailedInodes,
+    /// Errors that only a close has reported. Bounded like `failed_inodes`.
+    close_errors: BTreeMap<InodeId, Errno>,
 }
 
 /// The inodes with an unreported error. Beyond [`FAILED_MAX`], the lowest numbers are evicted.
@@ -75,6 +78,18 @@ impl State {
 }
 
 impl WriteBehind {
+    pub(crate) fn record_close_error(&self, inode: InodeId, errno: Errno) {
+        let errors = &mut self.lock().errors.close_errors;
+        if errors.len() >= FAILED_MAX {
+            errors.pop_first();
+        }
+        errors.insert(inode, errno);
+    }
+
+    pub(crate) fn take_close_error(&self, inode: InodeId) -> Option<Errno> {
+        self.lock().errors.close_errors.remove(&inode)
+    }
+
     /// Returns true, once, if a change to this inode was lost.
     pub(crate) fn take_error(&self, inode: InodeId) -> bool {
         self.lock().errors.failed_inodes.0.remove(&inode)

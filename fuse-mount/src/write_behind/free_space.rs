@@ -63,6 +63,19 @@ impl FreeSpace {
         estimate.written_at_report = self.written.load(Ordering::Relaxed);
     }
 
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.lock().report.as_ref().is_some_and(|it| it.has_quotas)
+    }
+
+    /// Whether the last report leaves no space for data with this replication.
+    pub(crate) fn is_exhausted(&self, replication: u32) -> bool {
+        let index = replication.saturating_sub(1) as usize;
+        self.lock()
+            .report
+            .as_ref()
+            .is_some_and(|it| it.writable_bytes.get(index) == Some(&0))
+    }
+
     pub(crate) fn accepts_names(&self) -> bool {
         !self
             .lock()

@@ -32,6 +32,7 @@ fn when_the_datanodes_are_full() {
     );
     let _unmount = Unmount(work.path());
     let cluster = Cluster::up(&work, &[]);
+    cluster.run_with(["put", "-", "/notes"], b"old\n").ok();
     // Less than a datanode's reserve of one chunk is left, and enough for the namenode.
     shell(
         work.path(),
@@ -43,6 +44,9 @@ fn when_the_datanodes_are_full() {
     });
     let mount = Mounted::on(&cluster, mounts.path().join("mount"), &[]);
     a_move_fails_and_keeps_its_source(mount.path());
+    let script = "echo new > notes || echo refused; echo new > fresh || echo refused; cat notes";
+    let said = shell(mount.path(), &format!("exec 2> /dev/null; {script}"));
+    assert_eq!(said.trim(), "refused\nrefused\nold");
 }
 
 #[test]
