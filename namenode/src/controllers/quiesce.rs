@@ -88,7 +88,7 @@ impl Controllers {
             }
         };
         if timeout(FLUSH_TIMEOUT, all_confirmed).await.is_err() {
-            tracing::info!(sessions = ?awaited, "mounts did not flush in time for a snapshot or a restore");
+            tracing::info!(sessions = ?awaited, "mounts did not flush in time");
         }
         Ok(())
     }

@@ -67,6 +67,7 @@ pub(crate) use internal::issue_user_token::GENERATIONS_MAX;
 pub(crate) use internal::raise_level::require_level;
 pub use internal::recount::recount;
 pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
+pub(crate) use quota::tree_entering_quota;
 pub use reach::check_reach;
 pub use read::{
     Interest, Onlooker, PurgeGain, check_remove_tree, list_trash, query, retain_reachable,

@@ -4,15 +4,16 @@
 //! are never refused. To keep that rare, no directory below a quota that is almost used up is
 //! delegated.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::operation::OperationKind;
+use cairn_protocol::messages::common::{Caller, InodeKind};
+use cairn_protocol::messages::operation::{OperationKind, Rename, RenameMode};
 use cairn_protocol::messages::quota::{Allowance, NAME_QUOTA, Quota, SPACE_QUOTA, Totals};
+use cairn_protocol::{ErrorCode, level};
 
 use super::error::OpError;
 use super::pass::TreeChanges;
-use super::path;
 use super::usage::{self, Ancestors, Deltas};
+use super::{path, tree};
 use crate::store::records::InodeRecord;
 use crate::store::{self, Read, StoreError, Txn};
 
@@ -27,6 +28,9 @@ const TIGHT_BYTES: u64 = 1 << 30;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Enforcement {
     Strict,
+    /// Strict, but a file without a name is checked only when it gets one. A clone uploads nothing
+    /// that an early refusal would save, and it may be about to replace a file of the same size.
+    Clone,
     /// Strict, except in the directories that this session holds: a mount streams a large file
     /// after it has acknowledged the close.
     Commit(u64),
@@ -48,6 +52,7 @@ impl Enforcement {
         let behind = match operation {
             Some(OperationKind::WriteBehind(behind)) => behind,
             Some(OperationKind::Commit(_)) => return Self::Commit(session),
+            Some(OperationKind::CloneRange(_)) => return Self::Clone,
             _ => return Self::Strict,
         };
         // A mount waits for the reply to a single mkdir without a reserved number.
@@ -110,9 +115,59 @@ pub(super) fn is_tight(txn: &Txn, directory: InodeId) -> Result<bool, StoreError
     if txn.cluster().quota_count == 0 {
         return Ok(false);
     }
-    let [names, space] = tightest(txn, directory)?;
-    Ok(names.is_some_and(|it| it.remaining() < TIGHT_NAMES)
-        || space.is_some_and(|it| it.remaining() < TIGHT_BYTES))
+    is_tight_after(txn, directory, Totals::default())
+}
+
+fn is_tight_after(read: &impl Read, directory: InodeId, added: Totals) -> Result<bool, StoreError> {
+    let [names, space] = tightest(read, directory)?;
+    let left = |limit: Allowance, added: i64| {
+        limit
+            .remaining()
+            .saturating_sub(added.max(0).cast_unsigned())
+    };
+    Ok(names.is_some_and(|it| left(it, added.names) < TIGHT_NAMES)
+        || space.is_some_and(|it| left(it, added.space) < TIGHT_BYTES))
+}
+
+/// A directory that a rename brings below a quota which does not count it yet.
+#[derive(Clone, Copy)]
+pub(crate) struct EnteringTree {
+    pub root: InodeId,
+    /// So little would remain that what mounts still buffer may exceed the limit.
+    pub is_near_limit: bool,
+}
+
+pub(crate) fn tree_entering_quota(
+    read: &impl Read,
+    caller: &Caller,
+    rename: &Rename,
+) -> Result<Option<EnteringTree>, OpError> {
+    let resolve =
+        |location| path::resolve_entry(read, caller, location, ErrorCode::InvalidArgument);
+    let (source, target) = (resolve(&rename.source)?, resolve(&rename.target)?);
+    tree::check_may_add(caller, &rename.target, &target.parent)?;
+    let back = (rename.mode() == RenameMode::Exchange).then_some((&target, &source));
+    for (from, to) in [(&source, &target)].into_iter().chain(back) {
+        let Some(moved) = from
+            .dirent
+            .filter(|it| it.kind == InodeKind::Directory as i32)
+        else {
+            continue;
+        };
+        let counting = limited(read, from.parent.id)?;
+        if limited(read, to.parent.id)?
+            .iter()
+            .any(|id| !counting.contains(id))
+        {
+            let root = InodeId(moved.inode);
+            let is_near_limit = is_tight_after(read, to.parent.id, store::usage::get(read, root)?)?;
+            return Ok(Some(EnteringTree {
+                root,
+                is_near_limit,
+            }));
+        }
+    }
+    Ok(None)
 }
 
 /// One of the changed directories that the session must return. A mount then returns all.
@@ -153,6 +208,9 @@ pub(super) fn check_unnamed(
     changes: &TreeChanges,
     enforcement: Enforcement,
 ) -> Result<(), OpError> {
+    if enforcement == Enforcement::Clone && txn.cluster().feature_level >= level::RESTORES {
+        return Ok(());
+    }
     for change in &changes.inodes {
         let before = change
             .old
@@ -201,7 +259,7 @@ fn check(
     ];
     for (which, unit, limit, growth, used, overdraft) in limits {
         let overdraft = match enforcement {
-            Enforcement::Strict | Enforcement::Commit(_) => 0,
+            Enforcement::Strict | Enforcement::Clone | Enforcement::Commit(_) => 0,
             Enforcement::Overdraft(_) => overdraft,
         };
         if let Some(limit) =

@@ -407,6 +407,7 @@ impl NamenodeService {
             | QueryResult::Listing(_)
             | QueryResult::TreeListing(_)
             | QueryResult::Value(_)
+            | QueryResult::DirectorySettings(_)
             | QueryResult::Usage(_)
             | QueryResult::QuotaListing(_)
             | QueryResult::LockTest(_)

@@ -18,6 +18,7 @@ mod maintenance;
 mod names;
 mod prepare;
 pub(crate) mod principal;
+mod quota;
 mod recall;
 mod rewrite;
 mod s3_keys;

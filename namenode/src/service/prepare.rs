@@ -20,6 +20,7 @@ const COMMAND_EXTENTS_MAX: u64 = 65_536;
 impl NamenodeService {
     /// Fills in the fields of a command that the leader decides.
     pub(super) async fn prepare(&self, command: &mut ClientCommand) -> Result<(), RpcError> {
+        self.prepare_moves(command).await?;
         let (caller, session) = (&command.caller, command.session);
         match &command.operation.kind {
             Some(OperationKind::AllocateChunk(allocate)) => {

@@ -146,6 +146,9 @@ pub struct InodeRecord {
     /// The table `quota` has a row for this directory. Level 6.
     #[prost(bool, tag = "44")]
     pub has_quota: bool,
+    /// A copy of that row's limits, so that snapshots keep them. Absent if they were set before level 9.
+    #[prost(message, optional, boxed, tag = "160")]
+    pub quota: Option<Box<cairn_protocol::messages::quota::Quota>>,
     /// The file got its second name during the scan of links, so the table `link` counts all its names. Level 6.
     #[prost(bool, tag = "45")]
     pub linked_during_scan: bool,

@@ -62,6 +62,7 @@ impl NamesInodes for QueryKind {
             Self::ListTree(it) => it.bucket.add_inodes(inodes),
             Self::ListSnapshots(it) => it.location.add_inodes(inodes),
             Self::ListChangedDirectories(it) => it.location.add_inodes(inodes),
+            Self::GetDirectorySettings(it) => it.location.add_inodes(inodes),
             Self::ListSnapshottable(_) => {}
             Self::GetUsage(it) => it.location.add_inodes(inodes),
             Self::Statfs(_) | Self::ListQuotas(_) => {}
@@ -191,6 +192,7 @@ impl TellsInodes for QueryResult {
             }
             Self::Value(_)
             | Self::Names(_)
+            | Self::DirectorySettings(_)
             | Self::Usage(_)
             | Self::QuotaListing(_)
             | Self::Space(_)

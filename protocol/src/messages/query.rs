@@ -31,7 +31,7 @@ pub struct QueryRequest {
     /// What.
     #[prost(
         oneof = "QueryKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 40, 41, 55, 56, 57, 70, 71"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 40, 41, 55, 56, 57, 70, 71, 160"
     )]
     pub kind: Option<QueryKind>,
     /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
@@ -77,6 +77,8 @@ pub enum QueryKind {
     StatObject(StatObject),
     #[prost(message, tag = "71")]
     ListTree(ListTree),
+    #[prost(message, tag = "160")]
+    GetDirectorySettings(snapshot::GetDirectorySettings),
 }
 
 /// The answer to a read, of the same kind (Stat and Access answer `attributes`).
@@ -95,7 +97,7 @@ pub struct QueryReply {
     /// What.
     #[prost(
         oneof = "QueryResult",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 40, 41, 55, 56, 57, 70, 71"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 40, 41, 55, 56, 57, 70, 71, 160"
     )]
     pub result: Option<QueryResult>,
 }
@@ -136,6 +138,8 @@ pub enum QueryResult {
     ObjectStatus(Box<ObjectStatus>),
     #[prost(message, tag = "71")]
     TreeListing(TreeListing),
+    #[prost(message, tag = "160")]
+    DirectorySettings(snapshot::DirectorySettings),
 }
 
 /// Attributes of one inode.

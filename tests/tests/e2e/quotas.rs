@@ -86,3 +86,59 @@ fn a_mount_reports_the_limit_gives_edquot_and_loses_nothing_that_it_acknowledged
     let mount = mount.afresh(&cluster);
     assert_eq!(shell(mount.path(), listing).trim(), acknowledged);
 }
+
+#[test]
+fn a_program_that_ignores_close_still_learns_of_the_quota() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    cluster.run(["mkdir", "/q"]).ok();
+    cluster
+        .run_with(["put", "-", "/q/big"], &content(1, 1000))
+        .ok();
+    cluster.run_with(["put", "-", "/q/notes"], b"old").ok();
+    as_root(&cluster, "quota set --space 300 /q");
+    let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
+    let run = |line: &str| shell(&mount.path().join("q"), line);
+    let refused = |line: &str| {
+        let said = run(&format!("export LC_ALL=C; ! {{ {line}; }} 2>&1"));
+        assert!(said.contains("Disk quota exceeded"), "{line}: {said}");
+    };
+    refused("echo new > notes");
+    refused("echo new >> notes");
+    refused("echo new > fresh");
+    refused("truncate -s 100 sparse; echo new 1<> sparse");
+    run("printf O 1<> notes");
+    assert_eq!(cluster.run(["cat", "/q/notes"]).text(), "Old");
+
+    run(": > big");
+    // Each write fits by itself, so only a commit is refused.
+    refused("{ printf %60s >&3 && printf %60s >&4; } 3> a 4> b && sync a b");
+    run("echo 1 > a && echo 2 > b && sync a b");
+}
+
+#[test]
+fn a_tree_that_was_just_written_cannot_be_moved_past_a_quota() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    cluster.run(["mkdir", "-p", "/q", "/stage/part"]).ok();
+    as_root(&cluster, "quota set --space 1000 /q");
+    cluster
+        .run_with(["put", "-", "/stage/part/f"], &content(1, 1000))
+        .ok();
+    cluster
+        .run(["mv", "/stage", "/q"])
+        .fails(1, "the space quota of /q");
+    let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
+    let said = shell(
+        mount.path(),
+        "mkdir -p job/a/b; seq 1000 > job/a/b/f; ! LC_ALL=C mv job q 2>&1",
+    );
+    assert!(said.contains("Disk quota exceeded"), "{said}");
+    shell(mount.path(), "echo fits > job/a/b/f; mv job q");
+}

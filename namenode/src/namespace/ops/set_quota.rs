@@ -46,6 +46,9 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetQuota, ctx: &Context) -> Result<Outc
         path: path.cloned().unwrap_or_default(),
     };
     node.inode.has_quota = quota != Quota::default();
+    if txn.cluster().feature_level >= level::RESTORES {
+        node.inode.quota = node.inode.has_quota.then(|| Box::new(quota));
+    }
     store::quota::set(txn, node.id, node.inode.has_quota.then_some(&record))?;
     inode::touch(&mut node.inode, ctx.stamp);
     store::inode::put(txn, node.id, &node.inode);

@@ -45,6 +45,9 @@ pub fn query(read: &impl Read, caller: &Caller, kind: &QueryKind) -> Result<Quer
         QueryKind::ListChangedDirectories(query) => {
             snapshots::list_changed(read, caller, query).map(QueryResult::ChangedDirectories)
         }
+        QueryKind::GetDirectorySettings(query) => {
+            snapshots::settings(read, caller, query).map(QueryResult::DirectorySettings)
+        }
         QueryKind::Stat(query) => stat::query(read, caller, query).map(QueryResult::Attributes),
         QueryKind::Access(query) => access::query(read, caller, query).map(QueryResult::Attributes),
         QueryKind::List(query) => list::query(read, caller, query).map(QueryResult::Listing),

@@ -8,17 +8,18 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::PATH_BYTES_MAX;
 use cairn_protocol::messages::common::{Caller, InodeKind, Location};
 use cairn_protocol::messages::snapshot::{
-    ChangedDirectories, ListChangedDirectories, ListSnapshots, ListSnapshottable, SnapshotInfo,
-    SnapshotListing, SnapshottableDirectory, SnapshottableListing,
+    ChangedDirectories, DirectorySettings, GetDirectorySettings, ListChangedDirectories,
+    ListSnapshots, ListSnapshottable, SnapshotInfo, SnapshotListing, SnapshottableDirectory,
+    SnapshottableListing,
 };
 use cairn_protocol::snapshot::{in_slot, live_inode};
 
 use crate::namespace::error::OpError;
-use crate::namespace::inode;
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::{self, EXECUTE, READ};
 use crate::namespace::snapshot::catalog::require_snapshottable;
 use crate::namespace::snapshot::tree::Trees;
+use crate::namespace::{inode, quota};
 use crate::store::{self, KeyKind, Read, StoreError};
 
 /// Snapshottable directories of one page.
@@ -40,6 +41,23 @@ fn readable_directory(
         return Err(path::failure(ErrorCode::PermissionDenied, location));
     }
     Ok(node)
+}
+
+pub(super) fn settings(
+    read: &impl Read,
+    caller: &Caller,
+    query: &GetDirectorySettings,
+) -> Result<DirectorySettings, OpError> {
+    let Node { id, inode } = readable_directory(read, caller, &query.location)?;
+    let limits = match &inode.quota {
+        Some(limits) => **limits,
+        // Set before level 9. The live row lasts until the directory leaves the trash.
+        None => quota::of(read, InodeId(live_inode(id.0)), &inode)?,
+    };
+    Ok(DirectorySettings {
+        quota: inode.has_quota.then_some(limits),
+        is_trash_exempt: inode.is_trash_exempt,
+    })
 }
 
 pub(super) fn list(
