@@ -89,7 +89,10 @@ pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
 pub use fs::snapshot_diff::{Difference, DifferenceKind};
-pub use fs::snapshot_restore::{SnapshotRestoreOptions, SnapshotRestoreReport};
+pub use fs::snapshot_restore::{
+    SnapshotRestoreAction, SnapshotRestoreEntry, SnapshotRestoreLog, SnapshotRestoreOptions,
+    SnapshotRestoreReport,
+};
 pub use fs::staged_object::StagedObject;
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};

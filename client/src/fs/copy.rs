@@ -136,6 +136,11 @@ impl StagedCopy {
         &self.attributes
     }
 
+    /// Records that the caller has linked the copy itself.
+    pub(super) fn mark_linked(&mut self) {
+        self.is_linked = true;
+    }
+
     /// Gives the copy its name. Not cancel-safe: it may have its name or not.
     pub async fn link(mut self) -> Result<Attributes> {
         let linked = self

@@ -12,13 +12,14 @@
 //! | `quota` | stored totals of directories, and limits on them |
 //! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
-//! | `snapshots`, `snapshot_diff`, `snapshot_restore` | snapshots of directories |
+//! | `snapshots`, `snapshot_diff`, `snapshot_restore`, `compare` | snapshots of directories |
 //! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
 
 pub(crate) mod acl;
 pub(crate) mod admin;
 pub(crate) mod blocks;
+mod compare;
 pub(crate) mod copy;
 mod data;
 mod defragment;

@@ -272,7 +272,12 @@ impl Comparison<'_> {
             )
         };
         if visible(&old.attributes) != visible(&new.attributes)
-            || (!is_renamed && old.attributes.version != new.attributes.version)
+            || (old.attributes.version != new.attributes.version
+                && !(is_renamed
+                    && self
+                        .fs
+                        .have_same_content(&old.attributes, &new.attributes)
+                        .await?))
         {
             self.differences
                 .push(old.difference(DifferenceKind::Modified, None));

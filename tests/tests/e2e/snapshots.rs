@@ -56,6 +56,11 @@ fn snapshots_are_taken_compared_restored_and_deleted() {
     snapshot("restore /d two /copy").fails(2, "is not below");
     snapshot("restore /d none").fails(1, "has no snapshot");
     assert_eq!(
+        snapshot("restore --dry-run /d two").text(),
+        "replace\t/d/changed\nkeep\t/d/here\ncreate\t/d/moved\ncreate\t/d/sub\ncreate\t/d/sub/deleted\n\
+         4 restored, 0 unchanged, 0 deleted, 1 kept (not in the snapshot); dry run, nothing was changed\n"
+    );
+    assert_eq!(
         snapshot("restore --delete /d two").text(),
         "4 restored, 0 unchanged, 1 deleted\n"
     );

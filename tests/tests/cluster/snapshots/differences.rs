@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_client::{
-    Caller, Difference, DifferenceKind, ErrorCode, FileSystem, InodeKind, RenameMode,
+    AttributeChange, Caller, Difference, DifferenceKind, ErrorCode, FileSystem, InodeKind,
+    RenameMode, XattrMode,
 };
 use cairn_tests::harness::{ClusterOptions, content};
 use rand::rngs::StdRng;
@@ -80,7 +81,7 @@ fn check(report: &[Difference], first: &Tree, second: &Tree) {
 }
 
 /// One random change in `/d` or `/out`, which may be refused.
-async fn change(fs: &FileSystem, random: &mut StdRng) {
+pub(super) async fn change(fs: &FileSystem, random: &mut StdRng) {
     let mut all = Vec::new();
     let mut directories = vec!["/d".to_owned(), "/out".to_owned()];
     let mut listed = 0;
@@ -170,4 +171,36 @@ async fn only_changed_directories_are_listed_and_with_the_callers_permissions() 
         .await
         .unwrap_err();
     assert_eq!(refusal.code(), ErrorCode::PermissionDenied);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renamed_file_is_modified_only_if_more_than_its_name_changed() {
+    let (_cluster, fs) = start(ClusterOptions::default()).await;
+    let paths = ["/d/bytes", "/d/same", "/d/xattr"];
+    for path in paths {
+        put(&fs, path, 1, 10).await;
+    }
+    fs.create_snapshot("/d", "s").await.unwrap();
+    let old_time = AttributeChange {
+        mtime_ns: Some(fs.stat("/d/bytes").await.unwrap().mtime_ns),
+        ..AttributeChange::default()
+    };
+    fs.write_at("/d/bytes", 0, content(2, 10)).await.unwrap();
+    fs.set_attributes("/d/bytes", old_time).await.unwrap();
+    fs.set_xattr("/d/xattr", "user.k", "v", XattrMode::default(), false)
+        .await
+        .unwrap();
+    for path in paths {
+        fs.rename(path, &format!("{path}.moved"), RenameMode::Replace)
+            .await
+            .unwrap();
+    }
+    let report = fs.snapshot_diff("/d", Some(b"s"), None).await.unwrap();
+    let modified = report
+        .iter()
+        .filter(|it| it.kind == DifferenceKind::Modified);
+    assert_eq!(
+        modified.map(|it| text(&it.path)).collect::<Vec<_>>(),
+        ["", "bytes", "xattr"]
+    );
 }

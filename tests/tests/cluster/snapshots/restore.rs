@@ -1,10 +1,14 @@
 //! Restoring from a snapshot.
 
 use cairn_client::{
-    AttributeChange, Caller, ErrorCode, FileSystem, RenameMode, SnapshotRestoreOptions, XattrMode,
+    AttributeChange, Caller, ErrorCode, FileSystem, LimitChange, RenameMode, SnapshotRestoreLog,
+    SnapshotRestoreOptions, XattrMode,
 };
 use cairn_tests::harness::{ClusterOptions, content};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 
+use super::differences::change;
 use super::{full_copy, put, start, wait_for_bytes};
 
 const KEEP: SnapshotRestoreOptions = SnapshotRestoreOptions { delete: false };
@@ -101,6 +105,17 @@ async fn a_user_restores_only_what_they_could_read() {
     assert_eq!(codes, [ErrorCode::PermissionDenied]);
     assert_eq!(fs.list_all("/tmp/mine").await.unwrap().len(), 1);
     assert_eq!(fs.stat("/tmp/mine/public").await.unwrap().uid, 1000);
+    let again = user
+        .restore_snapshot("/d/.snapshot/s", b"/tmp/mine", KEEP)
+        .await
+        .unwrap();
+    assert_eq!((again.restored, again.unchanged), (0, 1));
+    put(&fs, "/tmp/mine/extra", 3, 10).await;
+    let failed = user
+        .restore_snapshot("/d/.snapshot/s", b"/tmp/mine", DELETE)
+        .await
+        .unwrap();
+    assert_eq!((failed.failures.len(), failed.removed), (1, 0));
     let live = user.restore_snapshot("/d/public", b"/tmp/f", KEEP).await;
     assert_eq!(live.unwrap_err().code(), ErrorCode::InvalidArgument);
 }
@@ -142,4 +157,148 @@ async fn a_restore_makes_missing_parents_and_touches_nothing_but_its_target() {
         .await
         .unwrap();
     assert_eq!(fs.stat_link("/link").await.unwrap().symlink_target, b"/d");
+}
+
+async fn restore(
+    fs: &FileSystem,
+    below: &str,
+    options: SnapshotRestoreOptions,
+) -> SnapshotRestoreLog {
+    let (source, target) = (format!("/d/.snapshot/s{below}"), format!("/d{below}"));
+    fs.restore_snapshot_logged(source, target.as_bytes(), options)
+        .await
+        .unwrap()
+}
+
+/// Restores `/d`. The dry run must predict the log, and neither it nor a second run may change anything.
+async fn restore_exactly(fs: &FileSystem) {
+    let state = async || format!("{:?}", full_copy(fs, "/d").await);
+    let before = state().await;
+    let preview = fs
+        .preview_snapshot_restore("/d/.snapshot/s", b"/d", DELETE)
+        .await
+        .unwrap();
+    assert_eq!(state().await, before);
+    let log = restore(fs, "", DELETE).await;
+    assert_eq!(log.failures, []);
+    assert_eq!(log, preview);
+    assert_same(fs, "/d/.snapshot/s", "/d").await;
+    let after = state().await;
+    assert_eq!(restore(fs, "", DELETE).await.entries, []);
+    assert_eq!(state().await, after);
+}
+
+fn limit(limit: u64) -> Option<LimitChange> {
+    Some(LimitChange { limit: Some(limit) })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn random_changes_are_undone_under_a_quota_that_just_fits_the_snapshot() {
+    let (cluster, fs) = start(ClusterOptions::default()).await;
+    fs.mkdir("/out", 0o755).await.unwrap();
+    let mut random = StdRng::seed_from_u64(9);
+    for _ in 0..10 {
+        for _ in 0..20 {
+            change(&fs, &mut random).await;
+        }
+        fs.create_snapshot("/d", "s").await.unwrap();
+        let totals = fs.usage("/d", false).await.unwrap().unwrap().totals;
+        for _ in 0..20 {
+            change(&fs, &mut random).await;
+        }
+        fs.set_quota("/d", limit(totals.used_names()), limit(totals.used_space()))
+            .await
+            .unwrap();
+        restore_exactly(&fs).await;
+        let unlimited = Some(LimitChange { limit: None });
+        fs.set_quota("/d", unlimited, unlimited).await.unwrap();
+        fs.delete_snapshot("/d", "s").await.unwrap();
+    }
+    cluster.check(&fs).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_deleted_unless_the_snapshot_fits() {
+    let (_cluster, fs) = start(ClusterOptions::default()).await;
+    for path in ["/d/q/moved", "/d/q/linked"] {
+        put(&fs, path, 1, 1000).await;
+    }
+    fs.link("/d/q/linked", "/d/q/link").await.unwrap();
+    fs.symlink("moved", "/d/q/symlink").await.unwrap();
+    fs.create_snapshot("/d", "s").await.unwrap();
+    let space = fs
+        .usage("/d", false)
+        .await
+        .unwrap()
+        .unwrap()
+        .totals
+        .used_space();
+    fs.write_at("/d/q/link", 0, content(2, 10)).await.unwrap();
+    fs.rename("/d/q/moved", "/d/q/here", RenameMode::Replace)
+        .await
+        .unwrap();
+    fs.unlink("/d/q/symlink").await.unwrap();
+    fs.symlink("here", "/d/q/symlink").await.unwrap();
+
+    fs.set_quota("/d/q", None, limit(space - 1)).await.unwrap();
+    let log = restore(&fs, "", DELETE).await;
+    assert_eq!(
+        (log.failures[0].code(), log.restored()),
+        (ErrorCode::QuotaExceeded, 3)
+    );
+    assert_eq!(fs.read_file("/d/q/here").await.unwrap(), content(1, 1000));
+    fs.set_quota("/d/q", None, limit(space)).await.unwrap();
+    restore_exactly(&fs).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_directory_comes_back_with_the_settings_that_it_had_in_the_snapshot() {
+    let (_cluster, fs) = start(ClusterOptions::default()).await;
+    put(&fs, "/d/sub/f", 1, 100).await;
+    let replication = AttributeChange {
+        replication: Some(2),
+        ..AttributeChange::default()
+    };
+    fs.set_attributes("/d/sub", replication).await.unwrap();
+    // It is over this limit.
+    fs.set_quota("/d/sub", limit(7), limit(10)).await.unwrap();
+    fs.create_snapshot("/d", "s").await.unwrap();
+    fs.set_quota("/d/sub", limit(8), None).await.unwrap();
+    assert_eq!(restore(&fs, "", KEEP).await.entries, []);
+    fs.set_trash_exempt("/d/sub", true).await.unwrap();
+    assert_eq!(restore(&fs, "", KEEP).await.entries.len(), 1);
+    assert_eq!(restore(&fs, "", KEEP).await.entries, []);
+
+    fs.skipping_trash().remove_tree("/d/sub").await.unwrap();
+    restore_exactly(&fs).await;
+    let quota = fs.usage("/d/sub", false).await.unwrap().unwrap().quota;
+    assert_eq!((quota.names, quota.space), (Some(7), Some(10)));
+    assert_eq!(fs.stat("/d/sub").await.unwrap().replication, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_is_never_restored_beside_a_journal_of_another_time() {
+    let (_cluster, fs) = start(ClusterOptions::default()).await;
+    let write = async |path: &str, text: &'static str| {
+        put(&fs, path, 1, 1).await;
+        fs.write_at(path, 0, cairn_client::Bytes::from(text))
+            .await
+            .unwrap();
+    };
+    write("/d/db", "SQLite format 3\0old").await;
+    write("/d/db-journal", "old").await;
+    fs.create_snapshot("/d", "s").await.unwrap();
+    for below in ["", "/db"] {
+        fs.truncate("/d/db", 100).await.unwrap();
+        fs.unlink("/d/db-journal").await.unwrap();
+        write("/d/db-wal", "new").await;
+        let log = restore(&fs, below, KEEP).await;
+        assert_eq!(
+            (log.failures[0].code(), log.restored()),
+            (ErrorCode::PreconditionFailed, 0)
+        );
+        assert_eq!(restore(&fs, below, DELETE).await.restored(), 2);
+        let names: Vec<_> = full_copy(&fs, "/d").await.into_keys().collect();
+        assert_eq!(names, ["", "db", "db-journal"]);
+    }
 }
