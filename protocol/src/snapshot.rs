@@ -43,9 +43,50 @@ pub fn in_slot(inode: u64, slot: u32) -> u64 {
     live_inode(inode) | (u64::from(slot) << SLOT_SHIFT)
 }
 
+/// Marks an exported number whose slot is in bits 37 to 51.
+const PACKED: u64 = 1 << 52;
+const PACKED_SLOT_SHIFT: u32 = 37;
+/// Marks an exported number whose live inode is too large to be packed.
+const UNPACKED: u64 = 1 << 63;
+
+/// The inode number that programs see. JavaScript and many JSON readers hold it in a double, so it
+/// stays below 2^53 for the first 2^37 inodes of a cluster. A live inode keeps its number.
+pub fn export_inode(inode: u64) -> u64 {
+    match (u64::from(slot(inode)), live_inode(inode)) {
+        (0, live) => live,
+        (slot, live) if live >> PACKED_SLOT_SHIFT == 0 => {
+            PACKED | (slot << PACKED_SLOT_SHIFT) | live
+        }
+        _ => UNPACKED | inode,
+    }
+}
+
+/// The inverse of [`export_inode`].
+pub fn import_inode(number: u64) -> u64 {
+    if !(PACKED..2 * PACKED).contains(&number) {
+        return number & !UNPACKED;
+    }
+    let slot = (number - PACKED) >> PACKED_SLOT_SHIFT;
+    in_slot(number & ((1 << PACKED_SLOT_SHIFT) - 1), slot as u32)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{DIRECTORY_SLOT, in_slot, is_read_only, live_inode, slot};
+    use super::{
+        DIRECTORY_SLOT, export_inode, import_inode, in_slot, is_read_only, live_inode, slot,
+    };
+
+    #[test]
+    fn exported_numbers_are_reversible_and_fit_a_double() {
+        for slot in 0..=DIRECTORY_SLOT {
+            for live in [1, (1 << 37) - 1, 1 << 37, (1 << 48) - 1] {
+                let number = export_inode(in_slot(live, slot));
+                assert_eq!(import_inode(number), in_slot(live, slot));
+                assert_eq!(number < 1 << 53, slot == 0 || live < 1 << 37);
+                assert_eq!(number == live, slot == 0);
+            }
+        }
+    }
 
     #[test]
     fn numbers_are_golden() {

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::snapshot::export_inode;
 use clap::Args;
 use serde_json::Value;
 
@@ -183,7 +184,7 @@ impl Filler {
             'U' => self.users.user_name(attributes.uid),
             'g' => attributes.gid.to_string(),
             'G' => self.users.group_name(attributes.gid),
-            'i' => attributes.inode.to_string(),
+            'i' => export_inode(attributes.inode).to_string(),
             'h' => attributes.nlink.to_string(),
             'r' => attributes.replication.to_string(),
             'o' => self.chunk_bytes.to_string(),

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockMode;
+use cairn_protocol::snapshot::{export_inode, import_inode};
 use fuser::{FileAttr, FileHandle, FileType, FopenFlags, INodeNo, ReplyXattr};
 
 use super::BLOCK_BYTES;
@@ -24,6 +25,16 @@ fn time(ns: u64) -> SystemTime {
 pub(super) fn nanoseconds(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// The inode that the kernel knows by this number. The two differ in a snapshot.
+pub(super) fn inode_id(number: INodeNo) -> InodeId {
+    InodeId(import_inode(number.0))
+}
+
+/// The number by which the kernel and programs know an inode.
+pub(super) fn kernel_inode(inode: u64) -> INodeNo {
+    INodeNo(export_inode(inode))
 }
 
 pub(super) fn file_type(kind: i32) -> FileType {
@@ -47,7 +58,7 @@ pub(super) fn file_attr(attributes: &Attributes) -> FileAttr {
         blocks = blocks.max(u64::from(BLOCK_BYTES / 512));
     }
     FileAttr {
-        ino: INodeNo(attributes.inode),
+        ino: kernel_inode(attributes.inode),
         size: attributes.size,
         blocks,
         atime: time(attributes.atime_ns),
@@ -172,7 +183,7 @@ pub(super) fn lock_call(
     pid: u32,
 ) -> Outcome<LockCall> {
     Ok(LockCall {
-        inode: InodeId(inode.0),
+        inode: inode_id(inode),
         handle: handle.0,
         owner: owner.0,
         space,

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::task::{Context, Waker};
 
 use super::Adapter;
-use super::convert::{is_writable, new_handle};
+use super::convert::{inode_id, is_writable, new_handle};
 use super::reply::reply_created;
 use crate::caller::Thread;
 use crate::errno::Outcome;
@@ -70,7 +70,7 @@ impl Adapter {
     pub(super) fn read_here(&self, inode: INodeNo, offset: u64, length: usize) -> Option<Bytes> {
         let _runtime = self.runtime.enter();
         self.workers
-            .with_disk(|| self.fs.read_here(InodeId(inode.0), offset, length))
+            .with_disk(|| self.fs.read_here(inode_id(inode), offset, length))
     }
 
     /// Replies when `work` is done.

@@ -20,7 +20,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use self::convert::{NOBODY, cookie, entry_index, lock_call, maker, requester};
+use self::convert::{
+    NOBODY, cookie, entry_index, inode_id, kernel_inode, lock_call, maker, requester,
+};
 use self::convert::{
     bypasses_cache, file_attr, file_type, is_writable, lock_type, nanoseconds, new_handle,
     open_flags, reply_xattr,
@@ -35,7 +37,6 @@ use crate::errno::Outcome;
 use crate::fs::{MountedFs, NewAttributes};
 use bytes::Bytes;
 use cairn_client::AttributeChange;
-use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
@@ -87,7 +88,7 @@ async fn read_directory(
     attributes: bool,
 ) -> Outcome<(Option<Attributes>, Vec<ListingEntry>)> {
     let own = match offset {
-        0 | 1 => Some(fs.attributes(InodeId(inode.0)).await?),
+        0 | 1 => Some(fs.attributes(inode_id(inode)).await?),
         _ => None,
     };
     let index = entry_index(offset);
@@ -156,7 +157,7 @@ impl Filesystem for Adapter {
         };
         let (fs, name) = (self.fs.clone(), name.to_owned());
         let answered = async move {
-            let found = fs.lookup(InodeId(parent.0), name.as_bytes()).await;
+            let found = fs.lookup(inode_id(parent), name.as_bytes()).await;
             if let Ok(attributes) = &found {
                 fs.before_reply(attributes).await;
             }
@@ -167,13 +168,13 @@ impl Filesystem for Adapter {
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
         // No call of `rest`, because one request may name thousands of inodes.
-        self.fs.inodes.forget_lookups(InodeId(inode.0), lookups);
+        self.fs.inodes.forget_lookups(inode_id(inode), lookups);
     }
 
     fn getattr(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let asked = self.fs.tracker.seq();
-        if let Some(known) = self.fs.tracker.cached_directory(InodeId(inode.0))
-            && !self.fs.inodes.is_removed(InodeId(inode.0))
+        if let Some(known) = self.fs.tracker.cached_directory(inode_id(inode))
+            && !self.fs.inodes.is_removed(inode_id(inode))
         {
             self.fs.inodes.note_attributes(&known);
             let answer = self.fs.tracker.guard(asked);
@@ -184,7 +185,7 @@ impl Filesystem for Adapter {
         }
         let fs = self.fs.clone();
         self.answer_attr(request, reply, CacheTracker::guard, async move {
-            let attributes = fs.attributes_or_remains(InodeId(inode.0)).await?;
+            let attributes = fs.attributes_or_remains(inode_id(inode)).await?;
             fs.before_reply(&attributes).await;
             Ok(attributes)
         });
@@ -245,11 +246,11 @@ impl Filesystem for Adapter {
         };
         let (fs, who) = (self.fs.clone(), requester(request));
         self.answer_attr(request, reply, CacheTracker::change_guard, async move {
-            let attributes = fs.set_attributes(who, InodeId(inode.0), new).await?;
+            let attributes = fs.set_attributes(who, inode_id(inode), new).await?;
             match size {
                 // The kernel suspends write-back during a resize, so it could not drop a dirty
                 // page.
-                Some(_) => fs.note_resized(InodeId(inode.0), attributes.size),
+                Some(_) => fs.note_resized(inode_id(inode), attributes.size),
                 None => fs.before_reply(&attributes).await,
             }
             Ok(attributes)
@@ -258,7 +259,7 @@ impl Filesystem for Adapter {
 
     fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
         let fs = self.fs.clone();
-        let work = async move { fs.readlink(InodeId(inode.0)).await };
+        let work = async move { fs.readlink(inode_id(inode)).await };
         self.answer(request, reply, work, |reply, target| reply.data(&target));
     }
 
@@ -288,7 +289,7 @@ impl Filesystem for Adapter {
             name.as_bytes().to_vec(),
         );
         self.answer_entry(request, reply, (parent, name), async move {
-            fs.make_node(who, InodeId(parent.0), &bytes, kind, mode & 0o7777, rdev)
+            fs.make_node(who, inode_id(parent), &bytes, kind, mode & 0o7777, rdev)
                 .await
         });
     }
@@ -310,14 +311,13 @@ impl Filesystem for Adapter {
             name.as_bytes().to_vec(),
         );
         self.answer_entry(request, reply, (parent, name), async move {
-            fs.mkdir(who, InodeId(parent.0), &bytes, mode & 0o7777)
-                .await
+            fs.mkdir(who, inode_id(parent), &bytes, mode & 0o7777).await
         });
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
-        let (who, parent) = (requester(request), InodeId(parent.0));
+        let (who, parent) = (requester(request), inode_id(parent));
         let work = async move {
             let origin = fs.origin(who, parent, &name).await;
             fs.unlink_from(origin, parent, &name).await
@@ -327,7 +327,7 @@ impl Filesystem for Adapter {
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
-        let (who, parent) = (requester(request), InodeId(parent.0));
+        let (who, parent) = (requester(request), inode_id(parent));
         let work = async move {
             let origin = fs.origin(who, parent, &name).await;
             fs.rmdir_from(origin, parent, &name).await
@@ -352,7 +352,7 @@ impl Filesystem for Adapter {
         );
         let target = target.as_os_str().as_bytes().to_vec();
         self.answer_entry(request, reply, (parent, name), async move {
-            fs.symlink(who, InodeId(parent.0), &bytes, &target).await
+            fs.symlink(who, inode_id(parent), &bytes, &target).await
         });
     }
 
@@ -387,8 +387,8 @@ impl Filesystem for Adapter {
         let (name, new_name) = (name.as_bytes().to_vec(), new_name.as_bytes().to_vec());
         let work = async move {
             let (from, to) = (
-                (InodeId(parent.0), &name[..]),
-                (InodeId(new_parent.0), &new_name[..]),
+                (inode_id(parent), &name[..]),
+                (inode_id(new_parent), &new_name[..]),
             );
             match whiteout {
                 true => Box::pin(fs.rename_with_whiteout(from, to, mode)).await,
@@ -409,7 +409,7 @@ impl Filesystem for Adapter {
         self.note_new_name(request, parent, name);
         let (fs, bytes) = (self.fs.clone(), name.as_bytes().to_vec());
         self.answer_entry(request, reply, (parent, name), async move {
-            fs.link(InodeId(inode.0), InodeId(parent.0), &bytes).await
+            fs.link(inode_id(inode), inode_id(parent), &bytes).await
         });
     }
 
@@ -433,8 +433,8 @@ impl Filesystem for Adapter {
         );
         let exclusive = flags & libc::O_EXCL != 0;
         self.answer_created(request, reply, flags, async move {
-            let made = fs.create(who, InodeId(parent.0), &name, mode & 0o7777, exclusive);
-            Ok((made.await?, Some((InodeId(parent.0), name))))
+            let made = fs.create(who, inode_id(parent), &name, mode & 0o7777, exclusive);
+            Ok((made.await?, Some((inode_id(parent), name))))
         });
     }
 
@@ -452,7 +452,7 @@ impl Filesystem for Adapter {
     ) {
         let (fs, who) = (self.fs.clone(), maker(request, umask));
         self.answer_created(request, reply, flags, async move {
-            let made = fs.create_unnamed(who, InodeId(parent.0), mode & 0o7777);
+            let made = fs.create_unnamed(who, inode_id(parent), mode & 0o7777);
             Ok((made.await?, None))
         });
     }
@@ -466,7 +466,7 @@ impl Filesystem for Adapter {
         reply: ReplyOpen,
     ) {
         // Writes are buffered, so the cluster's refusal would come only at the close.
-        if is_read_only(inode.0) && flags.0 & libc::O_ACCMODE != libc::O_RDONLY {
+        if is_read_only(inode_id(inode).0) && flags.0 & libc::O_ACCMODE != libc::O_RDONLY {
             return reply.error(fuser::Errno::EROFS);
         }
         let (fs, handle) = (
@@ -475,14 +475,14 @@ impl Filesystem for Adapter {
         );
         let thread = Thread(request.pid());
         let work = async move {
-            let unchanged = fs.open(InodeId(inode.0)).await?;
-            fs.opened_as(InodeId(inode.0), handle.0);
+            let unchanged = fs.open(inode_id(inode)).await?;
+            fs.opened_as(inode_id(inode), handle.0);
             if is_writable(handle) {
-                fs.openers.note(InodeId(inode.0), handle.0, thread);
+                fs.openers.note(inode_id(inode), handle.0, thread);
                 fs.activity.note_write(thread, Target::Inode(inode.0));
             }
             if unchanged && flags.0 & libc::O_ACCMODE != libc::O_WRONLY {
-                fs.note_read_in_cache(InodeId(inode.0));
+                fs.note_read_in_cache(inode_id(inode));
             }
             Ok(unchanged)
         };
@@ -508,8 +508,8 @@ impl Filesystem for Adapter {
         let fs = self.fs.clone();
         let work = async move {
             match bypasses_cache(handle) {
-                true => Box::pin(fs.read(InodeId(inode.0), offset, size as usize)).await,
-                false => fs.read_pages(InodeId(inode.0), offset, size as usize).await,
+                true => Box::pin(fs.read(inode_id(inode), offset, size as usize)).await,
+                false => fs.read_pages(inode_id(inode), offset, size as usize).await,
             }
         };
         self.answer(request, reply, work, |reply, bytes| reply.data(&bytes));
@@ -533,7 +533,7 @@ impl Filesystem for Adapter {
         // Mapped pages are written at their own offset, however the file was opened.
         let from_cache = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         if from_cache {
-            fs.openers.note_mapped(InodeId(inode.0));
+            fs.openers.note_mapped(inode_id(inode));
         }
         let append = flags.0 & libc::O_APPEND != 0 && !from_cache;
         let drop_set_ids = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
@@ -543,22 +543,20 @@ impl Filesystem for Adapter {
         let who = requester(request);
         let work = async move {
             if drop_set_ids {
-                fs.drop_set_ids(who, InodeId(inode.0)).await?;
+                fs.drop_set_ids(who, inode_id(inode)).await?;
             }
             match (append, direct) {
                 (true, true) => {
-                    Box::pin(fs.append(InodeId(inode.0), offset, bytes)).await?;
+                    Box::pin(fs.append(inode_id(inode), offset, bytes)).await?;
                 }
-                (true, false) => {
-                    Box::pin(fs.append_cached(InodeId(inode.0), offset, bytes)).await?
-                }
+                (true, false) => Box::pin(fs.append_cached(inode_id(inode), offset, bytes)).await?,
                 (false, true) if !from_cache => {
-                    Box::pin(fs.write_uncached(InodeId(inode.0), offset, bytes)).await?;
+                    Box::pin(fs.write_uncached(inode_id(inode), offset, bytes)).await?;
                 }
-                (false, _) => fs.write(InodeId(inode.0), offset, bytes).await?,
+                (false, _) => fs.write(inode_id(inode), offset, bytes).await?,
             }
             if sync {
-                Box::pin(fs.sync_for(InodeId(inode.0), handle.0)).await?;
+                Box::pin(fs.sync_for(inode_id(inode), handle.0)).await?;
             }
             Ok(())
         };
@@ -577,11 +575,11 @@ impl Filesystem for Adapter {
         let fs = self.fs.clone();
         let work = async move {
             let synced = match is_writable(handle) {
-                true => fs.sync_before_close(InodeId(inode.0), handle.0).await,
+                true => fs.sync_before_close(inode_id(inode), handle.0).await,
                 false => Ok(()),
             };
             // Flush even if the sync failed, because the close releases locks.
-            synced.and(fs.flush_for(InodeId(inode.0), handle.0, owner.0).await)
+            synced.and(fs.flush_for(inode_id(inode), handle.0, owner.0).await)
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
@@ -597,7 +595,7 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let fs = self.fs.clone();
-        let work = async move { fs.release_for(InodeId(inode.0), handle.0).await };
+        let work = async move { fs.release_for(inode_id(inode), handle.0).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
@@ -677,12 +675,12 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let fs = self.fs.clone();
-        let work = async move { fs.sync_for(InodeId(inode.0), handle.0).await };
+        let work = async move { fs.sync_for(inode_id(inode), handle.0).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
     fn opendir(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        let handle = self.fs.open_directory(InodeId(inode.0));
+        let handle = self.fs.open_directory(inode_id(inode));
         reply.opened(FileHandle(handle), FopenFlags::empty());
         self.workers.rest();
     }
@@ -704,7 +702,7 @@ impl Filesystem for Adapter {
             };
             if let Some(own) = own {
                 let directory = FileType::Directory;
-                let parent = INodeNo(own.parent.max(1));
+                let parent = kernel_inode(own.parent.max(1));
                 if offset == 0 && reply.add(inode, 1, directory, ".")
                     || offset <= 1 && reply.add(parent, 2, directory, "..")
                 {
@@ -715,7 +713,7 @@ impl Filesystem for Adapter {
             for entry in &entries {
                 let next = cookie(to);
                 let name = OsStr::from_bytes(&entry.name);
-                if reply.add(INodeNo(entry.inode), next, file_type(entry.kind), name) {
+                if reply.add(kernel_inode(entry.inode), next, file_type(entry.kind), name) {
                     break;
                 }
                 to += 1;
@@ -796,7 +794,7 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         let fs = self.fs.clone();
-        let work = async move { fs.sync_directory(InodeId(inode.0)).await };
+        let work = async move { fs.sync_directory(inode_id(inode)).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
@@ -808,7 +806,7 @@ impl Filesystem for Adapter {
             async move {
                 let space = fs.space().await?;
                 let limits = match space.has_quotas {
-                    true => fs.limits(InodeId(inode.0)).await?,
+                    true => fs.limits(inode_id(inode)).await?,
                     false => cairn_client::Usage::default(),
                 };
                 Ok((space, limits))
@@ -859,7 +857,7 @@ impl Filesystem for Adapter {
         let (fs, name, value) = (self.fs.clone(), name.as_bytes().to_vec(), value.to_vec());
         let who = requester(request);
         let work = async move {
-            fs.set_xattr(who, InodeId(inode.0), &name, &value, mode)
+            fs.set_xattr(who, inode_id(inode), &name, &value, mode)
                 .await
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
@@ -873,12 +871,12 @@ impl Filesystem for Adapter {
         size: u32,
         reply: ReplyXattr,
     ) {
-        if let Some(errno) = self.fs.get_xattr_at_once(InodeId(inode.0), name.as_bytes()) {
+        if let Some(errno) = self.fs.get_xattr_at_once(inode_id(inode), name.as_bytes()) {
             reply.error(fuser::Errno::from_i32(errno.0));
             return self.workers.rest();
         }
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
-        let work = async move { fs.get_xattr(InodeId(inode.0), &name).await };
+        let work = async move { fs.get_xattr(inode_id(inode), &name).await };
         self.answer(request, reply, work, move |reply, value| {
             reply_xattr(reply, &value, size)
         });
@@ -887,7 +885,7 @@ impl Filesystem for Adapter {
     fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
         let fs = self.fs.clone();
         let uid = request.uid().unwrap_or(NOBODY);
-        let work = async move { fs.list_xattrs(uid, InodeId(inode.0)).await };
+        let work = async move { fs.list_xattrs(uid, inode_id(inode)).await };
         self.answer(request, reply, work, move |reply, names| {
             reply_xattr(reply, &names, size)
         });
@@ -895,7 +893,7 @@ impl Filesystem for Adapter {
 
     fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
-        let work = async move { fs.remove_xattr(InodeId(inode.0), &name).await };
+        let work = async move { fs.remove_xattr(inode_id(inode), &name).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 
@@ -911,7 +909,7 @@ impl Filesystem for Adapter {
     ) {
         let (fs, who) = (self.fs.clone(), requester(request));
         let work = async move {
-            fs.allocate(who, InodeId(inode.0), (offset, length), mode)
+            fs.allocate(who, inode_id(inode), (offset, length), mode)
                 .await
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
@@ -965,7 +963,7 @@ impl Filesystem for Adapter {
             return reply.error(fuser::Errno::ENXIO);
         };
         let fs = self.fs.clone();
-        let work = async move { fs.seek(InodeId(inode.0), offset, data).await };
+        let work = async move { fs.seek(inode_id(inode), offset, data).await };
         self.answer(request, reply, work, |reply, found| {
             match i64::try_from(found) {
                 Ok(found) => reply.offset(found),
@@ -989,8 +987,8 @@ impl Filesystem for Adapter {
     ) {
         let (fs, who) = (self.fs.clone(), requester(request));
         let (from, to) = (
-            (InodeId(source.0), source_offset),
-            (InodeId(target.0), target_offset),
+            (inode_id(source), source_offset),
+            (inode_id(target), target_offset),
         );
         let work = async move { fs.copy_range(who, from, to, length).await };
         self.answer(request, reply, work, |reply, copied| {

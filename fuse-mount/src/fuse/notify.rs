@@ -6,9 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc;
 use std::thread;
 
+use super::convert::kernel_inode;
 use super::size::raise_size;
 use crate::coherence::invalidate::{Invalidation, InvalidationQueue, InvalidationRequest};
-use fuser::{INodeNo, Notifier};
+use fuser::Notifier;
 
 /// Dispatches invalidations until every invalidator is dropped. Names, sizes and each file range
 /// have their own threads, because `notify` may block until a later invalidation is done or a page
@@ -43,25 +44,25 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
     let sent = match &forget.what {
         Invalidation::Pages { inode, from } => {
             let from = i64::try_from(*from).unwrap_or(i64::MAX);
-            notifier.inval_inode(INodeNo(inode.0), from, 0)
+            notifier.inval_inode(kernel_inode(inode.0), from, 0)
         }
         Invalidation::PagesOf { inode, from, to } => {
             let length = to.saturating_sub(*from);
             match (i64::try_from(*from), i64::try_from(length)) {
                 // A length of 0 would mean the rest of the file.
                 (Ok(from), Ok(length @ 1..)) => {
-                    notifier.inval_inode(INodeNo(inode.0), from, length)
+                    notifier.inval_inode(kernel_inode(inode.0), from, length)
                 }
                 _ => Ok(()),
             }
         }
         // A negative offset invalidates no pages.
-        Invalidation::Attributes { inode } => notifier.inval_inode(INodeNo(inode.0), -1, 0),
+        Invalidation::Attributes { inode } => notifier.inval_inode(kernel_inode(inode.0), -1, 0),
         // Expire the entry, so that its next use looks it up again. Dropping it would take the path
         // away from a program whose working directory it is, even if the name still refers to the
         // same inode. Kernels before 6.2 can only drop it.
         Invalidation::Name { parent, name } => {
-            let (parent, name) = (INodeNo(parent.0), OsStr::from_bytes(name));
+            let (parent, name) = (kernel_inode(parent.0), OsStr::from_bytes(name));
             match notifier.expire_entry(parent, name) {
                 Err(error) if error.raw_os_error() == Some(libc::ENOTSUP) => {
                     notifier.inval_entry(parent, name)
@@ -71,7 +72,9 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
         }
         // This mount may have truncated the file by now.
         Invalidation::SmallerSize { .. } if !forget.is_wanted() => Ok(()),
-        Invalidation::SmallerSize { inode, size } => raise_size(device, inode.0, *size),
+        Invalidation::SmallerSize { inode, size } => {
+            raise_size(device, kernel_inode(inode.0).0, *size)
+        }
     };
     if let Err(error) = sent {
         // The mount is gone, and all caches with it.

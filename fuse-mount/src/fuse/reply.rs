@@ -12,7 +12,7 @@ use fuser::{
     ReplyEntry, Request,
 };
 
-use super::convert::{cookie, entry_index, file_attr, open_flags};
+use super::convert::{cookie, entry_index, file_attr, inode_id, kernel_inode, open_flags};
 use super::dispatch::Refuse;
 use super::{Adapter, GENERATION};
 use crate::coherence::tracker::{CacheTracker, FeedSeq, ReplyGuard};
@@ -72,7 +72,7 @@ fn reply_entry(
     (parent, name): (INodeNo, &OsStr),
     attributes: &Attributes,
 ) {
-    let keep_name = answer.name(InodeId(parent.0), name.as_bytes());
+    let keep_name = answer.name(inode_id(parent), name.as_bytes());
     let keep = fs.keep_attributes(answer, attributes);
     fs.inodes.note_named(attributes);
     reply.entry_with_ttls(&keep, &keep_name, &file_attr(attributes), GENERATION);
@@ -111,7 +111,7 @@ pub(super) fn reply_lookup(
     match found {
         Ok(attributes) => reply_entry(reply, fs, &answer, (parent, name), &attributes),
         Err(Errno::ENOENT) => {
-            let keep = answer.name(InodeId(parent.0), name.as_bytes());
+            let keep = answer.name(inode_id(parent), name.as_bytes());
             reply.entry_with_ttls(&Duration::ZERO, &keep, &NOTHING, GENERATION);
         }
         Err(errno) => reply.refuse(fuser::Errno::from_i32(errno.0)),
@@ -125,11 +125,11 @@ pub(super) fn reply_if_nothing(
     asked: FeedSeq,
     (parent, name): (INodeNo, &OsStr),
 ) -> Option<ReplyEntry> {
-    if !fs.is_known_absent(InodeId(parent.0), name.as_bytes()) {
+    if !fs.is_known_absent(inode_id(parent), name.as_bytes()) {
         return Some(reply);
     }
     let answer = fs.tracker.guard(asked);
-    let keep = answer.name(InodeId(parent.0), name.as_bytes());
+    let keep = answer.name(inode_id(parent), name.as_bytes());
     reply.entry_with_ttls(&Duration::ZERO, &keep, &NOTHING, GENERATION);
     None
 }
@@ -173,7 +173,7 @@ pub(super) async fn with_attributes(
         asked += 1;
         let entry = &mut entries[index];
         // By name, because it may refer to another inode by now and the kernel caches this reply.
-        let found = match fs.lookup(InodeId(directory.0), &entry.name).await {
+        let found = match fs.lookup(inode_id(directory), &entry.name).await {
             // The directory is readable but not searchable.
             Err(Errno::EACCES) => fs.attributes(InodeId(entry.inode)).await,
             found => found,
@@ -215,7 +215,7 @@ pub(super) fn add_entries(
         if offset == 0 && reply.add(attr.ino, 1, ".", &zero, &attr, GENERATION) {
             return None;
         }
-        attr.ino = INodeNo(own.parent.max(1));
+        attr.ino = kernel_inode(own.parent.max(1));
         if offset <= 1 && reply.add(attr.ino, 2, "..", &zero, &attr, GENERATION) {
             return None;
         }
@@ -227,7 +227,7 @@ pub(super) fn add_entries(
             continue;
         };
         let attr = file_attr(attributes);
-        let keep = answer.name(InodeId(directory.0), &entry.name);
+        let keep = answer.name(inode_id(directory), &entry.name);
         let keep = keep.min(fs.keep_attributes(answer, attributes));
         let (name, cookie) = (OsStr::from_bytes(&entry.name), cookie(first + count));
         if reply.add(attr.ino, cookie, name, &keep, &attr, GENERATION) {
@@ -235,7 +235,7 @@ pub(super) fn add_entries(
         }
         fs.inodes.note_named(attributes);
         fs.inodes
-            .note_parent(InodeId(attributes.inode), InodeId(directory.0));
+            .note_parent(InodeId(attributes.inode), inode_id(directory));
     }
     Some((entries.len(), false))
 }

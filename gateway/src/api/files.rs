@@ -8,6 +8,7 @@ use cairn_client::{Place, normalise};
 use cairn_daemon::users::Users;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::{ChunkLocation, LocatedExtents};
+use cairn_protocol::snapshot::export_inode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -56,7 +57,7 @@ impl Entry {
         Self {
             name: shown(name),
             path: encoded(path),
-            inode: attributes.inode,
+            inode: export_inode(attributes.inode),
             kind: kind(attributes.kind).to_owned(),
             size: attributes.size,
             allocated: attributes.allocated,

@@ -5,6 +5,7 @@ use cairn_daemon::users::Users;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::ListingEntry;
+use cairn_protocol::snapshot::export_inode;
 use futures::future::join_all;
 
 use super::{Result, User};
@@ -101,7 +102,7 @@ impl User {
         FileStatus {
             name,
             file_type,
-            inode: attributes.inode,
+            inode: export_inode(attributes.inode),
             length: if file { attributes.size } else { 0 },
             block_size: if file {
                 self.fs.block_size(attributes)

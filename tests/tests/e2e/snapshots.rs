@@ -100,6 +100,19 @@ fn a_mount_flushes_before_a_snapshot_and_shows_it_read_only() {
              ls -A d; ls d/.snapshot",
         );
         assert_eq!(listed, "hard\ns\n");
+        let numbers = shell(mount.path(), "stat -c %i d/.snapshot d/.snapshot/s/hard");
+        assert!(
+            numbers
+                .lines()
+                .all(|it| it.parse::<u64>().unwrap() < 1 << 53),
+            "{numbers}"
+        );
+        assert_eq!(
+            cluster
+                .run(["stat", "-c", "%i", "/d/.snapshot", "/d/.snapshot/s/hard"])
+                .text(),
+            numbers
+        );
         cluster.run(["snapshot", "rm", "/d", "s"]).ok();
         eventually("the mount forgets the snapshot", || {
             shell(
