@@ -84,7 +84,7 @@ pub use fs::blocks::{BlockLocation, BlockLocations};
 pub use fs::copy::{CopyOptions, StagedCopy};
 pub use fs::founding::{belong_to_no_cluster, found_cluster};
 pub use fs::locks::LockRequest;
-pub use fs::objects::Object;
+pub use fs::objects::{Object, Versioned};
 pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};

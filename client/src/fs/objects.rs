@@ -51,6 +51,25 @@ impl Object {
     }
 }
 
+/// An object or an entry of a listing, with the version of its content.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Versioned<T> {
+    /// The object or entry.
+    pub item: T,
+    /// With the inode, it identifies the content of a file that has no record. From feature
+    /// level 9 on, a change of names or attributes leaves it alone.
+    pub content_version: u64,
+}
+
+impl<T> std::ops::Deref for Versioned<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.item
+    }
+}
+
 pub(super) fn subject(object: &ObjectLocation) -> Subject {
     Subject::Path(object.location().path)
 }
@@ -62,7 +81,10 @@ impl FileSystem {
         object: &ObjectLocation,
         xattrs: &[&str],
     ) -> Result<Option<Object>> {
-        self.find_object(object, xattrs, false).await
+        Ok(self
+            .find_object(object, xattrs, false)
+            .await?
+            .map(|found| found.item))
     }
 
     /// The same with a reader, in the same request. Cancel-safe.
@@ -71,6 +93,27 @@ impl FileSystem {
         object: &ObjectLocation,
         xattrs: &[&str],
     ) -> Result<Option<Object>> {
+        Ok(self
+            .find_object(object, xattrs, true)
+            .await?
+            .map(|found| found.item))
+    }
+
+    /// [`FileSystem::stat_object`] with the version of the content.
+    pub async fn stat_object_versioned(
+        &self,
+        object: &ObjectLocation,
+        xattrs: &[&str],
+    ) -> Result<Option<Versioned<Object>>> {
+        self.find_object(object, xattrs, false).await
+    }
+
+    /// [`FileSystem::open_object`] with the version of the content.
+    pub async fn open_object_versioned(
+        &self,
+        object: &ObjectLocation,
+        xattrs: &[&str],
+    ) -> Result<Option<Versioned<Object>>> {
         self.find_object(object, xattrs, true).await
     }
 
@@ -79,7 +122,7 @@ impl FileSystem {
         object: &ObjectLocation,
         xattrs: &[&str],
         locate: bool,
-    ) -> Result<Option<Object>> {
+    ) -> Result<Option<Versioned<Object>>> {
         let subject = subject(object);
         let query = QueryKind::StatObject(StatObject {
             object: object.clone(),
@@ -93,17 +136,34 @@ impl FileSystem {
             return Ok(None);
         };
         let pin = |located| Reader::pinned(&self.context, subject, located);
-        Ok(Some(Object {
+        let content_version = match status.content_version {
+            0 => attributes.version,
+            version => version,
+        };
+        let item = Object {
             attributes,
             record: status.record,
             xattrs: status.xattrs,
             reader: status.extents.map(pin).transpose()?,
+        };
+        Ok(Some(Versioned {
+            item,
+            content_version,
         }))
     }
 
     /// The first `query.limit` objects and common prefixes; fewer only if there are no more.
     /// Cancel-safe.
-    pub async fn list_tree(&self, mut query: ListTree) -> Result<Vec<TreeEntry>> {
+    pub async fn list_tree(&self, query: ListTree) -> Result<Vec<TreeEntry>> {
+        let entries = self.list_tree_versioned(query).await?;
+        Ok(entries.into_iter().map(|entry| entry.item).collect())
+    }
+
+    /// [`FileSystem::list_tree`] with the version of each content.
+    pub async fn list_tree_versioned(
+        &self,
+        mut query: ListTree,
+    ) -> Result<Vec<Versioned<TreeEntry>>> {
         let subject = Subject::Path(query.bucket.path.clone());
         let mut entries = Vec::new();
         while query.limit > 0 {
@@ -115,7 +175,15 @@ impl FileSystem {
                 query.after.clone_from(&last.key);
             }
             query.limit = query.limit.saturating_sub(page.entries.len() as u32);
-            entries.extend(page.entries);
+            let mut versions = page.content_versions.into_iter();
+            for item in page.entries {
+                let version = item.attributes.as_ref().map_or(0, |it| it.version);
+                let content_version = versions.next().unwrap_or(version);
+                entries.push(Versioned {
+                    item,
+                    content_version,
+                });
+            }
             match page.cursor {
                 Some(cursor) => query.cursor = cursor,
                 None => break,

@@ -118,13 +118,22 @@ impl StagedObject {
         publication: &Publication,
         first: Option<OperationKind>,
     ) -> Result<Attributes> {
+        self.publish_after(publication, first.as_slice()).await
+    }
+
+    /// [`StagedObject::publish`] after several operations.
+    pub async fn publish_after(
+        &self,
+        publication: &Publication,
+        first: &[OperationKind],
+    ) -> Result<Attributes> {
         let put = OperationKind::PutObject(Box::new(PutObject {
             object: self.object.clone(),
             publication: publication.clone(),
             staged: self.attributes.inode,
             ..PutObject::default()
         }));
-        let operations = first.into_iter().chain([put]).collect();
+        let operations = first.iter().cloned().chain([put]).collect();
         let outcomes = self.fs.transaction(Vec::new(), operations).await;
         let subject = subject(&self.object);
         match outcomes

@@ -28,6 +28,7 @@ pub fn apply_batch(txn: &mut Txn, batch: &Batch, index: u64) -> Result<Vec<Outco
         time_ns: batch.stamp_ns.max(last),
         index,
         at_ns: batch.stamp_ns.max(last),
+        level: txn.cluster().feature_level,
     };
     if stamp.time_ns > last {
         txn.cluster_mut().last_stamp_ns = stamp.time_ns;

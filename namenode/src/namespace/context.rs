@@ -16,6 +16,8 @@ pub struct Stamp {
     /// When it is said to have been done: the time that inodes get. The batch's time, or before it for what a client did by itself;
     /// what is kept for a while is kept from the batch's time on.
     pub at_ns: u64,
+    /// The feature level at the start of the batch.
+    pub level: u32,
 }
 
 impl Stamp {

@@ -1,9 +1,9 @@
 //! Records of inodes as people see them: attributes, times, version, and the right to change content.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{InodeOutcome, OutcomeKind, OutcomeValue};
+use cairn_protocol::{ErrorCode, level};
 
 use super::acl;
 use super::context::{Context, Stamp};
@@ -148,7 +148,22 @@ pub(super) fn touch(inode: &mut InodeRecord, stamp: Stamp) {
     if inode.changed_by != 0 {
         inode.changed_before_ms = ctime_ms(inode).saturating_sub(changed_ms);
     }
+    if stamp.level >= level::RESTORES && is_file(inode) {
+        // An object record identifies the content by itself.
+        inode.content_version = match inode.object_record.is_empty() {
+            true => content_version(inode),
+            false => 0,
+        };
+    }
     inode.version = stamp.index.max(inode.version.saturating_add(1));
+}
+
+/// Changes with the content of a file that has no object record, and from level 9 with nothing else.
+pub(super) fn content_version(inode: &InodeRecord) -> u64 {
+    match inode.content_version {
+        0 => inode.version,
+        version => version,
+    }
 }
 
 /// Marks a change of content: mtime (`mtime_ns`, or now if that is 0), ctime and version.
@@ -160,6 +175,7 @@ pub(super) fn touch_content(inode: &mut InodeRecord, stamp: Stamp, mtime_ns: u64
     set_mtime(inode, mtime_ns);
     touch(inode, stamp);
     inode.changed_before_ms = 0;
+    inode.content_version = 0;
 }
 
 /// Stores a file whose bytes or size are other ones, with a new mtime (`mtime_ns`, or now if that is 0).
@@ -316,6 +332,7 @@ mod tests {
             time_ns: u64::MAX,
             index,
             at_ns,
+            level: cairn_protocol::level::SUPPORTED,
         }
     }
 

@@ -6,7 +6,7 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind};
-use cairn_protocol::messages::operation::{OperationKind, Rename, RenameMode};
+use cairn_protocol::messages::operation::{Operation, OperationKind, Rename, RenameMode};
 use cairn_protocol::messages::quota::{Allowance, NAME_QUOTA, Quota, SPACE_QUOTA, Totals};
 use cairn_protocol::{ErrorCode, level};
 
@@ -49,10 +49,14 @@ impl Enforcement {
     }
 
     pub(super) fn of(operation: Option<&OperationKind>, session: u64) -> Self {
+        let is_clone = |it: &Operation| matches!(it.kind, Some(OperationKind::CloneRange(_)));
         let behind = match operation {
             Some(OperationKind::WriteBehind(behind)) => behind,
             Some(OperationKind::Commit(_)) => return Self::Commit(session),
             Some(OperationKind::CloneRange(_)) => return Self::Clone,
+            Some(OperationKind::Transaction(all)) if all.operations.iter().all(is_clone) => {
+                return Self::Clone;
+            }
             _ => return Self::Strict,
         };
         // A mount waits for the reply to a single mkdir without a reserved number.

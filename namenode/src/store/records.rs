@@ -165,6 +165,9 @@ pub struct InodeRecord {
     /// A directory that exists only for the objects below it, and goes with the last one. Level 8.
     #[prost(bool, tag = "51")]
     pub is_implicit: bool,
+    /// The version at which a file without an object record got its content; 0 for `version`. Level 9.
+    #[prost(uint64, tag = "150")]
+    pub content_version: u64,
 }
 
 /// One grant of a shared delegation.

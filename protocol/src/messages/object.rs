@@ -20,6 +20,12 @@ pub const RECORD_BYTES_MAX: usize = 256;
 /// Most extended attributes that one request sets or reads.
 pub const XATTRS_MAX: usize = 8;
 
+/// The directory in a bucket that has one directory of parts for each multipart upload.
+pub const UPLOADS: &str = ".s3-uploads";
+
+/// The extended attribute that marks a directory in [`UPLOADS`] as an upload.
+pub const UPLOAD_XATTR: &str = "user.s3.upload";
+
 /// Fails unless `key` is a relative path in normal form, with an optional slash at its end.
 pub fn check_key(key: &str) -> Result<(), Failure> {
     if key.len() > KEY_BYTES_MAX {
@@ -136,6 +142,8 @@ pub struct PutObject {
 
 /// Deletes an object, and the implicit parents that this leaves empty. A directory with entries
 /// becomes implicit instead. Answers `Done`, also if the key has no object.
+///
+/// From level 9, a multipart upload is deleted with its parts, which skip the trash.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteObject {
     /// Which.
@@ -175,6 +183,9 @@ pub struct ObjectStatus {
     /// The first extents of a file, if requested.
     #[prost(message, optional, tag = "4")]
     pub extents: Option<LocatedExtents>,
+    /// The version of the content, for a file without a record. Older namenodes send 0.
+    #[prost(uint64, tag = "150")]
+    pub content_version: u64,
 }
 
 /// One page of a bucket's objects, in the byte order of their keys. Fails if the caller may not
@@ -227,6 +238,9 @@ pub struct TreeListing {
     /// Where the scan stopped; absent if it is complete.
     #[prost(bytes = "vec", optional, tag = "2")]
     pub cursor: Option<Vec<u8>>,
+    /// [`ObjectStatus::content_version`] of each entry. Older namenodes send none.
+    #[prost(uint64, repeated, tag = "150")]
+    pub content_versions: Vec<u64>,
 }
 
 /// Asks for the secret of an S3 key. Needs a certificate with the role `s3`.

@@ -1,14 +1,16 @@
 //! Deletes an object, and in the same step the implicit parents that this leaves empty. A
 //! concurrent `PutObject` therefore either keeps those parents or creates them again.
 
-use cairn_protocol::messages::object::DeleteObject;
+use cairn_protocol::messages::object::{DeleteObject, UPLOAD_XATTR, UPLOADS};
 use cairn_protocol::messages::operation::{Done, OutcomeKind, OutcomeValue, Rmdir, Unlink};
+use cairn_protocol::{ErrorCode, level};
 
 use super::{rmdir, unlink};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::object::KeyWalk;
-use crate::namespace::{inode, tree};
+use crate::namespace::path::Node;
+use crate::namespace::{inode, permission, tree};
 use crate::store::{self, Txn};
 
 pub(super) fn apply(
@@ -22,6 +24,10 @@ pub(super) fn apply(
     let Some(mut node) = walk.object().cloned() else {
         return done;
     };
+    if txn.cluster().feature_level >= level::RESTORES && is_upload(txn, &walk, &node)? {
+        discard_upload(txn, ctx, &walk, &mut node)?;
+        return done;
+    }
     tree::check_may_remove(&ctx.caller, &walk.shown, walk.parent(), &node.inode)?;
     let location = walk.entry();
     if !walk.is_directory {
@@ -37,6 +43,33 @@ pub(super) fn apply(
     }
     prune(txn, ctx, walk)?;
     done
+}
+
+/// An upload has no subdirectories, so no permissions below it need a check.
+fn is_upload(txn: &Txn, walk: &KeyWalk, node: &Node) -> Result<bool, OpError> {
+    Ok(walk.is_directory
+        && matches!(walk.names[..], [UPLOADS, _])
+        && node.inode.nlink == 2
+        && store::xattr::get(txn, node.id, UPLOAD_XATTR.as_bytes())?.is_some())
+}
+
+/// Frees the quota of all parts in one step. As in S3, the bucket's owner may end any upload.
+fn discard_upload(
+    txn: &mut Txn,
+    ctx: &Context,
+    walk: &KeyWalk,
+    upload: &mut Node,
+) -> Result<(), OpError> {
+    let mut uploads = walk.parent().clone();
+    if !permission::owns(&ctx.caller, &walk.parents[0].inode) {
+        tree::check_may_remove(&ctx.caller, &walk.shown, &uploads, &upload.inode)?;
+        if !permission::owns(&ctx.caller, &upload.inode) {
+            return Err(walk.failure(ErrorCode::PermissionDenied));
+        }
+    }
+    tree::remove_name(txn, ctx, &mut uploads, walk.name().as_bytes(), upload);
+    tree::detach(txn, ctx, upload);
+    Ok(())
 }
 
 /// Removes empty implicit parents, as far as the caller may. The bucket stays.

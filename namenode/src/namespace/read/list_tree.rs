@@ -4,10 +4,10 @@
 //! may not read fails the query, because a listing with gaps would make a sync delete files.
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::limits::{HEADER_BYTES_MAX, PATH_BYTES_MAX};
+use cairn_protocol::limits::HEADER_BYTES_MAX;
 use cairn_protocol::messages::common::{Caller, InodeKind};
 use cairn_protocol::messages::object::{
-    ListTree, ObjectLocation, TreeEntry, TreeListing, check_key,
+    KEY_BYTES_MAX, ListTree, ObjectLocation, TreeEntry, TreeListing, check_key,
 };
 use cairn_protocol::snapshot::is_read_only;
 use prost::Message;
@@ -144,16 +144,15 @@ impl<'a, R: Read> Scan<'a, R> {
         let is_hidden = may_hide && child.name() == self.query.hidden.as_bytes();
         let is_file = child.dirent.kind == InodeKind::File as i32;
         let key = str::from_utf8(position).ok();
-        key.filter(|_| !is_hidden && (is_file || child.is_directory()))
+        key.filter(|key| {
+            key.len() <= KEY_BYTES_MAX && !is_hidden && (is_file || child.is_directory())
+        })
     }
 
     fn enter(&self, key: &str, directory: &Node, start: &[u8]) -> Result<KeyOrder, OpError> {
-        let failure = |code| path::failure(code, &self.location(key).location());
-        if key.len() > PATH_BYTES_MAX {
-            return Err(failure(ErrorCode::NameTooLong));
-        }
         if !permission::allows(self.caller, &directory.inode, READ | EXECUTE) {
-            return Err(failure(ErrorCode::PermissionDenied));
+            let shown = self.location(key).location();
+            return Err(path::failure(ErrorCode::PermissionDenied, &shown));
         }
         delegation::check(self.read, self.caller, directory)?;
         let start = start.strip_prefix(key.as_bytes()).unwrap_or_default();
@@ -189,6 +188,8 @@ impl<'a, R: Read> Scan<'a, R> {
         };
         self.bytes += entry.encoded_len();
         self.listing.entries.push(entry);
+        let version = node.map_or(0, |node| inode::content_version(&node.inode));
+        self.listing.content_versions.push(version);
     }
 
     fn is_full(&self) -> bool {

@@ -28,6 +28,7 @@ pub(super) fn query(
     let mut status = ObjectStatus {
         attributes: Some(inode::attributes(node.id, &node.inode)),
         record: node.inode.object_record.clone(),
+        content_version: inode::content_version(&node.inode),
         ..ObjectStatus::default()
     };
     for name in query.xattrs.iter().filter(|_| node.inode.xattr_count > 0) {

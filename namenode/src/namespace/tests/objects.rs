@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::object::{
     DeleteObject, InodeVersion, ListTree, ObjectLocation, ObjectStatus, ObjectXattr, Publication,
-    PutObject, StageObject, StatObject, check_key,
+    PutObject, StageObject, StatObject, UPLOAD_XATTR, check_key,
 };
-use cairn_protocol::messages::operation::{Create, IfExists, OperationKind, Symlink, Truncate};
+use cairn_protocol::messages::operation::{
+    Create, IfExists, OperationKind, SetAttributes, Symlink, Truncate,
+};
 use cairn_protocol::messages::query::{QueryKind, QueryResult};
 use cairn_protocol::{ErrorCode, level};
 use rand::rngs::StdRng;
@@ -367,4 +369,82 @@ fn a_listing_gets_past_many_entries_that_are_no_objects() {
         ..ListTree::default()
     };
     assert_eq!(list(&world, grouped), Ok(vec![("a-".to_owned(), false)]));
+}
+
+fn raise_to_restores(world: &mut World) {
+    let level = level::RESTORES;
+    assert_eq!(
+        world
+            .command(CommandKind::RaiseLevel(RaiseLevel { level }))
+            .code,
+        0
+    );
+}
+
+#[test]
+fn from_level_9_the_content_version_changes_only_with_the_content() {
+    let mut world = with_bucket();
+    put(&mut world, "a").unwrap();
+    let location = Location::path("/b/a");
+    let chmod = OperationKind::SetAttributes(SetAttributes {
+        location: location.clone(),
+        mode: Some(0o600),
+        ..SetAttributes::default()
+    });
+    let truncate = OperationKind::Truncate(Truncate {
+        location,
+        size: 9,
+        written_ms: 0,
+    });
+    let after = |world: &mut World, change: &OperationKind| {
+        world.change(&ada(), change.clone()).unwrap();
+        stat(world, "a").unwrap().content_version
+    };
+    let (first, second) = (after(&mut world, &chmod), after(&mut world, &chmod));
+    assert!(first < second);
+    raise_to_restores(&mut world);
+    assert_eq!(after(&mut world, &chmod), second);
+    assert_eq!(after(&mut world, &chmod), second);
+    let third = after(&mut world, &truncate);
+    assert!(second < third);
+    assert_eq!(after(&mut world, &chmod), third);
+}
+
+#[test]
+fn from_level_9_only_an_upload_is_deleted_with_its_entries() {
+    let mut world = with_bucket();
+    let marked = Publication {
+        xattrs: vec![ObjectXattr {
+            name: UPLOAD_XATTR.to_owned(),
+            value: vec![1],
+        }],
+        ..Publication::default()
+    };
+    let survives = |world: &mut World, directory: &str, publication: &Publication, entry: &str| {
+        publish(world, put_object(directory, publication.clone())).unwrap();
+        let key = [directory, entry].concat();
+        put(world, &key).unwrap();
+        let by_stranger = DeleteObject {
+            object: at(directory),
+            if_version: None,
+        };
+        assert!(
+            world
+                .apply(&user(7), OperationKind::DeleteObject(by_stranger))
+                .is_err()
+        );
+        delete(world, directory, None).unwrap();
+        stat(world, &key).is_some()
+    };
+    assert!(survives(&mut world, ".s3-uploads/a/", &marked, "1"));
+    raise_to_restores(&mut world);
+    assert!(!survives(&mut world, ".s3-uploads/b/", &marked, "1"));
+    assert!(survives(&mut world, ".s3-uploads/c/", &marked, "deep/1"));
+    assert!(survives(
+        &mut world,
+        ".s3-uploads/d/",
+        &Publication::default(),
+        "1"
+    ));
+    assert!(survives(&mut world, "elsewhere/e/", &marked, "1"));
 }
