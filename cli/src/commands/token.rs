@@ -98,9 +98,10 @@ impl Token {
                 };
                 let (token, info) = if s3 {
                     let S3Key { info, secret, .. } = session.fs.issue_s3_key(wish).await?;
+                    // Some clients refuse an access key of fewer than 3 characters.
                     let id = info.id;
                     (
-                        format!("export AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={secret}"),
+                        format!("export AWS_ACCESS_KEY_ID={id:03} AWS_SECRET_ACCESS_KEY={secret}"),
                         info,
                     )
                 } else {

@@ -65,7 +65,8 @@ pub(super) fn instructions(layout: &Layout, folder: &Path) -> Vec<String> {
     }
     let secret = fs::read_to_string(secret_file(folder)).unwrap_or_default();
     let (uid, secret) = (process_caller().uid, secret.trim());
+    // Some clients refuse an access key of fewer than 3 characters.
     vec![format!(
-        "  export AWS_ENDPOINT_URL=http://{first} AWS_ACCESS_KEY_ID={uid} AWS_SECRET_ACCESS_KEY={secret}"
+        "  export AWS_ENDPOINT_URL=http://{first} AWS_ACCESS_KEY_ID={uid:03} AWS_SECRET_ACCESS_KEY={secret}"
     )]
 }
