@@ -70,6 +70,8 @@ pub struct GatewaySettings {
     pub s3_secret_file: String,
     /// Domains in which a host name selects a bucket. Default `localhost`.
     pub s3_domains: Vec<String>,
+    /// Memory for the bodies of all S3 requests and responses, 32 MiB to 1 TiB. Default 192 MiB.
+    pub s3_memory_max: ByteSize,
 }
 
 impl Default for GatewaySettings {
@@ -92,6 +94,7 @@ impl Default for GatewaySettings {
             s3_root: "/buckets".to_owned(),
             s3_secret_file: String::new(),
             s3_domains: vec!["localhost".to_owned()],
+            s3_memory_max: ByteSize::mib(192),
         }
     }
 }
@@ -158,6 +161,12 @@ impl GatewaySettings {
                 "at least 1 MiB",
                 self.upload_size_max >= ByteSize::mib(1),
                 self.upload_size_max.to_string(),
+            ),
+            (
+                "gateway.s3_memory_max",
+                "32 MiB to 1 TiB",
+                (ByteSize::mib(32)..=ByteSize::gib(1024)).contains(&self.s3_memory_max),
+                self.s3_memory_max.to_string(),
             ),
         ];
         match cases.into_iter().find(|(_, _, good, _)| !good) {

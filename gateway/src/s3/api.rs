@@ -3,17 +3,30 @@
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 
 use super::call::Call;
-use super::{buckets, complete, copy, delete, get, list, parts, put, tags, uploads};
+use super::settings::{absent, empty, no_object_lock, owner_pays};
+use super::{
+    acl, attributes, buckets, complete, copy, delete, get, list, parts, put, tags, uploads,
+};
 
 pub(super) struct Api;
 
 macro_rules! operations {
-    ($($module:ident::$name:ident($input:ident) -> $output:ident, $parameters:literal;)*) => {
+    (
+        $($module:ident::$name:ident($input:ident) -> $output:ident, $parameters:literal;)*
+        @unset
+        $($setting:ident($request:ident) -> $reply:ident, $query:literal => $answer:expr;)*
+    ) => {
         #[async_trait::async_trait]
         impl S3 for Api {
             $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let (call, input) = Call::of(request, $parameters)?;
                 $module::$name(&call, input).await
+            })*
+
+            $(async fn $setting(&self, request: S3Request<dto::$request>) -> S3Result<S3Response<dto::$reply>> {
+                let (call, input) = Call::of(request, $query)?;
+                buckets::stat(&call, &input.bucket).await?;
+                $answer.map(S3Response::new)
             })*
         }
     };
@@ -25,10 +38,6 @@ operations! {
     buckets::create_bucket(CreateBucketInput) -> CreateBucketOutput, "";
     buckets::head_bucket(HeadBucketInput) -> HeadBucketOutput, "";
     buckets::delete_bucket(DeleteBucketInput) -> DeleteBucketOutput, "";
-    buckets::get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput,
-        "location";
-    buckets::get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput,
-        "versioning";
     list::list_objects(ListObjectsInput) -> ListObjectsOutput,
         "delimiter encoding-type marker max-keys prefix";
     list::list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output,
@@ -65,4 +74,88 @@ operations! {
         "max-parts part-number-marker uploadId";
     complete::complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput,
         "uploadId";
+    attributes::get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput,
+        "attributes versionId";
+    acl::get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput,
+        "acl";
+    acl::get_object_acl(GetObjectAclInput) -> GetObjectAclOutput,
+        "acl versionId";
+    acl::put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput,
+        "acl";
+    acl::put_object_acl(PutObjectAclInput) -> PutObjectAclOutput,
+        "acl versionId";
+    // Settings that no bucket has, each with its answer.
+    @unset
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput,
+        "cors" => absent("NoSuchCORSConfiguration");
+    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput,
+        "cors" => empty();
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput,
+        "encryption" => absent("ServerSideEncryptionConfigurationNotFoundError");
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput,
+        "encryption" => empty();
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput,
+        "lifecycle" => absent("NoSuchLifecycleConfiguration");
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput,
+        "lifecycle" => empty();
+    get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput,
+        "ownershipControls" => absent("OwnershipControlsNotFoundError");
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput,
+        "ownershipControls" => empty();
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput,
+        "policy" => absent("NoSuchBucketPolicy");
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput,
+        "policy" => empty();
+    get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput,
+        "replication" => absent("ReplicationConfigurationNotFoundError");
+    delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput,
+        "replication" => empty();
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput,
+        "tagging" => absent("NoSuchTagSet");
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput,
+        "tagging" => empty();
+    get_bucket_website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput,
+        "website" => absent("NoSuchWebsiteConfiguration");
+    delete_bucket_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput,
+        "website" => empty();
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput,
+        "publicAccessBlock" => absent("NoSuchPublicAccessBlockConfiguration");
+    delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput,
+        "publicAccessBlock" => empty();
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput,
+        "policyStatus" => absent("NoSuchBucketPolicy");
+    get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput,
+        "object-lock" => absent("ObjectLockConfigurationNotFoundError");
+    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput,
+        "legal-hold versionId" => no_object_lock();
+    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput,
+        "retention versionId" => no_object_lock();
+    get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput) -> GetBucketAccelerateConfigurationOutput,
+        "accelerate" => empty();
+    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput,
+        "location" => empty();
+    get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput,
+        "logging" => empty();
+    get_bucket_notification_configuration(GetBucketNotificationConfigurationInput) -> GetBucketNotificationConfigurationOutput,
+        "notification" => empty();
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput,
+        "versioning" => empty();
+    get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput,
+        "requestPayment" => Ok(owner_pays());
+    get_bucket_analytics_configuration(GetBucketAnalyticsConfigurationInput) -> GetBucketAnalyticsConfigurationOutput,
+        "analytics id" => absent("NoSuchConfiguration");
+    list_bucket_analytics_configurations(ListBucketAnalyticsConfigurationsInput) -> ListBucketAnalyticsConfigurationsOutput,
+        "analytics continuation-token" => empty();
+    get_bucket_intelligent_tiering_configuration(GetBucketIntelligentTieringConfigurationInput) -> GetBucketIntelligentTieringConfigurationOutput,
+        "intelligent-tiering id" => absent("NoSuchConfiguration");
+    list_bucket_intelligent_tiering_configurations(ListBucketIntelligentTieringConfigurationsInput) -> ListBucketIntelligentTieringConfigurationsOutput,
+        "intelligent-tiering continuation-token" => empty();
+    get_bucket_inventory_configuration(GetBucketInventoryConfigurationInput) -> GetBucketInventoryConfigurationOutput,
+        "inventory id" => absent("NoSuchConfiguration");
+    list_bucket_inventory_configurations(ListBucketInventoryConfigurationsInput) -> ListBucketInventoryConfigurationsOutput,
+        "inventory continuation-token" => empty();
+    get_bucket_metrics_configuration(GetBucketMetricsConfigurationInput) -> GetBucketMetricsConfigurationOutput,
+        "metrics id" => absent("NoSuchConfiguration");
+    list_bucket_metrics_configurations(ListBucketMetricsConfigurationsInput) -> ListBucketMetricsConfigurationsOutput,
+        "metrics continuation-token" => empty();
 }

@@ -1,4 +1,4 @@
-//! From an access key to its secret and its user, and from a host name to a bucket.
+//! From an access key to its secret and its user.
 //!
 //! Without tokens, the access key is a user name and all users share one secret. With tokens, it is
 //! the number of a token, and a namenode supplies the secret. The namenode checks that token again
@@ -12,16 +12,14 @@ use std::{fs, io};
 use cairn_client::{Caller, ErrorCode};
 use cairn_protocol::messages::object::S3Key;
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::auth::{S3Auth, SecretKey};
-use s3s::host::{S3Host, VirtualHost};
+use s3s::auth::SecretKey;
 use s3s::{S3Result, s3_error};
 use tokio::time::Instant;
 
-use super::call::{Identity, bucket_path};
+use super::budget::Budget;
+use super::call::{Call, Verified, bucket_path};
 use super::claims::Claims;
 use super::error::translate;
-use super::front::Exchange;
-use super::range;
 use crate::server::Shared;
 use crate::who::Who;
 
@@ -62,15 +60,17 @@ pub(super) struct Authenticator {
     /// By access key, with the time of the fetch.
     keys: Arc<Mutex<BTreeMap<u64, (Instant, S3Key)>>>,
     claims: Claims,
+    budget: Budget,
 }
 
 impl Authenticator {
-    pub(super) fn new(shared: Arc<Shared>, secret: Option<Secret>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, secret: Option<Secret>, budget: Budget) -> Self {
         Self {
             secret: secret.filter(|_| !shared.wants_tokens()),
             shared,
             keys: Arc::default(),
             claims: Claims::default(),
+            budget,
         }
     }
 
@@ -125,11 +125,8 @@ impl Authenticator {
             by_proxy: false,
         })
     }
-}
 
-#[async_trait::async_trait]
-impl S3Auth for Authenticator {
-    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+    pub(super) async fn secret(&self, access_key: &str) -> S3Result<SecretKey> {
         match &self.secret {
             Some(Secret(secret)) => Ok(secret.clone()),
             None => Ok(self.key(access_key).await?.secret.into()),
@@ -141,20 +138,21 @@ impl S3Auth for Authenticator {
 impl S3Access for Authenticator {
     /// Runs after the signature is verified. Permissions are the namenode's to check.
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
-        let credentials = context
-            .credentials()
-            .ok_or_else(|| s3_error!(AccessDenied))?;
-        let mut who = self.who(&credentials.access_key).await?;
+        let verified = context.extensions_mut().remove::<Verified>();
+        let Verified {
+            access_key,
+            headers,
+            query,
+            exchange,
+        } = verified.ok_or_else(|| s3_error!(AccessDenied))?;
+        let mut who = self.who(&access_key).await?;
         let (shared, target) = (&self.shared, context.s3_path());
         let mut path = bucket_path(shared, target.get_bucket_name().unwrap_or_default());
         if let Some(key) = target.get_object_key() {
             path = format!("{path}/{key}");
         }
         let operation = context.s3_op().name().to_owned();
-        let is_read = matches!(operation.as_str(), "GetObject" | "HeadObject");
         let creates = CREATING.contains(&operation.as_str());
-        let exchange = context.extensions_mut().get::<Exchange>().cloned();
-        let exchange = exchange.unwrap_or_default();
         exchange.with(|facts| {
             facts.operation = Some(operation);
             facts.user.clone_from(&who.name);
@@ -166,6 +164,9 @@ impl S3Access for Authenticator {
                 "too many requests (gateway.requests_per_second_max)"
             ));
         }
+        if let Some(error) = exchange.with(|facts| facts.body_error.take()) {
+            return Err(error);
+        }
         if creates {
             let prepared = who.prepare_to_create(shared, path.as_bytes()).await;
             prepared.map_err(translate)?;
@@ -175,33 +176,16 @@ impl S3Access for Authenticator {
             ..who.caller
         };
         let fs = shared.fs().await.map_err(translate)?;
-        let identity = Identity {
+        context.extensions_mut().insert(Call {
             shared: Arc::clone(shared),
             claims: self.claims.clone(),
+            budget: self.budget.clone(),
             fs: fs.on_behalf_of(caller.clone()),
             caller,
-            exchange: exchange.clone(),
-        };
-        if is_read && range::is_ignored(context.headers()) {
-            exchange.with(|facts| facts.range_ignored_for = Some(identity.clone()));
-        }
-        context.extensions_mut().insert(identity);
+            exchange,
+            headers,
+            query,
+        });
         Ok(())
-    }
-}
-
-impl S3Host for Authenticator {
-    /// Any host outside the configured domains has the bucket in its path.
-    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
-        let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-        let name = name.to_ascii_lowercase();
-        let domains = self.shared.settings().s3_domains.iter();
-        let labels = domains.filter_map(|domain| name.strip_suffix(&domain.to_ascii_lowercase()));
-        let labels = labels.filter(|labels| labels.is_empty() || labels.ends_with('.'));
-        let bucket = labels.min_by_key(|labels| labels.len());
-        Ok(match bucket.and_then(|labels| labels.strip_suffix('.')) {
-            Some(bucket) => VirtualHost::new(host).with_bucket(bucket.to_owned()),
-            None => VirtualHost::new(host),
-        })
     }
 }

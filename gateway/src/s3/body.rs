@@ -1,100 +1,106 @@
-//! The body of a request on its way to `s3s`: bounded in time, with bounded chunks, and verified if
-//! `s3s` is its only reader.
+//! The decoded body of a request. Its bytes are verified only once its end has been read, so
+//! nothing may be published before that.
 
-use std::collections::VecDeque;
-use std::io;
-use std::time::Duration;
-
-use axum::body::{Body, BodyDataStream, HttpBody};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
-use futures::{StreamExt, stream};
 use s3s::{S3Result, s3_error};
-use tokio::time::timeout;
+use sha2::{Digest, Sha256};
 
-use super::checksum::Verifier;
+use super::checksum::hex;
+use super::drain::Incoming;
+use super::error::custom;
 use super::framing::Framing;
-use super::front::Exchange;
-use super::guard::{Query, text};
+use super::guard::text;
+use super::signature::{PAYLOAD_HEADER, Signer, UNSIGNED_PAYLOAD};
 
-/// How a body is signed, by its `x-amz-content-sha256`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encoding {
-    Plain,
-    SignedChunks,
-    UnsignedChunks,
+enum Encoding {
+    Unsigned,
+    /// With the SHA-256 that the request claims.
+    Hashed(Sha256, String),
+    Chunked(Box<Framing>),
 }
 
-impl Encoding {
-    pub(super) fn of(headers: &HeaderMap) -> Self {
-        match text(headers, "x-amz-content-sha256") {
-            "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Self::UnsignedChunks,
-            other if other.starts_with("STREAMING-") => Self::SignedChunks,
-            _ => Self::Plain,
-        }
-    }
+pub(super) struct Payload {
+    incoming: Incoming,
+    encoding: Encoding,
+    /// Received and not yet decoded.
+    input: Bytes,
+    /// As announced, after decoding.
+    pub(super) length: Option<u64>,
 }
 
-struct Source {
-    body: BodyDataStream,
-    patience: Duration,
-    framing: Option<Framing>,
-    verifier: Option<Verifier>,
-    ready: VecDeque<Bytes>,
-}
-
-impl Source {
-    async fn next(&mut self) -> S3Result<Option<Bytes>> {
-        while self.ready.is_empty() {
-            let next = timeout(self.patience, self.body.next()).await;
-            let next = next.map_err(|_| s3_error!(RequestTimeout, "the body stalled"))?;
-            let broken = |error| s3_error!(IncompleteBody, "the body broke off: {error}");
-            let Some(bytes) = next.transpose().map_err(broken)? else {
-                self.framing.as_ref().map(Framing::finish).transpose()?;
-                self.verifier.take().map(|it| it.finish(None)).transpose()?;
-                return Ok(None);
-            };
-            if let Some(verifier) = &mut self.verifier {
-                verifier.update(&bytes);
+impl Payload {
+    pub(super) fn new(incoming: Incoming, headers: &HeaderMap, signer: Signer) -> S3Result<Self> {
+        let chunked = |signer| Encoding::Chunked(Box::new(Framing::new(signer)));
+        let encoding = match text(headers, PAYLOAD_HEADER) {
+            "" | UNSIGNED_PAYLOAD => Encoding::Unsigned,
+            "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => chunked(None),
+            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" | "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => {
+                chunked(Some(signer))
             }
-            match &mut self.framing {
-                Some(framing) => self.ready.extend(framing.push(bytes)?),
-                None => return Ok(Some(bytes)),
+            digest if digest.len() == 64 => {
+                Encoding::Hashed(Sha256::new(), digest.to_ascii_lowercase())
             }
-        }
-        Ok(self.ready.pop_front())
+            _ => {
+                return Err(s3_error!(
+                    InvalidArgument,
+                    "{PAYLOAD_HEADER} is not a SHA-256, {UNSIGNED_PAYLOAD} or a known STREAMING mode"
+                ));
+            }
+        };
+        let length = match encoding {
+            Encoding::Chunked(_) => "x-amz-decoded-content-length",
+            _ => "content-length",
+        };
+        Ok(Self {
+            incoming,
+            encoding,
+            input: Bytes::new(),
+            length: text(headers, length).parse().ok(),
+        })
     }
-}
 
-/// `s3s` hides the cause of a body's failure, so it is noted in `exchange`.
-pub(super) fn guarded(
-    body: Body,
-    (headers, query): (&HeaderMap, &Query),
-    patience: Duration,
-    exchange: Exchange,
-) -> S3Result<s3s::Body> {
-    if body.is_end_stream() {
-        return Ok(s3s::Body::empty());
+    /// Whether the request came without a body. Ask before the first read.
+    pub(super) fn is_absent(&self) -> bool {
+        self.incoming.has_ended()
     }
-    let encoding = Encoding::of(headers);
-    let is_xml = query.get("delete").or(query.get("tagging")).is_some();
-    let source = Source {
-        body: body.into_data_stream(),
-        patience,
-        framing: (encoding != Encoding::Plain)
-            .then(|| Framing::new(encoding == Encoding::SignedChunks)),
-        verifier: is_xml.then(|| Verifier::new(headers, None)).transpose()?,
-        ready: VecDeque::new(),
-    };
-    let pieces = stream::try_unfold((source, exchange), |(mut source, exchange)| async move {
-        match source.next().await {
-            Ok(piece) => Ok(piece.map(|piece| (piece, (source, exchange)))),
-            Err(error) => {
-                exchange.with(|facts| facts.body_error = Some(error));
-                Err(io::Error::from(io::ErrorKind::InvalidData))
+
+    /// The next bytes, which may be none; `None` at the verified end.
+    pub(super) async fn next(&mut self) -> S3Result<Option<Bytes>> {
+        if self.input.is_empty() {
+            match self.incoming.next().await? {
+                Some(bytes) => self.input = bytes,
+                None => return self.finish().map(|()| None),
             }
         }
-    });
-    let body = Body::from_stream(pieces.fuse());
-    Ok(s3s::Body::http_body_unsync(body))
+        match &mut self.encoding {
+            Encoding::Unsigned => {}
+            Encoding::Hashed(hasher, _) => hasher.update(&self.input),
+            Encoding::Chunked(framing) => return framing.decode(&mut self.input).map(Some),
+        }
+        Ok(Some(std::mem::take(&mut self.input)))
+    }
+
+    fn finish(&mut self) -> S3Result<()> {
+        match &mut self.encoding {
+            Encoding::Hashed(hasher, claimed) if hex(&hasher.clone().finalize()) != *claimed => {
+                let message = format!("{PAYLOAD_HEADER} is not the SHA-256 of the data");
+                Err(custom(
+                    "XAmzContentSHA256Mismatch",
+                    StatusCode::BAD_REQUEST,
+                    message,
+                ))
+            }
+            Encoding::Chunked(framing) => framing.finish(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Complete after the end.
+    pub(super) fn trailers(&self) -> Option<&HeaderMap> {
+        match &self.encoding {
+            Encoding::Chunked(framing) => Some(&framing.trailers),
+            _ => None,
+        }
+    }
 }

@@ -2,18 +2,15 @@
 
 use cairn_client::{Attributes, ErrorCode, InodeKind};
 use cairn_protocol::messages::common::Location;
-use cairn_protocol::messages::object::DeleteObject;
 use cairn_protocol::messages::operation::{OperationKind, Rmdir};
 use s3s::dto::{
     Bucket, CreateBucketInput, CreateBucketOutput, DeleteBucketInput, DeleteBucketOutput,
-    GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
-    GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput, ListBucketsInput,
-    ListBucketsOutput,
+    HeadBucketInput, HeadBucketOutput, ListBucketsInput, ListBucketsOutput,
 };
 use s3s::path::check_bucket_name;
 use s3s::{S3Response, S3Result, s3_error};
 
-use super::call::{Call, UPLOADS};
+use super::call::Call;
 use super::error::translate;
 use super::list::owner;
 use super::record::timestamp;
@@ -27,19 +24,21 @@ const BUCKET_MODE: u32 = 0o700;
 const ROOT_MODE: u32 = 0o755;
 const READ_AND_SEARCH: u32 = 0o5;
 const BUCKETS_MAX: i32 = 10_000;
+/// Of the XML for one bucket.
+const LISTED_BUCKET_BYTES: u64 = 256;
 
 fn is_directory(attributes: &Attributes) -> bool {
     attributes.kind == InodeKind::Directory as i32
 }
 
-pub(super) async fn check_exists(call: &Call, bucket: &str) -> S3Result<()> {
+pub(super) async fn stat(call: &Call, bucket: &str) -> S3Result<Attributes> {
     match call
         .fs
         .stat(call.bucket_path(bucket))
         .await
         .map_err(translate)?
     {
-        found if is_directory(&found) => Ok(()),
+        found if is_directory(&found) => Ok(found),
         _ => Err(s3_error!(NoSuchBucket, "the bucket is not a directory")),
     }
 }
@@ -55,6 +54,7 @@ pub(super) async fn list_buckets(
             "max-buckets is 1 to {BUCKETS_MAX}"
         ));
     }
+    call.reserve(limit as u64 * LISTED_BUCKET_BYTES).await?;
     let after = input.continuation_token.unwrap_or_default();
     let is_elsewhere = input.bucket_region.is_some_and(|region| region != REGION);
     let prefix = input.prefix.clone().unwrap_or_default();
@@ -143,7 +143,7 @@ pub(super) async fn head_bucket(
     call: &Call,
     input: HeadBucketInput,
 ) -> S3Result<S3Response<HeadBucketOutput>> {
-    check_exists(call, &input.bucket).await?;
+    stat(call, &input.bucket).await?;
     let path = call.bucket_path(&input.bucket);
     call.fs
         .access(path, READ_AND_SEARCH)
@@ -155,23 +155,20 @@ pub(super) async fn head_bucket(
     }))
 }
 
-/// One transaction, so that an upload or an object that arrives meanwhile keeps the bucket.
+/// One transaction, so that the unfinished uploads end only if the bucket goes.
 pub(super) async fn delete_bucket(
     call: &Call,
     input: DeleteBucketInput,
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
     uploads::sweep(call, &input.bucket).await;
-    let uploads = OperationKind::DeleteObject(DeleteObject {
-        object: call.locate_unchecked(&input.bucket, format!("{UPLOADS}/")),
-        if_version: None,
-    });
+    let mut operations = uploads::discard_all(call, &input.bucket).await?;
     let location = Location::path(call.bucket_path(&input.bucket));
-    let operations = vec![uploads, OperationKind::Rmdir(Rmdir { location })];
+    operations.push(OperationKind::Rmdir(Rmdir { location }));
     let removed = call.fs.transaction(Vec::new(), operations).await;
     removed.map_err(|error| match error.code() {
         ErrorCode::NotEmpty => s3_error!(
             BucketNotEmpty,
-            "the bucket has objects, other files, multipart uploads or snapshots"
+            "the bucket has objects, other files, snapshots or a new multipart upload"
         ),
         ErrorCode::NotADirectory => s3_error!(
             InvalidBucketState,
@@ -180,22 +177,4 @@ pub(super) async fn delete_bucket(
         _ => translate(error),
     })?;
     Ok(S3Response::new(DeleteBucketOutput::default()))
-}
-
-/// An empty location stands for [`REGION`].
-pub(super) async fn get_bucket_location(
-    call: &Call,
-    input: GetBucketLocationInput,
-) -> S3Result<S3Response<GetBucketLocationOutput>> {
-    check_exists(call, &input.bucket).await?;
-    Ok(S3Response::new(GetBucketLocationOutput::default()))
-}
-
-/// An empty status says that versioning was never enabled.
-pub(super) async fn get_bucket_versioning(
-    call: &Call,
-    input: GetBucketVersioningInput,
-) -> S3Result<S3Response<GetBucketVersioningOutput>> {
-    check_exists(call, &input.bucket).await?;
-    Ok(S3Response::new(GetBucketVersioningOutput::default()))
 }

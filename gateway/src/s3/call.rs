@@ -2,48 +2,45 @@
 
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
-use cairn_client::{Caller, FileSystem, Object};
+use axum::http::{Extensions, HeaderMap};
+use cairn_client::{Caller, FileSystem, Versioned};
 use cairn_protocol::messages::common::Location;
-use cairn_protocol::messages::object::{ObjectLocation, check_key};
-use s3s::{S3Error, S3Request, S3Result, TrailingHeaders, s3_error};
+use cairn_protocol::messages::object::{ObjectLocation, UPLOADS, check_key};
+use s3s::{S3Error, S3Request, S3Result, s3_error};
 
+use super::budget::Budget;
 use super::claims::Claims;
 use super::error::translate;
 use super::front::Exchange;
 use super::guard::{Query, check_parameters, text};
 use crate::server::Shared;
 
-/// The directory in a bucket that holds its multipart uploads.
-pub(super) const UPLOADS: &str = ".s3-uploads";
+pub(super) type Object = Versioned<cairn_client::Object>;
 
 /// The only version of every object.
 pub(super) const NULL_VERSION: &str = "null";
 
-/// The result of authentication; an extension of the request.
+/// A request whose signature is verified; an extension of the one that `s3s` routes.
 #[derive(Clone)]
-pub(super) struct Identity {
+pub(super) struct Verified {
+    pub(super) access_key: String,
+    pub(super) headers: HeaderMap,
+    pub(super) query: Query,
+    pub(super) exchange: Exchange,
+}
+
+/// Replaces [`Verified`] once the user is known and admitted.
+#[derive(Clone)]
+pub(super) struct Call {
     pub(super) shared: Arc<Shared>,
     pub(super) claims: Claims,
+    pub(super) budget: Budget,
     /// Acts as `caller`.
     pub(super) fs: FileSystem,
     pub(super) caller: Caller,
     pub(super) exchange: Exchange,
-}
-
-pub(super) struct Call {
-    identity: Identity,
     pub(super) headers: HeaderMap,
     pub(super) query: Query,
-    pub(super) trailers: Option<TrailingHeaders>,
-}
-
-impl std::ops::Deref for Call {
-    type Target = Identity;
-
-    fn deref(&self) -> &Identity {
-        &self.identity
-    }
 }
 
 pub(super) fn bucket_path(shared: &Shared, bucket: &str) -> String {
@@ -70,20 +67,28 @@ pub(super) fn check_version(version: Option<&str>) -> S3Result<()> {
 impl Call {
     /// `parameters` are the names that the operation's query may have, between spaces.
     pub(super) fn of<T>(mut request: S3Request<T>, parameters: &str) -> S3Result<(Self, T)> {
-        let identity = request.extensions.remove::<Identity>();
-        let mut call = Self {
-            identity: identity.ok_or_else(|| s3_error!(AccessDenied))?,
-            headers: request.headers,
-            query: Query::parse(request.uri.query().unwrap_or_default()),
-            trailers: request.trailing_headers,
-        };
+        Ok((
+            Self::take(&mut request.extensions, parameters)?,
+            request.input,
+        ))
+    }
+
+    fn take(extensions: &mut Extensions, parameters: &str) -> S3Result<Self> {
+        let mut call: Self = extensions.remove().ok_or_else(|| s3_error!(AccessDenied))?;
         check_parameters(&call.query, parameters)?;
         check_version(call.query.get("versionId"))?;
         if call.query.get("uploadId").is_some() && call.query.get("partNumber").is_some() {
             // A part that is sent again is no deletion to undo.
-            call.identity.fs = call.fs.skipping_trash();
+            call.fs = call.fs.skipping_trash();
         }
-        Ok((call, request.input))
+        Ok(call)
+    }
+
+    /// Holds memory until the response is sent.
+    pub(super) async fn reserve(&self, bytes: u64) -> S3Result<()> {
+        let share = self.budget.reserve(bytes).await?;
+        self.exchange.with(|facts| facts.share = share);
+        Ok(())
     }
 
     /// Empty if it is absent.
@@ -114,7 +119,7 @@ impl Call {
 
     /// The object that must exist there.
     pub(super) async fn stat(&self, at: &ObjectLocation, xattrs: &[&str]) -> S3Result<Object> {
-        let found = self.fs.stat_object(at, xattrs).await;
+        let found = self.fs.stat_object_versioned(at, xattrs).await;
         found.map_err(translate)?.ok_or_else(no_such_key)
     }
 }

@@ -1,4 +1,4 @@
-//! `Content-MD5` and the `x-amz-checksum-*` headers and trailers, which `s3s` does not verify.
+//! `Content-MD5` and the `x-amz-checksum-*` headers and trailers.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine;
@@ -7,9 +7,16 @@ use crc_fast::{CrcAlgorithm, checksum_combine};
 use md5::{Digest, Md5};
 use s3s::checksum::ChecksumHasher;
 use s3s::dto::{ChecksumAlgorithm, ChecksumType};
-use s3s::{S3Result, TrailingHeaders, s3_error};
+use s3s::{S3Result, s3_error};
 
 use super::guard::text;
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Algorithm {
@@ -88,6 +95,12 @@ impl Algorithm {
             Self::Crc64Nvme => Some(CrcAlgorithm::Crc64Nvme),
             Self::Sha1 | Self::Sha256 => None,
         }
+    }
+
+    /// The checksum of no bytes.
+    pub(super) fn of_nothing(self) -> Option<Checksum> {
+        let mut sums = self.hasher().finalize();
+        Checksum::take(fields!(sums))
     }
 
     fn hasher(self) -> ChecksumHasher {
@@ -282,7 +295,7 @@ impl Verifier {
     }
 
     /// Call this after the end of the body, when the trailers have arrived.
-    pub(super) fn finish(self, trailers: Option<&TrailingHeaders>) -> S3Result<Digests> {
+    pub(super) fn finish(self, trailers: Option<&HeaderMap>) -> S3Result<Digests> {
         let md5: [u8; 16] = self.md5.finalize().into();
         if self.claimed_md5.is_some_and(|claimed| claimed != md5) {
             return Err(s3_error!(
@@ -290,8 +303,7 @@ impl Verifier {
                 "the Content-MD5 of the request is not that of the data"
             ));
         }
-        let trailers = trailers.and_then(TrailingHeaders::take).unwrap_or_default();
-        let trailer = Checksum::in_headers(&trailers)?;
+        let trailer = trailers.map(Checksum::in_headers).transpose()?.flatten();
         if trailer.is_some() != self.expects_trailer {
             return Err(s3_error!(
                 InvalidRequest,

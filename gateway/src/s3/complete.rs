@@ -2,8 +2,7 @@
 //!
 //! 1. List the parts, and check them against the request.
 //! 2. Clone them by inode into a staged object. A part that is sent again meanwhile is another inode.
-//! 3. Publish the object and end the upload, in one log entry.
-//! 4. Remove the parts.
+//! 3. Publish the object and delete the upload in one log entry, so no quota counts both.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use super::checksum::{Checksum, checksum_type, fields};
 use super::conditions::WriteConditions;
 use super::error::{changed, translate, translate_racing};
 use super::list::url_encode;
-use super::metadata::{HEADERS, PARTS, TAGS, xattr};
+use super::metadata::{HEADERS, PART_CHECKSUMS, PARTS, TAGS, xattr};
 use super::parts::{self, PARTS_MAX, Part};
 use super::put::{Content, Draft};
 use super::record::Record;
@@ -32,11 +31,18 @@ pub(super) async fn complete_multipart_upload(
     mut input: CompleteMultipartUploadInput,
 ) -> S3Result<S3Response<CompleteMultipartUploadOutput>> {
     let at = call.locate(&input.bucket, &input.key)?;
-    let record = match complete(call, &at, &mut input).await {
+    let listed = input
+        .multipart_upload
+        .take()
+        .and_then(|it| it.parts)
+        .unwrap_or_default();
+    let digest = listed_digest(&listed);
+    let record = match complete(call, &at, &input, listed).await {
         Ok(record) => record,
         // A repeated request succeeds, also if it raced with the first.
         Err(error) => completed_before(call, &at, &input.upload_id)
             .await?
+            .filter(|record| Some(&record.digest) == digest.as_ref())
             .ok_or(error)?,
     };
     uploads::remove_completed(call, &input.bucket, &input.upload_id).await;
@@ -62,26 +68,36 @@ pub(super) async fn complete_multipart_upload(
     Ok(S3Response::new(output))
 }
 
+/// The digest in the ETag of an object that has these parts.
+fn listed_digest(listed: &[CompletedPart]) -> Option<Vec<u8>> {
+    let mut md5 = Md5::new();
+    for part in listed {
+        let digits = part.e_tag.as_ref()?.value().split('-').next()?;
+        md5.update(u128::from_str_radix(digits, 16).ok()?.to_be_bytes());
+    }
+    Some(md5.finalize().to_vec())
+}
+
 async fn completed_before(call: &Call, at: &ObjectLocation, id: &str) -> S3Result<Option<Record>> {
-    let object = match call.fs.stat_object(at, &[]).await {
+    let object = match call.fs.stat_object_versioned(at, &[]).await {
         // Without an answer, the upload must not be reported as lost.
         Err(error) if error.code().is_retryable() => return Err(translate(error)),
         object => object.ok().flatten(),
     };
-    let record = object.map(|object| Record::of(&object.attributes, &object.record));
+    let record = object.as_ref().map(Record::of);
     Ok(record.filter(|record| !id.is_empty() && record.upload == id))
 }
 
 async fn complete(
     call: &Call,
     at: &ObjectLocation,
-    input: &mut CompleteMultipartUploadInput,
+    input: &CompleteMultipartUploadInput,
+    listed: Vec<CompletedPart>,
 ) -> S3Result<Record> {
     let conditions = WriteConditions::of(&call.headers)?;
     let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
-    let listed = input.multipart_upload.take().and_then(|it| it.parts);
     let stored = parts::list(call, &upload, 0, PARTS_MAX).await?;
-    let parts = select(listed.unwrap_or_default(), stored)?;
+    let parts = select(listed, stored)?;
     let sizes = || parts.iter().map(|part| part.file.size);
     let size = sizes().try_fold(0, u64::checked_add);
     let size = size.ok_or_else(|| s3_error!(EntityTooLarge, "the parts are too large together"))?;
@@ -117,14 +133,18 @@ async fn complete(
     {
         return Err(changed());
     }
+    let checksums = record
+        .stored_checksum()
+        .map(|_| parts::encode_checksums(&parts));
     let draft = Draft {
         content: Content::Staged(Box::new(staged)),
         record,
-        first: Some(upload.ending()),
+        first: upload.ending(call, &input.bucket),
         xattrs: vec![
             xattr(HEADERS, upload.plan.headers.clone()),
             xattr(TAGS, upload.plan.tags.clone()),
             xattr(PARTS, parts::encode_sizes(sizes())),
+            xattr(PART_CHECKSUMS, checksums.unwrap_or_default()),
         ],
     };
     draft.publish(call, at, &conditions).await?;

@@ -1,12 +1,14 @@
-//! `If-Match` and its relatives, for reads and for writes.
+//! `If-Match` and its relatives, for reads and for writes (RFC 9110, section 13).
 
 use axum::http::{HeaderMap, header};
 use cairn_client::{Error, ErrorCode};
 use cairn_protocol::messages::object::{InodeVersion, ObjectLocation};
-use s3s::dto::{ETag, ETagCondition, Timestamp};
+use s3s::dto::{ETag, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::call::Call;
+use super::date;
+use super::guard::text;
 use super::record::Record;
 
 /// How often a write compares again because the object changed after the comparison.
@@ -19,40 +21,76 @@ pub(super) fn failed() -> S3Error {
     )
 }
 
-fn matches(condition: &ETagCondition, etag: &ETag) -> bool {
-    condition
-        .as_etag()
-        .is_none_or(|wanted| wanted.weak_cmp(etag))
+/// The value of `If-Match` or `If-None-Match`. A malformed member matches nothing.
+pub(super) struct EntityTags(Vec<ETag>);
+
+impl EntityTags {
+    pub(super) fn one(etag: &ETag) -> Self {
+        Self(vec![etag.clone()])
+    }
+
+    /// `None` if the header is absent or empty.
+    fn of(headers: &HeaderMap, name: &str) -> Option<Self> {
+        let value = headers.get(name).filter(|value| !value.is_empty())?;
+        Some(Self::parse(&String::from_utf8_lossy(value.as_bytes())))
+    }
+
+    /// As on Amazon, the quotes are optional.
+    fn parse(list: &str) -> Self {
+        let mut is_quoted = false;
+        let members = list.split(|char| {
+            is_quoted ^= char == '"';
+            char == ',' && !is_quoted
+        });
+        let tags = members.filter_map(|member| match member.trim() {
+            "*" => Some(ETag::Strong("*".to_owned())),
+            tag => tag.parse().ok(),
+        });
+        Self(tags.collect())
+    }
+
+    fn is_any(&self) -> bool {
+        matches!(&self.0[..], [only] if only.value() == "*")
+    }
+
+    fn match_strongly(&self, etag: &ETag) -> bool {
+        self.is_any() || self.0.iter().any(|it| it.strong_cmp(etag))
+    }
+
+    fn match_weakly(&self, etag: &ETag) -> bool {
+        self.is_any() || self.0.iter().any(|it| it.weak_cmp(etag))
+    }
 }
 
-/// The conditions of a GET, a HEAD, or the source of a copy.
-pub(super) struct ReadConditions {
-    pub(super) if_match: Option<ETagCondition>,
-    pub(super) if_none_match: Option<ETagCondition>,
-    pub(super) if_modified_since: Option<Timestamp>,
-    pub(super) if_unmodified_since: Option<Timestamp>,
+/// Checks the conditions whose names start with `prefix`, and returns whether the client lacks this
+/// version. An ETag takes precedence over a date, and a malformed date is ignored.
+pub(super) fn check_read(
+    headers: &HeaderMap,
+    prefix: &str,
+    etag: &ETag,
+    modified: &Timestamp,
+) -> S3Result<bool> {
+    let tags = |name| EntityTags::of(headers, &[prefix, name].concat());
+    let time = |name| date::parse(text(headers, &[prefix, name].concat())).map(Timestamp::from);
+    let holds = match tags("if-match") {
+        Some(tags) => tags.match_strongly(etag),
+        None => time("if-unmodified-since").is_none_or(|since| *modified <= since),
+    };
+    if !holds {
+        return Err(failed());
+    }
+    Ok(match tags("if-none-match") {
+        Some(tags) => !tags.match_weakly(etag),
+        None => time("if-modified-since").is_none_or(|since| *modified > since),
+    })
 }
 
-impl ReadConditions {
-    /// Returns whether the client lacks this version. An ETag takes precedence over a time.
-    pub(super) fn check(&self, etag: &ETag, modified: &Timestamp) -> S3Result<bool> {
-        let holds = match &self.if_match {
-            Some(condition) => matches(condition, etag),
-            None => self
-                .if_unmodified_since
-                .as_ref()
-                .is_none_or(|since| modified <= since),
-        };
-        if !holds {
-            return Err(failed());
-        }
-        Ok(match &self.if_none_match {
-            Some(condition) => !matches(condition, etag),
-            None => self
-                .if_modified_since
-                .as_ref()
-                .is_none_or(|since| modified > since),
-        })
+/// False if `If-Range` names another version, whose bytes a resumed download would mix with these.
+pub(super) fn permits_range(headers: &HeaderMap, etag: &ETag, modified: &Timestamp) -> bool {
+    match date::parse(text(headers, "if-range")) {
+        Some(time) => Timestamp::from(time) == *modified,
+        None => EntityTags::of(headers, "if-range")
+            .is_none_or(|tags| matches!(&tags.0[..], [only] if only.strong_cmp(etag))),
     }
 }
 
@@ -60,27 +98,29 @@ impl ReadConditions {
 #[derive(Default)]
 pub(super) struct WriteConditions {
     pub(super) if_absent: bool,
-    pub(super) if_match: Option<ETagCondition>,
+    pub(super) if_match: Option<EntityTags>,
 }
 
 impl WriteConditions {
     pub(super) fn of(headers: &HeaderMap) -> S3Result<Self> {
-        let if_none_match = headers.get(header::IF_NONE_MATCH);
-        if if_none_match.is_some_and(|value| value != "*")
-            || headers.contains_key(header::IF_UNMODIFIED_SINCE)
+        let if_match = EntityTags::of(headers, "if-match");
+        let if_none_match = EntityTags::of(headers, "if-none-match");
+        let since = date::parse(text(headers, "if-unmodified-since"));
+        if if_none_match.as_ref().is_some_and(|tags| !tags.is_any())
+            || (since.is_some() && if_match.is_none())
         {
             return Err(s3_error!(
                 NotImplemented,
                 "the conditions of a write are If-Match and If-None-Match: *"
             ));
         }
-        let if_match = headers.get(header::IF_MATCH);
-        let if_match = if_match.map(|value| ETagCondition::parse_http_header(value.as_bytes()));
-        let if_match = if_match.transpose();
+        // A program that has lost its ETag must not overwrite without a condition.
+        if if_match.is_none() && headers.contains_key(header::IF_MATCH) {
+            return Err(s3_error!(InvalidArgument, "If-Match is empty"));
+        }
         Ok(Self {
             if_absent: if_none_match.is_some(),
-            if_match: if_match
-                .map_err(|_| s3_error!(InvalidArgument, "If-Match is not an ETag"))?,
+            if_match,
         })
     }
 
@@ -99,10 +139,7 @@ impl WriteConditions {
             let mut version = None;
             if let Some(condition) = &self.if_match {
                 let object = call.stat(at, &[]).await?;
-                if !matches(
-                    condition,
-                    &Record::of(&object.attributes, &object.record).etag(),
-                ) {
+                if !condition.match_strongly(&Record::of(&object).etag()) {
                     return Err(failed());
                 }
                 version = Some(object.version());
@@ -119,5 +156,25 @@ impl WriteConditions {
             ConditionalRequestConflict,
             "the object keeps changing: send the request again"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{prop, proptest};
+    use proptest::test_runner::{Config, RngSeed};
+    use s3s::dto::ETag;
+
+    use super::EntityTags;
+
+    proptest! {
+        #![proptest_config(Config { rng_seed: RngSeed::Fixed(44), ..Config::default() })]
+
+        #[test]
+        fn a_list_matches_only_its_members(members in prop::collection::vec("(W/)?\"[ab,]{0,3}\"", 0..5)) {
+            let (tags, etag) = (EntityTags::parse(&members.join(" ,, ")), ETag::Strong("a".into()));
+            assert_eq!(tags.match_strongly(&etag), members.iter().any(|it| it == "\"a\""));
+            assert_eq!(tags.match_weakly(&etag), members.iter().any(|it| it.ends_with("\"a\"")));
+        }
     }
 }

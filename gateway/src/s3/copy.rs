@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use cairn_client::{InodeId, Object};
+use cairn_client::InodeId;
 use cairn_protocol::messages::object::ObjectLocation;
 use s3s::dto::{
     self, CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource,
@@ -12,26 +12,19 @@ use s3s::dto::{
 };
 use s3s::{S3Response, S3Result, s3_error};
 
-use super::call::{Call, check_version, no_such_key};
+use super::call::{Call, Object, check_version, no_such_key};
 use super::checksum::{Algorithm, Checksum, Verifier, fields};
-use super::conditions::{self, ReadConditions, WriteConditions};
+use super::conditions::{self, WriteConditions};
 use super::error::{changed, translate, translate_racing};
-use super::metadata::{self, HEADERS, PARTS, TAGS, xattr};
+use super::metadata::{self, HEADERS, PART_CHECKSUMS, PARTS, TAGS, xattr};
 use super::put::{self, Content, Draft};
 use super::record::{Record, timestamp};
+use super::target::Target;
 use super::uploads::Upload;
 use super::{get, parts, tags};
 
-macro_rules! source_conditions {
-    ($input:ident) => {
-        ReadConditions {
-            if_match: $input.copy_source_if_match,
-            if_none_match: $input.copy_source_if_none_match,
-            if_modified_since: $input.copy_source_if_modified_since,
-            if_unmodified_since: $input.copy_source_if_unmodified_since,
-        }
-    };
-}
+/// Held while a source is read for its checksum: the read-ahead, and the piece that is hashed.
+const READING_BYTES: u64 = 3 << 20;
 
 pub(super) async fn copy_object(
     call: &Call,
@@ -40,7 +33,7 @@ pub(super) async fn copy_object(
     let at = call.locate(&input.bucket, &input.key)?;
     let conditions = WriteConditions::of(&call.headers)?;
     let algorithm = Algorithm::in_header(&call.headers, "x-amz-checksum-algorithm")?;
-    let source = Source::open(call, &input.copy_source, source_conditions!(input)).await?;
+    let source = Source::open(call, &input.copy_source).await?;
     let headers = match replaces(call, "x-amz-metadata-directive")? {
         true => metadata::of_request(&call.headers)?,
         false if source.at == at && algorithm.is_none() => {
@@ -62,13 +55,18 @@ pub(super) async fn copy_object(
     let mut record = source.record.clone();
     record.upload.clear();
     if let Some(algorithm) = algorithm {
-        record.set_checksum(source.checksum(algorithm, source.whole()).await?);
+        record.set_checksum(source.checksum(call, algorithm, source.whole()).await?);
+    } else {
+        xattrs.push(xattr(
+            PART_CHECKSUMS,
+            source.object.xattr(PART_CHECKSUMS).to_vec(),
+        ));
     }
     let draft = Draft {
         content: source.share(call, &at, source.whole()).await?,
         record,
         xattrs,
-        first: None,
+        first: Vec::new(),
     };
     let file = draft.publish(call, &at, &conditions).await?;
     let mut result = CopyObjectResult {
@@ -92,7 +90,7 @@ pub(super) async fn upload_part_copy(
 ) -> S3Result<S3Response<UploadPartCopyOutput>> {
     let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
     let at = upload.part(input.part_number)?;
-    let source = Source::open(call, &input.copy_source, source_conditions!(input)).await?;
+    let source = Source::open(call, &input.copy_source).await?;
     let range = match &input.copy_source_range {
         Some(text) => source.range(text)?,
         None => source.whole(),
@@ -100,7 +98,7 @@ pub(super) async fn upload_part_copy(
     let file = &source.object.attributes;
     let mut record = Record::opaque(&[file.inode, file.version, range.start, range.end]);
     if let Some(algorithm) = upload.algorithm() {
-        record.set_checksum(source.checksum(algorithm, range.clone()).await?);
+        record.set_checksum(source.checksum(call, algorithm, range.clone()).await?);
     }
     let draft = Draft {
         content: source
@@ -109,7 +107,7 @@ pub(super) async fn upload_part_copy(
             .map_err(parts::in_upload)?,
         record,
         xattrs: Vec::new(),
-        first: None,
+        first: Vec::new(),
     };
     let part = parts::publish(call, &at, &draft).await?;
     let mut result = CopyPartResult {
@@ -141,7 +139,7 @@ struct Source {
 }
 
 impl Source {
-    async fn open(call: &Call, source: &CopySource, conditions: ReadConditions) -> S3Result<Self> {
+    async fn open(call: &Call, source: &CopySource) -> S3Result<Self> {
         let CopySource::Bucket {
             bucket,
             key,
@@ -154,10 +152,23 @@ impl Source {
         let details = format!("source={}/{key}", call.bucket_path(bucket));
         call.exchange.with(|facts| facts.details = Some(details));
         let at = call.locate(bucket, key)?;
-        let object = call.fs.open_object(&at, &[HEADERS, TAGS, PARTS]).await;
+        let object = call
+            .fs
+            .open_object_versioned(&at, &[HEADERS, TAGS, PARTS, PART_CHECKSUMS])
+            .await;
+        if !matches!(object, Ok(Some(_))) {
+            let (bucket, key) = (bucket.to_string(), key.to_string());
+            call.exchange
+                .with(|facts| facts.target = Target { bucket, key });
+        }
         let object = object.map_err(translate)?.ok_or_else(no_such_key)?;
-        let record = Record::of(&object.attributes, &object.record);
-        if !conditions.check(&record.etag(), &timestamp(object.attributes.mtime_ns))? {
+        let record = Record::of(&object);
+        if !conditions::check_read(
+            &call.headers,
+            "x-amz-copy-source-",
+            &record.etag(),
+            &timestamp(object.attributes.mtime_ns),
+        )? {
             return Err(conditions::failed());
         }
         Ok(Self { at, object, record })
@@ -190,6 +201,7 @@ impl Source {
 
     async fn checksum(
         &self,
+        call: &Call,
         algorithm: Algorithm,
         range: Range<u64>,
     ) -> S3Result<Option<Checksum>> {
@@ -201,6 +213,7 @@ impl Source {
         }
         let mut verifier = Verifier::computing(Some(algorithm));
         if let Some(reader) = &self.object.reader {
+            let _share = call.budget.reserve(READING_BYTES).await?;
             let mut pieces = reader.stream(range.start).up_to(range.end);
             while let Some(piece) = pieces.next().await.map_err(translate_racing)? {
                 verifier = put::hash(verifier, piece).await;

@@ -3,13 +3,13 @@
 use futures::{StreamExt, stream};
 use s3s::dto::{
     self, DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput,
-    DeletedObject, ETagCondition, ObjectIdentifier,
+    DeletedObject, ObjectIdentifier,
 };
 use s3s::{S3Response, S3Result, s3_error};
 
 use super::buckets;
 use super::call::{Call, check_version};
-use super::conditions::WriteConditions;
+use super::conditions::{EntityTags, WriteConditions};
 use super::error::translate;
 
 const KEYS_MAX: usize = 1000;
@@ -53,7 +53,7 @@ pub(super) async fn delete_objects(
     let mut details = format!("count={} keys={keys:?}", keys.len());
     details.truncate(details.floor_char_boundary(DETAILS_BYTES_MAX));
     call.exchange.with(|facts| facts.details = Some(details));
-    buckets::check_exists(call, bucket).await?;
+    buckets::stat(call, bucket).await?;
     let deletes = stream::iter(objects).map(|object| async move {
         let result = delete_listed(call, bucket, &object).await;
         (object, result)
@@ -97,13 +97,9 @@ async fn delete_listed(call: &Call, bucket: &str, object: &ObjectIdentifier) -> 
             "the condition of a delete is its ETag"
         ));
     }
-    let condition = |etag: &dto::ETag| match etag.value() {
-        "*" => ETagCondition::Any,
-        _ => ETagCondition::ETag(etag.clone()),
-    };
     let conditions = WriteConditions {
         if_absent: false,
-        if_match: object.e_tag.as_ref().map(condition),
+        if_match: object.e_tag.as_ref().map(EntityTags::one),
     };
     delete(call, bucket, &object.key, conditions).await
 }

@@ -1,19 +1,20 @@
-//! Bounds the chunks of an `aws-chunked` body, because `s3s` keeps each whole chunk in memory.
+//! Decodes an `aws-chunked` body and verifies its signatures, without keeping a chunk in memory.
 //!
 //! ```text
 //! SIZE[;chunk-signature=HEX]\r\n DATA\r\n ... 0[;chunk-signature=HEX]\r\n TRAILERS
 //! ```
-//!
-//! Some SDKs send a whole unsigned upload as one chunk, so unsigned chunks are cut into the pieces in
-//! which they arrive. A signed chunk cannot be cut, and is refused if it is too large.
 
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use s3s::{S3Error, S3Result, s3_error};
+use sha2::{Digest, Sha256};
 
-const SIGNED_CHUNK_BYTES_MAX: u64 = 16 << 20;
-const LINE_BYTES_MAX: usize = 256;
-const CRLF: &[u8] = b"\r\n";
+use super::signature::Signer;
 
+/// Of the line that starts a chunk, and of all trailers together.
+const TEXT_BYTES_MAX: usize = 4096;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     /// In the line that starts a chunk.
     Size,
@@ -25,9 +26,14 @@ enum State {
 }
 
 pub(super) struct Framing {
-    is_signed: bool,
+    /// `None` if the chunks are unsigned.
+    signer: Option<Signer>,
     state: State,
-    line: Vec<u8>,
+    text: Vec<u8>,
+    /// The hash and the claimed signature of the current chunk.
+    hasher: Sha256,
+    claimed: String,
+    pub(super) trailers: HeaderMap,
 }
 
 fn malformed() -> S3Error {
@@ -35,75 +41,90 @@ fn malformed() -> S3Error {
 }
 
 impl Framing {
-    pub(super) fn new(is_signed: bool) -> Self {
+    pub(super) fn new(signer: Option<Signer>) -> Self {
         Self {
-            is_signed,
+            signer,
             state: State::Size,
-            line: Vec::new(),
+            text: Vec::new(),
+            hasher: Sha256::new(),
+            claimed: String::new(),
+            trailers: HeaderMap::new(),
         }
     }
 
-    /// Takes the next bytes of the body, and returns those to pass on.
-    pub(super) fn push(&mut self, mut input: Bytes) -> S3Result<Vec<Bytes>> {
-        let whole = input.clone();
-        let mut cut = Vec::new();
-        while !input.is_empty() {
-            match self.state {
-                State::Trailers => cut.push(std::mem::take(&mut input)),
-                State::Data(left) => {
-                    let data = input.split_to(left.min(input.len() as u64) as usize);
-                    self.state = match left - data.len() as u64 {
-                        0 => State::End,
-                        left => State::Data(left),
-                    };
-                    cut.extend([format!("{:x}\r\n", data.len()).into(), data, CRLF.into()]);
-                }
-                State::Size | State::End => {
-                    let newline = input.iter().position(|&byte| byte == b'\n');
-                    let piece = input.split_to(newline.map_or(input.len(), |at| at + 1));
-                    if self.line.len() + piece.len() > LINE_BYTES_MAX {
-                        return Err(malformed());
-                    }
-                    self.line.extend_from_slice(&piece);
-                    if newline.is_some() {
-                        self.state = self.after_line()?;
-                        self.line.clear();
-                    }
-                    if matches!(self.state, State::Trailers) {
-                        cut.push("0\r\n".into());
-                    }
-                }
+    /// Consumes the start of `input`, and returns the content in it, if any.
+    pub(super) fn decode(&mut self, input: &mut Bytes) -> S3Result<Bytes> {
+        if let State::Data(left) = self.state {
+            let data = input.split_to(left.min(input.len() as u64) as usize);
+            if self.signer.is_some() {
+                self.hasher.update(&data);
             }
+            self.state = match left - data.len() as u64 {
+                0 => State::End,
+                left => State::Data(left),
+            };
+            return Ok(data);
         }
-        Ok(if self.is_signed { vec![whole] } else { cut })
-    }
-
-    fn after_line(&self) -> S3Result<State> {
-        let line = self.line.strip_suffix(CRLF).ok_or_else(malformed)?;
-        if matches!(self.state, State::End) {
-            return line.is_empty().then_some(State::Size).ok_or_else(malformed);
-        }
-        let digits = line.split(|&byte| byte == b';').next().unwrap_or_default();
-        let digits = str::from_utf8(digits).map_err(|_| malformed())?;
-        // `s3s` reads at most eight digits of a size.
-        if digits.starts_with('+') || (self.is_signed && digits.len() > 8) {
+        let newline = input.iter().position(|&byte| byte == b'\n');
+        let piece = input.split_to(newline.map_or(input.len(), |at| at + 1));
+        if self.text.len() + piece.len() > TEXT_BYTES_MAX {
             return Err(malformed());
         }
-        match u64::from_str_radix(digits, 16).map_err(|_| malformed())? {
-            0 => Ok(State::Trailers),
-            size if self.is_signed && size > SIGNED_CHUNK_BYTES_MAX => Err(s3_error!(
-                EntityTooLarge,
-                "a signed chunk has at most {SIGNED_CHUNK_BYTES_MAX} bytes"
-            )),
-            size => Ok(State::Data(size)),
+        self.text.extend_from_slice(&piece);
+        if newline.is_some() && self.state != State::Trailers {
+            self.state = self.after_line()?;
+            self.text.clear();
+            if let (Some(signer), State::Size | State::Trailers) = (&mut self.signer, self.state) {
+                signer.check_chunk(&self.hasher.finalize_reset(), &self.claimed)?;
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    fn after_line(&mut self) -> S3Result<State> {
+        let line = str::from_utf8(&self.text).map_err(|_| malformed())?;
+        let line = line.strip_suffix("\r\n").ok_or_else(malformed)?;
+        if self.state == State::End {
+            return line.is_empty().then_some(State::Size).ok_or_else(malformed);
+        }
+        let (digits, extension) = line.split_once(';').unwrap_or((line, ""));
+        let claimed = extension.strip_prefix("chunk-signature=");
+        claimed.unwrap_or_default().clone_into(&mut self.claimed);
+        match u64::from_str_radix(digits, 16)
+            .ok()
+            .filter(|_| !digits.starts_with('+'))
+        {
+            None => Err(malformed()),
+            Some(0) => Ok(State::Trailers),
+            Some(size) => Ok(State::Data(size)),
         }
     }
 
-    /// Fails if the body ended before its last chunk, which `s3s` takes for a regular end.
-    pub(super) fn finish(&self) -> S3Result<()> {
-        match self.state {
-            State::Trailers => Ok(()),
-            _ => Err(malformed()),
+    /// Call this at the end of the body. Reads and verifies the trailers.
+    pub(super) fn finish(&mut self) -> S3Result<()> {
+        if self.state != State::Trailers {
+            return Err(malformed());
+        }
+        let text = str::from_utf8(&self.text).map_err(|_| malformed())?;
+        let (mut canonical, mut claimed) = (Vec::new(), "");
+        for line in text.lines().filter(|line| !line.is_empty()) {
+            let (name, value) = line.split_once(':').ok_or_else(malformed)?;
+            let name = HeaderName::try_from(name).map_err(|_| malformed())?;
+            let value = value.trim();
+            if name == "x-amz-trailer-signature" {
+                claimed = value;
+                continue;
+            }
+            canonical.push(format!("{name}:{value}\n"));
+            let value = HeaderValue::try_from(value).map_err(|_| malformed())?;
+            self.trailers.append(name, value);
+        }
+        canonical.sort();
+        match &mut self.signer {
+            Some(signer) if !canonical.is_empty() => {
+                signer.check_trailers(&canonical.concat(), claimed)
+            }
+            _ => Ok(()),
         }
     }
 }
@@ -116,27 +137,21 @@ mod tests {
 
     use super::Framing;
 
-    fn run(is_signed: bool, body: &[u8], step: usize) -> Option<Vec<u8>> {
-        let mut framing = Framing::new(is_signed);
-        let mut output = Vec::new();
-        for piece in body.chunks(step) {
-            output.extend(framing.push(Bytes::copy_from_slice(piece)).ok()?.concat());
+    /// The content, and the number of trailers.
+    fn decode(body: &[u8], step: usize) -> Option<(Vec<u8>, usize)> {
+        let (mut framing, mut content) = (Framing::new(None), Vec::new());
+        for mut piece in body.chunks(step).map(Bytes::copy_from_slice) {
+            while !piece.is_empty() {
+                content.extend(framing.decode(&mut piece).ok()?);
+            }
         }
-        framing.finish().ok().map(|()| output)
-    }
-
-    fn frame<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-        let framed =
-            chunks.map(|it| [format!("{:x}\r\n", it.len()).as_bytes(), it, b"\r\n"].concat());
-        [
-            framed.collect::<Vec<_>>().concat(),
-            b"0\r\na:b\r\n\r\n".to_vec(),
-        ]
-        .concat()
+        framing.finish().ok()?;
+        Some((content, framing.trailers.len()))
     }
 
     #[test]
-    fn broken_and_oversized_chunks_are_refused() {
+    fn broken_chunks_are_refused() {
+        let endless = format!("0\r\n{}", "a:b\r\n".repeat(1000));
         for body in [
             "",
             "1\r\na\r\n",
@@ -144,30 +159,28 @@ mod tests {
             "x\r\n",
             "+0\r\n",
             "0\n",
-            "000000000\r\n",
+            "0\r\na\r\n",
+            &endless,
         ] {
-            assert_eq!(run(true, body.as_bytes(), 3), None, "{body:?}");
+            assert_eq!(decode(body.as_bytes(), 3), None, "{body:?}");
         }
-        assert!(Framing::new(true).push("1000001\r\n".into()).is_err());
-        assert!(Framing::new(false).push("140000000\r\n".into()).is_ok());
     }
 
     proptest! {
         #![proptest_config(Config { rng_seed: RngSeed::Fixed(35), ..Config::default() })]
 
         #[test]
-        fn the_content_and_the_trailers_stay(
+        fn the_content_and_the_trailers_come_back(
             content in prop::collection::vec(any::<u8>(), 0..200), chunk in 1..80usize, step in 1..90usize,
         ) {
-            let body = frame(content.chunks(chunk));
-            assert_eq!(run(true, &body, step).as_ref(), Some(&body));
-            let cut = run(false, &body, step).unwrap();
-            assert_eq!(run(false, &cut, 1), Some(frame(content.chunks(1))));
+            let frame = |it: &[u8]| [format!("{:x}\r\n", it.len()).as_bytes(), it, b"\r\n"].concat();
+            let body: Vec<u8> = content.chunks(chunk).flat_map(frame).chain(*b"0\r\na:b\n\r\n\r\n").collect();
+            assert_eq!(decode(&body, step), Some((content, 1)));
         }
 
         #[test]
         fn a_body_without_its_last_chunk_is_refused(body in "[1-9a-f;\r\n]{0,40}", step in 1..9usize) {
-            assert_eq!(run(false, body.as_bytes(), step), None);
+            assert_eq!(decode(body.as_bytes(), step), None);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Surrounds `s3s`: guards each request, corrects the response, and records the outcome in the
+//! Verifies each request, has `s3s` route it to its operation, and records the outcome in the
 //! metrics and the audit log, also if the client goes away first.
 
 use std::net::SocketAddr;
@@ -10,29 +10,30 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, middleware};
 use cairn_daemon::audit::milliseconds;
-use s3s::config::{S3Config, StaticConfigProvider};
+use s3s::auth::SimpleAuth;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{HttpRequest, HttpResponse, S3Error, S3Result, s3_error};
+use s3s::{HttpResponse, S3Error, S3Result, s3_error};
 use tokio::time::Instant;
 
 use super::api::Api;
 use super::auth::{Authenticator, Secret};
-use super::call::Identity;
+use super::body::Payload;
+use super::budget::{Budget, Share};
+use super::call::Verified;
+use super::drain::Incoming;
 use super::guard::{self, Query};
-use super::{body, range};
-use crate::connections::{ClientAddress, body_patience, bounded_head};
+use super::signature::Signature;
+use super::target::Target;
+use super::{response, xml};
+use crate::connections::{ClientAddress, bounded_head};
 use crate::record::Entry;
 use crate::server::Shared;
 
-/// Enough for a completion of 10,000 parts with checksums. The schema bounds the depth.
-const XML_BYTES_MAX: usize = 4 << 20;
-
-#[derive(Clone)]
 struct Front {
     shared: Arc<Shared>,
+    authenticator: Authenticator,
+    budget: Budget,
     service: S3Service,
-    /// Verifies no signature, and serves only requests that carry an [`Identity`].
-    authenticated: S3Service,
 }
 
 /// What the layers behind the front learn about a request; an extension of it.
@@ -47,10 +48,14 @@ pub(super) struct Facts {
     pub(super) path: Option<String>,
     /// The copy source, or the keys of a batch.
     pub(super) details: Option<String>,
-    /// Why the body could not be read. It replaces the response.
+    /// What an error is about.
+    pub(super) target: Target,
+    /// Why the XML could not be read. It is reported once the operation and the user are known.
     pub(super) body_error: Option<S3Error>,
-    /// The caller of a read that is to be served without its `Range`.
-    pub(super) range_ignored_for: Option<Identity>,
+    /// The content of an object or a part, until the operation takes it.
+    pub(super) payload: Option<Payload>,
+    /// The request's memory, which passes to its response.
+    pub(super) share: Share,
 }
 
 impl Exchange {
@@ -61,27 +66,24 @@ impl Exchange {
 
 /// `secret` is that of all users, on a cluster without tokens.
 pub(crate) fn router(shared: Arc<Shared>, secret: Option<Secret>) -> Router {
-    let authenticator = Authenticator::new(Arc::clone(&shared), secret);
-    let mut config = S3Config::default();
-    config.xml_max_body_size = XML_BYTES_MAX;
+    let budget = Budget::new(shared.settings().s3_memory_max.bytes());
+    let authenticator = Authenticator::new(Arc::clone(&shared), secret, budget.clone());
     let mut builder = S3ServiceBuilder::new(Api);
-    builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
-    builder.set_host(authenticator.clone());
-    builder.set_auth(authenticator.clone());
+    // `s3s` sees no signature, but it runs the access check only if it has a store of keys.
+    builder.set_auth(SimpleAuth::new());
     builder.set_access(authenticator.clone());
-    let mut authenticated = S3ServiceBuilder::new(Api);
-    authenticated.set_host(authenticator);
     Router::new()
         .fallback(serve)
         .layer(middleware::from_fn(bounded_head))
-        .with_state(Front {
+        .with_state(Arc::new(Front {
             shared,
+            authenticator,
+            budget,
             service: builder.build(),
-            authenticated: authenticated.build(),
-        })
+        }))
 }
 
-async fn serve(State(front): State<Front>, request: Request) -> Response {
+async fn serve(State(front): State<Arc<Front>>, request: Request) -> Response {
     let mut record = Record::begin(&front.shared, &request);
     // An empty body gets no `100 Continue`, after which botocore misreads the connection's next response.
     let closes = request.headers().contains_key(header::EXPECT) && request.body().is_end_stream();
@@ -89,81 +91,53 @@ async fn serve(State(front): State<Front>, request: Request) -> Response {
     let Ok(mut response) = answer.or_else(S3Error::to_http_response) else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
-    let status = response.status();
-    record.status = status.as_u16();
-    record.error = (record.status >= 400).then(|| error_code(&response));
-    // `s3s` gives a HEAD of a range the status 200, and a 304 a body.
-    if status == StatusCode::OK && response.headers().contains_key(header::CONTENT_RANGE) {
-        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-    } else if status == StatusCode::NOT_MODIFIED {
-        *response.body_mut() = s3s::Body::empty();
-    }
-    // Only XML is in memory as a whole: the content of an object is a stream.
-    if let Some(xml) = response
-        .body()
-        .bytes()
-        .filter(|xml| xml.iter().any(is_control))
-    {
-        *response.body_mut() = escape_controls(&xml).into();
-    }
+    let id = front.shared.fresh_number();
+    record.status = response.status().as_u16();
+    record.error = response::error_code(&response);
+    record
+        .exchange
+        .with(|facts| response::finish(&mut response, facts, &record.target, id));
     if closes {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
     }
-    let id = HeaderValue::from(front.shared.fresh_number());
-    response.headers_mut().insert("x-amz-request-id", id);
     response.map(Body::new)
 }
 
 async fn answer(front: &Front, request: Request, exchange: &Exchange) -> S3Result<HttpResponse> {
-    let (mut parts, body) = request.into_parts();
+    let (parts, body) = request.into_parts();
+    let incoming = Incoming::new(body, &parts.headers, &front.shared);
     let query = Query::parse(parts.uri.query().unwrap_or_default());
-    guard::check(&mut parts, &query)?;
-    let patience = body_patience(front.shared.settings().idle_timeout);
-    let body = body::guarded(body, (&parts.headers, &query), patience, exchange.clone())?;
-    parts.extensions.insert(exchange.clone());
-    let original = range::is_ignored(&parts.headers).then(|| parts.clone());
-    let mut response = front
-        .service
-        .call(HttpRequest::from_parts(parts, body))
-        .await;
-    if let Some(parts) = original
-        && let Some(identity) = exchange.with(|facts| facts.range_ignored_for.take())
-    {
-        response = front
-            .authenticated
-            .call(range::whole(parts, identity)?)
-            .await;
-    }
-    if let Some(error) = exchange.with(|facts| facts.body_error.take()) {
-        return Err(error);
-    }
-    response.map_err(|_| s3_error!(InternalError, "the response could not be encoded"))
-}
+    guard::check_not_form(&parts, &query)?;
+    let signature = Signature::of(&parts, &query, front.shared.now_ms())?;
+    let secret = front.authenticator.secret(signature.access_key).await?;
+    let signer = signature.verify(secret.expose())?;
+    let access_key = signature.access_key.to_owned();
 
-/// An XML parser drops, changes or rejects these bytes unless they are written as references.
-fn is_control(byte: &u8) -> bool {
-    *byte < b' ' && !matches!(byte, b'\n' | b'\t')
-}
-
-fn escape_controls(xml: &[u8]) -> Vec<u8> {
-    let mut escaped = Vec::with_capacity(xml.len());
-    for byte in xml {
-        match is_control(byte) {
-            true => escaped.extend(format!("&#{byte};").bytes()),
-            false => escaped.push(*byte),
+    let headers = guard::headers(&parts.headers, &query)?;
+    let target = Target::of(&parts, &front.shared.settings().s3_domains)?;
+    let mut routed = target.request(&parts.method, &headers, &query)?;
+    let payload = Payload::new(incoming, &headers, signer)?;
+    if target.takes_xml(&parts.method, &query) {
+        match xml::receive(payload, &headers, &query, &front.budget).await {
+            Ok((xml, share)) => {
+                *routed.body_mut() = xml.into();
+                exchange.with(|facts| facts.share = share);
+            }
+            Err(error) => exchange.with(|facts| facts.body_error = Some(error)),
         }
+    } else {
+        exchange.with(|facts| facts.payload = Some(payload));
     }
-    escaped
-}
-
-fn error_code(response: &HttpResponse) -> String {
-    let xml = response.body().bytes().unwrap_or_default();
-    let xml = String::from_utf8_lossy(&xml);
-    let code = xml
-        .split_once("<Code>")
-        .and_then(|(_, rest)| rest.split_once('<'));
-    code.map_or("InternalError", |(code, _)| code).to_owned()
+    exchange.with(|facts| facts.target = target);
+    routed.extensions_mut().insert(Verified {
+        access_key,
+        headers,
+        query,
+        exchange: exchange.clone(),
+    });
+    let response = front.service.call(routed).await;
+    response.map_err(|_| s3_error!(InternalError, "the response could not be encoded"))
 }
 
 /// One request. Dropping it writes it down.

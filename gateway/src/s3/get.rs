@@ -1,45 +1,25 @@
 //! GetObject and HeadObject. A download serves one version of the content, or is aborted.
 
-use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use cairn_client::{Attributes, InodeKind, Object, Reader};
-use futures::{StreamExt, stream};
+use axum::http::{HeaderMap, StatusCode};
+use cairn_client::{Attributes, InodeKind};
 use s3s::dto::{
-    self, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, StreamingBlob,
-    TimestampFormat,
+    GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, TimestampFormat,
 };
 use s3s::{S3Error, S3Response, S3Result, s3_error};
 
-use super::call::{Call, no_such_key};
-use super::conditions::ReadConditions;
-use super::error::{custom, translate, translate_racing};
+use super::call::{Call, Object, no_such_key};
+use super::download::download;
+use super::error::{custom, translate};
 use super::metadata::{self, HEADERS, PARTS, Pairs, STANDARD, TAGS};
-use super::parts;
+use super::range::ByteRange;
 use super::record::{Record, timestamp};
+use super::{conditions, parts};
 
 /// What GET and HEAD have in common.
 struct Selection {
-    range: Option<dto::Range>,
     part: Option<i32>,
-    conditions: ReadConditions,
-}
-
-macro_rules! selection {
-    ($input:ident) => {
-        Selection {
-            range: $input.range,
-            part: $input.part_number,
-            conditions: ReadConditions {
-                if_match: $input.if_match,
-                if_none_match: $input.if_none_match,
-                if_modified_since: $input.if_modified_since,
-                if_unmodified_since: $input.if_unmodified_since,
-            },
-        }
-    };
 }
 
 pub(super) async fn head_object(
@@ -47,7 +27,9 @@ pub(super) async fn head_object(
     input: HeadObjectInput,
 ) -> S3Result<S3Response<HeadObjectOutput>> {
     let at = call.locate(&input.bucket, &input.key)?;
-    let selection = selection!(input);
+    let selection = Selection {
+        part: input.part_number,
+    };
     let object = call.stat(&at, selection.xattrs()).await?;
     let (_, headers) = selection.describe(call, &object)?;
     Ok(S3Response::with_headers(
@@ -61,8 +43,10 @@ pub(super) async fn get_object(
     input: GetObjectInput,
 ) -> S3Result<S3Response<GetObjectOutput>> {
     let at = call.locate(&input.bucket, &input.key)?;
-    let selection = selection!(input);
-    let object = call.fs.open_object(&at, selection.xattrs()).await;
+    let selection = Selection {
+        part: input.part_number,
+    };
+    let object = call.fs.open_object_versioned(&at, selection.xattrs()).await;
     let object = object.map_err(translate)?.ok_or_else(no_such_key)?;
     let (range, headers) = selection.describe(call, &object)?;
     let mut output = GetObjectOutput::default();
@@ -90,7 +74,7 @@ impl Selection {
 
     /// Checks the conditions. Returns the bytes to send, and the headers of the response.
     fn describe(&self, call: &Call, object: &Object) -> S3Result<(Range<u64>, HeaderMap)> {
-        let record = Record::of(&object.attributes, &object.record);
+        let record = Record::of(object);
         let (etag, modified) = (record.etag(), timestamp(object.attributes.mtime_ns));
         let mut pairs = metadata::of_object(object);
         pairs
@@ -107,15 +91,17 @@ impl Selection {
             .map_err(S3Error::internal_error)?;
         set(&mut pairs, "last-modified", String::from_utf8_lossy(&date));
         set(&mut pairs, "etag", format!("\"{}\"", etag.value()));
-        if !self.conditions.check(&etag, &modified)? {
+        if !conditions::check_read(&call.headers, "", &etag, &modified)? {
             pairs.retain(|name, _| !name.starts_with("content-"));
             let mut unmodified = s3_error!(NotModified);
             unmodified.set_headers(metadata::to_headers(pairs));
             return Err(unmodified);
         }
         let size = size(&object.attributes);
+        let requested = ByteRange::parse(call.header("range"))
+            .filter(|_| conditions::permits_range(&call.headers, &etag, &modified));
         let selected = self
-            .select(object, &record, &mut pairs)?
+            .select(object, requested, &mut pairs)?
             .filter(|range| !range.is_empty());
         if let Some(range) = &selected {
             set(
@@ -147,32 +133,27 @@ impl Selection {
     fn select(
         &self,
         object: &Object,
-        record: &Record,
+        range: Option<ByteRange>,
         pairs: &mut Pairs,
     ) -> S3Result<Option<Range<u64>>> {
         let size = size(&object.attributes);
-        match (self.range, self.part) {
+        match (range, self.part) {
             (None, None) => Ok(None),
             (Some(_), Some(_)) => Err(s3_error!(
                 InvalidRequest,
                 "a request has a Range or a partNumber, not both"
             )),
-            (Some(range), None) => range.check(size).map(Some).map_err(|_| unsatisfiable(size)),
+            (Some(range), None) => range
+                .within(size)
+                .map(Some)
+                .ok_or_else(|| unsatisfiable(size)),
             (None, Some(number)) => {
                 let index = parts::check_number(number)? as usize - 1;
-                let mut sizes = parts::decode_sizes(object.xattr(PARTS));
-                let total = sizes
-                    .iter()
-                    .try_fold(0u64, |all, &size| all.checked_add(size));
-                if object.record.is_empty()
-                    || sizes.len() != record.parts as usize
-                    || sizes.is_empty()
-                    || total != Some(size)
-                {
-                    sizes = vec![size];
-                } else {
+                let sizes = parts::sizes(object);
+                if let Some(sizes) = &sizes {
                     set(pairs, "x-amz-mp-parts-count", sizes.len());
                 }
+                let sizes = sizes.unwrap_or_else(|| vec![size]);
                 let Some(length) = sizes.get(index).filter(|&&length| length > 0 || size == 0)
                 else {
                     let message = format!("the object has no bytes in part {number}");
@@ -198,44 +179,8 @@ fn unsatisfiable(size: u64) -> S3Error {
         InvalidRange,
         "the range is outside the object's {size} bytes"
     );
-    let mut headers =
+    let headers =
         metadata::to_headers([("content-range".to_owned(), format!("bytes */{size}"))].into());
-    headers.insert(
-        header::CONTENT_TYPE,
-        HeaderValue::from_static("application/xml"),
-    );
     error.set_headers(headers);
     error
-}
-
-/// Reads the first piece at once, so that an unreadable object gets an error and not a cut body.
-async fn download(call: &Call, reader: &Reader, range: Range<u64>) -> S3Result<StreamingBlob> {
-    let mut pieces = reader.stream(range.start).up_to(range.end);
-    let first = pieces.next().await.map_err(translate_racing)?;
-    let hold = || {
-        call.claims
-            .hold(call.shared.tasks(), &call.fs, &reader.attributes())
-    };
-    let claim = (pieces.offset() < range.end).then(hold);
-    let rest = stream::try_unfold(pieces, |mut pieces| async move {
-        let next = pieces.next().await.map_err(|error| {
-            tracing::warn!(%error, "S3 download aborted");
-            io::Error::other(error)
-        })?;
-        io::Result::Ok(next.map(|piece| (piece, pieces)))
-    });
-    let shared = Arc::clone(&call.shared);
-    let all = stream::iter(first.map(Ok))
-        .chain(rest)
-        .inspect(move |piece| {
-            let _claim = &claim;
-            let length = piece.as_ref().map_or(0, |piece| piece.len());
-            shared.metrics().s3.sent.inc_by(length as u64);
-        });
-    // `s3s` wants a stream that is `Sync`.
-    let mut all = Mutex::new(all.boxed());
-    Ok(StreamingBlob::wrap(stream::poll_fn(move |context| {
-        let all = all.get_mut().unwrap_or_else(PoisonError::into_inner);
-        all.poll_next_unpin(context)
-    })))
 }

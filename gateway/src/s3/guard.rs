@@ -1,27 +1,38 @@
-//! Refuses, before `s3s` sees them, requests that it would accept unsafely or serve in part.
+//! Brings headers into one form, and refuses requests that would be served only in part.
 
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 
 use super::checksum::Algorithm;
 
-const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 3600;
-
 /// Headers, by the start of their names, that ask for what is not served; and the values that ask
-/// for nothing.
+/// for nothing. The first rule that fits applies.
 const UNSUPPORTED: [(&str, &[&str]); 15] = [
-    ("x-amz-acl", &["private", "bucket-owner-full-control"]),
+    (
+        "x-amz-acl",
+        &["private", "bucket-owner-full-control", "bucket-owner-read"],
+    ),
     ("x-amz-bucket-object-lock-enabled", &["false"]),
-    ("x-amz-bypass-governance-retention", &["false"]),
     ("x-amz-copy-source-server-side-encryption", &[]),
     ("x-amz-expected-bucket-owner", &[]),
     ("x-amz-grant-", &[]),
     ("x-amz-if-match-", &[]),
-    ("x-amz-mfa", &[]),
+    ("x-amz-object-lock-legal-hold", &["OFF"]),
     ("x-amz-object-lock-", &[]),
-    ("x-amz-object-ownership", &["BucketOwnerEnforced"]),
+    (
+        "x-amz-object-ownership",
+        &[
+            "BucketOwnerEnforced",
+            "BucketOwnerPreferred",
+            "ObjectWriter",
+        ],
+    ),
+    (
+        "x-amz-server-side-encryption-bucket-key-enabled",
+        &["false"],
+    ),
     ("x-amz-server-side-encryption", &[]),
     ("x-amz-source-expected-bucket-owner", &[]),
     ("x-amz-storage-class", &["STANDARD"]),
@@ -42,6 +53,7 @@ const SIGNATURE_PARAMETERS: [&str; 8] = [
 ];
 
 /// Decoded parameters of a query string, or of a header in that form.
+#[derive(Clone)]
 pub(super) struct Query(pub(super) Vec<(String, String)>);
 
 impl Query {
@@ -71,28 +83,43 @@ pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     value.unwrap_or_default()
 }
 
-/// Also turns the `x-amz-*` parameters of a presigned URL into the headers that they stand for.
-pub(super) fn check(request: &mut Parts, query: &Query) -> S3Result<()> {
+/// A form has its signature in the body, so it would be taken for an anonymous request.
+pub(super) fn check_not_form(request: &Parts, query: &Query) -> S3Result<()> {
     let content_type = text(&request.headers, "content-type").to_ascii_lowercase();
-    if request.method == Method::POST && content_type.contains("multipart/form-data") {
+    if request.method == Method::POST
+        && query.0.is_empty()
+        && content_type.contains("multipart/form-data")
+    {
         return Err(s3_error!(
             NotImplemented,
             "uploads from HTML forms are not supported"
         ));
     }
-    let signed = signed_headers(&request.headers, query)?;
-    let is_signed = |name: &str| signed.split(';').any(|signed| signed == name);
-    // Otherwise the holder of a presigned PUT could add a copy source.
-    for name in request.headers.keys().map(HeaderName::as_str) {
-        let matters = name == "host" || name.starts_with("x-amz-");
-        if matters && name != "x-amz-content-sha256" && !is_signed(name) {
-            return Err(s3_error!(AccessDenied, "the header {name} is not signed"));
+    Ok(())
+}
+
+/// The headers of a verified request, with one value for each name (RFC 9110, section 5.3). The
+/// `x-amz-*` parameters of a presigned URL become the headers that they stand for.
+pub(super) fn headers(received: &HeaderMap, query: &Query) -> S3Result<HeaderMap> {
+    let mut headers = HeaderMap::with_capacity(received.keys_len());
+    for name in received.keys() {
+        let lines: Vec<_> = received
+            .get_all(name)
+            .iter()
+            .map(HeaderValue::as_bytes)
+            .collect();
+        if lines.len() > 1 && name == "x-amz-copy-source" {
+            return Err(s3_error!(InvalidArgument, "a copy has one source"));
+        }
+        let value = HeaderValue::from_bytes(&lines.join(&b',')).map_err(S3Error::internal_error)?;
+        if !(value.is_empty() && name.as_str().starts_with("x-amz-checksum-")) {
+            headers.insert(name, value);
         }
     }
     if query.get("X-Amz-Signature").is_some() {
-        add_presigned_headers(&mut request.headers, query)?;
+        add_presigned_headers(&mut headers, query)?;
     }
-    for (name, value) in &request.headers {
+    for (name, value) in &headers {
         if !is_supported(name.as_str(), value.as_bytes()) {
             return Err(s3_error!(
                 NotImplemented,
@@ -100,7 +127,7 @@ pub(super) fn check(request: &mut Parts, query: &Query) -> S3Result<()> {
             ));
         }
     }
-    Ok(())
+    Ok(headers)
 }
 
 /// `s3s` takes a request with an unknown subresource for one without, so `PUT ?annotation` would
@@ -118,48 +145,24 @@ pub(super) fn check_parameters(query: &Query, known: &str) -> S3Result<()> {
     Ok(())
 }
 
-/// The names that the signature covers, from the same place as `s3s` takes them.
-fn signed_headers(headers: &HeaderMap, query: &Query) -> S3Result<String> {
-    let authorization = text(headers, "authorization");
-    if query.get("Signature").is_some() || authorization.starts_with("AWS ") {
-        return Err(s3_error!(
-            InvalidRequest,
-            "Signature Version 2 is not supported: use AWS4-HMAC-SHA256 (boto3: signature_version=\"s3v4\")"
-        ));
-    }
-    if query.get("X-Amz-Signature").is_some() {
-        let seconds = query.get("X-Amz-Expires").and_then(|it| it.parse().ok());
-        if seconds.is_none_or(|seconds: u64| seconds > PRESIGNED_SECONDS_MAX) {
-            return Err(s3_error!(
-                AuthorizationQueryParametersError,
-                "X-Amz-Expires must be at most {PRESIGNED_SECONDS_MAX} seconds"
-            ));
-        }
-        // `s3s` refuses a URL that has this parameter twice.
-        return Ok(query
-            .get("X-Amz-SignedHeaders")
-            .unwrap_or_default()
-            .to_owned());
-    }
-    if !headers.contains_key(header::AUTHORIZATION) {
-        return Err(s3_error!(
-            AccessDenied,
-            "anonymous requests are refused: sign with an access key"
-        ));
-    }
-    match authorization.split("SignedHeaders=").collect::<Vec<_>>()[..] {
-        [_, rest] => Ok(rest.split(',').next().unwrap_or_default().to_owned()),
-        _ => Err(s3_error!(
-            AuthorizationHeaderMalformed,
-            "Authorization needs one SignedHeaders"
-        )),
-    }
+/// The JavaScript SDK presigns before it has the body, and adds the checksum of an empty one.
+fn is_placeholder(name: &str, value: &str) -> bool {
+    let algorithm = name
+        .strip_prefix("x-amz-checksum-")
+        .and_then(|it| Algorithm::named(it).ok());
+    name == "x-amz-sdk-checksum-algorithm"
+        || algorithm
+            .and_then(Algorithm::of_nothing)
+            .is_some_and(|it| it.value == value)
 }
 
 fn add_presigned_headers(headers: &mut HeaderMap, query: &Query) -> S3Result<()> {
     for (name, value) in &query.0 {
         let name = name.to_ascii_lowercase();
-        if !name.starts_with("x-amz-") || SIGNATURE_PARAMETERS.contains(&name.as_str()) {
+        if !name.starts_with("x-amz-")
+            || SIGNATURE_PARAMETERS.contains(&name.as_str())
+            || is_placeholder(&name, value)
+        {
             continue;
         }
         let invalid = || {
@@ -193,56 +196,24 @@ fn is_supported(name: &str, value: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::Request;
+    use axum::http::HeaderMap;
     use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
     use proptest::prelude::proptest;
     use proptest::test_runner::{Config, RngSeed};
 
-    use super::{Query, check};
-
-    const PRESIGNED: &str = "X-Amz-Signature=0&X-Amz-Expires=60&X-Amz-SignedHeaders=host";
-
-    fn outcome(query: &str, headers: &[(&str, &str)]) -> String {
-        let mut request = Request::put("/b/k").header("host", "h");
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        let (mut parts, ()) = request.body(()).unwrap().into_parts();
-        let checked = check(&mut parts, &Query::parse(query));
-        checked.map_or_else(
-            |error| error.code().as_str().to_owned(),
-            |()| "ok".to_owned(),
-        )
-    }
+    use super::{Query, headers};
 
     #[test]
-    fn only_signed_headers_of_supported_features_pass() {
-        let signed = (
-            "authorization",
-            "AWS4-HMAC-SHA256 Credential=a, SignedHeaders=host;x-amz-acl, Signature=0",
-        );
-        let copy = ("x-amz-copy-source", "b/secret");
-        assert_eq!(outcome("", &[]), "AccessDenied");
-        assert_eq!(outcome("", &[signed, ("x-amz-acl", "private")]), "ok");
-        assert_eq!(
-            outcome("", &[signed, ("x-amz-acl", "public-read")]),
-            "NotImplemented"
-        );
-        assert_eq!(outcome("", &[signed, copy]), "AccessDenied");
-        assert_eq!(
-            outcome("", &[("authorization", "AWS a:b")]),
-            "InvalidRequest"
-        );
-        assert_eq!(outcome(PRESIGNED, &[]), "ok");
-        assert_eq!(outcome(PRESIGNED, &[copy]), "AccessDenied");
-        assert_eq!(
-            outcome(PRESIGNED, &[signed, ("x-amz-acl", "private")]),
-            "AccessDenied"
-        );
-        let encrypted = format!("{PRESIGNED}&x-amz-server-side-encryption=AES256");
-        assert_eq!(outcome(&encrypted, &[]), "NotImplemented");
-        let long = PRESIGNED.replace("=60", "=604801");
-        assert_eq!(outcome(&long, &[]), "AuthorizationQueryParametersError");
+    fn the_parameters_of_a_presigned_url_count_as_headers() {
+        let count = |pair: &str| {
+            let query = Query::parse(&format!("X-Amz-Signature=0&{pair}"));
+            headers(&HeaderMap::new(), &query).ok().map(|it| it.len())
+        };
+        assert_eq!(count("x-amz-acl=private"), Some(1));
+        assert_eq!(count("x-amz-acl=public-read"), None);
+        assert_eq!(count("x-amz-server-side-encryption=AES256"), None);
+        assert_eq!(count("x-amz-checksum-crc32=AAAAAA=="), Some(0));
+        assert_eq!(count("x-amz-checksum-crc32=y/Q5Jg=="), Some(1));
     }
 
     proptest! {

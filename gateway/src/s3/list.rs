@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cairn_protocol::messages::common::Location;
-use cairn_protocol::messages::object::ListTree;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use cairn_protocol::messages::object::{ListTree, UPLOADS};
+use percent_encoding::utf8_percent_encode;
 use s3s::dto::{
     CommonPrefix, EncodingType, ListObjectVersionsInput, ListObjectVersionsOutput,
     ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, Object,
@@ -12,19 +12,16 @@ use s3s::dto::{
 };
 use s3s::{S3Response, S3Result, s3_error};
 
-use super::call::{Call, NULL_VERSION, UPLOADS, check_version};
+use super::call::{Call, NULL_VERSION, check_version};
 use super::error::translate;
 use super::get;
 use super::record::{Record, timestamp};
+use super::signature::IN_PATH;
 
 const PAGE_MAX: i32 = 1000;
 
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'/')
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
+/// Of the XML for one entry with the longest key, URL-encoded.
+const ENTRY_BYTES: u64 = 4 << 10;
 
 pub(super) fn owner(uid: u32) -> Owner {
     Owner {
@@ -34,13 +31,20 @@ pub(super) fn owner(uid: u32) -> Owner {
 }
 
 pub(super) fn url_encode(key: &str) -> String {
-    utf8_percent_encode(key, ENCODED).to_string()
+    utf8_percent_encode(key, IN_PATH).to_string()
 }
 
 /// The size of a page, for a parameter such as `max-keys`.
 pub(super) fn page_size(requested: Option<i32>) -> S3Result<usize> {
     let size = usize::try_from(requested.unwrap_or(PAGE_MAX).min(PAGE_MAX));
     size.map_err(|_| s3_error!(InvalidArgument, "the size of a page must not be negative"))
+}
+
+/// [`page_size`], once there is memory for such a page.
+pub(super) async fn reserve_page(call: &Call, requested: Option<i32>) -> S3Result<usize> {
+    let size = page_size(requested)?;
+    call.reserve(size as u64 * ENTRY_BYTES).await?;
+    Ok(size)
 }
 
 /// The parameters that all listings share.
@@ -91,7 +95,7 @@ async fn page(
     after: &str,
     max_keys: Option<i32>,
 ) -> S3Result<Page> {
-    let size = page_size(max_keys)?;
+    let size = reserve_page(call, max_keys).await?;
     let query = ListTree {
         bucket: Location::path(call.bucket_path(bucket)),
         prefix: scope.prefix.to_owned(),
@@ -101,7 +105,11 @@ async fn page(
         limit: size as u32 + 1,
         hidden: UPLOADS.to_owned(),
     };
-    let mut entries = call.fs.list_tree(query).await.map_err(translate)?;
+    let mut entries = call
+        .fs
+        .list_tree_versioned(query)
+        .await
+        .map_err(translate)?;
     let mut page = Page::default();
     if entries.len() > size {
         entries.truncate(size);
@@ -109,11 +117,11 @@ async fn page(
     }
     for entry in entries {
         let key = Some(scope.show(&entry.key));
-        let Some(attributes) = entry.attributes else {
+        let Some(attributes) = &entry.attributes else {
             page.prefixes.push(CommonPrefix { prefix: key });
             continue;
         };
-        let record = Record::of(&attributes, &entry.record);
+        let record = Record::decode_or_derive(attributes, &entry.record, entry.content_version);
         let checksum = record.stored_checksum();
         page.objects.push(Object {
             checksum_algorithm: checksum.as_ref().map(|it| vec![it.algorithm.into()]),
@@ -123,7 +131,7 @@ async fn page(
             last_modified: Some(timestamp(attributes.mtime_ns)),
             owner: Some(owner(attributes.uid)),
             restore_status: None,
-            size: Some(get::size(&attributes).cast_signed()),
+            size: Some(get::size(attributes).cast_signed()),
             storage_class: Some(ObjectStorageClass::from_static(
                 ObjectStorageClass::STANDARD,
             )),

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use cairn_client::Object;
 use cairn_protocol::messages::object::ObjectXattr;
 use s3s::{S3Result, s3_error};
+
+use super::call::Object;
 
 pub(super) const HEADERS: &str = "user.s3.headers";
 pub(super) const TAGS: &str = "user.s3.tags";
 /// The sizes of a multipart object's parts, as varints.
 pub(super) const PARTS: &str = "user.s3.parts";
+/// The checksums of those parts, between commas.
+pub(super) const PART_CHECKSUMS: &str = "user.s3.part-checksums";
 
 /// Stored beside the user's own metadata.
 pub(super) const STANDARD: [&str; 6] = [

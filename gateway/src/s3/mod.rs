@@ -1,32 +1,40 @@
 //! The S3 API on the same namespace, on a port of its own (ADR 26).
 //!
-//! The crate `s3s` parses requests, verifies signatures and writes XML. Every write becomes visible
+//! The crate `s3s` routes requests, and reads and writes XML. Every write becomes visible
 //! in one log entry that also checks its conditions, so a gateway keeps no state that must outlive it.
 //!
 //! | module | what |
 //! |---|---|
-//! | `front` | surrounds `s3s`: runs the guards, corrects responses, writes metrics and the audit log |
-//! | `guard`, `body`, `framing` | refuse what `s3s` would let through or ignore; bound request bodies |
-//! | `range` | serves the whole object if its `Range` is malformed |
-//! | `auth`, `call` | access keys and virtual hosts; one authenticated request |
+//! | `front` | takes a request through the layers below; writes metrics and the audit log |
+//! | `signature`, `guard` | verify the signature; refuse features that are not served |
+//! | `body`, `framing`, `drain` | decode and verify a request body; discard one that is refused |
+//! | `target`, `xml`, `response` | the request as `s3s` gets it; corrections to what it answers |
+//! | `budget` | the memory that all requests share |
+//! | `auth`, `call` | access keys; one authenticated request |
 //! | `api` | the operations that are served |
-//! | `buckets`, `list`, `get`, `put`, `copy`, `delete`, `tags` | those operations |
+//! | `buckets`, `list`, `get`, `attributes`, `put`, `copy`, `delete`, `tags`, `acl`, `settings` | those operations |
 //! | `uploads`, `parts`, `complete` | multipart uploads |
-//! | `conditions`, `checksum`, `metadata`, `record` | what operations share |
-//! | `claims` | keeps a replaced file until its download ends |
+//! | `conditions`, `range`, `date`, `checksum`, `metadata`, `record` | what operations share |
+//! | `download`, `claims` | send a content; keep a replaced file until its download ends |
 //! | `error` | the cluster's errors as S3's |
 
+mod acl;
 mod api;
+mod attributes;
 mod auth;
 mod body;
 mod buckets;
+mod budget;
 mod call;
 mod checksum;
 mod claims;
 mod complete;
 mod conditions;
 mod copy;
+mod date;
 mod delete;
+mod download;
+mod drain;
 mod error;
 mod framing;
 mod front;
@@ -38,8 +46,13 @@ mod parts;
 mod put;
 mod range;
 mod record;
+mod response;
+mod settings;
+mod signature;
 mod tags;
+mod target;
 mod uploads;
+mod xml;
 
 pub(crate) use auth::Secret;
 pub(crate) use front::router;

@@ -10,16 +10,18 @@ use s3s::dto::{
 };
 use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 
-use super::call::Call;
+use super::call::{Call, Object};
 use super::checksum::fields;
 use super::conditions::WriteConditions;
 use super::error::translate;
-use super::list::{owner, page_size};
+use super::list::{owner, reserve_page};
+use super::metadata::PARTS;
 use super::put::{self, Draft};
 use super::record::{Record, timestamp};
 use super::uploads::{Upload, initiator, no_such_upload};
 
 pub(super) const PARTS_MAX: u32 = 10_000;
+const XATTR_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Part {
     pub(super) file: Attributes,
@@ -44,8 +46,27 @@ pub(super) fn encode_sizes(sizes: impl Iterator<Item = u64>) -> Vec<u8> {
     bytes
 }
 
-pub(super) fn decode_sizes(mut bytes: &[u8]) -> Vec<u64> {
-    std::iter::from_fn(|| decode_varint(&mut bytes).ok()).collect()
+/// The sizes of an object's parts; `None` unless a multipart upload made its content.
+pub(super) fn sizes(object: &Object) -> Option<Vec<u64>> {
+    let mut bytes = object.xattr(PARTS);
+    let sizes: Vec<u64> = std::iter::from_fn(|| decode_varint(&mut bytes).ok()).collect();
+    let total = sizes.iter().copied().try_fold(0, u64::checked_add)?;
+    let is_current = !object.record.is_empty()
+        && sizes.len() == Record::of(object).parts as usize
+        && total == object.attributes.size;
+    (is_current && !sizes.is_empty()).then_some(sizes)
+}
+
+/// The value of `PART_CHECKSUMS`; empty if a part has none, or if they do not fit.
+pub(super) fn encode_checksums(parts: &[Part]) -> Vec<u8> {
+    let values: Option<Vec<_>> = parts
+        .iter()
+        .map(|part| Some(part.record.stored_checksum()?.value))
+        .collect();
+    let joined = values.map(|values| values.join(",").into_bytes());
+    joined
+        .filter(|it| it.len() <= XATTR_BYTES_MAX)
+        .unwrap_or_default()
 }
 
 /// The bucket of a part is its upload.
@@ -78,10 +99,10 @@ pub(super) async fn list(
         limit,
         ..ListTree::default()
     };
-    let entries = call.fs.list_tree(query).await.map_err(translate);
+    let entries = call.fs.list_tree_versioned(query).await.map_err(translate);
     let parts = entries.map_err(in_upload)?.into_iter().filter_map(|entry| {
-        let file = entry.attributes?;
-        let record = Record::of(&file, &entry.record);
+        let file = entry.attributes.clone()?;
+        let record = Record::decode_or_derive(&file, &entry.record, entry.content_version);
         Some((entry.key.parse().ok()?, Part { file, record }))
     });
     Ok(parts.collect())
@@ -93,8 +114,7 @@ pub(super) async fn upload_part(
 ) -> S3Result<S3Response<UploadPartOutput>> {
     let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
     let at = upload.part(input.part_number)?;
-    let body = (input.body, input.content_length);
-    let draft = put::receive(call, &at, body, upload.algorithm()).await;
+    let draft = put::receive(call, &at, upload.algorithm()).await;
     let draft = draft.map_err(in_upload)?;
     publish(call, &at, &draft).await?;
     let mut output = UploadPartOutput {
@@ -113,7 +133,7 @@ pub(super) async fn list_parts(
 ) -> S3Result<S3Response<ListPartsOutput>> {
     let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
     let (size, marker) = (
-        page_size(input.max_parts)?,
+        reserve_page(call, input.max_parts).await?,
         input.part_number_marker.unwrap_or(0),
     );
     let after = u32::try_from(marker)

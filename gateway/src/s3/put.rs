@@ -1,20 +1,18 @@
 //! PutObject, and the two steps that all writes share: storing a content, and publishing it.
 
-use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
 use cairn_client::{Attributes, ErrorCode, StagedObject};
 use cairn_protocol::messages::object::{ObjectLocation, ObjectXattr, Publication};
 use cairn_protocol::messages::operation::OperationKind;
-use futures::StreamExt;
 use prost::Message;
-use s3s::dto::{PutObjectInput, PutObjectOutput, StreamingBlob};
+use s3s::dto::{PutObjectInput, PutObjectOutput};
 use s3s::{S3Error, S3Response, S3Result, s3_error};
 
-use super::body::Encoding;
+use super::body::Payload;
 use super::call::Call;
 use super::checksum::{Algorithm, Verifier};
 use super::conditions::WriteConditions;
-use super::error::{changed, custom, translate, translate_racing};
+use super::error::{changed, translate, translate_racing};
 use super::metadata::{self, HEADERS, TAGS, xattr};
 use super::record::Record;
 use super::tags;
@@ -41,7 +39,7 @@ pub(super) struct Draft {
     pub(super) record: Record,
     pub(super) xattrs: Vec<ObjectXattr>,
     /// Applied first, in the same log entry. Only with a staged content.
-    pub(super) first: Option<OperationKind>,
+    pub(super) first: Vec<OperationKind>,
 }
 
 pub(super) async fn put_object(
@@ -54,7 +52,7 @@ pub(super) async fn put_object(
         xattr(HEADERS, metadata::of_request(&call.headers)?),
         xattr(TAGS, tags::of_request(call)?),
     ];
-    let draft = receive(call, &at, (input.body, input.content_length), None).await?;
+    let draft = receive(call, &at, None).await?;
     let draft = Draft { xattrs, ..draft };
     draft.publish(call, &at, &conditions).await?;
     let mut response = S3Response::new(PutObjectOutput {
@@ -81,17 +79,13 @@ pub(super) fn check_content_fits(at: &ObjectLocation, size: u64) -> S3Result<()>
 pub(super) async fn receive(
     call: &Call,
     at: &ObjectLocation,
-    (body, length): (Option<StreamingBlob>, Option<i64>),
     algorithm: Option<Algorithm>,
 ) -> S3Result<Draft> {
-    let length = match Encoding::of(&call.headers) {
-        Encoding::Plain => length,
-        // SDKs send these with `Transfer-Encoding: chunked`, and so without `Content-Length`.
-        _ => call.header("x-amz-decoded-content-length").parse().ok(),
-    };
-    let length = length.and_then(|length| u64::try_from(length).ok());
-    let length =
-        length.ok_or_else(|| s3_error!(MissingContentLength, "Content-Length is required"))?;
+    let body = call.exchange.with(|facts| facts.payload.take());
+    let body = body.ok_or_else(|| s3_error!(InvalidRequest, "the request has no content"))?;
+    let length = body
+        .length
+        .ok_or_else(|| s3_error!(MissingContentLength, "Content-Length is required"))?;
     let limit = BODY_BYTES_MAX.min(call.shared.settings().upload_size_max.bytes());
     if length > limit {
         return Err(s3_error!(
@@ -101,9 +95,11 @@ pub(super) async fn receive(
     }
     check_content_fits(at, length)?;
     let mut verifier = Verifier::new(&call.headers, algorithm)?;
+    // One piece arrives while the previous one is hashed. The client library bounds those in flight.
+    call.reserve(length.min(2 * PIECE_BYTES)).await?;
     let mut body = Pieces {
         call,
-        body: body.unwrap_or_else(|| s3s::Body::empty().into()),
+        body,
         left: length,
         surplus: Bytes::new(),
     };
@@ -129,9 +125,9 @@ pub(super) async fn receive(
     body.finish().await?;
     Ok(Draft {
         content,
-        record: Record::new(verifier.finish(call.trailers.as_ref())?),
+        record: Record::new(verifier.finish(body.body.trailers())?),
         xattrs: Vec::new(),
-        first: None,
+        first: Vec::new(),
     })
 }
 
@@ -150,7 +146,7 @@ pub(super) async fn hash(mut verifier: Verifier, bytes: Bytes) -> Verifier {
 /// A decoded body in pieces of [`PIECE_BYTES`].
 struct Pieces<'a> {
     call: &'a Call,
-    body: StreamingBlob,
+    body: Payload,
     /// Announced and not yet returned.
     left: u64,
     /// Received and not yet returned.
@@ -171,7 +167,7 @@ impl Pieces<'_> {
         let mut piece = BytesMut::with_capacity(size);
         while piece.len() < size {
             if self.surplus.is_empty() {
-                self.surplus = self.receive().await?.ok_or_else(wrong_length)?;
+                self.surplus = self.body.next().await?.ok_or_else(wrong_length)?;
             }
             let count = self.surplus.len().min(size - piece.len());
             piece.extend_from_slice(&self.surplus.split_to(count));
@@ -181,35 +177,15 @@ impl Pieces<'_> {
         Ok(piece.freeze())
     }
 
-    /// Reads to the real end, where `s3s` verifies the last signature and takes the trailers.
-    async fn finish(mut self) -> S3Result<()> {
+    /// Reads to the real end, where the last signature is verified and the trailers arrive.
+    async fn finish(&mut self) -> S3Result<()> {
         while self.surplus.is_empty() {
-            match self.receive().await? {
+            match self.body.next().await? {
                 Some(bytes) => self.surplus = bytes,
                 None => return Ok(()),
             }
         }
         Err(wrong_length())
-    }
-
-    /// Errors of the connection are reported by `body`, so one that remains is a failed check.
-    async fn receive(&mut self) -> S3Result<Option<Bytes>> {
-        let next = self.body.next().await.transpose();
-        next.map_err(|_| match Encoding::of(&self.call.headers) {
-            Encoding::SignedChunks => s3_error!(
-                SignatureDoesNotMatch,
-                "a chunk or trailer has a wrong signature"
-            ),
-            Encoding::UnsignedChunks => s3_error!(InvalidRequest, "the trailers are malformed"),
-            Encoding::Plain => {
-                let message = "x-amz-content-sha256 is not the SHA-256 of the data".to_owned();
-                custom(
-                    "XAmzContentSHA256Mismatch",
-                    StatusCode::BAD_REQUEST,
-                    message,
-                )
-            }
-        })
     }
 }
 
@@ -229,7 +205,7 @@ impl Draft {
             };
             match &self.content {
                 Content::Small(bytes) => call.fs.put_object(at, bytes, &publication).await,
-                Content::Staged(staged) => staged.publish(&publication, self.first.clone()).await,
+                Content::Staged(staged) => staged.publish_after(&publication, &self.first).await,
             }
         };
         match conditions.apply(call, at, publish).await? {

@@ -1,28 +1,65 @@
-//! S3 ignores a `Range` header that is malformed or has several ranges, but `s3s` refuses it.
-//!
-//! The header may be signed, so it cannot be removed beforehand. The request is authenticated as it
-//! is, and then served once more without that header and without its signature.
+//! The `Range` header (RFC 9110, section 14). As on Amazon, it is ignored unless it has one range.
 
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, header};
-use s3s::dto::Range;
-use s3s::{HttpRequest, S3Result, s3_error};
+use std::ops::Range;
 
-use super::call::Identity;
-use super::guard::text;
-
-pub(super) fn is_ignored(headers: &HeaderMap) -> bool {
-    headers.contains_key(header::RANGE) && Range::parse(text(headers, "range")).is_err()
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ByteRange {
+    Span { first: u64, last: u64 },
+    Suffix(u64),
 }
 
-/// The request for the whole object, on behalf of a caller who is already authenticated.
-pub(super) fn whole(mut request: Parts, identity: Identity) -> S3Result<HttpRequest> {
-    request.headers.remove(header::RANGE);
-    request.headers.remove(header::AUTHORIZATION);
-    let pairs = request.uri.query().unwrap_or_default().split('&');
-    let unsigned: Vec<_> = pairs.filter(|pair| !pair.starts_with("X-Amz-")).collect();
-    let target = format!("{}?{}", request.uri.path(), unsigned.join("&"));
-    request.uri = target.parse().map_err(|_| s3_error!(InvalidURI))?;
-    request.extensions.insert(identity);
-    Ok(HttpRequest::from_parts(request, s3s::Body::empty()))
+/// A number too large for `u64` is beyond the end of any object.
+fn position(digits: &str) -> Option<u64> {
+    let is_number = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
+    is_number.then(|| digits.parse().unwrap_or(u64::MAX))
+}
+
+impl ByteRange {
+    pub(super) fn parse(header: &str) -> Option<Self> {
+        let (unit, list) = header.split_once('=')?;
+        let mut ranges = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+        let only = ranges.next()?;
+        if !unit.eq_ignore_ascii_case("bytes") || ranges.next().is_some() {
+            return None;
+        }
+        let (first, last) = match only.split_once('-')? {
+            ("", length) => return position(length).map(Self::Suffix),
+            (first, "") => (position(first)?, u64::MAX),
+            (first, last) => (position(first)?, position(last)?),
+        };
+        (first <= last).then_some(Self::Span { first, last })
+    }
+
+    /// `None` if the range is unsatisfiable.
+    pub(super) fn within(self, size: u64) -> Option<Range<u64>> {
+        match self {
+            Self::Span { first, last } => (first < size).then(|| first..last.min(size - 1) + 1),
+            Self::Suffix(length) => (length > 0).then(|| size.saturating_sub(length)..size),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::proptest;
+    use proptest::test_runner::{Config, RngSeed};
+
+    use super::ByteRange;
+
+    proptest! {
+        #![proptest_config(Config { rng_seed: RngSeed::Fixed(44), ..Config::default() })]
+
+        #[test]
+        fn a_span_selects_its_bytes(first in 0..20u64, last in 0..20u64, size in 0..20u64) {
+            let parsed = ByteRange::parse(&format!("Bytes= {first}-{last},"));
+            let selected = parsed.and_then(|it| it.within(size)).unwrap_or_default();
+            assert!(selected.eq((first..=last).filter(|at| *at < size)));
+        }
+
+        #[test]
+        fn no_range_leaves_the_object(text in "bytes=[0-9]{0,22}-[0-9]{0,22}", size: u64) {
+            let selected = ByteRange::parse(&text).and_then(|it| it.within(size));
+            assert!(selected.is_none_or(|it| it.start <= it.end && it.end <= size));
+        }
+    }
 }

@@ -8,7 +8,8 @@ use md5::{Digest, Md5};
 use prost::Message;
 use s3s::dto::{ETag, Timestamp};
 
-use super::checksum::{Algorithm, Checksum, Digests};
+use super::call::Object;
+use super::checksum::{Algorithm, Checksum, Digests, hex};
 
 /// Field numbers are a stored format.
 #[derive(Clone, PartialEq, Message)]
@@ -38,9 +39,17 @@ impl Record {
         record
     }
 
-    /// The stored record. A file without one gets an ETag from its inode and version, whose dash
-    /// keeps SDKs from taking it for an MD5.
-    pub(super) fn of(attributes: &Attributes, stored: &[u8]) -> Self {
+    pub(super) fn of(object: &Object) -> Self {
+        Self::decode_or_derive(&object.attributes, &object.record, object.content_version)
+    }
+
+    /// The stored record. A file without one gets an ETag from its inode and the version of its
+    /// content, whose dash keeps SDKs from taking it for an MD5.
+    pub(super) fn decode_or_derive(
+        attributes: &Attributes,
+        stored: &[u8],
+        content_version: u64,
+    ) -> Self {
         match Self::decode(stored) {
             Ok(record) if !record.digest.is_empty() => record,
             _ if attributes.kind == InodeKind::Directory as i32 => {
@@ -48,7 +57,7 @@ impl Record {
             }
             _ => Self {
                 parts: 1,
-                ..Self::opaque(&[attributes.inode, attributes.version])
+                ..Self::opaque(&[attributes.inode, content_version])
             },
         }
     }
@@ -60,11 +69,7 @@ impl Record {
     }
 
     pub(super) fn etag(&self) -> ETag {
-        let hex: String = self
-            .digest
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let hex = hex(&self.digest);
         ETag::Strong(match self.parts {
             0 => hex,
             parts => format!("{hex}-{parts}"),

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use cairn_client::{Attributes, Caller, ErrorCode, InodeId, Place, RenameMode};
 use cairn_protocol::messages::common::Location;
-use cairn_protocol::messages::object::{ListTree, ObjectLocation, Publication, PutObject};
+use cairn_protocol::messages::object::{
+    DeleteObject, ListTree, ObjectLocation, Publication, PutObject, UPLOAD_XATTR, UPLOADS,
+};
 use cairn_protocol::messages::operation::{OperationKind, Rename};
 use prost::Message;
 use s3s::dto::{
@@ -18,16 +20,13 @@ use s3s::dto::{
 };
 use s3s::{S3Error, S3Response, S3Result, s3_error};
 
-use super::call::{Call, UPLOADS};
+use super::call::Call;
 use super::checksum::{Algorithm, checksum_type};
 use super::error::translate;
-use super::list::{Scope, owner, page_size};
+use super::list::{Scope, owner, reserve_page};
 use super::metadata::{self, xattr};
 use super::record::timestamp;
-use super::{parts, put, tags};
-
-/// The extended attribute with the [`Plan`].
-const PLAN: &str = "user.s3.upload";
+use super::{buckets, parts, put, tags};
 
 /// Ends the name of an upload that is complete, until its directory is removed.
 const COMPLETED: &str = ".done";
@@ -38,6 +37,9 @@ const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Of one user in one bucket: those that one sweep looks at, and those that can be listed.
 const SWEPT_MAX: u32 = 100;
 const LISTED_MAX: u32 = 10_000;
+
+/// Uploads that one transaction discards.
+const DISCARDED_MAX: u32 = 1000;
 
 /// What the request that started an upload said. Field numbers are a stored format.
 #[derive(Clone, PartialEq, Message)]
@@ -86,13 +88,17 @@ impl Upload {
             return Ok(None);
         }
         let at = call.locate_unchecked(bucket, format!("{UPLOADS}/{id}/"));
-        let found = call.fs.stat_object(&at, &[PLAN]).await.map_err(translate)?;
+        let found = call
+            .fs
+            .stat_object(&at, &[UPLOAD_XATTR])
+            .await
+            .map_err(translate)?;
         // Other users can create directories here too.
         let found = found.filter(|found| found.attributes.uid == call.caller.uid);
         Ok(found.and_then(|found| {
             Some(Self {
                 id: id.to_owned(),
-                plan: Plan::decode(found.xattr(PLAN)).ok()?,
+                plan: Plan::decode(found.xattr(UPLOAD_XATTR)).ok()?,
                 directory: found.attributes,
             })
         }))
@@ -120,14 +126,61 @@ impl Upload {
             .map(|_| checksum_type(self.plan.is_composite))
     }
 
-    /// Ends the upload. It fails if an abort or another completion came first.
-    pub(super) fn ending(&self) -> OperationKind {
+    /// Ends the upload. The rename fails if an abort or another completion came first. From
+    /// feature level 9, the delete frees the quota of the parts; before, it leaves them.
+    pub(super) fn ending(&self, call: &Call, bucket: &str) -> Vec<OperationKind> {
+        let completed = format!("{}{COMPLETED}", self.id);
         let uploads = InodeId(self.directory.parent);
-        OperationKind::Rename(Rename {
+        let rename = OperationKind::Rename(Rename {
             source: Location::entry(uploads, self.id.as_str()),
-            target: Location::entry(uploads, format!("{}{COMPLETED}", self.id)),
+            target: Location::entry(uploads, completed.as_str()),
             mode: RenameMode::NoReplace as i32,
-        })
+        });
+        vec![
+            rename,
+            delete(call, bucket, format!("{UPLOADS}/{completed}/")),
+        ]
+    }
+}
+
+fn delete(call: &Call, bucket: &str, key: String) -> OperationKind {
+    OperationKind::DeleteObject(DeleteObject {
+        object: call.locate_unchecked(bucket, key),
+        if_version: None,
+    })
+}
+
+/// The operations that remove `.s3-uploads` with the uploads of all users. If one transaction
+/// cannot hold them and the bucket has nothing else, the surplus is discarded now.
+pub(super) async fn discard_all(call: &Call, bucket: &str) -> S3Result<Vec<OperationKind>> {
+    let directory = format!("{UPLOADS}/");
+    let mut query = ListTree {
+        bucket: Location::path(call.bucket_path(bucket)),
+        prefix: directory.clone(),
+        after: directory.clone(),
+        delimiter: "/".to_owned(),
+        limit: DISCARDED_MAX,
+        ..ListTree::default()
+    };
+    loop {
+        let page = call.fs.list_tree(query.clone()).await.map_err(translate)?;
+        let uploads = page.iter().filter(|entry| entry.key.ends_with('/'));
+        let mut operations: Vec<_> = uploads
+            .map(|entry| delete(call, bucket, entry.key.clone()))
+            .collect();
+        match page.get(DISCARDED_MAX as usize - 1) {
+            Some(last) if buckets::stat(call, bucket).await?.size == 1 => {
+                query.after.clone_from(&last.key);
+                call.fs
+                    .transaction(Vec::new(), operations)
+                    .await
+                    .map_err(translate)?;
+            }
+            _ => {
+                operations.push(delete(call, bucket, directory));
+                return Ok(operations);
+            }
+        }
     }
 }
 
@@ -163,17 +216,24 @@ async fn remove(call: &Call, bucket: &str, name: &str) -> S3Result<()> {
         ErrorCode::NotFound => no_such_upload(),
         _ => translate(error),
     })?;
-    // This fails while there are other uploads.
-    let _ = fs
-        .rmdir(format!("{}/{UPLOADS}", call.bucket_path(bucket)))
-        .await;
+    prune(call, bucket).await;
     Ok(())
 }
 
-/// Removes the parts of a completed upload. After a failure, the next [`sweep`] does.
+/// Removes `.s3-uploads`, which fails while there are uploads.
+async fn prune(call: &Call, bucket: &str) {
+    let path = format!("{}/{UPLOADS}", call.bucket_path(bucket));
+    let _ = call.fs.skipping_trash().rmdir(path).await;
+}
+
+/// Removes what is left of a completed upload. After a failure, the next [`sweep`] does.
 pub(super) async fn remove_completed(call: &Call, bucket: &str, id: &str) {
-    if is_own_id(call, id) {
-        let _ = remove(call, bucket, &format!("{id}{COMPLETED}")).await;
+    if is_own_id(call, id)
+        && remove(call, bucket, &format!("{id}{COMPLETED}"))
+            .await
+            .is_err()
+    {
+        prune(call, bucket).await;
     }
 }
 
@@ -239,7 +299,7 @@ pub(super) async fn create_multipart_upload(
     };
     let new = Publication {
         if_absent: true,
-        xattrs: vec![xattr(PLAN, plan.encode_to_vec())],
+        xattrs: vec![xattr(UPLOAD_XATTR, plan.encode_to_vec())],
         ..Publication::default()
     };
     let operations = vec![
@@ -285,7 +345,10 @@ pub(super) async fn list_multipart_uploads(
     call: &Call,
     input: ListMultipartUploadsInput,
 ) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
-    let (scope, size) = (Scope::of(call)?, page_size(input.max_uploads)?);
+    let (scope, size) = (
+        Scope::of(call)?,
+        reserve_page(call, input.max_uploads).await?,
+    );
     let key_marker = input.key_marker.unwrap_or_default();
     let id_marker = input.upload_id_marker.unwrap_or_default();
     let names = own_names(call, &input.bucket, LISTED_MAX + 1).await?;

@@ -1,0 +1,96 @@
+//! Turns the responses of `s3s` into those of Amazon.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use cairn_protocol::messages::object::KEY_BYTES_MAX;
+use quick_xml::escape::partial_escape;
+use s3s::HttpResponse;
+
+use super::front::Facts;
+use super::target::Target;
+
+/// `None` unless the response is an error.
+pub(super) fn error_code(response: &HttpResponse) -> Option<String> {
+    if response.status().as_u16() < 400 {
+        return None;
+    }
+    let xml = response.body().bytes().unwrap_or_default();
+    let xml = String::from_utf8_lossy(&xml);
+    let code = xml
+        .split_once("<Code>")
+        .and_then(|(_, rest)| rest.split_once('<'));
+    Some(code.map_or("InternalError", |(code, _)| code).to_owned())
+}
+
+/// `resource` is the path of the request, and `id` its number.
+pub(super) fn finish(response: &mut HttpResponse, facts: &mut Facts, resource: &str, id: u64) {
+    response.headers_mut().insert("x-amz-request-id", id.into());
+    // `s3s` gives a HEAD of a range the status 200, and a 304 a body.
+    let status = response.status();
+    if status == StatusCode::OK && response.headers().contains_key(header::CONTENT_RANGE) {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    } else if status == StatusCode::NOT_MODIFIED {
+        *response.body_mut() = s3s::Body::empty();
+    }
+    // Only XML is in memory as a whole: the content of an object is a stream.
+    let Some(mut xml) = response.body().bytes().filter(|xml| !xml.is_empty()) else {
+        return;
+    };
+    if let Some(code) = error_code(response) {
+        let brief = String::from_utf8_lossy(&xml);
+        xml = complete_error(&brief, &code, &facts.target, resource, id).into();
+        let kind = HeaderValue::from_static("application/xml");
+        response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    } else if facts.operation.as_deref() == Some("GetObjectAttributes") {
+        // This operation alone has an ETag without quotes.
+        let quoted = String::from_utf8_lossy(&xml);
+        xml = quoted
+            .replace("<ETag>\"", "<ETag>")
+            .replace("\"</ETag>", "</ETag>")
+            .into();
+    } else if xml.iter().any(is_control) {
+        xml = escape_controls(&xml).into();
+    }
+    let share = std::mem::take(&mut facts.share).shrink(xml.len());
+    *response.body_mut() = share.attach(xml).into();
+}
+
+fn complete_error(brief: &str, code: &str, target: &Target, resource: &str, id: u64) -> String {
+    let mut xml = brief.trim_end_matches("</Error>").to_owned();
+    let message = match code {
+        _ if brief.contains("<Message>") => String::new(),
+        "KeyTooLongError" => format!("a key has at most {KEY_BYTES_MAX} bytes"),
+        "MalformedXML" => "the XML does not follow the schema of this operation".to_owned(),
+        "MissingRequestBodyError" => "this operation needs a body".to_owned(),
+        _ => format!("the request failed with {code}"),
+    };
+    for (name, value) in [
+        ("Message", message.as_str()),
+        ("BucketName", &target.bucket),
+        ("Key", &target.key),
+        ("Resource", resource),
+        ("RequestId", &id.to_string()),
+    ] {
+        if !value.is_empty() {
+            xml.extend(["<", name, ">", &partial_escape(value), "</", name, ">"]);
+        }
+    }
+    // XML 1.0 has no way to write these, and a client that cannot parse an error loses its code.
+    let is_unwritable = |char| char < ' ' || matches!(char, '\u{fffe}' | '\u{ffff}');
+    xml.replace(is_unwritable, "\u{fffd}") + "</Error>"
+}
+
+/// An XML parser drops, changes or rejects these bytes unless they are written as references.
+fn is_control(byte: &u8) -> bool {
+    *byte < b' ' && !matches!(byte, b'\n' | b'\t')
+}
+
+fn escape_controls(xml: &[u8]) -> Vec<u8> {
+    let mut escaped = Vec::with_capacity(xml.len());
+    for byte in xml {
+        match is_control(byte) {
+            true => escaped.extend(format!("&#{byte};").bytes()),
+            false => escaped.push(*byte),
+        }
+    }
+    escaped
+}
