@@ -30,6 +30,8 @@ scenarios! {
     clients::boto3_round_trips(SMALL);
     clients::the_aws_command_line_round_trips(SMALL, "aws");
     clients::rclone_syncs_and_checks(SMALL, "rclone");
+    clients::s3cmd_round_trips(SMALL, "s3cmd");
+    clients::s5cmd_round_trips_and_moves_the_named_key(SMALL, "s5cmd");
     clients::pandas_round_trips_through_s3fs(SMALL);
     clients::pyarrow_round_trips_a_dataset(SMALL);
     clients::duckdb_round_trips_partitions(SMALL);
@@ -46,6 +48,13 @@ scenarios! {
     api::links_do_not_lead_out_of_a_bucket(SMALL);
     api::a_download_outlives_the_replacement_of_its_object(SMALL);
     api::a_download_is_aborted_if_its_file_is_overwritten(SMALL);
+    api::unset_settings_have_their_defaults(SMALL);
+    api::an_etag_changes_only_with_the_content(SMALL);
+    syntax::every_spelling_of_a_key_names_that_key(SMALL);
+    syntax::headers_follow_rfc_9110(SMALL);
+    syntax::refusals_arrive_with_their_cause(SMALL);
+    memory::stalled_requests_share_one_budget(SMALL);
+    multipart::an_empty_bucket_is_deleted_with_its_uploads(SMALL);
     multipart::parts_are_checked_and_completed(SMALL);
     multipart::checksums_of_parts_are_combined(SMALL);
     multipart::ten_thousand_parts_complete(SMALL);
@@ -56,12 +65,12 @@ scenarios! {
     signing::a_presigned_url_permits_only_what_it_says(SMALL);
     signing::s3_keys_act_as_their_users_until_they_are_revoked(SECURE);
     undo::objects_go_to_the_trash_and_parts_do_not(SMALL);
-    undo::a_quota_refuses_an_object_and_keeps_its_upload(SMALL);
+    undo::a_completion_needs_no_quota_beyond_its_parts(SMALL);
     undo::a_directory_that_was_set_up_outlives_its_objects(SMALL);
     undo::snapshots_are_read_only_and_listed_only_by_name(SMALL);
     races::conditional_writers_have_one_winner_while_the_leader_dies(REPLICATED);
     races::deletes_lose_no_object_of_the_same_prefix(SMALL);
-    races::a_bucket_is_not_removed_under_a_new_upload(SMALL);
+    races::a_bucket_is_not_removed_under_a_new_object(SMALL);
 }
 
 #[test]

@@ -135,6 +135,8 @@ def keys_that_are_no_paths_are_refused():
     result = s3.delete_objects(Bucket=BUCKET, Delete={"Objects": batch})
     assert (result["Deleted"], [it["Key"] for it in result["Errors"]]) == (batch[:3], ["a//b"])
     assert dfs("ls", ROOT) == ""
+    dfs("mkdir", "-p", ROOT + ("/" + "n" * 255) * 5)
+    assert [len(key) for key in keys(s3)] == [256, 512, 768, 1024]
 
 
 def listings_and_head_agree_with_a_sorted_map():
@@ -219,6 +221,49 @@ def unsupported_features_are_refused():
     put(s3, "k")
     assert outcome(s3.delete_object, Bucket=BUCKET, Key="k", VersionId="7") == "InvalidArgument"
     assert keys(s3) == ["k"]
+
+
+def unset_settings_have_their_defaults():
+    s3, where = client(), {"Bucket": BUCKET, "Key": "k"}
+    put(s3, "k", b"kept", ObjectLockLegalHoldStatus="OFF", BucketKeyEnabled=False)
+    for action, code in [
+        (s3.get_bucket_cors, "NoSuchCORSConfiguration"),
+        (s3.get_bucket_encryption, "ServerSideEncryptionConfigurationNotFoundError"),
+        (s3.get_bucket_lifecycle_configuration, "NoSuchLifecycleConfiguration"),
+        (s3.get_bucket_policy, "NoSuchBucketPolicy"),
+        (s3.get_bucket_tagging, "NoSuchTagSet"),
+        (s3.get_object_lock_configuration, "ObjectLockConfigurationNotFoundError"),
+        (s3.get_bucket_logging, "ok"),
+        (s3.get_bucket_notification_configuration, "ok"),
+        (s3.list_bucket_metrics_configurations, "ok"),
+        (s3.delete_bucket_policy, "ok"),
+    ]:
+        assert [outcome(action, Bucket=name) for name in [BUCKET, "missing"]] == [code, "NoSuchBucket"]
+    assert s3.get_bucket_request_payment(Bucket=BUCKET)["Payer"] == "BucketOwner"
+    acl = {name: s3.get_object_acl(**where)[name] for name in ["Owner", "Grants"]}
+    [grant] = s3.get_bucket_acl(Bucket=BUCKET)["Grants"]
+    assert (grant["Grantee"]["ID"], grant["Permission"]) == (acl["Owner"]["ID"], "FULL_CONTROL")
+    s3.put_object_acl(**where, AccessControlPolicy=acl)
+    s3.put_bucket_acl(Bucket=BUCKET, ACL="private")
+    assert outcome(client(key="s3-stranger").put_bucket_acl, Bucket=BUCKET, ACL="private") == "AccessDenied"
+    acl["Grants"][0]["Grantee"]["ID"] = "77"
+    assert outcome(s3.put_object_acl, **where, AccessControlPolicy=acl) == "NotImplemented"
+    assert get(s3, "k") == b"kept"
+    s3.delete_object(**where, BypassGovernanceRetention=True)
+    assert keys(s3) == []
+
+
+def an_etag_changes_only_with_the_content():
+    s3, path = client(), f"{ROOT}/k"
+    Path("file").write_text("written elsewhere")
+    dfs("put", "file", path)
+    etag = head(s3, "k")["ETag"]
+    s3.put_object_tagging(Bucket=BUCKET, Key="k", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    for command in [["chmod", "600", path], ["setrep", "1", path], ["touch", path], ["ln", path, "/link"]]:
+        dfs(*command)
+        assert head(s3, "k")["ETag"] == s3.list_objects(Bucket=BUCKET)["Contents"][0]["ETag"] == etag, command
+    dfs("truncate", "--size", "3", "/link")
+    assert outcome(get, s3, "k", IfMatch=etag) == "PreconditionFailed"
 
 
 def unknown_subresources_leave_the_object_alone():

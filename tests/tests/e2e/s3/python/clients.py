@@ -6,7 +6,7 @@ from importlib import resources
 from pathlib import Path
 
 import boto3
-from support import BUCKET, ENDPOINT, MIB, client, content, dfs, keys, main, run, together
+from support import BUCKET, ENDPOINT, MIB, client, content, dfs, get, keys, main, put, run, together
 
 FILES = {"empty": 0, "a b+c&ü.txt": 100, "a/b/medium": MIB + 1, "a-large": 17 * MIB}
 
@@ -70,6 +70,48 @@ def rclone_syncs_and_checks():
     assert Path("back/a-large").stat().st_mtime == 1000
     rclone("purge", f"cairn:{BUCKET}/tree")
     assert dfs("ls", f"/buckets/{BUCKET}") == ""
+
+
+def s3cmd_round_trips():
+    def s3cmd(*arguments):
+        host = ENDPOINT.removeprefix("http://")
+        return run(os.environ["S3CMD"], "--no-ssl", f"--host={host}", f"--host-bucket={host}", *arguments)
+
+    make_tree()
+    s3cmd("mb", "s3://second")
+    assert s3cmd("ls").split()[2::3] == [f"s3://{BUCKET}", "s3://second"]
+    s3cmd("sync", "tree/", "s3://second/tree/")
+    assert "upload:" not in s3cmd("sync", "tree/", "s3://second/tree/")
+    s3cmd("mv", "--recursive", "s3://second/tree/", "s3://second/moved/")
+    s3cmd("setacl", "--acl-private", "s3://second/moved/empty")
+    s3cmd("modify", "--add-header=Cache-Control:no-cache", "s3://second/moved/a-large")
+    for url in ["s3://second", "s3://second/moved/empty"]:
+        assert "FULL_CONTROL" in s3cmd("info", url)
+    s3cmd("sync", "s3://second/moved/", "back/")
+    assert_copied("back")
+    s3cmd("rb", "--recursive", "--force", "s3://second")
+    assert dfs("ls", "/buckets").split() == [BUCKET]
+
+
+def s5cmd_round_trips_and_moves_the_named_key():
+    def s5cmd(*arguments):
+        return run(os.environ["S5CMD"], "--endpoint-url", ENDPOINT, *arguments)
+
+    make_tree()
+    s5cmd("mb", "s3://second")
+    s5cmd("sync", "tree/", "s3://second/tree/")
+    s5cmd("mv", "s3://second/tree/*", "s3://second/moved/")
+    s5cmd("cp", "s3://second/moved/*", "back/")
+    assert_copied("back")
+    s5cmd("rm", "s3://second/*")
+    s5cmd("rb", "s3://second")
+    assert dfs("ls", "/buckets").split() == [BUCKET]
+
+    s3 = client()
+    for key in ["a b", "a+b"]:
+        put(s3, key, key.encode())
+    s5cmd("mv", f"s3://{BUCKET}/a b", f"s3://{BUCKET}/c")
+    assert {key: get(s3, key) for key in keys(s3)} == {"a+b": b"a+b", "c": b"a b"}
 
 
 def table(rows=100_000):

@@ -54,6 +54,7 @@ def parts_are_checked_and_completed():
     assert outcome(upload.complete, [one, last], IfNoneMatch="*") == "PreconditionFailed"
     digest = hashlib.md5(hashlib.md5(PART).digest() + hashlib.md5(b"last").digest()).hexdigest()
     assert upload.complete([one, last])["ETag"] == upload.complete([one, last])["ETag"] == f'"{digest}-2"'
+    assert outcome(upload.complete, [one]) == "NoSuchUpload"
     assert (get(s3, "d/k"), get(s3, "d/k", PartNumber=2)) == (PART + b"last", b"last")
     found = head(s3, "d/k", PartNumber=1)
     assert (found["PartsCount"], found["ContentLength"], found["Metadata"]) == (2, len(PART), {"m": "1"})
@@ -93,6 +94,44 @@ def checksums_of_parts_are_combined():
     ]
     digest = hashlib.sha256(b"".join(hashlib.sha256(body).digest() for body in bodies)).digest()
     assert composite.complete(parts)["ChecksumSHA256"] == f"{encoded(digest)}-2"
+
+    def attributes(key, *names, **more):
+        return s3.get_object_attributes(Bucket=BUCKET, Key=key, ObjectAttributes=names, **more)
+
+    found = attributes("composite", "ETag", "Checksum", "ObjectParts", "ObjectSize", MaxParts=1)
+    assert (f'"{found["ETag"]}"', found["ObjectSize"]) == (head(s3, "composite")["ETag"], len(PART) + 4)
+    assert found["Checksum"] == {"ChecksumSHA256": encoded(digest), "ChecksumType": "COMPOSITE"}
+    assert (found["ObjectParts"]["TotalPartsCount"], found["ObjectParts"]["IsTruncated"]) == (2, True)
+    rest = attributes("composite", "ObjectParts", PartNumberMarker=1)["ObjectParts"]
+    last = {"PartNumber": 2, "Size": 4, "ChecksumSHA256": encoded(hashlib.sha256(b"last").digest())}
+    assert (rest["Parts"], rest["IsTruncated"]) == ([last], False)
+    assert set(attributes("part", "ObjectParts", "StorageClass")) == {
+        "LastModified",
+        "ResponseMetadata",
+        "StorageClass",
+    }
+    assert outcome(attributes, "part", "Colour") == "InvalidArgument"
+    assert outcome(attributes, "missing", "ETag") == "NoSuchKey"
+
+
+def an_empty_bucket_is_deleted_with_its_uploads():
+    owner, guest = client(key="s3-owner"), client(key="s3-guest")
+    dfs("chmod", "1777", "/buckets")
+    client().delete_bucket(Bucket=BUCKET)
+    owner.create_bucket(Bucket=BUCKET)
+    dfs("chmod", "777", f"/buckets/{BUCKET}")
+    uploads = [Upload(guest, "a"), Upload(owner, "b")]
+    for upload in uploads:
+        upload.send(1, b"part")
+    assert outcome(guest.delete_bucket, Bucket=BUCKET) == "AccessDenied"
+    # More than one transaction can discard.
+    together([partial(Upload, owner, "c")] * 1030)
+    put(owner, "k")
+    assert outcome(owner.delete_bucket, Bucket=BUCKET) == "BucketNotEmpty"
+    assert [upload.listed(9) for upload in uploads] == [[1], [1]]
+    owner.delete_object(Bucket=BUCKET, Key="k")
+    owner.delete_bucket(Bucket=BUCKET)
+    assert dfs("ls", "/buckets") == ""
 
 
 def ten_thousand_parts_complete():

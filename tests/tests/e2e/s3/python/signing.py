@@ -1,19 +1,13 @@
-"""Signatures, the encodings of bodies, and keys. Requests are built by hand where no SDK sends them."""
+"""Signatures, the encodings of bodies, and keys."""
 
 import base64
-import hashlib
-import hmac
-import http.client
 import os
-import re
-import ssl
 import time
 import zlib
-from urllib.parse import urlsplit
 
+from raw import Signer, request, send, sha256
 from support import (
     BUCKET,
-    ENDPOINT,
     MIB,
     client,
     content,
@@ -27,52 +21,9 @@ from support import (
     put,
 )
 
-HOST = urlsplit(ENDPOINT).netloc
 SIGNED = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
 SIGNED_TRAILER = f"{SIGNED}-TRAILER"
 UNSIGNED_TRAILER = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
-
-
-def sha256(data):
-    return hashlib.sha256(data).hexdigest()
-
-
-def send(method, target, headers=None, body=b""):
-    """Returns the error code, or the body of a success."""
-    if ENDPOINT.startswith("https"):
-        trust = ssl.create_default_context(cafile=os.environ["AWS_CA_BUNDLE"])
-        connection = http.client.HTTPSConnection(HOST, context=trust)
-    else:
-        connection = http.client.HTTPConnection(HOST)
-    connection.request(method, target.removeprefix(ENDPOINT), body, headers or {})
-    response = connection.getresponse()
-    answer = response.read()
-    return answer if response.status < 300 else re.search(b"<Code>(.*)</Code>", answer)[1].decode()
-
-
-class Signer:
-    """Signature Version 4 for one request and its chunks."""
-
-    def __init__(self, method, target, payload, headers):
-        self.time = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        self.scope = f"{self.time[:8]}/us-east-1/s3/aws4_request"
-        self.key = f"AWS4{os.environ['AWS_SECRET_ACCESS_KEY']}".encode()
-        for part in self.scope.split("/"):
-            self.key = hmac.digest(self.key, part.encode(), "sha256")
-        self.headers = {"host": HOST, "x-amz-date": self.time, "x-amz-content-sha256": payload} | headers
-        names, (path, _, query) = sorted(self.headers), target.partition("?")
-        lines = [f"{name}:{self.headers[name]}" for name in names]
-        canonical = "\n".join([method, path, query, *lines, "", ";".join(names), payload])
-        self.sign("", sha256(canonical.encode()))
-        self.headers["authorization"] = (
-            f"AWS4-HMAC-SHA256 Credential={os.environ['AWS_ACCESS_KEY_ID']}/{self.scope}, "
-            f"SignedHeaders={';'.join(names)}, Signature={self.last}"
-        )
-
-    def sign(self, kind, *lines):
-        text = "\n".join([f"AWS4-HMAC-SHA256{kind}", self.time, self.scope, *lines])
-        self.last = hmac.digest(self.key, text.encode(), "sha256").hex()
-        return self.last.encode()
 
 
 def crc32(data):
@@ -96,11 +47,6 @@ def put_chunked(mode, data, chunk, crc=None, length=None, damage=lambda body: bo
             signature = signer.sign("-TRAILER", signer.last, sha256(trailer + b"\n"))
             body += b"x-amz-trailer-signature:" + signature + b"\r\n"
     return send("PUT", f"/{BUCKET}/k", signer.headers, damage(body + b"\r\n"))
-
-
-def request(method, target, body=b"", payload=None, **headers):
-    headers = {name.replace("_", "-"): value for name, value in headers.items()}
-    return send(method, target, Signer(method, target, payload or sha256(body), headers).headers, body)
 
 
 def every_kind_of_body_is_decoded_and_verified():
@@ -134,6 +80,10 @@ def every_kind_of_body_is_decoded_and_verified():
             assert put_chunked(mode, data, 65536, damage=cut) == "IncompleteBody"
             assert put_chunked(mode, data, 65536, length=size + 1) == "IncompleteBody"
             assert put_chunked(mode, data, 65536, length=size - 1) == "IncompleteBody"
+        other_trailer = put_chunked(
+            SIGNED_TRAILER, data, 65536, damage=lambda it: it.replace(b"crc32:", b"crc32:A")
+        )
+        assert other_trailer == "SignatureDoesNotMatch"
         assert request("PUT", target, data, payload=sha256(b"other")) == "XAmzContentSHA256Mismatch"
         assert request("PUT", target, data, content_md5="A" * 22 + "==") == "BadDigest"
         assert request("PUT", target, data, x_amz_checksum_crc32="AAAAAA==") == "BadDigest"
@@ -164,6 +114,14 @@ def a_presigned_url_permits_only_what_it_says():
     assert send("GET", url("get_object", 604_801)) == "AuthorizationQueryParametersError"
     assert send("GET", url("get_object", signer=client(signature_version="s3"))) == "InvalidRequest"
     assert send("GET", f"/{BUCKET}/k") == "AccessDenied"
+    for crc, expected in [(crc32(b""), b""), (crc32(b"other"), "BadDigest")]:
+        summing = client(signature_version="s3v4", region_name="RegionOne")
+
+        def add_checksum(request, crc=crc, **_):
+            request.params["x-amz-checksum-crc32"] = crc
+
+        summing.meta.events.register("before-sign.s3", add_checksum)
+        assert send("PUT", url("put_object", signer=summing), body=b"sent") == expected
     brief = url("get_object", 1)
     while (answer := send("GET", brief)) == b"sent":
         time.sleep(0.2)
@@ -172,6 +130,7 @@ def a_presigned_url_permits_only_what_it_says():
 
 def s3_keys_act_as_their_users_until_they_are_revoked():
     key, secret = issue_key("s3-ada").values()
+    assert len(key) >= 3
     ada = client(key=key, secret=secret, signature_version="s3v4")
     assert outcome(keys, ada) == "AccessDenied"
     dfs("chown", "s3-ada", f"/buckets/{BUCKET}")

@@ -23,17 +23,26 @@ def objects_go_to_the_trash_and_parts_do_not():
     assert (keys(s3), get(s3, "replaced")) == (["d/deleted", "replaced"], b"new")
 
 
-def a_quota_refuses_an_object_and_keeps_its_upload():
+def a_completion_needs_no_quota_beyond_its_parts():
     s3 = client()
     dfs("quota", "set", "--space", "5M", ROOT)
     put(s3, "k", b"old")
     assert outcome(put, s3, "k", content(1, 6 * MIB)) == "QuotaExceeded"
     upload = Upload(s3, "k")
     parts = [upload.send(1, content(2, 3 * MIB))]
-    assert (outcome(upload.complete, parts), get(s3, "k")) == ("QuotaExceeded", b"old")
-    dfs("quota", "set", "--space", "7M", ROOT)
+    assert (outcome(upload.send, 2, content(2, 3 * MIB)), get(s3, "k")) == ("QuotaExceeded", b"old")
     upload.complete(parts)
     assert get(s3, "k") == content(2, 3 * MIB)
+
+    # A tighter quota on the key's own directory still holds, and the upload outlives the refusal.
+    put(s3, "tight/")
+    dfs("quota", "set", "--space", "1M", f"{ROOT}/tight")
+    upload = Upload(s3, "tight/k")
+    parts = [upload.send(1, content(3, 2 * MIB))]
+    assert outcome(upload.complete, parts) == "QuotaExceeded"
+    dfs("quota", "set", "--space", "2M", f"{ROOT}/tight")
+    upload.complete(parts)
+    assert get(s3, "tight/k") == content(3, 2 * MIB)
 
 
 def a_directory_that_was_set_up_outlives_its_objects():

@@ -1,0 +1,35 @@
+"""The memory that all requests share."""
+
+import select
+
+from raw import signed, start
+from support import BUCKET, MIB, client, content, get, keys, main, put
+
+
+def stalled_requests_share_one_budget():
+    def announce_xml():
+        """Takes 16 of the 192 MiB. The gateway asks for the body once it has them."""
+        return start(*signed("POST", f"/{BUCKET}?delete=", content_length=4 * MIB, expect="100-continue"))
+
+    def admitted(connection):
+        assert connection.sock.recv(100).startswith(b"HTTP/1.1 100")
+        return connection
+
+    s3, data = client(), content(1, 3 * MIB + 1)
+    put(s3, "k", data)
+    stalled = [admitted(announce_xml()) for _ in range(11)]
+    # No memory is spare now, so these are read in small pieces.
+    assert (get(s3, "k"), get(s3, "k", Range="bytes=70001-")) == (data, data[70001:])
+    stalled.append(admitted(announce_xml()))
+
+    requests = [("GET", f"/{BUCKET}/k"), ("GET", f"/{BUCKET}"), ("PUT", f"/{BUCKET}/new", bytes(70_000))]
+    waiting = [start(*signed(*it)) for it in requests]
+    put(s3, "small", b"needs no share")
+    assert get(s3, "small") == b"needs no share"
+    assert select.select([it.sock for it in waiting], [], [], 0)[0] == []
+    stalled.pop().close()
+    assert [it.getresponse().status for it in waiting] == [200] * 3
+    assert keys(s3) == ["k", "new", "small"]
+
+
+main(globals())
