@@ -25,13 +25,13 @@ pub(crate) fn init(directory: &Path, name: &str, days: u32) -> anyhow::Result<Pa
     for path in [&certificate, &key] {
         if path.exists() {
             bail!(
-                "{} exists: a new CA would make all that it issued worthless; move it away if that is meant",
+                "{} exists: a new CA would invalidate every certificate that it issued; move it away to replace it",
                 path.display()
             );
         }
     }
     fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))?;
-    let made = Authority::create(name, DAY * days, &Clock::system()).context("make a CA")?;
+    let made = Authority::create(name, DAY * days, &Clock::system()).context("create a CA")?;
     write_key(&key, &made.key)?;
     write(&certificate, &made.certificate, 0o644)?;
     Ok(certificate)
@@ -55,7 +55,7 @@ pub(crate) fn issue(
 ) -> anyhow::Result<(PathBuf, PathBuf)> {
     let name = request.name;
     if name.is_empty() || name.len() > 64 || name.contains(['/', '\0']) || name == "ca" {
-        bail!("`{name}` cannot be a name: 1 to 64 bytes, no slash, and not `ca`");
+        bail!("`{name}` is not a valid name: use 1 to 64 bytes without a slash, other than `ca`");
     }
     let (loaded, _) = load(authority)?;
     let roles = request.roles.iter().map(|role| role.dns_name().to_owned());
@@ -93,7 +93,7 @@ fn load(directory: &Path) -> anyhow::Result<(Authority, String)> {
     let read = |path: &Path| {
         config::text::read_to_string(path).with_context(|| {
             format!(
-                "read {}; `dfs admin ca init` makes it, and it is only where that was done",
+                "read {}; run this where `dfs admin ca init` created it",
                 path.display()
             )
         })

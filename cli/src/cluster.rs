@@ -96,7 +96,7 @@ impl Probe {
             }
             if !is_known && (is_final || Instant::now() >= deadline) {
                 bail!(
-                    "no machine is known by that name here: {}{}. Is it spelt right, and in DNS or /etc/hosts?",
+                    "cannot resolve the host name: {}{}. Check the spelling, DNS and /etc/hosts",
                     reasons.join(", "),
                     self.origin()
                 );
@@ -134,13 +134,13 @@ impl Probe {
         match &self.source {
             Source::Override | Source::File(_) => {
                 format!(
-                    "{}; is the cluster running there? If it has other namenodes, name them, too",
+                    "{}; is the cluster running there? If it has other namenodes, list them too",
                     self.origin()
                 )
             }
-            Source::Default => ", where `dfs up` would be, and nothing else is configured. Start a cluster with `dfs up \
-                --dir DIR`, or say where yours is: --cluster HOST:PORT, CAIRN_CLUSTER=HOST:PORT, or `namenodes = \
-                [\"HOST:PORT\"]` in ~/.config/cairn/cluster.toml or /etc/cairn/cluster.toml"
+            Source::Default => ", the default address of `dfs up`. Start a cluster with `dfs up --dir DIR`, or give the address of \
+             yours: --cluster HOST:PORT, CAIRN_CLUSTER=HOST:PORT, or `namenodes = [\"HOST:PORT\"]` in \
+             ~/.config/cairn/cluster.toml or /etc/cairn/cluster.toml"
                 .to_owned(),
         }
     }
@@ -205,13 +205,10 @@ async fn connect_with(config: ClusterConfig) -> anyhow::Result<FileSystem> {
             }
             if !std::mem::replace(&mut is_said, true) {
                 if is_none {
-                    complain(format_args!(
-                        "{}; waiting for that",
-                        no_cluster(&brief.namenodes)
-                    ));
+                    complain(format_args!("{}; waiting", no_cluster(&brief.namenodes)));
                 } else {
                     complain(format_args!(
-                        "no answer yet of {asked}; trying for up to {patience:?} (--timeout)"
+                        "no answer yet from {asked}; trying for up to {patience:?} (--timeout)"
                     ));
                 }
             }
@@ -230,8 +227,8 @@ fn no_cluster(namenodes: &[String]) -> anyhow::Error {
     let subject = subject.replace("{}", &namenodes.join(", "));
     let first = namenodes.first().map_or("", String::as_str);
     anyhow!(
-        "{subject} to no cluster: `dfs namenode found {first}` founds a new one with {them}; `dfs namenode add HOST:PORT`, with the \
-         --cluster that exists, adds one to that"
+        "{subject} to no cluster: `dfs namenode found {first}` creates a new one with {them}; `dfs namenode \
+         add HOST:PORT` adds one to the existing cluster given by --cluster"
     )
 }
 
@@ -246,14 +243,12 @@ fn is_another_program(code: ErrorCode) -> bool {
 /// Something accepts connections there, and is no namenode that answers.
 fn no_namenode(asked: &str, error: Error) -> anyhow::Error {
     let why = match error.code() {
-        ErrorCode::NotSupported => {
-            "answers as datanodes do. The address of a cluster is that of its namenodes"
-        }
+        ErrorCode::NotSupported => "is a datanode; use the address of a namenode",
         ErrorCode::Malformed | ErrorCode::VersionMismatch => {
-            "is not the port of a namenode of this version: HTTP, perhaps, or another program"
+            "is not the port of a namenode of this version; it may be an HTTP port or another program's"
         }
         ErrorCode::TimedOut | ErrorCode::ConnectionLost => {
-            "accepts connections and does not answer as a namenode does: is it another program's port?"
+            "accepts connections but does not respond like a namenode: is it another program's port?"
         }
         _ => return error.into(),
     };
@@ -281,7 +276,7 @@ pub(crate) async fn session(global: &Global, purpose: &str) -> anyhow::Result<Se
             && *asked != known.uid.to_string()
         {
             bail!(
-                "--user {asked} (or CAIRN_USER): here a token says who asks, and this one is that of {}; name another with --token-file",
+                "--user {asked} (or CAIRN_USER): the token determines the user, and this one belongs to {}; use another with --token-file",
                 token.user
             );
         }
@@ -354,8 +349,8 @@ mod tests {
         let error = cluster.reach(std::time::Duration::ZERO).await.unwrap_err();
         let text = error.to_string();
         assert!(
-            text.starts_with("no machine is known by that name here: namenode.invalid:9000 (")
-                && text.contains("given by --cluster or CAIRN_CLUSTER. Is it spelt right"),
+            text.starts_with("cannot resolve the host name: namenode.invalid:9000 (")
+                && text.contains("given by --cluster or CAIRN_CLUSTER. Check the spelling"),
             "{text}"
         );
         let cluster = Probe::of(vec![unknown, "127.0.0.1:1".to_owned()], Source::Override);

@@ -40,19 +40,19 @@ const ADVICE: [(&str, &str); 10] = [
     ("stop", STOPPING),
     (
         "dfsadmin",
-        "`dfs status`, `dfs admin`, `dfs datanode` and `dfs namenode` are for that",
+        "use `dfs status`, `dfs admin`, `dfs datanode` or `dfs namenode`",
     ),
     (
         "haadmin",
-        "`dfs status` tells who leads, `dfs namenode` hands it over",
+        "use `dfs namenode list` and `dfs namenode transfer`",
     ),
     (
         "balancer",
-        "datanodes are balanced by themselves (balance_threshold of the namenodes)",
+        "datanodes are balanced automatically (balance_threshold of the namenodes)",
     ),
     (
         "safemode",
-        "there is no safe mode: what is there can be read as soon as a namenode leads, and `dfs admin pause` stops deletion and repair",
+        "there is no safe mode: files are readable as soon as there is a leader, and `dfs admin pause` stops deletion and repair",
     ),
     (
         "expunge",
@@ -63,8 +63,8 @@ const ADVICE: [(&str, &str); 10] = [
     ("clrQuota", QUOTAS),
 ];
 
-const FSCK: &str = "`dfs fsck` names the files that are at risk; where the replicas of one are, the console shows on its page";
-const NO_CODES: &str = "there is no erasure coding; `dfs stat` tells how many replicas a file has";
+const FSCK: &str = "`dfs fsck` lists the files that are at risk, and the console shows where a file's replicas are";
+const NO_CODES: &str = "there is no erasure coding; `dfs stat` shows how many replicas a file has";
 
 /// Options of its commands that ask for what is not here.
 const ADVICE_ON_OPTIONS: [(&str, &str, &str); 7] = [

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::space::human_size;
+pub(crate) use cairn_protocol::space::size_with_unit;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Map, Value, json};
@@ -165,55 +167,12 @@ pub(crate) fn mode_string(kind: InodeKind, mode: u32) -> String {
     text
 }
 
-/// A size as `ls -h` shows it: rounded up, one digit after the point below ten.
-pub(crate) fn human_size(bytes: u64) -> String {
-    if bytes < 1024 {
-        return bytes.to_string();
-    }
-    let units = ["K", "M", "G", "T", "P", "E"];
-    let mut index = 0;
-    let mut unit = 1024_u128;
-    let bytes = u128::from(bytes);
-    loop {
-        let tenths = (bytes * 10).div_ceil(unit);
-        if tenths < 100 {
-            return format!("{}.{}{}", tenths / 10, tenths % 10, units[index]);
-        }
-        let whole = bytes.div_ceil(unit);
-        if whole < 1024 || index + 1 == units.len() {
-            return format!("{whole}{}", units[index]);
-        }
-        unit *= 1024;
-        index += 1;
-    }
-}
-
 /// A size as asked for: exact, or for people.
 pub(crate) fn size(bytes: u64, human: bool) -> String {
     if human {
         human_size(bytes)
     } else {
         bytes.to_string()
-    }
-}
-
-/// A size with its unit, for sentences.
-pub(crate) fn size_with_unit(bytes: u64) -> String {
-    if bytes < 1024 {
-        format!("{bytes} B")
-    } else {
-        human_size(bytes).replace(char::is_alphabetic, "") + unit(bytes)
-    }
-}
-
-fn unit(bytes: u64) -> &'static str {
-    match human_size(bytes).chars().last() {
-        Some('K') => " KiB",
-        Some('M') => " MiB",
-        Some('G') => " GiB",
-        Some('T') => " TiB",
-        Some('P') => " PiB",
-        _ => " EiB",
     }
 }
 

@@ -169,13 +169,15 @@ impl Session {
         }
         let home = escape(&self.home);
         let make = if self.may_make_home().await {
-            format!("make it with `dfs mkdir -p {home}`")
+            format!("create it with `dfs mkdir -p {home}`")
         } else {
             let owner = match &self.claimed_user {
                 Some(name) if self.uid == UNREGISTERED_ID => format!("--add-names {name}:"),
                 _ => format!("{}:{}", self.uid, self.gid),
             };
-            format!("the superuser makes it with `dfs mkdir -p {home} && dfs chown {owner} {home}`")
+            format!(
+                "the superuser can create it with `dfs mkdir -p {home} && dfs chown {owner} {home}`"
+            )
         };
         Some(format!(
             "{home}, your home directory and where relative paths begin, does not exist: {make}"
@@ -309,7 +311,7 @@ pub(crate) fn about_any(paths: &[&[u8]], error: &Error) -> String {
             if failure.code == ErrorCode::InvalidArgument
                 && cairn_client::normalise(blamed).is_ok_and(|normal| normal == b"/") =>
         {
-            "/: the root is always there: it cannot be moved, removed or replaced".to_owned()
+            "/: the root cannot be moved, removed or replaced".to_owned()
         }
         _ => about(blamed, error),
     }
@@ -321,7 +323,7 @@ pub(crate) fn about_member(kind: &str, id: u64, error: &Error) -> String {
     let text = match error {
         Error::Refused { failure, .. } => match failure.code {
             ErrorCode::NotFound if failure.message == member => {
-                format!("there is none with this number; see `dfs {kind} list`")
+                format!("no such id; see `dfs {kind} list`")
             }
             // What these would add is of files.
             ErrorCode::NotFound | ErrorCode::NotEmpty | ErrorCode::InvalidArgument
@@ -364,7 +366,8 @@ pub(crate) fn local_error(path: &Path, error: &io::Error) -> String {
 
 /// A directory is to go where something else is.
 pub(crate) fn no_directory(path: &[u8]) -> String {
-    let way_out = "no directory takes its place: remove it first, or name another one";
+    let way_out =
+        "cannot replace a file with a directory: remove it first, or choose another target";
     format!("{}: Not a directory ({way_out})", escape(path))
 }
 
@@ -433,7 +436,7 @@ mod tests {
         };
         assert_eq!(
             about(b"/a", &error),
-            "/a: Outcome unknown: Session expired; look whether it happened before you try again"
+            "/a: Outcome unknown: Session expired; check whether it happened before you try again"
         );
     }
 
@@ -468,7 +471,7 @@ mod tests {
             (
                 ErrorCode::NotFound,
                 "datanode 7",
-                "datanode 7: there is none with this number; see `dfs datanode list`",
+                "datanode 7: no such id; see `dfs datanode list`",
             ),
             (
                 ErrorCode::NotEmpty,

@@ -99,14 +99,14 @@ fn what(known: Option<&StatusReply>, waiting: &Waiting) -> String {
     );
     if !here.is_empty() && here.len() < needed {
         return format!(
-            "{counted} and {needed} are needed; not {}",
+            "{counted} and {needed} are needed; unreachable: {}",
             addresses(&away)
         );
     }
     if here.iter().any(|member| member.role == "leader") || here.is_empty() {
         return waiting.failure.to_string();
     }
-    format!("{counted}, and none of them leads yet")
+    format!("{counted}, but there is no leader yet")
 }
 
 #[cfg(test)]
@@ -145,11 +145,11 @@ mod tests {
                 ("follower", false),
                 ("learner", true)
             ]),
-            "1 of 3 namenodes answers (nn2:1) and 2 are needed; not nn1:1, nn3:1"
+            "1 of 3 namenodes answers (nn2:1) and 2 are needed; unreachable: nn1:1, nn3:1"
         );
         assert_eq!(
             told(&[("leader", false), ("follower", true), ("follower", true)]),
-            "2 of 3 namenodes answer (nn2:1, nn3:1), and none of them leads yet"
+            "2 of 3 namenodes answer (nn2:1, nn3:1), but there is no leader yet"
         );
         let failure = waiting.failure.to_string();
         assert_eq!(told(&[("leader", true)]), failure);

@@ -156,15 +156,16 @@ impl Lists {
                 [kind @ ("o" | "other" | "m" | "mask"), permissions] => (kind, "", permissions),
                 [kind, name] if !permitted => (kind, name, ""),
                 [kind] if !permitted => (kind, "", ""),
-                _ => return Err(format!("`{entry}` is no entry of an access control list")),
+                _ => return Err(format!("`{entry}` is not a valid ACL entry")),
             };
             let tag = tag(kind, name, &mut uid, &mut gid)?;
             let permissions = match permissions {
                 "" if !permitted => 0,
-                text => bits(text).ok_or_else(|| format!("`{text}` is none of --- to rwx"))?,
+                text => bits(text)
+                    .ok_or_else(|| format!("`{text}` is not a permission from --- to rwx"))?,
             };
             if list.0.insert(tag, permissions).is_some() {
-                return Err(format!("`{entry}` says who more than once"));
+                return Err(format!("`{entry}` is a duplicate entry"));
             }
         }
         Ok(lists)
@@ -290,8 +291,8 @@ fn tag<E: Display>(
         }
         ("mask" | "m", "") => Ok(Tag::Mask),
         ("other" | "o", "") => Ok(Tag::Other),
-        ("mask" | "m" | "other" | "o", _) => Err(format!("`{kind}` has no name")),
-        _ => Err(format!("`{kind}` is none of user, group, mask, other")),
+        ("mask" | "m" | "other" | "o", _) => Err(format!("`{kind}` takes no name")),
+        _ => Err(format!("`{kind}` is not user, group, mask or other")),
     }
 }
 

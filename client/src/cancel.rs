@@ -48,7 +48,7 @@ pub fn is_given_up() -> bool {
 
 /// Why nothing came of it.
 pub(crate) fn failure() -> Failure {
-    Failure::new(ErrorCode::TimedOut, "whoever waited for it was ended")
+    Failure::new(ErrorCode::TimedOut, "cancelled")
 }
 
 #[cfg(test)]

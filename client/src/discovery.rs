@@ -258,7 +258,7 @@ pub fn addresses(texts: &[String]) -> Result<Vec<String>> {
         .collect();
     if texts.is_empty() {
         return Err(bad(
-            "no address: write host:port, several with commas between them",
+            "no address: write host:port, or a comma-separated list",
         ));
     }
     texts.into_iter().map(address).collect()

@@ -69,7 +69,9 @@ pub enum Error {
         failure: Failure,
     },
     /// The change may or may not have happened, and can no longer be asked.
-    #[error("{subject}: Outcome unknown: {failure}; look whether it happened before you try again")]
+    #[error(
+        "{subject}: Outcome unknown: {failure}; check whether it happened before you try again"
+    )]
     OutcomeUnknown {
         /// What it is about.
         subject: Subject,
@@ -193,7 +195,7 @@ impl Error {
     pub(crate) fn unexpected(subject: &Subject) -> Self {
         Self::refused(
             subject,
-            Failure::new(ErrorCode::Malformed, "answer of an unexpected kind"),
+            Failure::new(ErrorCode::Malformed, "unexpected type of reply"),
         )
     }
 }

@@ -70,6 +70,7 @@ pub use cairn_protocol::messages::snapshot::{
 };
 pub use cairn_protocol::messages::trash::{TrashEntry, TrashPage};
 pub use cairn_protocol::net::Tls;
+pub use cairn_protocol::space::SpaceBreakdown;
 pub use cairn_protocol::user_token::UserToken;
 pub use cairn_protocol::{ErrorCode, Failure};
 
@@ -100,7 +101,7 @@ pub use fs::trash::{RestoreReport, TrashFilter, TrashRestoreOptions, TrashRestor
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,
-    is_almost_full, is_awaited, is_gone, verdict,
+    is_almost_full, is_awaited, is_full, is_gone, verdict,
 };
 pub use io::{AsyncReader, AsyncWriter};
 pub use memory::MemoryUse;

@@ -141,16 +141,16 @@ impl From<&Place> for Place {
 pub fn normalise(path: &[u8]) -> std::result::Result<Vec<u8>, Failure> {
     if path.first() != Some(&b'/') {
         let message = if path.is_empty() {
-            "a path is not empty"
+            "a path must not be empty"
         } else {
-            "a path starts with /"
+            "a path must start with /"
         };
         return Err(Failure::new(ErrorCode::InvalidArgument, message));
     }
     if path.contains(&0) {
         return Err(Failure::new(
             ErrorCode::InvalidArgument,
-            "a path has no NUL byte",
+            "a path must not contain a NUL byte",
         ));
     }
     let mut components: Vec<&[u8]> = Vec::new();
@@ -178,7 +178,7 @@ pub fn normalise(path: &[u8]) -> std::result::Result<Vec<u8>, Failure> {
     }
     if has_parent {
         let message = format!(
-            "a path has no `..`, which may lead elsewhere behind a symbolic link: write {}",
+            "a path must not contain `..`, which is ambiguous after a symbolic link: write {}",
             Subject::Path(normal)
         );
         return Err(Failure::new(ErrorCode::InvalidArgument, message));
@@ -207,13 +207,13 @@ fn check_name(name: &[u8]) -> std::result::Result<(), Failure> {
     if name.is_empty() || name == b"." || name == b".." {
         return Err(Failure::new(
             ErrorCode::InvalidArgument,
-            "not a name of its own",
+            "not a valid file name",
         ));
     }
     if name.contains(&0) || name.contains(&b'/') {
         return Err(Failure::new(
             ErrorCode::InvalidArgument,
-            "a name has no NUL byte and no /",
+            "a name must not contain a NUL byte or /",
         ));
     }
     check_length(name)

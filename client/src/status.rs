@@ -11,6 +11,7 @@ use cairn_protocol::messages::backup::BackupHold;
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{VolumeReport, VolumeSpace};
 use cairn_protocol::messages::maintenance::RecoveryStatus;
+use cairn_protocol::space::SpaceBreakdown;
 use serde::Serialize;
 
 use crate::health::{Safety, is_awaited, verdict};
@@ -29,7 +30,7 @@ pub struct Status {
     version: String,
     /// Raft term.
     term: u64,
-    /// Id of the namenode that leads.
+    /// The leader's id.
     leader: u64,
     /// Last entry of the log that the leader has applied.
     applied_index: u64,
@@ -38,6 +39,7 @@ pub struct Status {
     /// Sessions of clients that are alive.
     sessions: u64,
     counts: Counts,
+    stored_bytes: StoredBytes,
     namenodes: Vec<Namenode>,
     datanodes: Vec<Datanode>,
     /// The cluster's feature level.
@@ -54,6 +56,23 @@ pub struct Status {
     holds: Vec<Hold>,
     /// Datanode processes that the leader refused to register in the last minutes.
     refused: Vec<RefusedProcess>,
+}
+
+/// What the stored data is kept for, before replication. The parts add up to `counts.chunk_bytes`.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct StoredBytes {
+    /// Used by live files.
+    files: u64,
+    /// Used by files in the trash, and by no live file.
+    trash: u64,
+    /// Used only by snapshots.
+    snapshots: u64,
+    /// Kept only for backups.
+    held: u64,
+    /// Not used any more, and not yet reclaimed.
+    unused: u64,
 }
 
 /// The progress of a recovery.
@@ -111,25 +130,25 @@ pub struct Counts {
     inodes: u64,
     chunks: u64,
     chunks_open: u64,
-    /// With fewer live replicas than asked for, at least one left.
+    /// Chunks with too few live replicas, but at least one.
     chunks_under_replicated: u64,
-    /// With no live replica now.
+    /// Chunks with no live replica.
     chunks_unavailable: u64,
-    /// Parts of which are on no disk any more.
+    /// Chunks with committed bytes that no replica holds.
     chunks_lossy: u64,
     chunks_over_replicated: u64,
-    /// That keep a datanode from being decommissioned: there is no other one for them.
+    /// Chunks that block decommissioning, because no other datanode can take them.
     chunks_staying: u64,
-    /// Of the under-replicated ones, those for a copy of which no datanode has room.
+    /// Under-replicated chunks for which no datanode can take another replica.
     chunks_unplaceable: u64,
     /// Waiting to be deleted.
     chunks_dead: u64,
-    /// Distinct bytes that files use.
+    /// Distinct bytes that files, the trash and snapshots use.
     live_bytes: u64,
     /// Bytes of all chunks, once each.
     chunk_bytes: u64,
     copies_running: u64,
-    /// Of the copies, those that balance.
+    /// The running copies that are for balancing.
     moves_running: u64,
     /// How full the emptiest datanode is, in thousandths.
     fill_min_permille: u64,
@@ -195,14 +214,14 @@ pub struct Datanode {
     rack: String,
     /// Whether its heartbeats arrive.
     alive: bool,
-    /// It is alive as far as is known, and has been silent for longer than it should be.
+    /// It has missed heartbeats, but is not yet declared dead.
     late: bool,
-    /// What it is and is to be, in words.
+    /// Its administrative state and liveness, for display.
     state: String,
-    /// Since its last heartbeat; null if this leader never heard it.
+    /// The time since its last heartbeat; null if this leader has received none.
     #[cfg_attr(feature = "openapi", schema(required))]
     heartbeat_age_ms: Option<u64>,
-    /// How long it has been silent at least.
+    /// A lower bound on the time since its last heartbeat.
     silent_ms: u64,
     /// Replicas that it should hold.
     replicas: u64,
@@ -211,7 +230,7 @@ pub struct Datanode {
     available_bytes: u64,
     /// Open write streams.
     write_streams: u32,
-    /// Copies running towards it.
+    /// Incoming replica copies.
     copies: u32,
     version: String,
     volumes: Vec<Volume>,
@@ -234,10 +253,32 @@ pub struct Volume {
     used_bytes: u64,
     available_bytes: u64,
     replicas: u64,
-    /// Whether it was withdrawn.
+    /// Whether it is out of service.
     failed: bool,
-    /// Why.
+    /// Why it is out of service or accepts no new data.
     reason: String,
+}
+
+impl Status {
+    /// Sets the result of [`crate::FileSystem::space_breakdown`]. Without it, all unused bytes
+    /// count as held while a backup holds any.
+    #[must_use]
+    pub fn with_space(mut self, space: SpaceBreakdown) -> Self {
+        self.stored_bytes = space.into();
+        self
+    }
+}
+
+impl From<SpaceBreakdown> for StoredBytes {
+    fn from(space: SpaceBreakdown) -> Self {
+        Self {
+            files: space.file_bytes,
+            trash: space.trash_bytes,
+            snapshots: space.snapshot_bytes,
+            held: space.held_bytes,
+            unused: space.unused_bytes,
+        }
+    }
 }
 
 impl From<&StatusReply> for Status {
@@ -258,6 +299,7 @@ impl From<&StatusReply> for Status {
             time_ms: status.time_ms,
             sessions: status.session_count,
             counts: Counts::from(&status.counts),
+            stored_bytes: SpaceBreakdown::new(&status.counts, None).into(),
             namenodes: status.namenodes.iter().map(Namenode::from).collect(),
             datanodes: status.datanodes.iter().map(Datanode::from).collect(),
             level: level::reported(status.level),

@@ -161,7 +161,8 @@ fn revocation(serial_number: SerialNumber, revocation_time: OffsetDateTime) -> R
 
 /// What the list in a CA's file says.
 fn revoked(file: &str) -> Result<Vec<RevokedCertParams>, AuthorityError> {
-    let bad = |error: &dyn fmt::Display| AuthorityError(format!("list of the revoked: {error}"));
+    let bad =
+        |error: &dyn fmt::Display| AuthorityError(format!("certificate revocation list: {error}"));
     let mut all = Vec::new();
     for block in Pem::iter_from_buffer(file.as_bytes()) {
         let block = block.map_err(|error| bad(&error))?;
@@ -189,7 +190,7 @@ fn without_list(file: &str) -> String {
 
 fn date(clock: &Clock) -> Result<OffsetDateTime, AuthorityError> {
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(clock.now_ns()))
-        .map_err(|error| AuthorityError(format!("the date of this machine: {error}")))
+        .map_err(|error| AuthorityError(format!("the system clock: {error}")))
 }
 
 fn first_block(pem: &[u8]) -> Result<Pem, AuthorityError> {

@@ -216,7 +216,7 @@ impl Tasks {
             let (components, requests) = (self.running_components(), self.request_count());
             warn!(
                 ?components,
-                requests, "shutdown was cut short, the rest is abandoned"
+                requests, "shutdown was cut short; abandoning the remaining tasks"
             );
         }
         self.kill();
@@ -234,7 +234,7 @@ impl Tasks {
         {
             warn!(
                 requests = self.request_count(),
-                "requests outlasted their time"
+                "requests did not finish before the shutdown timeout"
             );
         }
         while let Some(handle) = self.stop_last() {

@@ -10,20 +10,20 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} chunks have no live replica: files cannot be read"
-          description: "Start the datanodes that are dead (dfs status names them). What is unavailable then is damaged: dfs fsck names the files."
+          description: "Start the dead datanodes (dfs status names them). Data that is still unavailable then is damaged: dfs fsck names the files."
       - alert: CairnDataLost
         expr: max(dfs_namenode_cluster_chunks_lossy) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} chunks have lost bytes"
-          description: "dfs fsck names the files; bring them back from elsewhere."
+          description: "dfs fsck names the files; restore them from another copy."
       - alert: CairnDoesNotAnswer
         expr: max(dfs_namenode_cluster_answers) == 0 or absent(dfs_namenode_cluster_answers)
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "The cluster does not answer: nothing can be read or changed"
-          description: "No namenode hears a leader, or none is scraped. Start the namenodes that are down: a majority has to run."
+          description: "No namenode can reach a leader, or none is scraped. Start the namenodes that are down: a majority has to run."
       - alert: CairnSomethingFails
         # One that is cut off from the others says 2 of what it does not know.
         expr: max(dfs_namenode_cluster_safety and dfs_namenode_cluster_answers == 1) == 2
@@ -38,15 +38,15 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} chunks have fewer replicas than they should, for a quarter of an hour"
-          description: "Copies are made by themselves, where there are datanodes for them; the first page of the console says how long that takes."
+          description: "Re-replication is automatic if enough datanodes are available; the first page of the console says how long that takes."
       # What is written while a datanode is away for maintenance may have to wait for it, unless another one is dead.
       - alert: CairnRepairStands
         expr: max(dfs_namenode_cluster_chunks_under_replicated) > 0 and max(max_over_time(dfs_namenode_cluster_copies_running[10m])) == 0 and (max(dfs_namenode_cluster_datanodes_away) == 0 or max(dfs_namenode_cluster_datanodes_dead) > 0)
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} chunks lack replicas, and none is being made: the next loss may be one of data"
-          description: "There are too few datanodes, or they have no room. Start those that are dead, or add some; dfs status says which."
+          summary: "{{ $value }} chunks lack replicas, and no copy is running: another failure may lose data"
+          description: "There are too few datanodes, or they are full. Start the dead ones, or add some; dfs status says which."
       - alert: CairnNamenodeSilent
         expr: max(dfs_namenode_cluster_namenodes_silent) > 0 and max(dfs_namenode_cluster_answers) == 1
         for: 2m
@@ -59,54 +59,54 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} namenodes have less than their reserve free: when they are a majority, only removing works"
-          description: "Make room on their disks (dfs status names them), or remove files from the cluster."
+          description: "Free space on their disks (dfs status names them), or remove files from the cluster."
       - alert: CairnDatanodeDead
         expr: max(dfs_namenode_cluster_datanodes_dead) > 0
         for: 5m
         labels: {severity: warn}
         annotations:
-          summary: "{{ $value }} datanodes are not heard"
-          description: "Their replicas are being made anew elsewhere, where there is room. Start them, or take them out: dfs datanode decommission, then forget."
+          summary: "{{ $value }} datanodes are dead"
+          description: "Their chunks are being re-replicated if there is space. Start them, or take them out: dfs datanode decommission, then forget."
       - alert: CairnVolumeFailed
         expr: max(dfs_namenode_cluster_volumes_failed) > 0
         labels: {severity: warn}
         annotations:
-          summary: "{{ $value }} disks of datanodes have failed"
-          description: "Their replicas are being made anew elsewhere. Replace the disk, or take its directory out of `volumes`, and restart the datanode; dfs status says which."
+          summary: "{{ $value }} datanode disks have failed"
+          description: "Their chunks are being re-replicated. Replace the disk, or take its directory out of `volumes`, and restart the datanode; dfs status says which."
       - alert: CairnVolumeHangs
         expr: max(dfs_namenode_cluster_volumes_hanging) > 0
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} disks of datanodes do not answer"
-          description: "Their replicas are not made anew as long as they may come back. Stop the datanode, or take the directory out of `volumes`; dfs status says which."
+          summary: "{{ $value }} datanode disks do not answer"
+          description: "Their chunks are not re-replicated while they may still recover. Stop the datanode, or take the directory out of `volumes`; dfs status says which."
       - alert: CairnDatanodeFull
         expr: max(dfs_namenode_cluster_datanodes_full) > 0
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} datanodes are almost full, and take no new data"
-          description: "While fewer datanodes have room than files ask for replicas, writing fails. Remove files, or add disks or datanodes."
+          summary: "{{ $value }} datanodes are almost full, and accept no new data"
+          description: "Writes fail when too few datanodes have space. dfs status shows what occupies it. Free some, or add disks or datanodes."
       - alert: CairnFull
         expr: min(dfs_namenode_cluster_available_bytes) / max(dfs_namenode_cluster_capacity_bytes) < 0.1
         for: 10m
         labels: {severity: warn}
         annotations:
           summary: "Less than a tenth of the space is left"
-          description: "Remove files, or add disks or datanodes: replicas move to them by themselves."
+          description: "Remove files, or add disks or datanodes: replicas move to them automatically."
       - alert: CairnFullInADay
         expr: predict_linear(dfs_namenode_cluster_available_bytes[6h], 86400) < 0
         for: 30m
         labels: {severity: warn}
         annotations:
-          summary: "At the speed of the last hours there is no space left in a day"
+          summary: "At the current rate, the cluster will be full within a day"
           description: "dfs du finds what is large; the console shows what changes."
       - alert: CairnBadBlocks
         expr: increase(dfs_datanode_bad_blocks_total[1h]) > 0
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.instance }} found bad blocks: its disk may be failing"
-          description: "They are replaced from good replicas. If it goes on, decommission the datanode and replace the disk."
+          description: "They are replaced from good replicas. If this continues, decommission the datanode and replace the disk."
       - alert: CairnElections
         expr: max(max_over_time(dfs_namenode_cluster_term[1h])) - min(min_over_time(dfs_namenode_cluster_term[1h])) > 3
         labels: {severity: warn}

@@ -28,7 +28,7 @@ function crumbs(path) {
 }
 
 function checked(name) {
-  if (!name || name.includes("/") || name === "." || name === "..") throw new Error("A name has at least one character and no slash, and is neither . nor ..");
+  if (!name || name.includes("/") || name === "." || name === "..") throw new Error("A name must not be empty, contain a slash, or be . or ..");
   return name;
 }
 
@@ -43,7 +43,7 @@ function text(path) {
 function rename(entry, done) {
   const old = text(entry.path);
   const { input, node } = old === null
-    ? field("New name, with % and two digits for each byte that is no text", entry.path.slice(entry.path.lastIndexOf("/") + 1))
+    ? field("New name, with bytes that are not UTF-8 written as %XX", entry.path.slice(entry.path.lastIndexOf("/") + 1))
     : field("New name", old);
   ask(`Rename ${entry.name}`, node, [["Rename", async () => {
     const name = checked(input.value);
@@ -74,7 +74,7 @@ function permissions(entry, done) {
     if (mode.input.value !== entry.mode) await webhdfs("PUT", entry.path, `op=SETPERMISSION&permission=${encodeURIComponent(mode.input.value)}`);
     const changed = [["owner", owner.input.value, entry.owner], ["group", group.input.value, entry.group]].filter(([, now, was]) => now !== was);
     if (changed.length) await webhdfs("PUT", entry.path, `op=SETOWNER&${changed.map(([name, now]) => `${name}=${encodeURIComponent(now)}`).join("&")}`);
-    say(`Permissions of ${entry.name} are changed`);
+    say(`Permissions of ${entry.name} were changed`);
     done();
   }, "main"]]);
 }
@@ -136,7 +136,7 @@ async function send(directory, files, line, refresh) {
       say(`${file.name} is uploaded`);
     } catch (error) {
       if (error.code === "FileAlreadyExistsException") {
-        ask(`Replace ${file.name}?`, el("p", {}, "There is a file of this name already. Its content would be gone."), [["Replace", async () => {
+        ask(`Replace ${file.name}?`, el("p", {}, "A file with this name already exists. Its content will be replaced."), [["Replace", async () => {
           await put(true);
           say(`${file.name} is replaced`);
           refresh();
@@ -199,7 +199,7 @@ export function directoryPage(main, path) {
     why.textContent = "";
     state.entries = all;
     entries.show(all);
-    empty.textContent = all.length ? "" : "Nothing is in it.";
+    empty.textContent = all.length ? "" : "This directory is empty.";
     more.replaceChildren(...(after ? [button("More", () => { state.wanted = all.length + 1; refresh(); })] : []));
   }
 
@@ -232,7 +232,7 @@ export function directoryPage(main, path) {
 }
 
 async function preview(entry) {
-  if (entry.size === 0) return el("p", { class: "quiet" }, "It is empty.");
+  if (entry.size === 0) return el("p", { class: "quiet" }, "This file is empty.");
   const head = await bytes(entry.path, PREVIEW_BYTES);
   const image = IMAGES.find(([, magic]) => magic.every((byte, index) => head[index] === byte));
   if (image && entry.size <= IMAGE_BYTES) {
@@ -240,7 +240,7 @@ async function preview(entry) {
     const src = URL.createObjectURL(new Blob([all], { type: image[0] }));
     return el("img", { class: "preview", src, alt: `Preview of ${entry.name}` });
   }
-  if (head.includes(0)) return el("p", { class: "quiet" }, "It is no text and no picture: there is no preview.");
+  if (head.includes(0)) return el("p", { class: "quiet" }, "No preview is available for this type of file.");
   const text = new TextDecoder("utf-8").decode(head, { stream: true });
   return el("div", {},
     el("pre", { tabindex: 0, role: "region", "aria-label": "Preview" }, text),
@@ -301,7 +301,7 @@ export function filePage(main, path) {
     state.offsets = offset === undefined ? [offset] : [...state.offsets, offset];
     if (offset === undefined) extents.replaceChildren(...lines);
     else extents.append(...lines);
-    if (!extents.firstChild) extents.append(el("li", { class: "quiet" }, "It has none."));
+    if (!extents.firstChild) extents.append(el("li", { class: "quiet" }, "This file has no extents."));
     more.replaceChildren(...(details.next === undefined ? [] : [button("More", () => load(details.next).catch((error) => say(error.message, true)))]));
     if (offset !== undefined) return;
     state.inode = entry.inode;

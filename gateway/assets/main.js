@@ -84,7 +84,7 @@ function listen() {
       listen();
     } else {
       mine.lostAt ||= Date.now();
-      safetyLine(safety, { safety: { level: "bad", text: "This gateway does not answer: what is shown below is old.", since_ms: mine.lostAt, since_seen: true, repair: { state: "waiting", text: "It is asked again and again; or open the console of another namenode.", seconds_left: null } } });
+      safetyLine(safety, { safety: { level: "bad", text: "This gateway does not answer: this page is out of date.", since_ms: mine.lostAt, since_seen: true, repair: { state: "waiting", text: "Retrying. You can also open the console of another namenode.", seconds_left: null } } });
     }
   });
 }
@@ -99,7 +99,7 @@ function showWho() {
 
 document.getElementById("who").addEventListener("click", () => {
   const name = field("User name", who.user());
-  const secret = field("Token, where the gateway asks for one", who.token(), "password");
+  const secret = field("Token, if the gateway requires one", who.token(), "password");
   ask("Who are you?", el("div", {}, name.node, secret.node), [["Sign in", () => {
     who.signIn(name.input.value.trim(), secret.input.value.trim());
     last = null;

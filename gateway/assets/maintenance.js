@@ -66,7 +66,7 @@ function recoveryText(recovery) {
 }
 
 export function maintenanceSection() {
-  const summary = facts(["Mode", "Feature level", "Last backup", "Held chunks", "Node certificates end", "CA certificate ends"]);
+  const summary = facts(["Mode", "Feature level", "Last backup", "Held chunks", "Node certificates expire", "CA certificate expires"]);
   const recovery = el("p", {});
   const holds = table("Backup holds", HOLDS, (/** @type {Hold} */ hold) => hold.backup);
   holds.node.hidden = true;
@@ -77,8 +77,8 @@ export function maintenanceSection() {
     summary.set("Feature level", String(status.level));
     summary.set("Last backup", backupAge(status));
     summary.set("Held chunks", heldChunks(status));
-    summary.set("Node certificates end", earliestExpiry(status, "node_ms"));
-    summary.set("CA certificate ends", earliestExpiry(status, "authority_ms"));
+    summary.set("Node certificates expire", earliestExpiry(status, "node_ms"));
+    summary.set("CA certificate expires", earliestExpiry(status, "authority_ms"));
     setText(recovery, status.recovery ? recoveryText(status.recovery) : "");
     holds.show(status.holds);
     holds.node.hidden = !status.holds.length;

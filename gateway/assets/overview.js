@@ -2,6 +2,7 @@
 
 import { ask, button, counted, date, duration, el, facts, setText, size, svg, table, time } from "./elements.js";
 import { maintenanceSection } from "./maintenance.js";
+import { storedFacts } from "./space.js";
 import { trafficSection } from "./traffic.js";
 
 const CHANGES_MAX = 40;
@@ -12,10 +13,10 @@ export function safetyLine(section, overview) {
   const { level, text, since_ms, since_seen, repair } = overview.safety;
   const lines = [el("p", { class: "line" }, text)];
   if (level !== "safe") {
-    const since = since_seen ? `Since ${time(since_ms)}.` : `Since before ${time(since_ms)}, when this gateway began to look.`;
+    const since = since_seen ? `Since ${time(since_ms)}.` : `Since before ${time(since_ms)}, when this gateway started monitoring.`;
     let next = repair.text;
     if (repair.seconds_left !== null) next += ` About ${duration(Math.max(1, repair.seconds_left))} to go.`;
-    else if (repair.state === "running") next += " How long that takes is not known yet.";
+    else if (repair.state === "running") next += " There is no time estimate yet.";
     lines.push(el("p", {}, `${since} ${next}`));
   }
   const print = lines.map((line) => line.textContent).join("\n");
@@ -39,16 +40,16 @@ const troubled = (node) => node.volumes.filter((volume) => volume.failed || volu
 function disks(node) {
   if (!node.volumes.length) return "–";
   const bad = troubled(node);
-  return bad ? `${bad} of ${node.volumes.length} in trouble` : String(node.volumes.length);
+  return bad ? `${bad} of ${node.volumes.length} unhealthy` : String(node.volumes.length);
 }
 
 // Before a datanode has reported its disks, nobody knows their space.
 const spaceOf = (node, bytes) => (node.volumes.length ? size(bytes) : "–");
 
 function diskWords(volume) {
-  if (volume.failed) return [" ", el("span", { class: "state bad" }, `withdrawn: ${volume.reason}`)];
+  if (volume.failed) return [" ", el("span", { class: "state bad" }, `out of service: ${volume.reason}`)];
   const space = ` ${size(volume.used_bytes)} used, ${size(volume.available_bytes)} available, ${counted(volume.replicas, "replica", "replicas")}`;
-  return volume.reason ? [" ", el("span", { class: "state warned" }, `takes nothing new: ${volume.reason};`), space] : space;
+  return volume.reason ? [" ", el("span", { class: "state warned" }, `accepts no new data: ${volume.reason};`), space] : space;
 }
 
 function showDisks(node) {
@@ -91,7 +92,7 @@ function problemList() {
 const SOFTWARE = [
   { title: "Version", kind: "wide", of: (node) => node.version || "–" },
   { title: "Level", kind: "number wide", of: (node) => String(node.level ?? "–") },
-  { title: "Certificate ends", kind: "wide", of: (node) => (node.certificates ? date(node.certificates.node_ms) : "–") },
+  { title: "Certificate expires", kind: "wide", of: (node) => (node.certificates ? date(node.certificates.node_ms) : "–") },
 ];
 
 const NAMENODES = [
@@ -107,7 +108,7 @@ const DATANODES = [
   { title: "Id", kind: "number", of: (node) => String(node.id) },
   { title: "Address", kind: "name", of: (node) => node.address },
   { title: "State", of: (node) => (node.ahead ? `${node.state}, ahead of the metadata` : node.state), state: datanodeState },
-  { title: "Heard", of: heard },
+  { title: "Heartbeat", of: heard },
   { title: "Used", kind: "number", of: (node) => spaceOf(node, node.used_bytes) },
   { title: "Available", kind: "number wide", of: (node) => spaceOf(node, node.available_bytes) },
   { title: "Replicas", kind: "number wide", of: (node) => String(node.replicas) },
@@ -139,7 +140,7 @@ function latest(node) {
 }
 
 function trend(samples) {
-  if (samples.length < 3) return el("p", { class: "quiet" }, "The trend begins when this gateway has looked for a few minutes.");
+  if (samples.length < 3) return el("p", { class: "quiet" }, "The trend appears after a few minutes of monitoring.");
   const [first, last] = [samples[0], samples.at(-1)];
   const most = Math.max(...samples.map((sample) => sample.used_bytes), 1);
   const least = Math.min(...samples.map((sample) => sample.used_bytes));
@@ -169,15 +170,15 @@ function word(change) {
   const name = change.name === undefined ? what : change.name;
   switch (change.kind) {
     case "named": return known ? `${known} appeared` : `${name} appeared in ${where}`;
-    case "unnamed": return known ? `${known} was removed` : `${name} went from ${where}`;
+    case "unnamed": return known ? `${known} was removed` : `${name} was removed from ${where}`;
     case "content": return `${what} has new content`;
-    case "attributes": return `${what} has new attributes`;
-    default: return known ? `${known} (removed): its data is given back` : `${what} (removed) is gone`;
+    default: return `${what} has new attributes`;
   }
 }
 
 export function overviewPage(main) {
-  const counts = facts(["Files", "Directories", "Data", "In the trash", "Only in snapshots", "Chunks", "Clients", "Term"]);
+  const counts = facts(["Files", "Directories", "Chunks", "Clients", "Term"]);
+  const stored = storedFacts();
   const namenodes = table("Namenodes", NAMENODES, (node) => node.id);
   const datanodes = table("Datanodes", DATANODES, (node) => node.id);
   const faults = problemList();
@@ -210,9 +211,7 @@ export function overviewPage(main) {
     if (status) {
       counts.set("Files", status.counts.files.toLocaleString());
       counts.set("Directories", status.counts.directories.toLocaleString());
-      counts.set("Data", size(status.counts.live_bytes));
-      counts.set("In the trash", size(status.counts.trash_bytes));
-      counts.set("Only in snapshots", size(status.counts.snapshot_bytes));
+      stored.show(status.stored_bytes);
       counts.set("Chunks", status.counts.chunks.toLocaleString());
       counts.set("Clients", status.sessions.toLocaleString());
       counts.set("Term", String(status.term));
@@ -226,24 +225,26 @@ export function overviewPage(main) {
     traffic.show(overview.traffic, overview.time_ms);
     const { capacity_bytes, used_bytes, available_bytes, full_in_seconds, samples } = overview.space;
     const unknown = !status || status.datanodes.some((node) => node.state === "not known");
-    setText(stale, unknown ? "These figures may be out of date: nothing is known of some datanodes just now." : "");
+    setText(stale, unknown ? "These figures may be out of date: some datanodes have not reported yet." : "");
     space.set("Capacity", size(capacity_bytes));
     space.set("Used", size(used_bytes));
     space.set("Available", size(available_bytes));
-    space.set("Full in", full_in_seconds === null ? "not filling up" : duration(full_in_seconds));
+    space.set("Full in", full_in_seconds === null ? "not filling up" : full_in_seconds === 0 ? "full now" : duration(full_in_seconds));
     const share = capacity_bytes ? used_bytes / capacity_bytes : 0;
     used.setAttribute("width", String(1000 * share));
     bar.setAttribute("aria-label", `${(100 * share).toFixed(1)} % used`);
     curve.replaceChildren(trend(samples));
     const jobs = overview.work.map((one) => el("li", {}, one.text,
       one.of ? [" ", el("progress", { max: one.of, value: one.of - one.left, "aria-label": one.text })] : null));
-    work.replaceChildren(...(jobs.length ? jobs : [el("li", { class: "quiet" }, "None to show: the line at the top says whether anything needs you.")]));
+    work.replaceChildren(...(jobs.length ? jobs : [el("li", { class: "quiet" }, "None in progress.")]));
     slow.show(overview.slow);
-    setText(noSlow, overview.user ? `${overview.slow.length ? "Those" : "None"} of over a second that ${overview.user} may see; the superuser sees everybody's.` : "Sign in to see yours.");
+    setText(noSlow, overview.user ? `${overview.slow.length ? "Requests" : "No requests"} slower than 1 s that ${overview.user} may see. The superuser sees all.` : "Sign in to see yours.");
   }
 
   function changed(set, isNew) {
     for (const change of set.changes) {
+      // The removal is already listed, and the trash or a snapshot may still keep the data.
+      if (change.kind === "gone") continue;
       const when = isNew ? `${time(Date.now())} ` : "";
       changes.prepend(el("li", {}, el("span", { class: "quiet" }, `${when}#${set.index} `), word(change)));
     }
@@ -255,7 +256,7 @@ export function overviewPage(main) {
     el("h2", {}, "Namenodes"), namenodes.node, faults.node,
     el("h2", {}, "Datanodes"), datanodes.node, refused.node, more,
     el("h2", {}, "Traffic"), traffic.node,
-    el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, counts.node,
+    el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, stored.node, counts.node,
     el("h2", {}, "Repairs and other work"), work,
     el("h2", {}, "Backup and maintenance"), maintenance.node,
     el("h2", {}, "Slow requests"), slow.node, noSlow,

@@ -84,7 +84,7 @@ const hdfs = (path) => `/webhdfs/v1${path}`;
 
 export async function webhdfs(method, path, query) {
   const answer = await json(await send(hdfs(path), query, { method }));
-  if (answer?.boolean === false) throw new Refused(409, "", "The cluster said no: is it still there, and is the new name free?");
+  if (answer?.boolean === false) throw new Refused(409, "", "The operation failed: check that the file still exists and that the new name is not taken.");
   return answer;
 }
 
@@ -109,7 +109,7 @@ export function upload(path, file, overwrite, onprogress) {
     for (const [name, value] of Object.entries(headers())) request.setRequestHeader(name, value);
     request.setRequestHeader("Content-Type", "application/octet-stream");
     request.upload.onprogress = (event) => onprogress(event.loaded, event.total);
-    request.onerror = () => failed(new Refused(0, "", "the upload broke off"));
+    request.onerror = () => failed(new Refused(0, "", "the upload was interrupted"));
     request.onload = async () => {
       if (request.status === 201) done();
       else failed(await refused(new Response(request.responseText, { status: request.status })));

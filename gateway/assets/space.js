@@ -13,7 +13,27 @@ import { api } from "./server.js";
  * @property {number | null} name_quota
  * @property {number | null} space_quota_bytes
  */
-/** @typedef {{ live_bytes: number, chunk_bytes: number, trash_bytes: number }} Counts */
+/** @typedef {{ files: number, trash: number, snapshots: number, held: number, unused: number }} StoredBytes */
+
+/** @type {[string, keyof StoredBytes][]} */
+const PARTS = [
+  ["Live files", "files"],
+  ["In the trash", "trash"],
+  ["Only in snapshots", "snapshots"],
+  ["Held for backups", "held"],
+  ["Not yet reclaimed", "unused"],
+];
+
+/** The stored bytes before replication, and the parts that add up to them. */
+export function storedFacts() {
+  const list = facts(["Stored data", ...PARTS.map(([title]) => title)]);
+  /** @param {StoredBytes} stored */
+  function show(stored) {
+    list.set("Stored data", size(PARTS.reduce((sum, [, part]) => sum + stored[part], 0)));
+    for (const [title, part] of PARTS) list.set(title, size(stored[part]));
+  }
+  return { node: list.node, show };
+}
 
 /** @param {Directory} it */
 const space = (it) => size(it.space_bytes) + (it.space_quota_bytes === null ? "" : ` of ${size(it.space_quota_bytes)}`);
@@ -34,7 +54,7 @@ const COLUMNS = [
  * @param {string} path Percent-encoded.
  */
 export function spacePage(main, path) {
-  const cluster = facts(["In use", "Of that, in the trash", "Unused, to be reclaimed"]);
+  const cluster = storedFacts();
   const heading = el("h2", {}, "Directory");
   const own = facts(["With replicas", "Size of files", "Names"]);
   const largest = table("Largest directories", COLUMNS, (/** @type {Directory} */ it) => it.path);
@@ -56,12 +76,9 @@ export function spacePage(main, path) {
     }
   }
 
-  /** @param {{ status: { counts: Counts } | null }} overview */
+  /** @param {{ status: { stored_bytes: StoredBytes } | null }} overview */
   function show({ status }) {
-    if (!status) return;
-    cluster.set("In use", size(status.counts.live_bytes));
-    cluster.set("Of that, in the trash", size(status.counts.trash_bytes));
-    cluster.set("Unused, to be reclaimed", size(Math.max(0, status.counts.chunk_bytes - status.counts.live_bytes)));
+    if (status) cluster.show(status.stored_bytes);
   }
 
   main.replaceChildren(

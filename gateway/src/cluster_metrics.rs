@@ -5,7 +5,7 @@ mod optional_gauge;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use cairn_client::{Safety, has_quorum, is_almost_full, verdict};
+use cairn_client::{Safety, SpaceBreakdown, has_quorum, is_almost_full, verdict};
 use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
 use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
 use cairn_daemon::telemetry::{Label, Metrics as Registry};
@@ -34,6 +34,12 @@ pub(crate) struct ClusterMetrics {
     lossy: OptionalGauge,
     copies_running: OptionalGauge,
     live_bytes: OptionalGauge,
+    stored_bytes: OptionalGauge,
+    file_bytes: OptionalGauge,
+    trash_bytes: OptionalGauge,
+    snapshot_bytes: OptionalGauge,
+    held_bytes: OptionalGauge,
+    unused_bytes: OptionalGauge,
     capacity_bytes: OptionalGauge,
     used_bytes: OptionalGauge,
     available_bytes: OptionalGauge,
@@ -98,7 +104,29 @@ impl ClusterMetrics {
                 "Chunks with committed bytes that no replica holds",
             ),
             copies_running: gauge("copies_running", "", "Replica copies in progress"),
-            live_bytes: gauge("live", "bytes", "Distinct bytes that files use"),
+            live_bytes: gauge(
+                "live",
+                "bytes",
+                "Distinct bytes that files, the trash and snapshots use",
+            ),
+            stored_bytes: gauge(
+                "stored",
+                "bytes",
+                "Bytes before replication: the sum of file, trash, snapshot, held and unused bytes",
+            ),
+            file_bytes: gauge("file", "bytes", "Bytes that live files use"),
+            trash_bytes: gauge(
+                "trash",
+                "bytes",
+                "Bytes that files in the trash use, and no live file",
+            ),
+            snapshot_bytes: gauge("snapshot", "bytes", "Bytes that only snapshots use"),
+            held_bytes: gauge("held", "bytes", "Bytes that are kept only for backups"),
+            unused_bytes: gauge(
+                "unused",
+                "bytes",
+                "Bytes that are unused and not yet reclaimed",
+            ),
             capacity_bytes: gauge("capacity", "bytes", "Capacity of all volumes"),
             used_bytes: gauge("used", "bytes", "Bytes of all replicas"),
             available_bytes: gauge(
@@ -201,7 +229,7 @@ impl ClusterMetrics {
         self.safety.set(2);
     }
 
-    pub(crate) fn seen(&self, status: &StatusReply, space: &SpaceSample) {
+    pub(crate) fn seen(&self, status: &StatusReply, space: &SpaceSample, stored: SpaceBreakdown) {
         let silent = status.namenodes.iter().filter(|one| !one.reachable).count();
         self.namenodes.set(status.namenodes.len() as u64);
         self.namenodes_silent.set(silent as u64);
@@ -239,6 +267,12 @@ impl ClusterMetrics {
             (&self.lossy, counts.chunks_lossy),
             (&self.copies_running, counts.copies_running),
             (&self.live_bytes, counts.live_bytes),
+            (&self.stored_bytes, counts.chunk_bytes),
+            (&self.file_bytes, stored.file_bytes),
+            (&self.trash_bytes, stored.trash_bytes),
+            (&self.snapshot_bytes, stored.snapshot_bytes),
+            (&self.held_bytes, stored.held_bytes),
+            (&self.unused_bytes, stored.unused_bytes),
             (&self.capacity_bytes, space.capacity_bytes),
             (&self.used_bytes, space.used_bytes),
             (&self.available_bytes, space.available_bytes),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{
-    Error, Safety, cannot_write, datanodes_in_service, has_quorum, is_almost_full, is_awaited,
-    note_answers, verdict,
+    Error, Safety, SpaceBreakdown, cannot_write, datanodes_in_service, has_quorum, is_almost_full,
+    is_awaited, note_answers, verdict,
 };
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::admin::{
@@ -49,7 +49,7 @@ const SAMPLES_MAX: usize = 1440;
 const PROGRESS_KEPT: Duration = Duration::from_secs(300);
 const PROGRESS_MAX: usize = 600;
 
-/// Space at a time.
+/// A sample of the cluster's space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct SpaceSample {
     /// Milliseconds since 1970.
@@ -110,6 +110,8 @@ pub(crate) fn spread_permille(status: &StatusReply) -> u64 {
 pub(crate) struct View {
     /// As last heard.
     pub(crate) status: Option<Arc<StatusReply>>,
+    /// The breakdown of that status.
+    pub(crate) stored: SpaceBreakdown,
     /// Why the last question was not answered.
     pub(crate) failure: Option<String>,
     /// Since when there is the trouble that is told first, or none, in milliseconds since 1970.
@@ -137,6 +139,7 @@ pub(crate) struct Lookout {
 struct Seen {
     at: Option<Instant>,
     status: Option<Arc<StatusReply>>,
+    stored: SpaceBreakdown,
     /// When the poll began that ended at `at`.
     asked_at: Option<Instant>,
     failure: Option<String>,
@@ -162,11 +165,18 @@ impl Lookout {
                 sleep_until(poll_time).await;
             }
             let asked_at = Instant::now();
-            let status = cluster_status(shared).await;
+            let status = cluster_status(shared).await.map(|(status, stored)| {
+                seen.stored = stored;
+                status
+            });
             seen.asked_at = Some(asked_at);
             seen.note(status, Instant::now(), shared.now_ms());
             match (&seen.failure, &seen.status) {
-                (None, Some(status)) => shared.cluster_metrics().seen(status, &seen.space),
+                (None, Some(status)) => {
+                    shared
+                        .cluster_metrics()
+                        .seen(status, &seen.space, seen.stored)
+                }
                 _ => shared.cluster_metrics().silent(),
             }
             let count = seen
@@ -213,7 +223,11 @@ impl Lookout {
 
 /// The cluster's status, at most a second old: who asks need not say who they are, and however many ask, the leader is asked once.
 pub(crate) async fn recent_status(shared: &Shared) -> Result<Arc<StatusReply>, Problem> {
-    let view = shared.lookout().look(shared).await;
+    current_status(shared.lookout().look(shared).await)
+}
+
+/// The view's status, unless the last poll failed.
+pub(crate) fn current_status(view: View) -> Result<Arc<StatusReply>, Problem> {
     match (view.status, view.failure) {
         (Some(status), None) => Ok(status),
         (_, failure) => {
@@ -367,6 +381,7 @@ impl Seen {
         let since = self.troubles.values().next();
         View {
             status: self.status.clone(),
+            stored: self.stored,
             failure: self.failure.clone(),
             since_ms: since.map_or(0, |since| since.ms),
             since_seen: since.is_some_and(|since| since.is_seen),

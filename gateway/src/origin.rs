@@ -34,13 +34,10 @@ pub(crate) async fn guard(
     let mut response = if guarded && !shared.hosts().allow(&request) {
         refuse(
             hadoop,
-            "this machine is not known by that name: call it by its address, or add the name to `hosts` in [gateway]",
+            "unknown host name: use this machine's address, or add the name to `hosts` in [gateway]",
         )
     } else if changes && is_foreign(request.headers()) {
-        refuse(
-            hadoop,
-            "a page of another site may not change anything here",
-        )
+        refuse(hadoop, "cross-origin requests may not make changes")
     } else {
         next.run(request).await
     };

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cairn_client::status::Status;
 use cairn_client::{
-    Safety, cannot_write, counted, datanodes_in_service, is_almost_full, is_awaited, is_gone,
-    verdict,
+    Safety, cannot_write, counted, datanodes_in_service, is_almost_full, is_awaited, is_full,
+    is_gone, verdict,
 };
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
@@ -21,38 +21,38 @@ use crate::slow::SlowRequest;
 use crate::traffic::TrafficSample;
 use crate::who::Who;
 
-/// All that the console shows.
+/// The console's data.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Overview {
     safety: SafetyLine,
-    /// As last heard; null if never.
+    /// The last known status; null if there is none.
     #[schema(required)]
     status: Option<Status>,
     space: Space,
     /// Bytes and requests per second over the last hour, oldest first, at least 10 s apart.
     traffic: Vec<TrafficSample>,
-    /// What the cluster is about to do, or at.
+    /// Background work that is pending or running.
     work: Vec<Work>,
-    /// Requests to any gateway that took long, the last first: one's own, and for the superuser all.
+    /// Slow requests to any gateway, newest first. Only the superuser sees those of other users.
     slow: Vec<SlowRequest>,
-    /// Who asks, if they say so and are believed.
+    /// The authenticated user, if any.
     #[schema(required)]
     user: Option<String>,
-    /// Where this was seen from.
+    /// The gateway that produced this document.
     gateway: String,
     /// When, in milliseconds since 1970.
     time_ms: u64,
 }
 
-/// Whether all data is safe, and if not, what is at risk, since when, and when it will be mended.
+/// The cluster's health, and the progress of repairs.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
 pub(crate) struct SafetyLine {
     level: Level,
     /// In a sentence or two; the same as `dfs status` says.
     text: String,
-    /// Since when it is so, in milliseconds since 1970: of several troubles, that of the first.
+    /// When the most serious current condition began, in milliseconds since 1970.
     since_ms: u64,
-    /// False if it was so already when this gateway began to look.
+    /// False if it began before this gateway started monitoring.
     since_seen: bool,
     repair: Repair,
 }
@@ -62,19 +62,19 @@ pub(crate) struct SafetyLine {
 enum Level {
     /// All data is safe.
     Safe,
-    /// All can be read and changed; something is missing.
+    /// Degraded, but all data can be read and written.
     Warned,
     /// Something cannot be read or changed, or is lost.
     Bad,
 }
 
-/// When it will be mended.
+/// The state of repairs.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
 pub(crate) struct Repair {
     state: RepairState,
-    /// What happens next, or what a person has to do.
+    /// What happens next, or what the operator must do.
     text: String,
-    /// Time until it is done, at the speed of the last minutes; null if that is not known.
+    /// The estimated time left; null if unknown.
     #[schema(required)]
     seconds_left: Option<u64>,
 }
@@ -82,38 +82,39 @@ pub(crate) struct Repair {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum RepairState {
-    /// There is nothing to mend.
+    /// No repair is needed.
     None,
-    /// Copies are being made.
+    /// Re-replication is running.
     Running,
-    /// It begins by itself.
+    /// Repair will start automatically.
     Waiting,
-    /// Somebody has to do something.
+    /// The operator must act.
     Person,
 }
 
-/// Space of all volumes, replicas counted one by one.
+/// The space of all volumes, counting every replica.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Space {
     capacity_bytes: u64,
     used_bytes: u64,
     available_bytes: u64,
-    /// Up to a day, a minute apart, the last one of now.
+    /// One sample per minute for up to a day; the last is current.
     samples: Vec<SpaceSample>,
-    /// Time until it is full at the speed of these; null if it is not filling up.
+    /// The estimated time until the cluster is full; 0 if it is full, null if it is not filling up.
     #[schema(required)]
     full_in_seconds: Option<u64>,
 }
 
-/// Something that the cluster is at.
+/// A background task.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
 pub(crate) struct Work {
     /// `re-replication`, `decommission`, `balance`, `surplus`, `deletion` or `sweep`.
     kind: &'static str,
     text: String,
-    /// How much is left. Of `balance`: by how many thousandths the fullest datanode is fuller than the emptiest; it ends before they are equal.
+    /// The work that is left. For `balance`, the difference between the fullest and the emptiest datanode in
+    /// thousandths; balancing stops before it reaches 0.
     left: u64,
-    /// Of how much; null if that is not known.
+    /// The total work; null if unknown.
     #[schema(required)]
     of: Option<u64>,
 }
@@ -123,10 +124,17 @@ pub(crate) async fn of(shared: &Shared, who: Option<&Who>) -> Overview {
     let view = shared.lookout().look(shared).await;
     let settings = shared.known_fs().map(|fs| fs.settings());
     let wanted = settings.map_or(0, |settings| settings.replication);
+    let mut space = space(&view.samples);
+    if view.status.as_deref().is_some_and(is_full) {
+        space.full_in_seconds = Some(0);
+    }
     Overview {
         safety: safety(&view, wanted),
-        status: view.status.as_deref().map(Status::from),
-        space: space(&view.samples),
+        status: view
+            .status
+            .as_deref()
+            .map(|status| Status::from(status).with_space(view.stored)),
+        space,
         traffic: view.traffic.clone(),
         work: view
             .status
@@ -171,7 +179,7 @@ fn safety(view: &View, wanted: u32) -> SafetyLine {
             (level, verdict.text, repair(status, view.mended_in, wanted))
         }
         (failure, _) => {
-            let why = failure.as_deref().unwrap_or("nobody has asked yet");
+            let why = failure.as_deref().unwrap_or("it has not been polled yet");
             let text = format!("The cluster does not answer: {why}");
             let way_out = "Start the namenodes: a majority of them is needed.";
             (Level::Bad, text, Repair::person(way_out))
@@ -265,10 +273,10 @@ fn tasks(status: &StatusReply) -> Vec<String> {
         (
             "Start datanode",
             some_of(gone.map(|one| one.address.address.clone())),
-            ", or have the cluster forget it (dfs datanode forget): all that it had is elsewhere",
+            ", or unregister it (dfs datanode forget): it holds no needed replicas",
         ),
         (
-            "Make room on the disk of namenode",
+            "Free space on the disk of namenode",
             namenodes(|one| one.disk_low),
             "",
         ),
@@ -278,12 +286,12 @@ fn tasks(status: &StatusReply) -> Vec<String> {
             ", mount it if it is missing, or take it out of the datanode's settings, and restart the datanode",
         ),
         (
-            "Look at the disk of",
+            "Check the disk of",
             volumes(|one| one.hanging),
-            ": if it does not answer again, stop the datanode, so that its replicas are made anew",
+            ": if it stays unresponsive, stop the datanode so that its chunks are re-replicated",
         ),
         (
-            "Remove files, or add disks or datanodes: there is no room on",
+            "Free space, or add disks or datanodes: no space is left on",
             some_of(full.map(|one| one.address.address.clone())),
             "",
         ),
@@ -304,27 +312,30 @@ fn repair_of_data(status: &StatusReply, mended_in: Option<Duration>, wanted: u32
             return Repair::person(text);
         }
         return Repair::person(match dead.as_str() {
-            "" => "No datanode is dead that has them: they are damaged, or their datanodes are starting. Run dfs fsck: files that it still names when all datanodes run and nothing is being moved are lost; bring them back from elsewhere."
+            "" => "No dead datanode holds these chunks: they are damaged, or their datanodes are starting. Run dfs fsck \
+             once all datanodes are up and no copy is running. The files that it lists are lost; restore them \
+             from another copy."
                 .to_owned(),
-            dead => format!("Start the datanodes that are dead: {dead}. What is unavailable then is damaged: dfs fsck names the files."),
+            dead => format!("Start the dead datanodes: {dead}. Data that is still unavailable then is damaged: dfs fsck names the files."),
         });
     }
     if counts.chunks_lossy > 0 {
-        let text = "What is lost cannot be mended: dfs fsck names the files; bring them back from elsewhere.";
+        let text = "Lost data cannot be repaired: dfs fsck names the files; restore them from another copy.";
         return Repair::person(text);
     }
     if counts.chunks_under_replicated > 0 {
         return missing(status, mended_in, wanted, &dead);
     }
-    if cannot_write(status).is_some() {
-        return Repair::person("Start datanodes, make room, or add some.");
+    if cannot_write(status).is_some() && !is_full(status) {
+        return Repair::person("Start or add datanodes.");
     }
     if counts.chunks_staying > 0 {
-        let text = "Add datanodes, or take those back that are to leave.";
+        let text = "Add datanodes, or cancel the decommissioning.";
         return Repair::person(text);
     }
     if !dead.is_empty() {
-        let text = format!("If they stay away, their replicas are made anew elsewhere: {dead}.");
+        let text =
+            format!("If these datanodes stay down, their chunks will be re-replicated: {dead}.");
         return Repair::waiting(text);
     }
     Repair {
@@ -336,7 +347,7 @@ fn repair_of_data(status: &StatusReply, mended_in: Option<Duration>, wanted: u32
 
 fn missing(status: &StatusReply, mended_in: Option<Duration>, wanted: u32, dead: &str) -> Repair {
     let (serving, counts) = (datanodes_in_service(status), &status.counts);
-    let takers = counted(serving, "datanode takes", "datanodes take") + " data";
+    let takers = counted(serving, "datanode is", "datanodes are") + " in service";
     let start = match dead {
         "" => "Add datanodes".to_owned(),
         dead => format!("Start {dead}, or add datanodes"),
@@ -346,7 +357,7 @@ fn missing(status: &StatusReply, mended_in: Option<Duration>, wanted: u32, dead:
     if counts.copies_running > 0 || unplaceable == 0 && mended_in.is_some() {
         return Repair {
             state: RepairState::Running,
-            text: "Copies are being made.".to_owned(),
+            text: "Re-replication is running.".to_owned(),
             seconds_left: mended_in
                 .filter(|_| unplaceable == 0)
                 .map(|left| left.as_secs()),
@@ -356,21 +367,21 @@ fn missing(status: &StatusReply, mended_in: Option<Duration>, wanted: u32, dead:
         one.state() == DatanodeAdminState::Maintenance && !one.alive && one.replica_count > 0
     };
     if unplaceable == 0 && status.datanodes.iter().any(is_away) {
-        return Repair::waiting("It is over when the datanodes in maintenance are back.");
+        return Repair::waiting("Waiting for the datanodes in maintenance to return.");
     }
     if serving < wanted as usize {
         return Repair::person(format!(
-            "{takers}, and files ask for {}. {start}.",
+            "{takers}, and files need {}. {start}.",
             counted(wanted, "replica", "replicas")
         ));
     }
     if unplaceable > 0 {
         return Repair::person(format!(
-            "{start}, or ask for fewer replicas (dfs setrep): {takers}, and {} nowhere else to go.",
+            "{start}, or lower the replication (dfs setrep): {takers}, and {} no datanode for another replica.",
             counted(unplaceable, "chunk has", "chunks have")
         ));
     }
-    Repair::waiting("Copies begin by themselves.")
+    Repair::waiting("Re-replication starts automatically.")
 }
 
 /// Of the datanodes that have something and are not heard.
@@ -443,7 +454,7 @@ fn work(status: &StatusReply, peaks: &Peaks) -> Vec<Work> {
                 _ => ", and wait for another datanode",
             };
             let text = format!(
-                "Datanode {id} ({address}) leaves: {} still to be copied{waits}",
+                "Decommissioning datanode {id} ({address}): {} still to be copied{waits}",
                 counted(left, "replica is", "replicas are")
             );
             at("decommission", left, Some(*of), text);
@@ -522,7 +533,7 @@ mod tests {
         let person = repair(&status, None, 3);
         assert_eq!(person.state, RepairState::Person);
         assert!(
-            person.text.contains("2 datanodes take data"),
+            person.text.contains("2 datanodes are in service"),
             "{}",
             person.text
         );
@@ -545,7 +556,7 @@ mod tests {
         assert!(
             repair(&status, None, 3)
                 .text
-                .starts_with("Start the datanodes")
+                .starts_with("Start the dead datanodes")
         );
         status.counts = Default::default();
         status.datanodes.truncate(2);
@@ -567,10 +578,10 @@ mod tests {
         status.counts.chunks_under_replicated = 4;
         let lost = repair(&status, None, 3);
         assert_eq!(lost.state, RepairState::Person);
-        let whole = "Start namenode h2:2. 2 datanodes take data, and files ask for 3 replicas. Start h2:1, or add datanodes.";
+        let whole = "Start namenode h2:2. 2 datanodes are in service, and files need 3 replicas. Start h2:1, or add datanodes.";
         assert_eq!(lost.text, whole);
         let runs = repair(&status, Some(Duration::from_secs(90)), 2);
-        assert_eq!(runs.text, "Start namenode h2:2. Copies are being made.");
+        assert_eq!(runs.text, "Start namenode h2:2. Re-replication is running.");
         assert_eq!(runs.seconds_left, Some(90));
         status.local = true;
         assert_eq!(repair(&status, None, 3).text, "Start namenode h2:2.");

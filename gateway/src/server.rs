@@ -20,6 +20,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::admin::StatusReply;
 use cairn_protocol::net::{self, TcpListener};
+use cairn_protocol::space::SpaceBreakdown;
 use cairn_protocol::trace;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::timeout;
@@ -471,26 +472,30 @@ fn router(shared: Arc<Shared>) -> Router {
 async fn nowhere(uri: Uri) -> (StatusCode, String) {
     let path = uri.path();
     let text = format!(
-        "there is nothing at {path}: files are at {}/PATH?op=..., all else at /api/v1 (/api/v1/openapi.json says what), pages at /\n",
+        "no route for {path}: files are at {}/PATH?op=..., the API at /api/v1 (see /api/v1/openapi.json), the console at /\n",
         webhdfs::PREFIX
     );
     (StatusCode::NOT_FOUND, text)
 }
 
 /// As the leader sees it now, or what members know by themselves while there is none. Learns from other gateways what was slow.
-pub(crate) async fn cluster_status(shared: &Shared) -> Result<StatusReply, Error> {
+pub(crate) async fn cluster_status(
+    shared: &Shared,
+) -> Result<(StatusReply, SpaceBreakdown), Error> {
     let asked = timeout(STATUS_WITHIN, async {
         let fs = shared.fs().await?;
         let mut status = fs.status_telling(shared.slow().known()).await?;
         shared.slow().learn(std::mem::take(&mut status.slow));
-        Ok::<_, Error>(status)
+        let stored = fs.space_breakdown(&status).await?;
+        Ok::<_, Error>((status, stored))
     });
     let asked = asked.await;
     if !matches!(asked, Ok(Ok(_)))
         && let Some(fs) = shared.known_fs()
         && let Some(status) = fs.local_status(LOCAL_WITHIN).await
     {
-        return Ok(status);
+        let stored = SpaceBreakdown::new(&status.counts, None);
+        return Ok((status, stored));
     }
     asked.unwrap_or_else(|_| {
         Err(Error::Unreachable {
@@ -518,7 +523,7 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Response {
         Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
         Err(_) => {
             let text = format!(
-                "no answer within {READY_WITHIN:?}: a majority of the namenodes is needed; /api/v1/overview tells which of them answer\n"
+                "no answer within {READY_WITHIN:?}: a majority of the namenodes is needed; /api/v1/overview shows which of them answer\n"
             );
             (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
         }

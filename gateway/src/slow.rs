@@ -17,7 +17,7 @@ pub(crate) const SLOW: Duration = Duration::from_secs(1);
 /// Uploads, whose answer comes at their end, and waits for locks are as slow as their clients want.
 const LEFT_OUT: [&str; 3] = ["CREATE", "APPEND", "POST /api/v1/locks"];
 
-/// A request to a gateway, or a change of another client, that took long.
+/// A slow gateway request, or a slow mutation by another client.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub(crate) struct SlowRequest {
     /// When it began, in milliseconds since 1970.
@@ -27,7 +27,7 @@ pub(crate) struct SlowRequest {
     operation: String,
     path: String,
     user: String,
-    /// Of the answer over HTTP; 0 for other clients, and for those that gave up waiting.
+    /// The HTTP status; 0 for other clients and for cancelled requests.
     status: u32,
     duration_ms: f64,
 }

@@ -74,9 +74,9 @@ pub(crate) fn claimed<'a>(settings: &'a GatewaySettings, params: &'a Params) -> 
 /// The name of the request's user on a cluster without tokens, or why it is not believed.
 fn believed_name(settings: &GatewaySettings, params: &Params) -> Result<String, Refusal> {
     if settings.auth == GatewayAuth::Token {
-        let message = "Authentication required: this gateway believes no user.name (its [gateway] `auth` is \"token\"), and there \
-            are tokens only in a cluster with auth = \"tokens\" in [security]. In a network that you trust, set auth = \"simple\" \
-            in [gateway]";
+        let message = "Authentication required: simple authentication is disabled ([gateway] `auth` is \"token\"), and \
+         tokens need auth = \"tokens\" in [security]. On a trusted network, set auth = \"simple\" in \
+         [gateway]";
         return Err(Refusal::new(Exception::Security, message));
     }
     if params.has("delegation") {
@@ -178,7 +178,7 @@ fn presented(headers: &HeaderMap, params: &Params) -> Result<UserToken, Refusal>
             ));
         }
     };
-    parse_token(&text).ok_or_else(|| refuse("Authentication failed: that is not a token"))
+    parse_token(&text).ok_or_else(|| refuse("Authentication failed: malformed token"))
 }
 
 /// Returns when the token that somebody showed has expired or was revoked; never for who showed none. Cancel-safe.
@@ -219,7 +219,7 @@ impl Tokens {
         let known = fs.on_behalf_of(bearer).who_am_i().await;
         let (_, info) = known.map_err(|error| Refusal::of(&error, ""))?;
         let info = info.ok_or_else(|| {
-            let message = "Authentication failed: the cluster does not look at tokens";
+            let message = "Authentication failed: the cluster does not use tokens";
             Refusal::new(Exception::Security, message)
         })?;
         let mut known = self.0.lock().await;

@@ -246,7 +246,7 @@ pub struct FileWriter {
 
 impl FileWriter {
     fn create(directory: &Path, name: &str) -> anyhow::Result<Self> {
-        ensure!(is_plain_name(name), "{name:?} is no file of a checkpoint");
+        ensure!(is_plain_name(name), "{name:?} is not a checkpoint file");
         let path = directory.join(name);
         let mut options = File::options();
         let file = options.write(true).create_new(true).mode(0o600).open(&path);

@@ -68,7 +68,7 @@ impl Founder {
             info!(
                 namenodes = members.len(),
                 address = self.address,
-                "founds a cluster"
+                "creating a cluster"
             );
             let founded = self.group.initialize(members).await;
             founded.map_err(|error| unavailable(format!("{}: {error:#}", self.address)))?;
@@ -76,7 +76,7 @@ impl Founder {
         match timeout(FOUNDED_TIMEOUT, cluster_id(&self.group)).await {
             Ok(id) => id.map_err(|error| unavailable(format!("{error:#}"))),
             Err(_) => Err(unavailable(format!(
-                "{}: the cluster is founded and has no leader yet",
+                "{}: the cluster was created and has no leader yet",
                 self.address
             ))),
         }
@@ -122,7 +122,7 @@ impl Founder {
                 .await;
             let (answer, _) = answer.map_err(|error| {
                 unavailable(format!(
-                    "{address} does not answer, and all namenodes must when a cluster is founded: {}",
+                    "{address} does not answer, and all namenodes must be running to create a cluster: {}",
                     error.failure
                 ))
             })?;
@@ -135,7 +135,7 @@ impl Founder {
             }
             if answer.address != *address {
                 let message = format!(
-                    "the namenode at {address} calls itself {}: `advertise` there and `namenodes` here must be the same",
+                    "the namenode at {address} advertises {}: `advertise` there and `namenodes` here must be the same",
                     answer.address
                 );
                 return Err(RpcError::new(ErrorCode::InvalidArgument, message));
@@ -206,8 +206,8 @@ impl Membership {
     async fn learn_cluster(&mut self) -> anyhow::Result<()> {
         if !self.group.is_initialized().await? {
             info!(
-                "belongs to no cluster yet, and waits: `dfs namenode found {own}` founds a new one with it, `dfs namenode add \
-                 {own}` adds it to another",
+                "belongs to no cluster yet, and waits: `dfs namenode found {own}` creates a new one with it, `dfs \
+                 namenode add {own}` adds it to another",
                 own = self.address
             );
         } else if self.group.members().len() == 1 {
@@ -274,7 +274,7 @@ impl Membership {
         };
         let (proposed, ()) = futures::future::join(self.group.propose(command), raise).await;
         if let Err(error) = &proposed {
-            warn!(%error, "giving the cluster its id failed");
+            warn!(%error, "cannot assign the cluster id");
         }
         proposed.is_ok()
     }

@@ -1,20 +1,18 @@
 //! Consistency checks in pages: the invariants over the tables, and whether every committed byte has a live replica.
 
+mod names;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation, InodeId};
+use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
 use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
 use cairn_protocol::rpc::RpcError;
-use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot, slot};
 use cairn_protocol::{ErrorCode, Failure};
 
-use crate::namespace::{invariants, owner_of_map};
-use crate::store::chunk_use::UseOwner;
+use self::names::FileName;
+use crate::namespace::invariants;
 use crate::store::records::{ChunkRecord, ChunkState};
-use crate::store::{
-    KeyKind, Read, SnapshotReader, StoreError, chunk, chunk_use, dirent, extent, history, inode,
-    map_owner, snapshot,
-};
+use crate::store::{Read, StoreError, chunk, chunk_use};
 
 /// Records of one page unless the caller says otherwise, and at most.
 const LIMIT_DEFAULT: u32 = 10_000;
@@ -24,9 +22,6 @@ const LIMIT_MAX: u32 = 100_000;
 const PROBLEMS_MAX: usize = 1_000;
 /// Files of one chunk that are named.
 const FILES_MAX: usize = 1_000;
-/// Names of a directory that are looked at for a file's, and the depth of a path.
-const NAMES_MAX: usize = 100_000;
-const DEPTH_MAX: usize = 2_048;
 
 /// Which pass a cursor belongs to: its first byte.
 const PASS_INVARIANTS: u8 = 1;
@@ -70,9 +65,7 @@ pub(crate) fn page(
         PASS_INVARIANTS => invariants_page(read, rest, limit),
         PASS_REPLICAS => replicas_page(read, rest, (limit, wish.name_files), evidence),
         _ => {
-            return Err(
-                Failure::new(ErrorCode::InvalidArgument, "a cursor that no fsck gave out").into(),
-            );
+            return Err(Failure::new(ErrorCode::InvalidArgument, "invalid fsck cursor").into());
         }
     };
     page.map_err(|error| RpcError::new(ErrorCode::Internal, error.to_string()))
@@ -155,92 +148,56 @@ fn per_file(
         is_cut = owners.len() == FILES_MAX;
         Ok(!is_cut)
     })?;
+    let mut files = BTreeSet::new();
     for owner in owners {
-        let live = match owner {
-            UseOwner::Inode(inode) => Some(inode),
-            UseOwner::Map(map) => map_owner::get(read, map)?.map(|owner| InodeId(owner.inode)),
-            UseOwner::Kept(_) => None,
-        };
-        let path = match (live, owner) {
-            (Some(inode), _) => path_of(read, inode)?,
-            (None, UseOwner::Kept(number)) => path_in_snapshot(read, number)?,
-            (None, _) => continue,
-        };
-        problems.push(FsckProblem {
-            path,
-            ..problem.clone()
-        });
+        files.extend(names::of_owner(read, owner, FILES_MAX - files.len())?);
+        if files.len() >= FILES_MAX {
+            is_cut = true;
+            break;
+        }
+    }
+    for file in files {
+        problems.push(of_file(read, file, problem.clone())?);
     }
     if is_cut {
         problems.push(FsckProblem {
-            message: format!("{}; more than {FILES_MAX} files use it", problem.message),
+            message: format!(
+                "{}; only the first {FILES_MAX} files are listed",
+                problem.message
+            ),
             ..problem
         });
     }
     Ok(())
 }
 
-/// A path of the file that a kept record belongs to, in a snapshot that sees it; empty if there is none.
-fn path_in_snapshot(read: &impl Read, number: u64) -> Result<Vec<u8>, StoreError> {
-    let Some(kept) = history::get(read, number)? else {
-        return Ok(Vec::new());
-    };
-    let file = match kept.is(KeyKind::Extent) {
-        true => owner_of_map(read, extent::decode(&kept.key)?.0)?.unwrap_or_default(),
-        false => inode::decode(&kept.key)?,
-    };
-    let reader = SnapshotReader::new(read);
-    for seeing in snapshot::all(read)?
-        .iter()
-        .filter(|it| kept.is_seen_by(it.id))
-    {
-        let path = path_of(&reader, InodeId(in_slot(file.0, seeing.slot)))?;
-        if !path.is_empty() {
-            return Ok(path);
+fn of_file(
+    read: &impl Read,
+    file: FileName,
+    mut problem: FsckProblem,
+) -> Result<FsckProblem, StoreError> {
+    match file {
+        FileName::Path(path) => problem.path = path,
+        // `path` must never lead to an intact file, which a script would delete.
+        FileName::Trash(path) if !problem.severe || names::exists(read, &path)? => {
+            let path = String::from_utf8_lossy(&path);
+            problem.message = format!("an old {path:?} in the trash: {}", problem.message);
         }
-    }
-    Ok(Vec::new())
-}
-
-/// A path of the inode; empty if it has no name, or none that a look at its last directory finds.
-fn path_of(read: &impl Read, inode: InodeId) -> Result<Vec<u8>, StoreError> {
-    let mut names: Vec<Vec<u8>> = Vec::new();
-    let mut here = inode;
-    while here != InodeId::ROOT {
-        let Some(record) = inode::get(read, here)? else {
-            return Ok(Vec::new());
-        };
-        let parent = InodeId(record.parent);
-        let mut found = (slot(here.0) == DIRECTORY_SLOT).then(|| DIRECTORY_NAME.to_vec());
-        let mut looks = 0;
-        dirent::scan(read, parent, b"", &mut |name, entry| {
-            if entry.inode == here.0 {
-                found = Some(name.to_vec());
-            }
-            looks += 1;
-            Ok(found.is_none() && looks < NAMES_MAX)
-        })?;
-        match found {
-            Some(name) if names.len() < DEPTH_MAX => names.push(name),
-            _ => return Ok(Vec::new()),
+        FileName::Trash(path) => {
+            problem.message = format!("in the trash: {}", problem.message);
+            problem.path = path;
         }
-        here = parent;
+        FileName::Unknown => {}
     }
-    let mut path = Vec::new();
-    for name in names.iter().rev() {
-        path.push(b'/');
-        path.extend_from_slice(name);
-    }
-    Ok(path)
+    Ok(problem)
 }
 
 fn loss(id: ChunkId, record: &ChunkRecord) -> Option<FsckProblem> {
     (record.lost_bytes > 0).then(|| FsckProblem {
         kind: "lost".to_owned(),
         message: format!(
-            "chunk {}: no replica held its last {} bytes; what files have there cannot be read, the rest can",
-            id,
-            record.lost_bytes
+            "chunk {}: its last {} bytes are on no replica; the rest is readable",
+            id, record.lost_bytes
         ),
         path: Vec::new(),
         severe: true,
@@ -277,17 +234,17 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
         0 if reachable > 0 && reachable < record.replicas.len() => (
             "unavailable",
             true,
-            "those that can be reached are bad, and the others are on datanodes that are dead: start these",
+            "the reachable replicas are corrupt or missing, and the others are on dead datanodes: start those",
         ),
         0 if reachable > 0 && evidence.rescued.contains(&id) => (
             "damaged",
             true,
-            "every replica is bad; what can be read of it is being moved: ask again in a minute, when only the files that are lost are named",
+            "every replica is corrupt or missing, and the intact data is being salvaged: run fsck again in a minute to list the lost files",
         ),
         0 if reachable > 0 => (
             "damaged",
             true,
-            "every replica that can be reached is bad, and served as far as it is good; no rescue is under way: if that stays so for some minutes, write its files anew",
+            "every replica is corrupt or missing, and only the intact ranges are readable; if this lasts for several minutes, restore or delete the file",
         ),
         0 => (
             "unavailable",
@@ -297,14 +254,14 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
         live if live < asked => (
             "under-replicated",
             false,
-            "copies are made when there are datanodes for them",
+            "it will be re-replicated when a datanode is available",
         ),
         _ => return None,
     };
     Some(FsckProblem {
         kind: kind.to_owned(),
         message: format!(
-            "chunk {}: {live} of {asked} replicas live and good, {} bytes used: {what}",
+            "chunk {}: healthy replicas {live} of {asked}, {} bytes used: {what}",
             id, record.live_bytes
         ),
         path: Vec::new(),
@@ -349,9 +306,13 @@ mod tests {
             problem(BTreeSet::new()),
         );
         assert!(rescued.severe && given_up.severe);
-        assert!(rescued.message.contains("ask again"), "{}", rescued.message);
         assert!(
-            !given_up.message.contains("ask again"),
+            rescued.message.contains("fsck again"),
+            "{}",
+            rescued.message
+        );
+        assert!(
+            !given_up.message.contains("fsck again"),
             "{}",
             given_up.message
         );

@@ -12,7 +12,12 @@ const NEW_KEY_RESTS: Duration = Duration::from_secs(60);
 
 /// The keys at a time of the cluster. Fails before the cluster is founded.
 pub(crate) fn key_ring(cluster: &ClusterRecord, now_ms: u64) -> Result<KeyRing, Failure> {
-    let unfounded = || Failure::new(ErrorCode::Unavailable, "the cluster is not founded yet");
+    let unfounded = || {
+        Failure::new(
+            ErrorCode::Unavailable,
+            "the cluster has not been created yet",
+        )
+    };
     let id = <[u8; 16]>::try_from(cluster.cluster_id.as_slice()).map_err(|_| unfounded())?;
     let newest = cluster.keys.first().ok_or_else(unfounded)?;
     let known_since_ms = newest.made_ns / 1_000_000;
@@ -34,7 +39,7 @@ pub(crate) fn key_ring(cluster: &ClusterRecord, now_ms: u64) -> Result<KeyRing, 
 
 fn token_key(record: &TokenKeyRecord) -> Result<TokenKey, Failure> {
     let secret = <[u8; 32]>::try_from(record.secret.as_slice())
-        .map_err(|_| Failure::new(ErrorCode::Internal, "a token key has not 32 bytes"))?;
+        .map_err(|_| Failure::new(ErrorCode::Internal, "a token key must have 32 bytes"))?;
     Ok(TokenKey {
         id: record.id,
         secret,

@@ -25,6 +25,7 @@ mod keys;
 mod metrics;
 mod monitor;
 pub mod namespace;
+mod outages;
 pub mod recovery;
 mod removal;
 pub mod server;

@@ -1,7 +1,7 @@
 //! Asks the other namenodes for their version and health every second, so that the status can name a fault even after its namenode
 //! has exited. Also stops this process if it is a clone of a running namenode.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consensus::group::Group;
 use crate::consensus::types::NodeId;
+use crate::outages::OutageLog;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,20 +34,24 @@ impl Monitor {
         stop: CancellationToken,
     ) -> anyhow::Result<()> {
         let rounds = async {
+            let mut outages = OutageLog::default();
             loop {
-                self.ask_members(&group, &address).await?;
+                let failed = self.ask_members(&group, &address).await?;
+                outages.record(&group.members(), &failed);
                 tokio::time::sleep(INTERVAL).await;
             }
         };
         stop.run_until_cancelled(rounds).await.unwrap_or(Ok(()))
     }
 
-    async fn ask_members(&self, group: &Group, address: &str) -> anyhow::Result<()> {
+    /// Returns the other members that did not reply.
+    async fn ask_members(&self, group: &Group, address: &str) -> anyhow::Result<BTreeSet<NodeId>> {
         let mut members = group.members();
         // If the group lists this namenode at another address, it has either moved or been cloned.
         members.retain(|member| member.id != group.id() || member.address != address);
         let greetings = members.iter().map(|it| group.greet(&it.address, address));
         let replies = join_all(greetings).await;
+        let mut failed = BTreeSet::new();
         let mut reports = self.lock();
         reports.retain(|id, _| members.iter().any(|member| member.id == *id));
         for (member, reply) in members.iter().zip(replies) {
@@ -61,13 +66,15 @@ impl Monitor {
                     reports.insert(member.id, reply);
                 }
                 _ => {
+                    failed.insert(member.id);
                     if let Some(report) = reports.get_mut(&member.id) {
                         (report.requests, report.applied_index) = (None, None);
                     }
                 }
             }
         }
-        Ok(())
+        failed.remove(&group.id());
+        Ok(failed)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, GreetReply>> {

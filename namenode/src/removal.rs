@@ -122,7 +122,7 @@ impl Removal {
                 Ok(status) if self.is_without_us(&status, cluster) => return Some(address),
                 Ok(_) => {}
                 Err(error) => {
-                    debug!(address, %error, "does not say who belongs to the cluster");
+                    debug!(address, %error, "cannot fetch the cluster's membership");
                     // Those who lead now may all be newer than what we know.
                     to_ask.extend(error.leader_hint);
                 }

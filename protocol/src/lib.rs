@@ -18,6 +18,7 @@ pub mod net;
 pub mod rpc;
 pub mod s3_key;
 pub mod snapshot;
+pub mod space;
 pub mod token;
 pub mod trace;
 pub mod user_token;

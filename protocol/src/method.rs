@@ -94,6 +94,8 @@ methods! {
     SetDatanodeState = 73;
     /// The whole cluster at a glance.
     Status = 74;
+    /// The space that backups hold, and the space that is left for files.
+    Space = 180;
     /// One page of consistency checks.
     Fsck = 75;
     /// Counters and gauges of this process as Prometheus text.

@@ -217,12 +217,12 @@ pub fn verify(keys: &KeyRing, token: &[u8], now_ms: u64) -> Result<Grant, Failur
         .ok_or_else(|| refuse("token under an unknown or retired key"))?;
     keys.mac(key, grant)
         .verify_slice(mac)
-        .map_err(|_| refuse("token is not genuine"))?;
+        .map_err(|_| refuse("token has an invalid signature"))?;
     let grant =
         Grant::decode(kind, &grant[8..]).ok_or_else(|| refuse("token of an unknown kind"))?;
     if now_ms >= grant.expires_at_ms {
         return Err(refuse(
-            "token has expired: ask a namenode for another one, and see that the clocks agree",
+            "token has expired: ask a namenode for another one, and check that the clocks agree",
         ));
     }
     Ok(grant)
@@ -283,7 +283,7 @@ mod tests {
             (refused.code, refused.message.as_str()),
             (
                 ErrorCode::BadToken,
-                "token has expired: ask a namenode for another one, and see that the clocks agree"
+                "token has expired: ask a namenode for another one, and check that the clocks agree"
             )
         );
     }

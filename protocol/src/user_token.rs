@@ -85,7 +85,7 @@ impl FromStr for UserToken {
     type Err = Failure;
 
     fn from_str(text: &str) -> Result<Self, Failure> {
-        let malformed = || Failure::new(ErrorCode::Unauthenticated, "that is not a token");
+        let malformed = || Failure::new(ErrorCode::Unauthenticated, "malformed token");
         let hex = text.trim().strip_prefix(PREFIX).ok_or_else(malformed)?;
         if hex.len() != 2 * USER_TOKEN_BYTES || !hex.is_ascii() {
             return Err(malformed());
@@ -118,7 +118,7 @@ impl UserTokenKey {
         let (signed, mac) = token.split_at(SIGNED_BYTES);
         self.mac(signed)
             .verify_slice(mac)
-            .map_err(|_| refuse("token is not genuine"))?;
+            .map_err(|_| refuse("token has an invalid signature"))?;
         let id = signed[1..].try_into().map(u64::from_be_bytes);
         id.map_err(|_| refuse("token of an unknown kind"))
     }

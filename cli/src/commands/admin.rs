@@ -85,7 +85,7 @@ impl OnlineCommand {
                     error.code() == cairn_protocol::ErrorCode::PreconditionFailed
                 };
                 let consequence = match raised.as_ref().is_err_and(is_refusal) {
-                    true => "the feature level stays as it is",
+                    true => "the feature level is unchanged",
                     false => "the upgrade was not confirmed (`dfs status` shows the feature level)",
                 };
                 raised.context(consequence)?;

@@ -48,9 +48,7 @@ struct Source {
 impl Append {
     pub(crate) async fn run(mut self, session: &mut Session) -> anyhow::Result<()> {
         let Some(target) = self.paths.pop().filter(|_| !self.paths.is_empty()) else {
-            return Usage::error(
-                "append needs a source, `-` for standard input, and last the file that grows",
-            );
+            return Usage::error("append needs a source (`-` for standard input) and a target");
         };
         for source in &self.paths {
             crate::paths::check_local(source)?;

@@ -124,7 +124,7 @@ impl Cp {
             };
             if is_directory(&attributes) && !self.recursive {
                 session.report(format!(
-                    "{}: Is a directory (cp -r copies it with all it holds)",
+                    "{}: Is a directory (cp -r copies it recursively)",
                     escape(&source)
                 ));
                 continue;
@@ -301,7 +301,7 @@ impl Copying {
             InodeKind::File => self.file(&found, &target).await,
             InodeKind::Symlink => self.symlink(&found, &target).await,
             _ => Err(format!(
-                "{}: neither a file nor a directory, left out",
+                "{}: neither a file nor a directory, skipped",
                 escape(&found.path)
             )),
         }

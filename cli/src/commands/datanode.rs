@@ -70,7 +70,7 @@ enum DatanodeCommand {
 
 fn datanode_number(text: &str) -> Result<u64, String> {
     let number = text.parse();
-    number.map_err(|_| "not a number; `dfs datanode list` shows those of the datanodes".to_owned())
+    number.map_err(|_| "not a number; `dfs datanode list` shows the ids".to_owned())
 }
 
 impl Datanode {
@@ -144,12 +144,12 @@ async fn warn(session: &Session, leaving: &str) {
     }
     let fewer = match able {
         0 => String::new(),
-        able => format!("ask for fewer replicas (`dfs setrep -R {able} /`), "),
+        able => format!("lower the replication (`dfs setrep -R {able} /`), "),
     };
     complain(format_args!(
-        "{able} datanodes are left in service, and files ask for {wanted} replicas unless told otherwise: those that ask for more than \
-         {able} keep theirs where they are, and decommissioning waits for as long; `dfs status` says so. Add datanodes, {fewer}or take \
-         it back (`dfs datanode recommission {leaving}`)"
+        "decommissioning cannot finish for files with the default replication of {wanted}, with only {able} \
+         of the datanodes left in service. Add datanodes, {fewer}or cancel (`dfs datanode recommission \
+         {leaving}`)"
     ));
 }
 

@@ -3,11 +3,12 @@
 use std::ffi::OsString;
 use std::io::Write;
 
+use cairn_client::counted;
 use clap::Args;
 use serde_json::json;
 
 use super::expand;
-use crate::output::{Align, Table, print_json, size};
+use crate::output::{Align, Table, print_json, size, size_with_unit};
 use crate::session::Session;
 
 /// Show the cluster's disk space, summed over all datanodes and counting every replica.
@@ -37,11 +38,14 @@ impl Df {
         }
         let space = session.fs.statfs().await?;
         let replication = u64::from(space.replication.max(1));
+        let writable = session.fs.writable_bytes().await?;
+        let writable = writable.unwrap_or(space.available_bytes / replication);
         if self.json {
             let value = json!({
                 "capacity_bytes": space.capacity_bytes,
                 "used_bytes": space.used_bytes,
                 "available_bytes": space.available_bytes,
+                "writable_bytes": writable,
                 "replication": space.replication,
                 "inodes": space.inode_count,
                 "chunks": space.chunk_count,
@@ -73,11 +77,14 @@ impl Df {
             space.inode_count.to_string(),
         ]);
         table.print(&mut session.out, "  ")?;
-        let unit = if self.human_readable { "" } else { " bytes" };
-        let room = text(space.available_bytes / replication) + unit;
+        let writable = match self.human_readable {
+            true => size_with_unit(writable),
+            false => counted(writable, "byte", "bytes"),
+        };
+        let replicas = counted(replication, "replica", "replicas");
         writeln!(
             session.out,
-            "room for {room} of files with {replication} replicas each"
+            "{writable} can still be written, with {replicas}"
         )?;
         Ok(())
     }

@@ -156,8 +156,10 @@ impl Fsck {
 impl Totals {
     fn checked(&self) -> String {
         format!(
-            "{} inodes, {} extents and {} chunks",
-            self.inodes, self.extents, self.chunks
+            "{}, {} and {}",
+            counted(self.inodes, "inode", "inodes"),
+            counted(self.extents, "extent", "extents"),
+            counted(self.chunks, "chunk", "chunks")
         )
     }
 

@@ -118,7 +118,7 @@ impl Get {
             && is_directory(&found)
         {
             session.if_interrupted = Some(format!(
-                "interrupted; what is here stays, and `dfs get {} {}` goes on from there",
+                "interrupted; finished files are kept, and `dfs get {} {}` resumes",
                 quoted(&join(source, b".")),
                 quoted(into.as_os_str().as_bytes())
             ));
@@ -144,7 +144,7 @@ fn find_target(local: PathBuf, force: bool) -> Result<Target, String> {
     }
     if taken && !local.exists() {
         return Err(format!(
-            "{}: a symbolic link to nowhere is neither followed nor replaced",
+            "{}: refusing to follow or replace a dangling symbolic link",
             escape(local.as_os_str().as_bytes())
         ));
     }

@@ -107,7 +107,7 @@ pub(super) fn about_xattr(path: &[u8], name: &[u8], error: &Error) -> String {
     match error.code() {
         ErrorCode::NoAttribute => format!("{}: No such attribute", named()),
         ErrorCode::NotSupported => format!(
-            "{}: the name of an attribute begins with user., trusted. or security.",
+            "{}: an attribute name must begin with user., trusted. or security.",
             named()
         ),
         _ => error.to_string(),

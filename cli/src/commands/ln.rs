@@ -80,7 +80,7 @@ impl Ln {
                         && is_tree(session, &target).await =>
                 {
                     Err(format!(
-                        "{}: Is a directory (only files get further names; ln -s makes a symbolic link)",
+                        "{}: Is a directory (cannot hard-link a directory; use ln -s)",
                         escape(&target)
                     ))
                 }

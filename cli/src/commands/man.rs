@@ -39,7 +39,7 @@ impl Man {
                     io::stdout().write_all(&page)?;
                 } else if !show(&page) {
                     chosen.print_long_help()?;
-                    complain("man(1) would show this as a page: Debian's package is man-db");
+                    complain("install man(1) to format this page: Debian's package is man-db");
                 }
             }
             Some(directory) => {
@@ -89,7 +89,7 @@ fn chosen(mut command: Command, words: &[String]) -> anyhow::Result<Command> {
     let mut name = "dfs".to_owned();
     for word in words {
         let Some(below) = command.find_subcommand(word).cloned() else {
-            return Usage::error(format!("`{name} {word}` is no command"));
+            return Usage::error(format!("`{name} {word}` is not a command"));
         };
         name = format!("{name} {}", below.get_name());
         command = below;

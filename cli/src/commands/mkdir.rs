@@ -56,7 +56,7 @@ impl Mkdir {
             };
             let made = made.map_err(|error| match error.code() {
                 ErrorCode::NotFound if !self.parents => {
-                    format!("{error} (mkdir -p makes those above it, too)")
+                    format!("{error} (mkdir -p creates missing parents)")
                 }
                 _ => error.to_string(),
             });

@@ -346,7 +346,7 @@ pub(crate) async fn expand_guarded(
     let refused = |path: &[u8]| ends_in_dots(path) || (relative && is_home(path));
     if let Some(bad) = paths.iter().find(|path| refused(path)) {
         let text = format!(
-            "{}: refusing to {verb} {}, which an alternative in braces comes to",
+            "{}: refusing to {verb} {}, which the braces expand to",
             escape(typed.as_bytes()),
             escape(bad)
         );
@@ -429,7 +429,7 @@ pub(crate) async fn through_links(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8
             .await
             .map_err(|error| error.to_string()),
         Err(error) if error.code() == ErrorCode::NotFound => Err(format!(
-            "{}: a symbolic link to nowhere is neither followed nor replaced",
+            "{}: refusing to follow or replace a dangling symbolic link",
             escape(path)
         )),
         Err(error) => Err(error.to_string()),
@@ -501,7 +501,7 @@ fn missing(session: &Session, path: &[u8], directory: &[u8]) -> String {
     match is_below(&session.home, directory) {
         true => text,
         false => format!(
-            "{text} (`dfs mkdir -p {}` makes the directory)",
+            "{text} (`dfs mkdir -p {}` creates the directory)",
             escape(directory)
         ),
     }
@@ -545,7 +545,7 @@ impl Names {
             return Ok(());
         }
         Err(format!(
-            "{}: left out, because an earlier source has just become {}",
+            "{}: skipped, because it would overwrite the just-created {}",
             escape(source),
             escape(target)
         ))
@@ -676,7 +676,7 @@ mod tests {
         assert_eq!(directory.give(b"", b"/").unwrap(), b"/d");
         assert_eq!(
             directory.give(b"x", b"/b/x").unwrap_err(),
-            "/b/x: left out, because an earlier source has just become /d/x"
+            "/b/x: skipped, because it would overwrite the just-created /d/x"
         );
         assert!(directory.give(b"", b"/..").is_err());
         let mut name = Destination {

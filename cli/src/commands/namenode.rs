@@ -90,7 +90,7 @@ enum NamenodeCommand {
 
 fn namenode_number(text: &str) -> Result<u64, String> {
     let number = text.parse();
-    number.map_err(|_| "not a number; `dfs namenode list` shows those of the namenodes".to_owned())
+    number.map_err(|_| "not a number; `dfs namenode list` shows the ids".to_owned())
 }
 
 impl Namenode {
@@ -120,7 +120,7 @@ async fn found(global: &Global, address: Option<String>) -> anyhow::Result<Endin
     let config = ClusterConfig::new(vec![address.clone()], caller(global).await?);
     let config = cluster.secure(config)?;
     let founded = found_cluster(&config, global.timeout).await;
-    let founded = founded.with_context(|| format!("found a cluster at {address}"))?;
+    let founded = founded.with_context(|| format!("create a cluster at {address}"))?;
     let cluster: String = founded
         .cluster_id
         .iter()
@@ -139,7 +139,7 @@ fn about_leadership(to: Option<u64>, error: &Error) -> String {
     match (to, error) {
         (Some(id), _) => about_member("namenode", id, error),
         (None, Error::Refused { failure, .. }) if !failure.message.is_empty() => {
-            format!("leadership stays where it is: {}", failure.message)
+            format!("leadership was not transferred: {}", failure.message)
         }
         (None, _) => error.to_string(),
     }
@@ -173,7 +173,7 @@ impl NamenodeCommand {
                 // The namenodes keep trying; whoever waits shall know why.
                 if let Err(error) = look_at(&address).await {
                     complain(format_args!(
-                        "{address} cannot be reached from here ({error}); the cluster tries it for up to {:?}",
+                        "{address} cannot be reached from here ({error}); the cluster keeps trying for up to {:?}",
                         patience
                     ));
                 }
@@ -199,7 +199,7 @@ impl NamenodeCommand {
                 let handed = session.fs.transfer_leadership(id.map(NamenodeId)).await;
                 let handed = handed.map_err(|error| about_leadership(id, &error));
                 if session.check(handed).is_some() {
-                    writeln!(session.out, "leadership handed over")?;
+                    writeln!(session.out, "leadership transferred")?;
                 }
             }
         }

@@ -73,7 +73,7 @@ impl Put {
         let (target, sources) = match self.paths.as_slice() {
             [] => return Usage::error("put needs a source"),
             [source] if source == "-" => {
-                return Usage::error("standard input (-) has no name: say where it goes");
+                return Usage::error("standard input (-) needs a target file name");
             }
             [source] => (&home, std::slice::from_ref(source)),
             [sources @ .., target] => (target, sources),
@@ -111,7 +111,8 @@ impl Put {
                 let local = PathBuf::from(source);
                 if let Some(mount) = blocking(move || mount_with(&local)).await {
                     bail!(
-                        "{}: nothing is removed where a cluster is mounted ({}): it may be what was just stored. Move it with mv, or copy it and remove it yourself",
+                        "{}: refusing to remove a source on a mounted cluster ({}), because it may be the target. Move it \
+                         with mv, or copy it and remove it yourself",
                         escape(source.as_bytes()),
                         mount.display()
                     );
@@ -144,7 +145,7 @@ impl Put {
             };
             if is_into_itself {
                 session.report(format!(
-                    "{}: this cluster is mounted there, and cannot be copied into itself, {}; unmount it, or name what is beside it",
+                    "{}: this cluster is mounted there, and cannot be copied into itself, {}; unmount it, or copy the other entries separately",
                     escape(source.as_bytes()),
                     escape(&remote)
                 ));
@@ -158,7 +159,7 @@ impl Put {
         {
             // The same line again would put the tree into what there is of it.
             session.if_interrupted = Some(format!(
-                "interrupted; what is stored stays, and `dfs put {} {}` goes on from there",
+                "interrupted; finished files are kept, and `dfs put {} {}` resumes",
                 quoted(&join(source.as_bytes(), b".")),
                 quoted(remote)
             ));

@@ -112,7 +112,7 @@ impl Rm {
             Err(error) if self.force && error.code() == ErrorCode::NotFound => Ok(false),
             Err(error) if error.code() == ErrorCode::IsADirectory && !self.recursive => {
                 bail!(
-                    "{}: Is a directory (rm -r removes it with all it holds)",
+                    "{}: Is a directory (rm -r removes it recursively)",
                     escape(path)
                 )
             }

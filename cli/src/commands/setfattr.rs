@@ -77,14 +77,14 @@ fn parse_value(typed: &OsStr) -> anyhow::Result<Vec<u8>> {
                 .then(|| u8::from_str_radix(text, 16).ok())?
         };
         let value: Option<Vec<u8>> = digits.chunks(2).map(pair).collect();
-        return value.context("--value: after 0x an even number of hexadecimal digits");
+        return value.context("--value: expected an even number of hexadecimal digits after 0x");
     }
     if let Some(digits) = bytes
         .strip_prefix(b"0s")
         .or_else(|| bytes.strip_prefix(b"0S"))
     {
         let value = BASE64_STANDARD.decode(digits);
-        return value.context("--value: after 0s base64");
+        return value.context("--value: expected base64 after 0s");
     }
     let Some(quoted) = bytes.strip_prefix(b"\"") else {
         return Ok(bytes.to_vec());

@@ -85,7 +85,7 @@ impl Setrep {
         .await;
         for path in lock(&keep).drain(..) {
             complain(format_args!(
-                "{}: goes for files that are made in it from now on; -R changes those that it holds, too",
+                "{}: applies to new files only; -R also changes existing files",
                 escape(&path)
             ));
         }
@@ -114,8 +114,8 @@ impl Setrep {
         // Some are only away: new files make do with the others.
         if able > 1 && status.datanodes.len() >= wanted as usize {
             complain(format_args!(
-                "{wanted} replicas are asked for, and {able} of {} datanodes are in service: the missing replicas are made when there are \
-                 datanodes for them",
+                "replication is {wanted}, but only {able} of {} datanodes are in service: the missing replicas are \
+                 created when more are available",
                 status.datanodes.len()
             ));
             return;
@@ -126,12 +126,11 @@ impl Setrep {
             let recursive = if self.recursive { "-R " } else { "" };
             let paths: Vec<String> = paths.iter().map(|path| escape(path)).collect();
             let paths = paths.join(" ");
-            format!("; `dfs setrep {recursive}{able} {paths}` asks for as many as there can be")
+            format!("; `dfs setrep {recursive}{able} {paths}` sets the highest possible value")
         };
         complain(format_args!(
-            "{wanted} replicas are asked for, and {able} datanodes are in service: the wish stays, and until there are as many, `dfs \
-             status` says that replicas are missing, and new files in directories with that wish are refused, as are appends to files that have \
-             it{fewer}"
+            "replication is {wanted}, but the number of datanodes in service is {able}. Appends and new files \
+             will fail until there are enough{fewer}"
         ));
     }
 
@@ -162,10 +161,10 @@ impl Setrep {
         let able = status.map(|status| datanodes_in_service(&status));
         match able {
             Ok(able) if able < wanted as usize => complain(format_args!(
-                "waiting for {wanted} replicas of {path}: there can be {able} now, for as many datanodes are in service; this waits until \
-                 there are more. Ctrl-C ends the waiting, and the wish stays"
+                "waiting for replication {wanted} of {path}: the number of datanodes in service is only {able}. \
+                 Ctrl-C stops waiting and keeps the setting"
             )),
-            _ => complain(format_args!("waiting for {wanted} replicas of {path}")),
+            _ => complain(format_args!("waiting for replication {wanted} of {path}")),
         }
     }
 

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use cairn_client::status::{self, datanode_space, datanode_state};
-use cairn_client::{counted, has_quorum, is_awaited, verdict};
+use cairn_client::{SpaceBreakdown, counted, has_quorum, is_awaited, verdict};
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, NamenodeStatus, StatusReply};
 use clap::Args;
 use serde_json::{Value, json};
@@ -47,20 +47,21 @@ impl Status {
         if !has_quorum(&status) {
             session.fail();
         }
+        let space = session.fs.space_breakdown(&status).await?;
         if self.json {
-            print_json(&mut session.out, &as_json(&status))?;
+            print_json(&mut session.out, &as_json(&status, space))?;
         } else {
-            print(&mut session.out, &status)?;
+            print(&mut session.out, &status, space)?;
         }
         Ok(())
     }
 }
 
-fn as_json(status: &StatusReply) -> Value {
-    json!(status::Status::from(status))
+fn as_json(status: &StatusReply, space: SpaceBreakdown) -> Value {
+    json!(status::Status::from(status).with_space(space))
 }
 
-fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()> {
+fn print(out: &mut impl Write, status: &StatusReply, space: SpaceBreakdown) -> io::Result<()> {
     writeln!(out, "{}", verdict(status).text)?;
     let cluster: String = status
         .cluster_id
@@ -75,7 +76,7 @@ fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()> {
         status.applied_index,
         counted(status.session_count, "client", "clients")
     )?;
-    print_counts(out, &status.counts)?;
+    print_counts(out, &status.counts, space)?;
     maintenance::print(out, status)?;
     writeln!(out, "\nNamenodes")?;
     print_namenodes(out, &status.namenodes)?;
@@ -87,29 +88,21 @@ fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()> {
     print_datanodes(out, &status.datanodes)
 }
 
-fn print_counts(out: &mut impl Write, counts: &ClusterCounts) -> io::Result<()> {
+fn print_counts(
+    out: &mut impl Write,
+    counts: &ClusterCounts,
+    space: SpaceBreakdown,
+) -> io::Result<()> {
     writeln!(
         out,
         "{} in {}, {} in {} ({} open)",
         counted(counts.files, "file", "files"),
         counted(counts.directories, "directory", "directories"),
-        size_with_unit(counts.live_bytes),
+        size_with_unit(counts.chunk_bytes),
         counted(counts.chunks, "chunk", "chunks"),
         counts.chunks_open
     )?;
-    if counts.trash_entries > 0 {
-        let entries = counted(counts.trash_entries, "entry", "entries");
-        writeln!(
-            out,
-            "{} in {entries} in the trash (dfs trash ls)",
-            size_with_unit(counts.trash_bytes)
-        )?;
-    }
-    if counts.snapshots > 0 || counts.snapshot_bytes > 0 {
-        let snapshots = counted(counts.snapshots, "snapshot", "snapshots");
-        let bytes = size_with_unit(counts.snapshot_bytes);
-        writeln!(out, "{bytes} only in {snapshots} (dfs snapshot ls)")?;
-    }
+    print_space(out, counts, space)?;
     let pending = [
         (
             counts.chunks_over_replicated,
@@ -120,11 +113,6 @@ fn print_counts(out: &mut impl Write, counts: &ClusterCounts) -> io::Result<()> 
             counts.chunks_dead,
             "chunk to be deleted",
             "chunks to be deleted",
-        ),
-        (
-            counts.chunks_held,
-            "unused chunk kept for a backup (dfs admin holds)",
-            "unused chunks kept for backups (dfs admin holds)",
         ),
         (
             counts.sweeping,
@@ -143,6 +131,56 @@ fn print_counts(out: &mut impl Write, counts: &ClusterCounts) -> io::Result<()> 
             counts.fill_max_permille / 10,
             counted(counts.moves_running, "replica is", "replicas are")
         )?;
+    }
+    Ok(())
+}
+
+/// The parts of the stored bytes, unless live files are all there is.
+fn print_space(
+    out: &mut impl Write,
+    counts: &ClusterCounts,
+    space: SpaceBreakdown,
+) -> io::Result<()> {
+    let entries = counted(counts.trash_entries, "entry", "entries");
+    let snapshots = counted(counts.snapshots, "snapshot", "snapshots");
+    let held = counted(counts.chunks_held, "chunk", "chunks");
+    let bound = if space.is_held_estimated {
+        "or less "
+    } else {
+        ""
+    };
+    let mut parts = vec![
+        (
+            space.trash_bytes,
+            counts.trash_entries,
+            format!("in {entries} in the trash (dfs trash ls)"),
+        ),
+        (
+            space.snapshot_bytes,
+            counts.snapshots,
+            format!("only in {snapshots} (dfs snapshot ls)"),
+        ),
+        (
+            space.held_bytes,
+            counts.chunks_held,
+            format!("{bound}in {held} held for backups (dfs admin holds)"),
+        ),
+        (
+            space.unused_bytes,
+            0,
+            "unused, not yet reclaimed".to_owned(),
+        ),
+    ];
+    parts.retain(|(bytes, count, _)| *bytes > 0 || *count > 0);
+    if !parts.is_empty() {
+        writeln!(
+            out,
+            "{:>10} in live files",
+            size_with_unit(space.file_bytes)
+        )?;
+    }
+    for (bytes, _, text) in parts {
+        writeln!(out, "{:>10} {text}", size_with_unit(bytes))?;
     }
     Ok(())
 }
@@ -196,7 +234,7 @@ pub(crate) fn print_datanodes(
         "ADDRESS",
         "RACK",
         "STATE",
-        "HEARD",
+        "HEARTBEAT",
         "REPLICAS",
         "USED",
         "AVAILABLE",
@@ -223,8 +261,8 @@ pub(crate) fn print_datanodes(
         let volumes = datanode.volumes.iter();
         for volume in volumes.filter(|volume| volume.failed || !volume.reason.is_empty()) {
             let what = match volume.failed {
-                true => "is withdrawn",
-                false => "takes nothing new",
+                true => "is out of service",
+                false => "accepts no new data",
             };
             writeln!(
                 out,
@@ -290,7 +328,7 @@ mod tests {
         status.datanodes[0].heartbeat_age_ms = u64::MAX;
         status.datanodes[0].silent_ms = 200_000;
         let mut out = Vec::new();
-        print(&mut out, &status).unwrap();
+        print(&mut out, &status, Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(
             text.contains("over 3 min 20 s ago") && !text.contains("never"),
@@ -307,14 +345,17 @@ mod tests {
         status.datanodes[0].alive = false;
         status.datanodes[0].heartbeat_age_ms = u64::MAX;
         let mut out = Vec::new();
-        print(&mut out, &status).unwrap();
+        print(&mut out, &status, Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(
             text.starts_with("NO LEADER") && text.contains("not known"),
             "{text}"
         );
         assert!(!text.contains("DEAD"), "{text}");
-        assert_eq!(as_json(&status)["safe"].as_bool(), Some(false));
+        assert_eq!(
+            as_json(&status, Default::default())["safe"].as_bool(),
+            Some(false)
+        );
     }
 
     #[test]
@@ -323,7 +364,7 @@ mod tests {
         status.namenodes[0].matched_index = 77;
         status.namenodes[0].reachable = false;
         let mut out = Vec::new();
-        print(&mut out, &status).unwrap();
+        print(&mut out, &status, Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(!text.contains("77"), "{text}");
     }
@@ -331,13 +372,13 @@ mod tests {
     #[test]
     fn tables_and_json_name_every_node() {
         let mut out = Vec::new();
-        print(&mut out, &status()).unwrap();
+        print(&mut out, &status(), Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(
             text.contains("h:1") && text.contains("in service") && text.contains("now"),
             "{text}"
         );
-        let json = as_json(&status());
+        let json = as_json(&status(), Default::default());
         assert_eq!(
             (
                 json["safe"].as_bool(),

@@ -171,7 +171,7 @@ impl Tail {
                 // What came to the old file since the last look belongs before the new one.
                 while !self.print_added(session, &mut followed).await? {}
                 session.out.flush()?;
-                complain(format_args!("{}: another file now", escape(path)));
+                complain(format_args!("{}: file was replaced", escape(path)));
                 followed = Followed::from_beginning(path, newer);
             }
         }

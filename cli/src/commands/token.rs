@@ -126,13 +126,13 @@ impl Token {
             TokenCommand::Renew { id, lifetime } => {
                 let info = session.fs.renew_token(TokenName::Id(id), lifetime).await?;
                 let until = date(info.expires_at_ms);
-                writeln!(session.out, "token {id} is good until {until}")?;
+                writeln!(session.out, "token {id} is valid until {until}")?;
             }
             TokenCommand::Revoke { ids } => {
                 for id in ids {
                     let revoked = session.fs.revoke_token(TokenName::Id(id)).await;
                     if let Some(info) = session.check(revoked) {
-                        writeln!(session.out, "token {id} of {} is worthless now", info.user)?;
+                        writeln!(session.out, "token {id} of {} is revoked", info.user)?;
                     }
                 }
             }
@@ -147,7 +147,7 @@ impl Token {
                 match token {
                     Some(info) => writeln!(
                         session.out,
-                        " by token {}, good until {}",
+                        " by token {}, valid until {}",
                         info.id,
                         date(info.expires_at_ms)
                     )?,

@@ -52,7 +52,7 @@ impl Size {
         };
         let bytes = quantity::size(&text[1..])?;
         match how(bytes) {
-            Self::Down(0) | Self::Up(0) => Err("there are no multiples of 0".to_owned()),
+            Self::Down(0) | Self::Up(0) => Err("cannot round to a multiple of 0".to_owned()),
             size => Ok(size),
         }
     }

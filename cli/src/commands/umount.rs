@@ -39,9 +39,7 @@ impl Umount {
         let ours = is_mount(&self.mountpoint);
         let shown = self.mountpoint.display().to_string();
         if !ours && !self.any {
-            bail!(
-                "{shown} is not where a cluster is mounted: `findmnt -t fuse.cairn` lists those places"
-            );
+            bail!("{shown} is not a Cairn mount point: `findmnt -t fuse.cairn` lists them");
         }
         let waits = ours && !self.lazy && !self.force;
         let mountpoint = self.mountpoint.clone();
@@ -54,7 +52,7 @@ impl Umount {
             Ok::<_, anyhow::Error>(unmount(&self.flags(), &mountpoint)?.then_some(unmounting))
         });
         let stored = format!(
-            "still storing what was done in {shown}; if the cluster is away (dfs status), this waits for it"
+            "still flushing changes in {shown}; if the cluster is unreachable (dfs status), this waits for it"
         );
         let unmounted = told(stored, unmounted).await.context("unmount")??;
         let Some(unmounting) = unmounted else {
@@ -63,11 +61,11 @@ impl Umount {
         };
         if let Some(unmounting) = unmounting.filter(|unmounting| !unmounting.goes_on()) {
             let text = format!(
-                "{shown} is unmounted, and its process goes on: it stores what was done last, or a container still has the mount, too. \
-                 Nobody has to wait for it: Ctrl-C ends this command alone"
+                "{shown} is unmounted, but its process is still running: it is flushing changes, or a container still \
+                 uses the mount. Ctrl-C stops waiting and leaves it running"
             );
             let waited = told(text, unmounting.wait()).await;
-            waited.context("store what was done last")?;
+            waited.context("flush pending changes")?;
         }
         Ok(Ending::Done)
     }
@@ -95,8 +93,9 @@ fn store(mountpoint: &Path) -> anyhow::Result<Unmounting> {
     }
     stored.with_context(|| {
         format!(
-            "not everything that was done in {shown} could be stored, so it stays mounted. The log of the mount says what and why (`journalctl -t cairn-mount`). \
-             What is lost for good is told once: the next `dfs umount` then works, and `umount -l {shown}` in any case"
+            "some changes in {shown} could not be stored, so it stays mounted. See the mount's log (`journalctl \
+             -t cairn-mount`). A permanent loss is reported once, and the next `dfs umount` then succeeds; \
+             `umount -l {shown}` always does"
         )
     })?;
     Ok(unmounting)

@@ -94,7 +94,7 @@ pub(crate) async fn run(role: DatanodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
         settings.preflight()?;
-        writeln!(std::io::stdout(), "the settings are right")?;
+        writeln!(std::io::stdout(), "the settings are valid")?;
         return Ok(());
     }
     serve(role.follow_stdin, async |tasks| {

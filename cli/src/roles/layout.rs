@@ -125,8 +125,7 @@ async fn known_layout(up: &Up, folder: &Path, path: &Path) -> anyhow::Result<Lay
         // A start that failed, because of a port perhaps, has left a layout and no data: it is chosen anew.
         (false, false) => new_layout(up).await,
         (true, false) => bail!(
-            "{} has lost its namenodes' directories, and with them the names of all its files: put them back, or use another \
-             folder",
+            "{} has lost its namenodes' directories, and with them the names of all its files: restore them, or use another directory",
             folder.display()
         ),
         (_, true) => existing_layout(up, path),
@@ -140,7 +139,7 @@ fn expect_empty(folder: &Path) -> anyhow::Result<()> {
             .file_name();
         if name != "LOCK" && name != "lost+found" {
             bail!(
-                "{} holds {} and no cluster: use another folder, or an empty one",
+                "{} holds {} and no cluster: use another directory, or an empty one",
                 folder.display(),
                 name.display()
             );
@@ -157,14 +156,14 @@ fn existing_layout(up: &Up, path: &Path) -> anyhow::Result<Layout> {
         .is_some_and(|asked| usize::from(asked) != count)
     {
         bail!(
-            "{}: this cluster has {}; use another folder for another number",
+            "{}: this cluster has {}; use another directory for another number",
             path.display(),
             counted(count, "namenode", "namenodes")
         );
     }
     if up.secure && !layout.secure {
         bail!(
-            "{}: this cluster believes everybody; use another folder for a secure one",
+            "{}: this cluster was created without --secure; use another directory for a secure one",
             path.display()
         );
     }
@@ -172,7 +171,7 @@ fn existing_layout(up: &Up, path: &Path) -> anyhow::Result<Layout> {
     let port = port_of(first)?;
     if up.port.is_some_and(|asked| asked != 0 && asked != port) {
         bail!(
-            "{}: this cluster listens on port {port}; use another folder for another port",
+            "{}: this cluster listens on port {port}; use another directory for another port",
             path.display()
         );
     }
@@ -180,7 +179,7 @@ fn existing_layout(up: &Up, path: &Path) -> anyhow::Result<Layout> {
     let asked = up.datanodes.map_or(datanodes, usize::from);
     if asked < datanodes {
         bail!(
-            "{}: this cluster has {datanodes} datanodes with data on them; ask for as many or more",
+            "{}: this cluster has {datanodes} datanodes with data on them; --datanodes cannot be lower",
             path.display()
         );
     }

@@ -62,8 +62,9 @@ async fn serve(
     follow_stdin: bool,
     start: impl AsyncFnOnce(&Tasks) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    // Who is silent is told once by our own log, and not for each heartbeat.
-    init_logs("info,openraft=warn,openraft::core::heartbeat=error,s3s=off")?;
+    // openraft logs every failed request, and errors during a clean stop. The namenode itself logs
+    // each outage once, and exits with the cause if Raft fails.
+    init_logs("info,openraft=off,s3s=off")?;
     allow_open_files();
     let tasks = Tasks::new();
     tasks.shutdown_on_signals()?;
@@ -91,7 +92,7 @@ fn end_with_stdin(tasks: &Tasks) {
             biased;
             () = stop.cancelled() => {}
             () = ended => {
-                tracing::info!("the parent has ended");
+                tracing::info!("the parent process has exited");
                 all.shutdown();
             }
         }

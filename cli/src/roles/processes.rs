@@ -188,7 +188,7 @@ impl Processes {
         }
         let pause = next_pause(running.rested, running.since.elapsed());
         self.rest(running.role, pause);
-        format!("{ended}; it is started again in {pause:?}")
+        format!("{ended}; restarting in {pause:?}")
     }
 
     fn rest(&mut self, role: Role, pause: Duration) {
@@ -209,11 +209,11 @@ impl Processes {
             .extract_if(.., |_, resting| resting.until <= now);
         for (name, Resting { role, pause, .. }) in due.collect::<Vec<_>>() {
             news.push(match self.spawn_after(role.clone(), pause) {
-                Ok(pid) => format!("{name} started again as process {pid}"),
+                Ok(pid) => format!("{name} restarted as process {pid}"),
                 Err(error) => {
                     let pause = next_pause(pause, Duration::ZERO);
                     self.rest(role, pause);
-                    format!("{name} not started again: {error:#}; tried again in {pause:?}")
+                    format!("cannot restart {name}: {error:#}; retrying in {pause:?}")
                 }
             });
         }
@@ -344,7 +344,7 @@ mod tests {
         for name in ["datanode-1", "datanode-2"] {
             let said = processes.go_on().await;
             assert!(
-                said.starts_with(name) && said.ends_with("started again in 1s"),
+                said.starts_with(name) && said.ends_with("restarting in 1s"),
                 "{said}"
             );
         }

@@ -34,7 +34,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Runs the cluster until Ctrl-C, SIGTERM or a failure.
 pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
-    init_logs("warn,audit=info,openraft=error,s3s=off")?;
+    init_logs("warn,audit=info,openraft=off,s3s=off")?;
     super::allow_open_files();
     let began = Instant::now();
     let mut held = Folder::open(&up.dir)?;
@@ -44,7 +44,7 @@ pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
         free.with_context(|| match any_still_runs(&held.path) {
             Some(text) => format!("{address} is in use: {text}"),
             None => format!(
-                "{address} cannot be used: another program has it; other ports are chosen with --port and --http in a new folder"
+                "{address} cannot be used: another program has the port; choose other ports with --port and --http, in a new directory"
             ),
         })?;
     }
@@ -54,7 +54,7 @@ pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
     if layout.secure {
         security::prepare(folder).context("make certificates")?;
     }
-    s3_ports::prepare(&layout, folder).context("make the secret of S3")?;
+    s3_ports::prepare(&layout, folder).context("create the S3 secret")?;
     let roles = write_configs(&layout, folder)?;
     let tasks = Tasks::new();
     tasks.shutdown_on_signals()?;
@@ -255,7 +255,7 @@ impl Cluster<'_> {
             ),
             false => String::new(),
         };
-        format!("{name} is not there after {READY_TIMEOUT:?}{log}")
+        format!("{name} is not ready after {READY_TIMEOUT:?}{log}")
     }
 
     fn welcome(self, datanodes: &Datanodes, processes: &[String], missing: &[String]) {
@@ -302,9 +302,9 @@ impl Datanodes {
             match identity.map(|identity| identity.map(|i| (i.node, is_ours(i.cluster)))) {
                 Ok(None | Some((None, _))) => new.push(role),
                 Ok(Some((Some(number), true))) if !numbers.contains(&number) => forgotten.push(format!(
-                    "{} is not started: the cluster has forgotten it (datanode {number}), unless a namenode's directory was put back from \
-                     an older copy. If it was forgotten and `dfs fsck` shows nothing missing, {} is not needed: a start without that \
-                     directory makes a new datanode",
+                    "{} is not started: the cluster has forgotten it (datanode {number}), unless a namenode's directory \
+                     was restored from an older copy. If it was forgotten and `dfs fsck` shows nothing missing, {} is not \
+                     needed: starting without that directory creates a new datanode",
                     role.name,
                     volume.display()
                 )),
@@ -351,7 +351,7 @@ async fn start_datanode(role: &Role, tasks: &Tasks) -> anyhow::Result<()> {
                 return Err(error);
             };
             say(format_args!(
-                "{name} has stopped, and the others go on: {why}"
+                "{name} has stopped, and the others keep running: {why}"
             ));
             stop.cancelled().await;
         }
@@ -446,7 +446,7 @@ impl Folder {
             .with_context(|| format!("find {}", path.display()))?;
         if folder.path.to_str().is_none() {
             bail!(
-                "{}: the path of the folder must be UTF-8",
+                "{}: the path of the directory must be UTF-8",
                 folder.path.display()
             );
         }
@@ -495,7 +495,7 @@ impl Lock {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let pid = fs::read_to_string(&path).unwrap_or_default();
                 bail!(
-                    "{} is in use by another `dfs up` (process {}): stop that, or name another folder with --dir",
+                    "{} is in use by another `dfs up` (process {}): stop it, or choose another directory with --dir",
                     folder.display(),
                     pid.trim()
                 )
@@ -514,7 +514,7 @@ async fn found_once(layout: &Layout, folder: &Path) -> anyhow::Result<()> {
     let config = ClusterConfig::new(vec![first.clone()], Caller::default());
     let config = secured(config, layout, folder)?;
     let founded = found_cluster(&config, READY_TIMEOUT).await;
-    founded.with_context(|| format!("found the cluster at {first}"))?;
+    founded.with_context(|| format!("create the cluster at {first}"))?;
     let layout = Layout {
         founded: true,
         ..layout.clone()
@@ -562,7 +562,7 @@ async fn wait_until_registered(fs: &FileSystem, role: &Role) -> anyhow::Result<(
             return Ok(());
         }
         if Instant::now() >= deadline {
-            bail!("{} is not there after {READY_TIMEOUT:?}", role.name);
+            bail!("{} is not ready after {READY_TIMEOUT:?}", role.name);
         }
         sleep(LOOK_AGAIN).await;
     }
@@ -581,7 +581,7 @@ fn welcome(
     let (forgotten, strangers) = (&datanodes.forgotten, &datanodes.strangers);
     let (namenodes, datanodes) = (layout.namenodes.len(), datanodes.started().count());
     let how = if up.processes {
-        "in processes of their own"
+        "in separate processes"
     } else {
         "in one process"
     };
@@ -623,7 +623,7 @@ fn welcome(
             operator.key.display()
         ));
         lines.push(
-            "  dfs token issue USER --out FILE    makes a token; its user then needs CAIRN_TOKEN_FILE=FILE, and no certificate but a copy of the CA's"
+            "  dfs token issue USER --out FILE    creates a token; its user then needs CAIRN_TOKEN_FILE=FILE and the CA certificate"
                 .to_owned(),
         );
     }
@@ -634,7 +634,7 @@ fn welcome(
     );
     if up.processes {
         lines.push(format!(
-            "A role that was killed comes back with: dfs namenode|datanode --config {}/config/NAME.toml",
+            "Restart a killed node with: dfs namenode|datanode --config {}/config/NAME.toml",
             folder.display()
         ));
     }

@@ -283,7 +283,7 @@ impl Download {
             InodeKind::File => self.large(&found, local.clone()).await,
             InodeKind::Symlink => self.symlink(&found, local.path().to_path_buf()).await,
             _ => Err(format!(
-                "{}: neither a file nor a directory, left out",
+                "{}: neither a file nor a directory, skipped",
                 escape(&found.path)
             )),
         };
@@ -418,7 +418,12 @@ impl Download {
                 let losses = written.map_err(|error| not_written(local.path(), &error))?;
                 self.report_losses(local.path(), losses);
             }
-            _ => return Err(format!("{}: writing was cut off", local.path().display())),
+            _ => {
+                return Err(format!(
+                    "{}: writing was interrupted",
+                    local.path().display()
+                ));
+            }
         }
         self.progress.file_done();
         Ok(())
@@ -476,10 +481,7 @@ fn local_target(above: &[PathBuf], source: &Source, found: &Found) -> Result<Tar
         .unwrap_or_default();
     // Such names cannot be made; a cluster that claims one must not lead us out of the directory.
     if name.is_empty() || name == b"." || name == b".." {
-        return Err(format!(
-            "{}: a name that no file can have",
-            escape(&found.path)
-        ));
+        return Err(format!("{}: invalid file name", escape(&found.path)));
     }
     match above.get(found.depth - 1) {
         Some(directory) => Ok(Target::File(directory.join(OsStr::from_bytes(name)))),

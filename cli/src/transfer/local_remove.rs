@@ -112,7 +112,7 @@ fn remove_link(path: &Path, kind: &Kind) -> Result<(), String> {
 fn remove_if(path: &Path, now: io::Result<Metadata>, stamp: &Stamp) -> Result<(), String> {
     let fail = |error: io::Error| local_error(path, &error);
     if Stamp::of(&now.map_err(fail)?) != *stamp {
-        let changed = io::Error::other("has changed since it was read, and stays");
+        let changed = io::Error::other("has changed since it was read, and was not removed");
         return Err(fail(changed));
     }
     fs::remove_file(path).map_err(fail)
@@ -170,7 +170,7 @@ mod tests {
         let place = |name: &str, why: &str| format!("{}: {why}", root.join(name).display());
         let (full, changed) = (
             "Directory not empty",
-            "has changed since it was read, and stays",
+            "has changed since it was read, and was not removed",
         );
         let mut expected = [
             format!("{}: {full}", root.display()),

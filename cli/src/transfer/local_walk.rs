@@ -254,7 +254,7 @@ fn describe(
         What::Symlink(target)
     } else {
         let name = crate::output::escape(local.as_os_str().as_bytes());
-        return Err(format!("{name}: neither a file nor a directory, left out"));
+        return Err(format!("{name}: neither a file nor a directory, skipped"));
     };
     Ok((metadata, what))
 }

@@ -578,7 +578,7 @@ impl Upload {
             Some(Ok(read)) => read.map_err(|error| local_error(name, &error))?,
             _ => {
                 return Err(format!(
-                    "{}: reading was cut off",
+                    "{}: reading was interrupted",
                     escape(name.as_os_str().as_bytes())
                 ));
             }

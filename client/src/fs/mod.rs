@@ -37,6 +37,7 @@ pub(crate) mod small_files;
 pub(crate) mod snapshot_diff;
 pub(crate) mod snapshot_restore;
 mod snapshots;
+mod space;
 pub(crate) mod staged_object;
 pub(crate) mod summary;
 pub(crate) mod tokens;
@@ -185,12 +186,13 @@ impl FileSystem {
         self.context.shared_chunks().close();
         // Write-back tasks end once their files are closed and their chunks are returned.
         if timeout(CLOSE_TIMEOUT, self.context.drain()).await.is_err() {
-            debug!("background tasks cut off at close");
+            debug!("background tasks cancelled at close");
         }
         // Without a reply the session expires by itself.
         let closed = timeout(SESSION_TIMEOUT, self.core().sessions.close()).await;
         if written.is_err() || self.core().lost_at_close.load(Ordering::SeqCst) {
-            let message = "bytes of open files could not be stored before the end, and are lost";
+            let message =
+                "buffered data of open files could not be stored before shutdown, and is lost";
             let failure = Failure::new(ErrorCode::TimedOut, message);
             return Err(Error::refused(&Subject::Cluster, failure));
         }

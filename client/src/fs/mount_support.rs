@@ -197,7 +197,7 @@ fn as_session_error(error: Error) -> Error {
 }
 
 fn session_over() -> Error {
-    let message = "the session that directories were delegated to has ended";
+    let message = "the session that held the delegations has ended";
     let failure = Failure::new(ErrorCode::SessionExpired, message);
     Error::refused(&Subject::Cluster, failure)
 }

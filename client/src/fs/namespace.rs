@@ -101,7 +101,7 @@ impl FileSystem {
         let (location, subject) = place.into().resolve()?;
         let target = target.into();
         if target.is_empty() || target.len() > 4095 || target.contains(&0) {
-            let message = "the target of a symbolic link has 1 to 4095 bytes and no NUL";
+            let message = "the target of a symbolic link must have 1 to 4095 bytes and no NUL";
             return Err(Error::invalid(&subject, message));
         }
         let symlink = Symlink { location, target };

@@ -37,7 +37,10 @@ pub async fn target(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>> {
         (Some(target), 0) => Ok(target),
         (None, _) => Err(no_match(path)),
         (Some(_), others) => {
-            let cause = format!("stands for {} paths, and a target is one", others + 1);
+            let cause = format!(
+                "matches {} paths, but the target must be a single path",
+                others + 1
+            );
             Err(invalid(path, cause))
         }
     }

@@ -406,7 +406,7 @@ pub fn spelt_out(pattern: &str) -> Result<String> {
                         continue;
                     };
                     let Some((_, ranges)) = CLASSES.iter().find(|(known, _)| *known == name) else {
-                        let cause = format!("[:{name}:] is not a class that is known here");
+                        let cause = format!("unknown character class [:{name}:]");
                         return Err(invalid(pattern.as_bytes(), cause));
                     };
                     text.push_str(ranges);

@@ -13,19 +13,19 @@ pub(super) fn lost(status: &StatusReply) -> Option<String> {
         return None;
     }
     if counts.chunks_unavailable > 0 {
-        let damaged = "only files whose bytes are all on some replica can be rescued; `dfs fsck` says whether that is over, and names the files that \
-            are lost: write them anew, or remove them, and purge the old ones from the trash";
+        let damaged = "the cluster salvages what is intact, and `dfs fsck` lists the lost files; \
+            restore or delete them, also in the trash and in snapshots";
         let dead = status
             .datanodes
             .iter()
             .filter(|one| !one.alive && one.replica_count > 0);
         let way_out = match dead.count() {
             _ if faults::failed_volumes(status).is_some() => {
-                "; start the datanodes that are dead, restore the volumes that are out of service, and restart their datanodes".to_owned()
+                "; start the dead datanodes, restore the volumes that are out of service, and restart their datanodes".to_owned()
             }
-            0 => format!("; no datanode is dead that has any: {damaged}"),
+            0 => format!("; no dead datanode holds one, so the data is damaged: {damaged}"),
             dead => format!(
-                "; start the {} replicas. What is unavailable then is damaged: {damaged}",
+                "; start the {} replicas. Data that is still unavailable then is damaged: {damaged}",
                 counted(dead, "dead datanode that has", "dead datanodes that have")
             ),
         };
@@ -41,7 +41,7 @@ pub(super) fn lost(status: &StatusReply) -> Option<String> {
     }
     if counts.chunks_lossy > 0 {
         return Some(format!(
-            "DATA LOST: the ends of {} of {} are on no disk any more; dfs fsck names the files.",
+            "DATA LOST: the ends of {} of {} are missing from every replica; dfs fsck lists the files.",
             counts.chunks_lossy,
             all_chunks(status)
         ));
@@ -52,7 +52,8 @@ pub(super) fn lost(status: &StatusReply) -> Option<String> {
     }
     let all_late = datanodes.iter().all(|one| !one.alive || one.late);
     all_late.then(|| {
-        "No datanode has been heard for some seconds: while that is so, files can be neither written nor read.".to_owned()
+        "All datanodes have missed their heartbeats: files can be neither written nor read."
+            .to_owned()
     })
 }
 
@@ -60,7 +61,7 @@ pub(super) fn incomplete(status: &StatusReply) -> Option<String> {
     let counts = &status.counts;
     if just_elected(status) {
         return Some(
-            "The leader has just been elected and has not heard all datanodes yet; ask again in a moment."
+            "The leader has just been elected and is waiting for datanodes to report; try again in a moment."
                 .to_owned(),
         );
     }
@@ -69,10 +70,7 @@ pub(super) fn incomplete(status: &StatusReply) -> Option<String> {
         let late = status.datanodes.iter().filter(|one| one.late).count();
         let readable = match late {
             0 => "All data can be read".to_owned(),
-            late => {
-                part(late, &all_datanodes(status), "has", "have")
-                    + " not been heard for some seconds"
-            }
+            late => part(late, &all_datanodes(status), "has", "have") + " missed heartbeats",
         };
         return Some(format!(
             "{readable}; {}, {} running.{}{}",
@@ -98,8 +96,8 @@ pub(super) fn incomplete(status: &StatusReply) -> Option<String> {
             part(
                 missed,
                 &all_datanodes(status),
-                "is not heard, and replicas are on it",
-                "are not heard, and replicas are on them",
+                "holds replicas and has missed its heartbeats",
+                "hold replicas and have missed their heartbeats",
             ),
             warnings(status)
         )
@@ -124,13 +122,13 @@ pub fn cannot_leave(status: &StatusReply) -> Option<String> {
     }
     if staying == 0 {
         return Some(format!(
-            "Datanode {} cannot leave while it has some of the data that is unavailable (dfs fsck lists the files).",
+            "Datanode {} cannot be decommissioned while it holds unavailable data (dfs fsck lists the files).",
             leaving.join(", ")
         ));
     }
     Some(format!(
-        "Datanode {} cannot leave yet: for {staying} of {} there is no other datanode to go to, with {} in service; add datanodes, \
-         ask for fewer replicas (dfs setrep), or take it back (dfs datanode recommission {}).",
+        "Datanode {} cannot be decommissioned yet: for {staying} of {} no datanode can take another replica, with {} in service; add datanodes, \
+         lower the replication (dfs setrep), or cancel (dfs datanode recommission {}).",
         leaving.join(", "),
         all_chunks(status),
         datanodes_in_service(status),
@@ -146,12 +144,12 @@ fn unplaceable(status: &StatusReply) -> String {
     }
     let missed = status.datanodes.iter().any(is_missed);
     let start = if missed {
-        "start those that are missing, "
+        "start the missing ones, "
     } else {
         ""
     };
     format!(
-        " For {count} of them there is no other datanode to go to, with {} in service: {start}add datanodes, or ask for fewer replicas (dfs setrep).",
+        " For {count} of them no datanode can take another replica, with {} in service: {start}add datanodes, or lower the replication (dfs setrep).",
         datanodes_in_service(status)
     )
 }

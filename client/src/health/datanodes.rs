@@ -1,6 +1,7 @@
 //! Judges the datanodes: which are in service, full, awaited or gone, and what that prevents.
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
+use cairn_protocol::space::SpaceBreakdown;
 
 use super::wording::{counted, part};
 
@@ -50,10 +51,32 @@ pub(super) fn just_elected(status: &StatusReply) -> bool {
     status.datanodes.iter().any(may_come)
 }
 
-/// Why new files cannot be written, if there are too few datanodes for them. While some are away a
-/// cluster makes do with those that are there, if they are two (`degraded_count` in the namenode);
-/// those that are full count as there.
+/// Whether writes fail although enough datanodes are in service, because too many of them are full.
+pub fn is_full(status: &StatusReply) -> bool {
+    shortfall(status).is_some_and(|shortfall| shortfall.is_full)
+}
+
+/// Why new files cannot be written, if too few datanodes accept them.
 pub fn cannot_write(status: &StatusReply) -> Option<String> {
+    let Shortfall { is_full, counts } = shortfall(status)?;
+    let reason = if is_full {
+        let advice = SpaceBreakdown::new(&status.counts, None).advice();
+        format!("the cluster is full ({counts}). {advice}")
+    } else {
+        format!("{counts}; start or add datanodes")
+    };
+    Some(format!("NO NEW DATA CAN BE WRITTEN: {reason}."))
+}
+
+struct Shortfall {
+    is_full: bool,
+    /// How many datanodes accept writes and how many must, as a clause.
+    counts: String,
+}
+
+/// While datanodes are down, writes continue on the others if there are two (`degraded_count` in
+/// the namenode). Full datanodes do not count as down.
+fn shortfall(status: &StatusReply) -> Option<Shortfall> {
     if just_elected(status) {
         return None;
     }
@@ -68,11 +91,17 @@ pub fn cannot_write(status: &StatusReply) -> Option<String> {
     };
     let full = datanodes().filter(|one| is_almost_full(one)).count();
     let able = there.saturating_sub(full);
-    (able < needed).then(|| {
-        format!(
-            "NO NEW DATA CAN BE WRITTEN: {} any, and {} needed; start those that are missing, make room, or add datanodes.",
-            part(able, &counted(meant, "datanode", "datanodes"), "takes", "take"),
+    (able < needed).then(|| Shortfall {
+        is_full: there >= needed,
+        counts: format!(
+            "{} writes, and {} needed",
+            part(
+                able,
+                &counted(meant, "datanode", "datanodes"),
+                "accepts",
+                "accept"
+            ),
             counted(needed, "is", "are")
-        )
+        ),
     })
 }

@@ -12,7 +12,7 @@ use cairn_protocol::messages::admin::{DatanodeStatus, StatusReply};
 
 pub use self::chunks::cannot_leave;
 pub use self::datanodes::{
-    cannot_write, datanodes_in_service, is_almost_full, is_awaited, is_gone,
+    cannot_write, datanodes_in_service, is_almost_full, is_awaited, is_full, is_gone,
 };
 pub use self::namenodes::has_quorum;
 pub use self::wording::counted;

@@ -27,13 +27,13 @@ pub(super) fn no_quorum(status: &StatusReply) -> Option<String> {
     let answer = part(reachable, &all, "answers", "answer");
     if count > 0 && reachable < needed {
         return Some(format!(
-            "NO QUORUM: {answer}, and {} needed to read or change anything; start those that are missing.",
+            "NO QUORUM: {answer}, and {} needed to read or change anything; start the missing ones.",
             counted(needed, "is", "are")
         ));
     }
     status
         .local
-        .then(|| format!("NO LEADER: {answer} and none of them leads; ask again in a moment."))
+        .then(|| format!("NO LEADER: {answer} and none is the leader; try again in a moment."))
 }
 
 /// The namenodes with room on their disks are no majority of those that vote.
@@ -46,7 +46,7 @@ pub(super) fn no_room(status: &StatusReply) -> Option<String> {
     let low = voters().filter(|namenode| namenode.disk_low).count();
     (low > 0 && count - low < count / 2 + 1).then(|| {
         format!(
-            "NO ROOM FOR METADATA: the disks of {low} of {} are almost full, and only what removes is accepted; make room on them, or remove files.",
+            "NO SPACE FOR METADATA: the disks of {low} of {} are almost full, so nothing can be created or written; free space on them, or delete files.",
             counted(count, "namenode", "namenodes")
         )
     })
@@ -60,6 +60,6 @@ pub(super) fn time_is_ahead(status: &StatusReply) -> String {
         minutes => format!("{} days", minutes / 1_440),
     };
     format!(
-        "The cluster's time is {ahead} ahead of the leader's clock, and until that has caught up new files bear such dates, and tokens and deleted data last twice as long: check the clocks of all namenodes."
+        "The cluster's time is {ahead} ahead of the leader's clock. Until the clock catches up, new files get future dates, and tokens and deleted data last twice as long: check the clocks of all namenodes."
     )
 }

@@ -88,15 +88,14 @@ fn who_is_dead_and_not_missed_is_to_be_started_or_forgotten() {
     says(
         &status,
         Safety::Warned,
-        "All data is safe: every chunk has all its replicas. 1 of 2 datanodes is dead, and nothing is missed",
+        "All data is safe: every chunk has all its replicas. 1 of 2 datanodes is dead and holds no needed replicas",
     );
     let mut let_go = status.clone();
     let_go.datanodes[1].set_state(DatanodeAdminState::Decommissioned);
     says(&let_go, Safety::Safe, "All data is safe");
     // It has none of what is unavailable.
     status.counts.chunks_unavailable = 1;
-    let text =
-        "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; no datanode is dead that has any";
+    let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; no dead datanode holds one";
     says(&status, Safety::Bad, text);
     status.datanodes[1].replica_count = 1;
     let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; start the 1 dead datanode that has replicas.";
@@ -109,13 +108,17 @@ fn who_has_just_died_is_told_before_it_counts_as_dead() {
     let mut late = status.datanodes[0].clone();
     late.late = true;
     status.datanodes.push(late);
-    let text = "No chunk is known to lack a replica, but 1 of 2 datanodes is not heard";
+    let text = "No chunk is known to lack a replica, but 1 of 2 datanodes holds replicas and has missed its heartbeats";
     says(&status, Safety::Warned, text);
     status.counts.chunks_under_replicated = 10;
-    let text = "1 of 2 datanodes has not been heard for some seconds; 10 of 10 chunks";
+    let text = "1 of 2 datanodes has missed heartbeats; 10 of 10 chunks";
     says(&status, Safety::Warned, text);
     status.datanodes[0].alive = false;
-    says(&status, Safety::Bad, "No datanode has been heard");
+    says(
+        &status,
+        Safety::Bad,
+        "All datanodes have missed their heartbeats",
+    );
 }
 
 #[test]
@@ -128,7 +131,7 @@ fn too_few_datanodes_for_new_files_are_told_first() {
     says(&status, Safety::Warned, "No chunk is known to lack");
     status.datanodes[1].alive = false;
     status.counts.chunks_under_replicated = 10;
-    let text = "NO NEW DATA CAN BE WRITTEN: 1 of 3 datanodes takes any, and 2 are needed; start those that are missing, make room, or \
+    let text = "NO NEW DATA CAN BE WRITTEN: 1 of 3 datanodes accepts writes, and 2 are needed; start or \
                 add datanodes. All data can be read; 10 of 10 chunks have fewer";
     says(&status, Safety::Bad, text);
     // A cluster that never had enough asks for as many as it has.
@@ -138,7 +141,7 @@ fn too_few_datanodes_for_new_files_are_told_first() {
     says(
         &status,
         Safety::Bad,
-        "NO NEW DATA CAN BE WRITTEN: 1 of 1 datanode takes any, and 3 are needed",
+        "NO NEW DATA CAN BE WRITTEN: 1 of 1 datanode accepts writes, and 3 are needed",
     );
     status.replication = 1;
     says(&status, Safety::Safe, "All data is safe");
@@ -175,8 +178,8 @@ fn who_cannot_leave_is_named_with_the_ways_out() {
     status.datanodes.push(leaving);
     says(&status, Safety::Safe, "All data is safe");
     status.counts.chunks_staying = 2;
-    let beginning = "All data is safe: every chunk has all its replicas. Datanode 3 cannot leave yet: for 2 of 10 chunks there is \
-                     no other datanode to go to, with 1 in service";
+    let beginning = "All data is safe: every chunk has all its replicas. Datanode 3 cannot be decommissioned yet: for 2 of 10 chunks \
+                     no datanode can take another replica, with 1 in service";
     says(&status, Safety::Warned, beginning);
     assert!(verdict(&status).all_replicas);
     assert!(
@@ -186,12 +189,20 @@ fn who_cannot_leave_is_named_with_the_ways_out() {
     );
     status.counts.chunks_under_replicated = 4;
     says(&status, Safety::Warned, "All data can be read; 4 of 10");
-    assert!(verdict(&status).text.contains("Datanode 3 cannot leave"));
+    assert!(
+        verdict(&status)
+            .text
+            .contains("Datanode 3 cannot be decommissioned")
+    );
     (
         status.counts.chunks_staying,
         status.counts.chunks_unavailable,
     ) = (0, 1);
-    assert!(verdict(&status).text.contains("3 cannot leave while"));
+    assert!(
+        verdict(&status)
+            .text
+            .contains("3 cannot be decommissioned while")
+    );
 }
 
 #[test]
@@ -207,7 +218,7 @@ fn what_is_in_trouble_is_counted_whatever_comes_first() {
         let verdict = verdict(status);
         assert!(verdict.text.contains(text), "{}", verdict.text);
     };
-    has(&status, ". 1 of 2 disks of datanodes has failed.");
+    has(&status, ". 1 of 2 datanode disks has failed.");
     status.datanodes[0].volumes.clear();
     status.datanodes[0].full = true;
     has(&status, ". 1 of 1 datanode is almost full");
@@ -240,4 +251,19 @@ fn a_new_leader_does_not_judge_before_it_has_heard_anybody() {
     status.datanodes.clear();
     status.counts = Default::default();
     says(&status, Safety::Bad, "No datanode is alive");
+}
+
+#[test]
+fn a_full_cluster_names_what_holds_the_space_largest_first() {
+    let mut status = status();
+    (status.replication, status.datanodes[0].full) = (1, true);
+    let counts = &mut status.counts;
+    (counts.chunk_bytes, counts.live_bytes) = (1000, 900);
+    (counts.snapshot_bytes, counts.chunks_held) = (600, 1);
+    // Clones can make the trash's count exceed what is stored.
+    counts.trash_bytes = 5000;
+    let text = "NO NEW DATA CAN BE WRITTEN: the cluster is full (0 of 1 datanode accepts writes, and 1 is needed). \
+                It stores 600 B in snapshots (dfs snapshot ls), 300 B in the trash (dfs trash ls), \
+                100 B or less held for backups (dfs admin holds). Free";
+    says(&status, Safety::Bad, text);
 }

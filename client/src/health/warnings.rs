@@ -22,7 +22,7 @@ pub(super) fn warnings(status: &StatusReply) -> String {
     let hanging = volumes().filter(|volume| volume.hanging).count();
     let full = datanodes.iter().filter(|one| is_almost_full(one)).count();
     let all_namenodes = counted(namenodes.len(), "namenode", "namenodes");
-    let all_disks = counted(volumes().count(), "disk", "disks") + " of datanodes";
+    let all_disks = counted(volumes().count(), "datanode disk", "datanode disks");
     let all_datanodes = all_datanodes(status);
     let all = [
         (
@@ -38,17 +38,17 @@ pub(super) fn warnings(status: &StatusReply) -> String {
             part(
                 away,
                 &all_datanodes,
-                "is away for maintenance, and its",
-                "are away for maintenance, and their",
-            ) + " replicas are not made anew before that is over (dfs datanode recommission)",
+                "is down for maintenance, and its",
+                "are down for maintenance, and their",
+            ) + " chunks are not re-replicated meanwhile (dfs datanode recommission)",
         ),
         (
             gone,
             part(
                 gone,
                 &all_datanodes,
-                "is dead, and nothing is missed that was on it: start it, or have the cluster forget it",
-                "are dead, and nothing is missed that was on them: start them, or have the cluster forget them",
+                "is dead and holds no needed replicas: start it, or unregister it",
+                "are dead and hold no needed replicas: start them, or unregister them",
             ) + " (dfs datanode forget)",
         ),
         (failed, part(failed, &all_disks, "has", "have") + " failed"),
@@ -61,8 +61,8 @@ pub(super) fn warnings(status: &StatusReply) -> String {
             part(
                 full,
                 &all_datanodes,
-                "is almost full, and takes",
-                "are almost full, and take",
+                "is almost full, and accepts",
+                "are almost full, and accept",
             ) + " no new data",
         ),
     ];

@@ -17,6 +17,8 @@ pub(super) fn part(
     one: &str,
     many: &str,
 ) -> String {
+    // `0 of 1 datanode is`.
+    let many = if of.starts_with("1 ") { one } else { many };
     counted(count, &format!("of {of} {one}"), &format!("of {of} {many}"))
 }
 

@@ -55,7 +55,7 @@ impl OpenInode {
             room = timeout(patience, acquire) => match room {
                 Ok(room) => room,
                 Err(_) => {
-                    let message = format!("no memory for bytes in flight within {patience:?}");
+                    let message = format!("the write buffer stayed full for {patience:?}");
                     let failure = Failure::new(ErrorCode::TimedOut, message);
                     Err(Error::refused(&self.subject, failure))
                 }

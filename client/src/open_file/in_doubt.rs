@@ -103,7 +103,7 @@ async fn look(
             return Ok(Settled::NotCommitted);
         }
     }
-    let message = "the session ended in the midst of a commit, and the file was changed since";
+    let message = "the session ended during a commit, and the file was changed since";
     let failure = Failure::new(ErrorCode::OutcomeUnknown, message);
     Ok(Settled::Unknown(Error::OutcomeUnknown {
         subject: subject.clone(),

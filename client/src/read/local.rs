@@ -73,7 +73,7 @@ impl LocalReplicas {
             match locate(&core, &extent, &datanode, token).await {
                 Ok(range) => keep(&core, &extent, range),
                 Err(error) => {
-                    tracing::debug!(chunk = extent.chunk, %error, "replica is not read from its file");
+                    tracing::debug!(chunk = extent.chunk, %error, "short-circuit read skipped");
                 }
             }
         });
@@ -148,7 +148,7 @@ async fn locate(
 fn blocks(request: &LocateReplica, reply: &LocateReply) -> Result<Vec<Block>, Failure> {
     let malformed = |message: &str| Failure::new(ErrorCode::Malformed, message);
     if reply.block_lengths.len() != reply.block_crcs.len() {
-        return Err(malformed("as many lengths as CRCs"));
+        return Err(malformed("the numbers of lengths and CRCs differ"));
     }
     let mut blocks = Vec::with_capacity(reply.block_crcs.len());
     let mut end = 0_u64;

@@ -441,7 +441,7 @@ impl Reader {
             Ok(bytes) => bytes,
             Err(error) => {
                 let chunk = extent.extent.chunk;
-                tracing::warn!(chunk, %error, "replica cannot be read from its file");
+                tracing::warn!(chunk, %error, "short-circuit read failed");
                 LocalReplicas::refuse(core, &extent.extent, &range);
                 None
             }

@@ -197,7 +197,7 @@ impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
         self.silent.remove(&index);
         tracing::debug!(
             chunk, datanode = datanode.datanode, error = %failure,
-            "replica did not serve"
+            "replica read failed"
         );
         self.core.datanodes.avoid(&datanode.address, failure.code);
         // An expired token or an unknown method says nothing about the replica.
@@ -257,7 +257,7 @@ pub(super) fn verify_blocks(
     describe: impl Fn(u64) -> String,
 ) -> Result<(), Failure> {
     if lengths.len() != crcs.len() {
-        return Err(malformed("as many lengths as CRCs"));
+        return Err(malformed("the numbers of lengths and CRCs differ"));
     }
     let mut start = 0;
     for (&length, &crc) in lengths.iter().zip(crcs) {
@@ -292,7 +292,7 @@ fn verify(request: &ReadReplica, header: &ReadReply, payload: &Bytes) -> Result<
         .checked_sub(header.offset)
         .and_then(|n| usize::try_from(n).ok());
     let skip = skip.filter(|&skip| skip <= payload.len());
-    let skip = skip.ok_or_else(|| malformed("bytes from behind the offset"))?;
+    let skip = skip.ok_or_else(|| malformed("the reply starts after the requested offset"))?;
     let length = request.length as usize;
     if payload.len() - skip < length {
         return Err(malformed("fewer bytes than asked for"));

@@ -120,12 +120,12 @@ impl Sessions {
         };
         match ask().await {
             Ok(reply) => {
-                debug!(session = session.id, "session lives on");
+                debug!(session = session.id, "session is still alive");
                 session.renew(asked_at, &reply);
                 Ok(true)
             }
             Err(error) if is_expired(&error) => {
-                debug!(session = session.id, "session is over");
+                debug!(session = session.id, "session has ended");
                 session.expire();
                 Ok(false)
             }

@@ -136,7 +136,7 @@ impl Sessions {
     fn no_session(&self, subject: &Subject) -> Error {
         let failure = Failure::new(
             ErrorCode::SessionExpired,
-            "no session can be had: they end before they are used, or others have waited for one in vain",
+            "cannot open a session: it expired before use, or an earlier attempt timed out",
         );
         let patience = self.namenode.timeouts().patience;
         Error::Unreachable {

@@ -45,7 +45,7 @@ impl WriteOptions {
         if self.if_exists == IfExists::Open {
             return Err(Error::invalid(
                 subject,
-                "a new content cannot leave an old one as it is",
+                "replacing the content cannot be combined with keeping an existing file",
             ));
         }
         Ok(())

@@ -336,7 +336,8 @@ impl Writer {
     }
 
     fn expired(&self) -> Error {
-        let message = "the cluster did not hear this client for too long, and the unfinished file is gone: write it again";
+        let message =
+            "the client's session expired, and the unfinished file was discarded: write it again";
         let failure = Failure::new(ErrorCode::SessionExpired, message);
         Error::refused(&self.subject, failure)
     }
@@ -357,7 +358,7 @@ impl Writer {
             return Ok(());
         }
         let message = format!(
-            "{} bytes with CRC32C {:08x} were to be written, {} bytes with {:08x} were: write it again",
+            "expected {} bytes with CRC32C {:08x}, but wrote {} bytes with {:08x}: write it again",
             expected.length, expected.crc32c, written.length, written.crc32c
         );
         let failure = Failure::new(ErrorCode::ChecksumMismatch, message);

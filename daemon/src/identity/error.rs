@@ -25,7 +25,7 @@ pub enum DataDirError {
         reason: String,
     },
     /// Another process has it open.
-    #[error("{} is in use by another process{}: stop that, or name another directory", path.display(), OfPid(*pid))]
+    #[error("{} is in use by another process{}: stop it, or choose another directory", path.display(), OfPid(*pid))]
     InUse {
         /// The directory.
         path: PathBuf,

@@ -181,14 +181,16 @@ pub(crate) async fn whole_body(
             Ok(None) => return Ok((all.freeze(), held)),
             Ok(Some(Ok(bytes))) => bytes,
             Ok(Some(Err(error))) => {
-                return Err(Problem::invalid(format!("the body broke off: {error}")));
+                return Err(Problem::invalid(format!(
+                    "the body was interrupted: {error}"
+                )));
             }
             Err(_) if deadline <= Instant::now() => {
                 let error = format!("the body was not complete within {WHOLE_WITHIN:?}");
                 return Err(Problem::invalid(error));
             }
             Err(_) => {
-                let error = format!("the body broke off: nothing came for {idle:?}");
+                let error = format!("the body was interrupted: no data received for {idle:?}");
                 return Err(Problem::invalid(error));
             }
         };
@@ -202,7 +204,7 @@ pub(crate) async fn whole_body(
             (Ok(share), Some(held)) => held.merge(share),
             (Ok(share), None) => held = Some(share),
             (Err(_), _) => {
-                let error = "too much is being sent to this gateway at the same time";
+                let error = "this gateway is receiving too much data at once";
                 break Problem::new(ErrorCode::Overloaded, error);
             }
         }

@@ -43,7 +43,7 @@ const RECENT_ENTRIES: u64 = 300;
 /// What one mutation changed.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
 struct Changes {
-    /// Entry of the log: several mutations may share one.
+    /// The log index. Several mutations may share one.
     index: u64,
     changes: Vec<Change>,
 }
@@ -55,14 +55,14 @@ struct Change {
     kind: &'static str,
     inode: u64,
     inode_kind: &'static str,
-    /// The directory of the name, or the one in which it was last given a name; 0 if that is not known.
+    /// The directory of the name, or the inode's last parent; 0 if unknown.
     directory: u64,
-    /// The name that it was given, or that it lost; absent where the caller may not read the directory.
+    /// The name that was added or removed; absent if the caller cannot read the directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     name: Option<String>,
-    /// The path of that name, or one of the inode; of what is gone its last one. Of the last changes that come together, where the caller may
-    /// read all directories of it and it is found soon.
+    /// The path of the name or inode, or the last path of a deleted one. Best effort: set only for the latest
+    /// changes of a batch, if the caller can read every directory in it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     path: Option<String>,
@@ -102,19 +102,20 @@ impl From<&Told> for Change {
     }
 }
 
-/// The change feed: what anybody changes, within moments, without gaps.
+/// Streams all changes, without gaps.
 ///
-/// Events: `changes` (an index and what changed; the last event of an index has it as its id), `lost` (changes are missing: whatever was read before
-/// may be out of date; the feed goes on from now), `problem` (the cluster does not answer; the feed goes on when it does). Who
-/// reconnects with `Last-Event-ID`, or `after`, misses nothing, and may hear the last ones again: any gateway knows.
+/// Events: `changes` (a log index and its changes; the last event of an index has the index as its id),
+/// `lost` (changes were missed, so cached data may be stale; the feed continues from now), `problem` (the
+/// cluster is unavailable; the feed resumes when it returns). A client that reconnects to any gateway with
+/// `Last-Event-ID` or `after` misses nothing, but may receive the last events again.
 #[utoipa::path(get, path = "/changes", tag = "changes",
     params(
         ("path" = Option<String>, Query, description = "Only this file, or this directory and all below it", example = "/"),
-        ("after" = Option<u64>, Query, description = "Changes after this index; from now on unless said"),
-        ("paths" = Option<bool>, Query, description = "With paths of what changed, for people; not unless said"),
-        ("user.name" = Option<String>, Query, description = "Who asks: names in directories that they may not read are left out")
+        ("after" = Option<u64>, Query, description = "Changes after this index; by default, from now on"),
+        ("paths" = Option<bool>, Query, description = "Include the paths of changed files; default false"),
+        ("user.name" = Option<String>, Query, description = "The user; names in directories that they cannot read are omitted")
     ),
-    responses((status = 200, description = "A stream without an end", body = Changes, content_type = "text/event-stream"), ReadProblems))]
+    responses((status = 200, description = "An endless event stream", body = Changes, content_type = "text/event-stream"), ReadProblems))]
 pub(super) async fn changes(asker: Asker) -> Answer<Response> {
     let permit = asker.shared.feeds().permit(Some(&asker.who))?;
     let scope = scope(&asker).await?;
@@ -148,18 +149,19 @@ fn last_event_id(asker: &Asker) -> Answer<Option<u64>> {
     };
     let index = id.to_str().ok().and_then(|id| id.parse().ok());
     index.map(Some).ok_or_else(|| {
-        let text = format!("Last-Event-ID {id:?} is no number: send an id of this feed, or none");
+        let text =
+            format!("Last-Event-ID {id:?} is not a number: send an id of this feed, or none");
         Problem::new(ErrorCode::InvalidArgument, text)
     })
 }
 
-/// All that the console shows, live.
+/// Streams the console's data.
 ///
-/// Events: `overview` (as `/overview`), and of who says who they are also `changes`, `lost` and `problem` (as `/changes`), beginning
-/// with recent ones.
+/// Events: `overview` (as `/overview`), and for an authenticated user also `changes`, `lost` and `problem`
+/// (as `/changes`), starting with recent ones.
 #[utoipa::path(get, path = "/events", tag = "changes",
-    params(("user.name" = Option<String>, Query, description = "Who asks")),
-    responses((status = 200, description = "A stream without an end", body = overview::Overview, content_type = "text/event-stream"), ReadProblems))]
+    params(("user.name" = Option<String>, Query, description = "The user")),
+    responses((status = 200, description = "An endless event stream", body = overview::Overview, content_type = "text/event-stream"), ReadProblems))]
 pub(super) async fn events(onlooker: Onlooker) -> Answer<Response> {
     let Onlooker { shared, who } = onlooker;
     let permit = shared.feeds().permit(who.as_ref())?;
@@ -193,7 +195,7 @@ impl Feeds {
             None => (&self.anonymous, ANONYMOUS_FEEDS_MAX, " without a token"),
         };
         Arc::clone(places).try_acquire_owned().map_err(|_| {
-            let text = format!("{max} feeds are open here{whose}, and no more may be");
+            let text = format!("this gateway has reached its limit of {max} open feeds{whose}");
             Problem::new(ErrorCode::Overloaded, text)
         })
     }

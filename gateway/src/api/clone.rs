@@ -14,7 +14,7 @@ use super::asker::{Asker, Told};
 use super::problem::{Answer, Problem, Problems};
 use crate::error::GatewayError;
 
-/// Which file, and what its clone is called.
+/// The source and the target of a clone.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Clone {
@@ -24,7 +24,7 @@ pub(super) struct Clone {
     /// Absolute path of the clone.
     #[schema(example = "/b")]
     target: String,
-    /// Whether the clone may take the place of a file that is there.
+    /// Whether to replace an existing file.
     #[serde(default)]
     overwrite: bool,
 }
@@ -36,11 +36,11 @@ pub(super) struct Cloned {
     size: u64,
 }
 
-/// Makes a clone of a file, which belongs to who asks. It has its name when it has all of its content.
+/// Clones a file. The clone belongs to the caller, and appears only when it is complete.
 #[utoipa::path(post, path = "/files/clone", tag = "files",
-    params(("user.name" = Option<String>, Query, description = "Who asks: needs the right to read the source")),
+    params(("user.name" = Option<String>, Query, description = "The user, who needs read permission on the source")),
     request_body = Clone,
-    responses((status = 201, description = "It is there", body = Cloned), Problems))]
+    responses((status = 201, description = "The clone was created", body = Cloned), Problems))]
 pub(super) async fn clone(
     mut asker: Asker,
     Told(wish): Told<Clone>,
@@ -56,7 +56,7 @@ pub(super) async fn clone(
         let _ = answer.send(clone_file(&mut asker, &wish).await);
         Ok::<(), GatewayError>(())
     });
-    let stopped = |_| Problem::new(ErrorCode::Unavailable, "this gateway stops");
+    let stopped = |_| Problem::new(ErrorCode::Unavailable, "this gateway is shutting down");
     let cloned = answered.await.map_err(stopped)??;
     Ok((StatusCode::CREATED, Json(cloned)))
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::asker::Onlooker;
 use super::problem::{Answer, ClusterProblems};
-use crate::lookout::recent_status;
+use crate::lookout::{current_status, recent_status};
 use crate::overview::{self, Overview};
 
 /// A document that is out of date at once.
@@ -16,17 +16,18 @@ fn fresh(document: impl Serialize) -> Response {
     ([(header::CACHE_CONTROL, "no-store")], Json(document)).into_response()
 }
 
-/// The whole cluster at a glance: the same as `dfs status --json`.
+/// The cluster's status, as in `dfs status --json`.
 #[utoipa::path(get, path = "/status", tag = "cluster",
-    responses((status = 200, description = "As the leader sees it now", body = Status), ClusterProblems))]
+    responses((status = 200, description = "The leader's current view", body = Status), ClusterProblems))]
 pub(super) async fn status(onlooker: Onlooker) -> Answer<Response> {
-    let status = recent_status(&onlooker.shared).await?;
-    Ok(fresh(Status::from(&*status)))
+    let view = onlooker.shared.lookout().look(&onlooker.shared).await;
+    let (stored, status) = (view.stored, current_status(view)?);
+    Ok(fresh(Status::from(&*status).with_space(stored)))
 }
 
 /// The namenodes.
 #[utoipa::path(get, path = "/namenodes", tag = "cluster",
-    responses((status = 200, description = "As the leader sees them now", body = Vec<Namenode>), ClusterProblems))]
+    responses((status = 200, description = "The leader's current view", body = Vec<Namenode>), ClusterProblems))]
 pub(super) async fn namenodes(onlooker: Onlooker) -> Answer<Response> {
     let status = recent_status(&onlooker.shared).await?;
     Ok(fresh(Vec::from_iter(
@@ -36,7 +37,7 @@ pub(super) async fn namenodes(onlooker: Onlooker) -> Answer<Response> {
 
 /// The datanodes.
 #[utoipa::path(get, path = "/datanodes", tag = "cluster",
-    responses((status = 200, description = "As the leader sees them now", body = Vec<Datanode>), ClusterProblems))]
+    responses((status = 200, description = "The leader's current view", body = Vec<Datanode>), ClusterProblems))]
 pub(super) async fn datanodes(onlooker: Onlooker) -> Answer<Response> {
     let status = recent_status(&onlooker.shared).await?;
     Ok(fresh(Vec::from_iter(
@@ -44,11 +45,11 @@ pub(super) async fn datanodes(onlooker: Onlooker) -> Answer<Response> {
     )))
 }
 
-/// All that the console shows: status, what is at risk since when and until when, traffic, space and its trend, work, slow requests.
+/// The console's data: status, health, traffic, space, background work and slow requests.
 ///
-/// It is an answer, too, that the cluster does not answer: `safety` then says so, and `status` is what was known before.
+/// Succeeds even if the cluster is unavailable: `safety` then says so, and `status` is the last known one.
 #[utoipa::path(get, path = "/overview", tag = "cluster",
-    params(("user.name" = Option<String>, Query, description = "Who asks: slow requests are shown to who sent them, and to the superuser")),
+    params(("user.name" = Option<String>, Query, description = "The user; only the superuser sees other users' slow requests")),
     responses((status = 200, description = "As seen from this gateway", body = Overview), ClusterProblems))]
 pub(super) async fn overview(onlooker: Onlooker) -> Answer<Response> {
     let document = overview::of(&onlooker.shared, onlooker.who.as_ref()).await;

@@ -20,10 +20,10 @@ use crate::error::known_attributes;
 /// Entries of a page, unless fewer are asked for.
 const ENTRIES_MAX: u64 = 1000;
 
-/// What is known of a file, directory or link.
+/// The attributes of a file, directory or link.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Entry {
-    /// For people: bytes that are no text are escaped.
+    /// For display: bytes that are not UTF-8 are escaped.
     name: String,
     /// Its path, percent-encoded as parameters and URLs of WebHDFS take it.
     path: String,
@@ -38,13 +38,13 @@ pub(super) struct Entry {
     mode: String,
     owner: String,
     group: String,
-    /// Replicas that are asked for; 0 for what has no data.
+    /// The replication factor; 0 if it does not apply.
     replication: u32,
     modified_ms: u64,
     created_ms: u64,
     /// Grows with each change.
     version: u64,
-    /// Where a symbolic link leads.
+    /// The target of a symbolic link.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     target: Option<String>,
@@ -93,19 +93,19 @@ pub(super) struct Listing {
     directory: Entry,
     /// In order of their names, as bytes.
     entries: Vec<Entry>,
-    /// Where the next page goes on: the parameter `after`. Absent on the last one.
+    /// The `after` parameter for the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     next: Option<String>,
 }
 
-/// One page of a directory, with all that is known of its entries.
+/// Lists one page of a directory, with attributes.
 #[utoipa::path(get, path = "/files", tag = "files",
     params(
         ("path" = String, Query, description = "Absolute path of a directory", example = "/"),
-        ("after" = Option<String>, Query, description = "From `next` of the page before"),
+        ("after" = Option<String>, Query, description = "The `next` value of the previous page"),
         ("limit" = Option<u32>, Query, description = "Entries, at most 1000"),
-        ("user.name" = Option<String>, Query, description = "Who asks")
+        ("user.name" = Option<String>, Query, description = "The user")
     ),
     responses((status = 200, description = "The page", body = Listing), ReadProblems))]
 pub(super) async fn list(asker: Asker) -> Answer<Json<Listing>> {
@@ -159,7 +159,7 @@ struct Extent {
 #[derive(Debug, Serialize, ToSchema)]
 struct Chunk {
     id: String,
-    /// Whether it never changes again.
+    /// Whether the chunk is immutable.
     sealed: bool,
     epoch: u64,
     replicas: Vec<Replica>,
@@ -178,26 +178,26 @@ struct Replica {
     bad: bool,
 }
 
-/// What a file is made of.
+/// The layout of a file.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Details {
     file: Entry,
-    /// In order; what is between them is a hole and reads as zeros.
+    /// In file order. Gaps are holes, and read as zeros.
     extents: Vec<Extent>,
     chunks: Vec<Chunk>,
-    /// Where the next page goes on: the parameter `offset`. Absent on the last one.
+    /// The `offset` parameter for the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     next: Option<u64>,
 }
 
-/// What a file is made of: its extents, their chunks, and the datanodes that have replicas of those.
+/// Lists a file's extents, their chunks and the replicas of those.
 #[utoipa::path(get, path = "/files/details", tag = "files",
     params(
         ("path" = String, Query, description = "Absolute path of a file or directory", example = "/"),
         ("offset" = Option<u64>, Query, description = "First byte"),
-        ("length" = Option<u64>, Query, description = "Bytes; up to the end unless said"),
-        ("user.name" = Option<String>, Query, description = "Who asks: needs the right to read")
+        ("length" = Option<u64>, Query, description = "Length in bytes; by default, to the end of the file"),
+        ("user.name" = Option<String>, Query, description = "The user, who needs read permission")
     ),
     responses((status = 200, description = "A page of at most 256 extents", body = Details), ReadProblems))]
 pub(super) async fn details(asker: Asker) -> Answer<Json<Details>> {

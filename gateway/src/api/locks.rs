@@ -82,7 +82,7 @@ impl Leases {
     fn put(&self, number: u64, lease: Lease) -> Answer<()> {
         self.with(|leases| {
             if leases.len() >= LEASES_MAX {
-                let text = format!("{LEASES_MAX} locks are held here, and no more may be");
+                let text = format!("this gateway has reached its limit of {LEASES_MAX} locks");
                 return Err(Problem::new(ErrorCode::Overloaded, text));
             }
             leases.insert(number, lease);
@@ -217,17 +217,17 @@ async fn release(shared: &Shared, number: u64, lease: Lease) -> Result<(), Error
     released
 }
 
-/// What a lock allows others.
+/// The lock mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum Mode {
-    /// To read, too.
+    /// Shared.
     Read,
-    /// Nothing.
+    /// Exclusive.
     Write,
 }
 
-/// Which lock.
+/// A lock request.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wish {
@@ -238,13 +238,13 @@ pub(super) struct Wish {
     /// First byte.
     #[serde(default)]
     start: u64,
-    /// Last byte; up to the end of the file, wherever that will be, unless said.
+    /// Last byte. By default the lock extends to the end of the file, even as it grows.
     end: Option<u64>,
-    /// How long to wait for others, at most 300 s. 0, or not said: not at all.
+    /// How long to wait for conflicting locks, at most 300 s. Default 0.
     #[serde(default)]
     #[schema(maximum = 300)]
     wait_seconds: u32,
-    /// The lock ends if it is not renewed for so long: 1 to 3600 s, 30 unless said.
+    /// The lock expires unless it is renewed within this time: 1 to 3600 s, default 30.
     #[schema(minimum = 1, maximum = 3600)]
     lease_seconds: Option<u32>,
 }
@@ -252,14 +252,14 @@ pub(super) struct Wish {
 /// A lock that was granted.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Granted {
-    /// Its name, to renew and to release it, at this gateway.
+    /// The id with which to renew or release the lock on this gateway.
     lock: String,
     inode: u64,
     /// It ends after this time unless it is renewed.
     lease_seconds: u64,
 }
 
-/// A lock, and who holds it.
+/// A lock and its holder.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub(crate) struct Holder {
     /// Name of the client, where it is known.
@@ -268,12 +268,12 @@ pub(crate) struct Holder {
     session: u64,
     owner: String,
     pid: u32,
-    /// `posix` (ranges) or `flock` (whole files): the two do not meet.
+    /// `posix` (ranges) or `flock` (whole files). The two kinds do not conflict.
     space: String,
     /// `read` or `write`.
     mode: String,
     start: u64,
-    /// Last byte; null is the end of the file, wherever that will be.
+    /// Last byte; null for the end of the file.
     #[schema(required)]
     end: Option<u64>,
 }
@@ -295,11 +295,11 @@ impl From<&LockHolder> for Holder {
     }
 }
 
-/// Who holds what on a file; the first 1000.
+/// Lists the first 1000 locks on a file.
 #[utoipa::path(get, path = "/locks", tag = "locks",
     params(
         ("path" = String, Query, description = "Absolute path of a file", example = "/counter"),
-        ("user.name" = Option<String>, Query, description = "Who asks")
+        ("user.name" = Option<String>, Query, description = "The user")
     ),
     responses((status = 200, description = "In order of their ranges", body = Vec<Holder>), ReadProblems))]
 pub(super) async fn list(asker: Asker) -> Answer<Json<Vec<Holder>>> {
@@ -310,12 +310,12 @@ pub(super) async fn list(asker: Asker) -> Answer<Json<Vec<Holder>>> {
 
 /// Locks a range of a file.
 ///
-/// 409 if others hold what forbids it, and the wait is over: `holder` says who. Locks are advisory. This gateway holds it: renew
-/// it here; if the gateway ends, so does the lock.
+/// Returns 409 with the `holder` if a conflicting lock outlasts the wait. Locks are advisory. Renew the lock
+/// on this gateway; it is released if the gateway stops.
 #[utoipa::path(post, path = "/locks", tag = "locks",
-    params(("user.name" = Option<String>, Query, description = "Who asks: needs the right to read, or to write, the file")),
+    params(("user.name" = Option<String>, Query, description = "The user, who needs read or write permission on the file")),
     request_body = Wish,
-    responses((status = 201, description = "It is held", body = Granted), Problems))]
+    responses((status = 201, description = "The lock was acquired", body = Granted), Problems))]
 pub(super) async fn lock(
     asker: Asker,
     Told(wish): Told<Wish>,
@@ -329,14 +329,14 @@ async fn take(asker: &Asker, wish: &Wish) -> Answer<Granted> {
     let lasts = wish.lease_seconds.unwrap_or(LEASE_SECONDS);
     if !(1..=LEASE_SECONDS_MAX).contains(&lasts) || wish.wait_seconds > WAIT_SECONDS_MAX {
         let text = format!(
-            "lease_seconds is 1 to {LEASE_SECONDS_MAX}, and wait_seconds at most {WAIT_SECONDS_MAX}"
+            "lease_seconds must be 1 to {LEASE_SECONDS_MAX}, and wait_seconds at most {WAIT_SECONDS_MAX}"
         );
         return Err(Problem::invalid(text));
     }
     let end = wish.end.unwrap_or(u64::MAX);
     if end < wish.start {
         return Err(Problem::invalid(
-            "end is the last byte, and comes before start",
+            "end (the last byte) must not be less than start",
         ));
     }
     let number = asker.shared.fresh_number();
@@ -409,19 +409,20 @@ fn number(text: &str) -> Answer<u64> {
 fn unknown(text: &str) -> Problem {
     let text = shown(text.as_bytes());
     Problem::not_found(format!(
-        "{text}: no lock of yours that this gateway holds: its lease may have ended"
+        "{text}: you hold no such lock on this gateway; its lease may have expired"
     ))
 }
 
 /// Renews the lease of a lock.
 ///
-/// `LockLost` if the lock ended with the gateway's session: others may have held it since. Its name is then good for nothing.
+/// Fails with `LockLost` if the gateway's session expired. Another client may have held the lock since, and
+/// its id is no longer valid.
 #[utoipa::path(put, path = "/locks/{lock}", tag = "locks",
     params(
-        ("lock" = String, Path, description = "Its name", example = "0000000000000001"),
-        ("user.name" = Option<String>, Query, description = "Who asks: the one who took it")
+        ("lock" = String, Path, description = "The id of the lock", example = "0000000000000001"),
+        ("user.name" = Option<String>, Query, description = "The user who acquired the lock")
     ),
-    responses((status = 200, description = "It goes on", body = Renewed), Problems))]
+    responses((status = 200, description = "The lease was renewed", body = Renewed), Problems))]
 pub(super) async fn renew(asker: Asker, lock: Named) -> Answer<Json<Renewed>> {
     let lock = named(lock)?;
     let number = number(&lock)?;
@@ -447,20 +448,20 @@ pub(super) async fn renew(asker: Asker, lock: Named) -> Answer<Json<Renewed>> {
     }
 }
 
-/// A lease that goes on.
+/// A renewed lease.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Renewed {
-    /// For so long.
+    /// The time until it expires.
     lease_seconds: u64,
 }
 
-/// Lets go of a lock.
+/// Releases a lock.
 #[utoipa::path(delete, path = "/locks/{lock}", tag = "locks",
     params(
-        ("lock" = String, Path, description = "Its name", example = "0000000000000001"),
-        ("user.name" = Option<String>, Query, description = "Who asks: the one who took it")
+        ("lock" = String, Path, description = "The id of the lock", example = "0000000000000001"),
+        ("user.name" = Option<String>, Query, description = "The user who acquired the lock")
     ),
-    responses((status = 204, description = "It is free"), Problems))]
+    responses((status = 204, description = "The lock was released"), Problems))]
 pub(super) async fn unlock(asker: Asker, lock: Named) -> Answer<StatusCode> {
     let lock = named(lock)?;
     asker.notes.paths(lock.as_bytes(), None);

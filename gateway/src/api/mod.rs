@@ -49,20 +49,21 @@ pub(crate) const PREFIX: &str = "/api/v1";
 #[openapi(
     info(
         title = "Cairn",
-        description = "What WebHDFS (/webhdfs/v1) cannot say: status, change feeds, record append, clones, locks, transactions.\n\n\
-            Who asks: where the cluster has tokens, one of `dfs token issue` as `Authorization: Bearer TOKEN` or in the parameter \
-            `delegation`; with `auth = \"simple\"` the parameter `user.name`. Paths in parameters are percent-encoded bytes; paths in \
-            JSON are text. Every failure is a `Problem`."
+        description = "Operations that WebHDFS (/webhdfs/v1) lacks: status, change feeds, record append, clones, locks, \
+         transactions.\n\nAuthentication: if the cluster uses tokens, send one from `dfs token issue` as \
+         `Authorization: Bearer TOKEN` or in the parameter `delegation`; with `auth = \"simple\"`, set the \
+         parameter `user.name`. Paths in parameters are percent-encoded bytes; paths in JSON are text. Every \
+         failure is a `Problem`."
     ),
     components(schemas(problem::Problem)),
     modifiers(&TokenSchemes),
     security((), ("bearer" = []), ("delegation" = [])),
     tags(
-        (name = "cluster", description = "How the cluster is"),
-        (name = "files", description = "Files and what they are made of"),
+        (name = "cluster", description = "Cluster status"),
+        (name = "files", description = "Files and their layout"),
         (name = "trash", description = "Deleted files that can be restored"),
         (name = "snapshots", description = "Read-only versions of directories; WebHDFS takes, compares and deletes them"),
-        (name = "changes", description = "What changes, as server-sent events"),
+        (name = "changes", description = "Changes as server-sent events"),
         (name = "locks", description = "Advisory locks over the whole cluster")
     )
 )]
@@ -143,8 +144,7 @@ pub(crate) fn change(method: &Method, path: &str) -> Option<&'static str> {
 }
 
 async fn nothing() -> Response {
-    let problem =
-        Problem::not_found("there is nothing here; /api/v1/openapi.json says what there is");
+    let problem = Problem::not_found("no such route; see /api/v1/openapi.json");
     problem.into_response()
 }
 

@@ -16,14 +16,14 @@ use crate::error::http_status;
 use crate::record::Outcome;
 use crate::webhdfs::{Exception, Refusal};
 
-/// Why a request was not carried out.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub(crate) struct Problem {
-    /// For people.
+    /// A human-readable message.
     error: String,
-    /// For programs: a name that stays the same.
+    /// A stable, machine-readable code.
     code: String,
-    /// The lock that is in the way, if that is the reason.
+    /// The conflicting lock, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     holder: Option<Box<Holder>>,
@@ -58,7 +58,7 @@ impl Problem {
     }
 
     pub(crate) fn no_method() -> Self {
-        let error = "there is such a path, but not with this method".to_owned();
+        let error = "this route does not support the method".to_owned();
         Self::with(
             StatusCode::METHOD_NOT_ALLOWED,
             "MethodNotAllowed".to_owned(),
@@ -74,7 +74,10 @@ impl Problem {
 
     /// Somebody holds what forbids a lock.
     pub(crate) fn held(holder: &LockHolder) -> Self {
-        let mut problem = Self::new(ErrorCode::WouldBlock, "somebody else holds a lock");
+        let mut problem = Self::new(
+            ErrorCode::WouldBlock,
+            "another client holds a conflicting lock",
+        );
         // To HTTP it is a conflict that a later attempt may not meet.
         problem.holder = Some(Box::new(Holder::from(holder)));
         problem
@@ -133,26 +136,26 @@ pub(crate) struct ClusterProblems;
 
 /// Which statuses there are, and when.
 const STATUSES: [(u16, &str); 16] = [
-    (400, "The request makes no sense; the message says what"),
-    (401, "Who asks is not believed"),
+    (400, "Invalid request; the message gives the cause"),
+    (401, "Not authenticated"),
     (403, "Not permitted"),
-    (404, "There is no such thing"),
-    (405, "Not with this method"),
+    (404, "Not found"),
+    (405, "Method not allowed"),
     (
         409,
-        "It contradicts what is there: exists already, is a directory, is locked, …",
+        "Conflict: the file exists, is a directory, is locked, …",
     ),
-    (412, "A precondition does not hold"),
+    (412, "Precondition failed"),
     (413, "Too large"),
     (415, "The body must be JSON"),
-    (429, "Too much at once; try again"),
-    (431, "The request's head is too large"),
+    (429, "Too many requests; try again"),
+    (431, "The request headers are too large"),
     (
         500,
         "Data is lost, or the outcome is not known; the code says which",
     ),
     (501, "Not supported"),
-    (503, "The cluster does not answer now; try again"),
+    (503, "The cluster is unavailable; try again"),
     (504, "The cluster did not answer in time; try again"),
     (507, "No space left"),
 ];

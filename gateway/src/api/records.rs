@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use super::asker::{Asker, whole_body};
 use super::problem::{Answer, Problems};
 
-/// Where a record is.
+/// The position of a record.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Appended {
     /// Its first byte in the file.
@@ -21,14 +21,14 @@ pub(super) struct Appended {
 
 /// Appends the body as one record.
 ///
-/// A record is there as a whole or not at all. After 500 with the code `OutcomeUnknown` it may be either.
+/// The append is atomic. After 500 with the code `OutcomeUnknown`, it may or may not have happened.
 #[utoipa::path(post, path = "/files/append", tag = "files",
     params(
         ("path" = String, Query, description = "Absolute path of a file that exists", example = "/log"),
-        ("user.name" = Option<String>, Query, description = "Who asks")
+        ("user.name" = Option<String>, Query, description = "The user")
     ),
     request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "The record, at most 16 MiB, or `upload_size_max` if that is less"),
-    responses((status = 200, description = "Where it is", body = Appended), Problems))]
+    responses((status = 200, description = "The position of the record", body = Appended), Problems))]
 pub(super) async fn append(asker: Asker, body: Body) -> Answer<(StatusCode, Json<Appended>)> {
     let path = asker.path("path")?;
     asker.notes.paths(&path, None);

@@ -12,28 +12,28 @@ use super::asker::{Asker, Told};
 use super::names::location;
 use super::problem::{Answer, Problem, Problems};
 
-/// Changes that happen together.
+/// Changes that are applied atomically.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Transaction {
-    /// What must be so; at most 1024.
+    /// The preconditions; at most 1024.
     #[serde(default)]
     #[schema(max_items = 1024)]
     preconditions: Vec<Precondition>,
-    /// What is done, in order; each sees those before it. At most 1024.
+    /// The operations, in order; each sees the effects of earlier ones. At most 1024.
     #[schema(max_items = 1024)]
     operations: Vec<Operation>,
 }
 
-/// What must be so at a path. What is not said is not checked.
+/// A precondition on a path. Omitted fields are not checked.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Precondition {
     #[schema(example = "/a")]
     path: String,
-    /// Whether it is there.
+    /// Whether the path must exist.
     exists: Option<bool>,
-    /// As a listing told it.
+    /// The expected version, from a listing.
     version: Option<u64>,
     inode: Option<u64>,
     size: Option<u64>,
@@ -43,44 +43,44 @@ struct Precondition {
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 enum Operation {
-    /// Makes a directory.
+    /// Creates a directory.
     Mkdir {
         #[schema(example = "/d")]
         path: String,
-        /// 755 unless said.
+        /// Default 755.
         mode: Option<String>,
-        /// Also what is missing above it; one that exists is fine then.
+        /// Also create missing parents, and accept an existing directory.
         #[serde(default)]
         parents: bool,
     },
-    /// Makes an empty file.
+    /// Creates an empty file.
     Create {
         #[schema(example = "/f")]
         path: String,
-        /// 644 unless said.
+        /// Default 644.
         mode: Option<String>,
     },
-    /// Makes a symbolic link.
+    /// Creates a symbolic link.
     Symlink {
         #[schema(example = "/l")]
         path: String,
         #[schema(example = "/f")]
         target: String,
     },
-    /// Gives a file another name.
+    /// Creates a hard link.
     Link {
         #[schema(example = "/f")]
         source: String,
         #[schema(example = "/g")]
         path: String,
     },
-    /// Moves a name.
+    /// Renames a file or directory.
     Rename {
         #[schema(example = "/f")]
         source: String,
         #[schema(example = "/g")]
         target: String,
-        /// Whether what has the new name may go.
+        /// Whether to replace an existing target.
         #[serde(default)]
         overwrite: bool,
     },
@@ -94,12 +94,12 @@ enum Operation {
         #[schema(example = "/d")]
         path: String,
     },
-    /// Removes a name and all below it. In a transaction only the superuser may: others remove trees with `DELETE` of WebHDFS.
+    /// Removes a tree. Only the superuser may do this in a transaction; other users use WebHDFS's `DELETE`.
     RemoveTree {
         #[schema(example = "/d")]
         path: String,
     },
-    /// Changes attributes; what is not said stays.
+    /// Changes attributes. Omitted ones are kept.
     SetAttributes {
         #[schema(example = "/f")]
         path: String,
@@ -109,7 +109,7 @@ enum Operation {
         modified_ms: Option<u64>,
         replication: Option<u32>,
     },
-    /// Cuts or extends a file.
+    /// Truncates or extends a file.
     Truncate {
         #[schema(example = "/f")]
         path: String,
@@ -129,13 +129,13 @@ enum Operation {
     },
 }
 
-/// What came of the operations, in their order.
+/// The results of the operations, in order.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Done {
     outcomes: Vec<Outcome>,
 }
 
-/// An inode as an operation left it; of removals the one that lost its name.
+/// The inode after an operation; for a removal, the inode that was unlinked.
 #[derive(Debug, Default, Serialize, ToSchema)]
 struct Outcome {
     inode: u64,
@@ -143,13 +143,13 @@ struct Outcome {
     size: u64,
 }
 
-/// Carries out several changes in one step: all of them, or none.
+/// Applies several changes atomically.
 ///
 /// 412 if a precondition does not hold. After 500 with the code `OutcomeUnknown` it may have happened or not.
 #[utoipa::path(post, path = "/transactions", tag = "files",
-    params(("user.name" = Option<String>, Query, description = "Who asks")),
+    params(("user.name" = Option<String>, Query, description = "The user")),
     request_body = Transaction,
-    responses((status = 200, description = "All of it happened", body = Done), Problems))]
+    responses((status = 200, description = "All operations were applied", body = Done), Problems))]
 pub(super) async fn transact(
     mut asker: Asker,
     Told(wish): Told<Transaction>,
@@ -303,7 +303,7 @@ impl Operation {
 
 fn symlink(path: &str, target: String) -> Answer<OperationKind> {
     if target.is_empty() || target.len() > 4095 || target.contains('\0') {
-        let text = "the target of a symbolic link has 1 to 4095 bytes and no NUL";
+        let text = "the target of a symbolic link must have 1 to 4095 bytes and no NUL";
         return Err(Problem::invalid(text));
     }
     Ok(OperationKind::Symlink(wire::Symlink {

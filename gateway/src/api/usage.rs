@@ -10,12 +10,12 @@ use super::asker::Asker;
 use super::names::{encoded, shown};
 use super::problem::{Answer, Problem, ReadProblems};
 
-/// What lies in and below one directory.
+/// The totals of a directory tree.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct DirectoryUsage {
     /// Percent-encoded, as parameters take it.
     path: String,
-    /// The same for people: bytes that are not text are escaped.
+    /// The path for display: bytes that are not UTF-8 are escaped.
     display_path: String,
     /// Names of all kinds, including the directory itself.
     names: u64,

@@ -1,5 +1,6 @@
 //! Tests of what a scrape shows of the cluster.
 
+use cairn_client::SpaceBreakdown;
 use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, RefusedDatanode, StatusReply,
@@ -24,7 +25,8 @@ impl Exporter {
     }
 
     fn update(&self, status: &StatusReply) {
-        self.metrics.seen(status, &SpaceSample::default());
+        let stored = SpaceBreakdown::new(&status.counts, Some(8));
+        self.metrics.seen(status, &SpaceSample::default(), stored);
     }
 
     fn value(&self, name: &str) -> Option<u64> {
@@ -150,4 +152,16 @@ fn the_earliest_expiry_is_exported_only_with_tls() {
     status.datanodes[0].state = DatanodeAdminState::Decommissioned as i32;
     assert_eq!(expiry(&status), Some(8));
     assert_eq!(expiry(&cluster()), None);
+}
+
+#[test]
+fn the_parts_of_the_stored_bytes_add_up() {
+    let (exporter, mut status) = (Exporter::new(), cluster());
+    let counts = &mut status.counts;
+    (counts.chunk_bytes, counts.live_bytes) = (31, 7);
+    (counts.trash_bytes, counts.snapshot_bytes) = (2, 4);
+    exporter.update(&status);
+    let parts = ["file", "trash", "snapshot", "held", "unused", "stored"];
+    let values = parts.map(|part| exporter.value(&format!("{part}_bytes")));
+    assert_eq!(values, [1, 2, 4, 8, 16, 31].map(Some));
 }

@@ -34,7 +34,7 @@ pub(crate) async fn bounded_head(request: Request, next: Next) -> Response {
 
 fn too_large() -> (StatusCode, String) {
     let text = format!(
-        "the request's head is too large: send at most {HEADERS_MAX} header lines, and {HEAD_BYTES_MAX} bytes with the URL\n"
+        "the request headers are too large: send at most {HEADERS_MAX} header lines, and {HEAD_BYTES_MAX} bytes with the URL\n"
     );
     (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text)
 }
@@ -54,8 +54,9 @@ pub(super) fn last_words(
         ))
     } else if error.is_timeout() && !unread.trim_ascii().is_empty() {
         // Who has begun no request would take this for the answer to the next one.
-        let text =
-            format!("the request's head was not complete within {idle:?} (gateway.idle_timeout)\n");
+        let text = format!(
+            "the request headers were not complete within {idle:?} (gateway.idle_timeout)\n"
+        );
         Some((StatusCode::REQUEST_TIMEOUT, text))
     } else {
         None

@@ -93,7 +93,10 @@ impl User {
         }
         let nanoseconds = |ms: u64| {
             ms.checked_mul(1_000_000).ok_or_else(|| {
-                Refusal::new(Exception::IllegalArgument, format!("{ms} ms is too late"))
+                Refusal::new(
+                    Exception::IllegalArgument,
+                    format!("{ms} ms is out of range"),
+                )
             })
         };
         let change = AttributeChange {

@@ -108,7 +108,7 @@ impl Refusal {
     /// A namenode that follows. The last word is what Java clients look for.
     pub(crate) fn standby(operation: &str) -> Self {
         let message = format!(
-            "{operation}: this namenode does not lead and is configured to say so (gateway.follower): \
+            "{operation}: this namenode is not the leader and is configured as a standby (gateway.follower): \
              org.apache.hadoop.ipc.StandbyException"
         );
         Self::new(Exception::Standby, message)
@@ -116,9 +116,8 @@ impl Refusal {
 
     /// A user who asks too often.
     pub(crate) fn too_often(user: &str, limit: u32) -> Self {
-        let message = format!(
-            "{user} asks more than {limit} times per second (gateway.requests_per_second_max)"
-        );
+        let message =
+            format!("{user} exceeds {limit} requests per second (gateway.requests_per_second_max)");
         Self::new(Exception::TooOften, message)
     }
 
@@ -153,7 +152,7 @@ impl Refusal {
             Exception::AccessControl => format!("Permission denied: user={user}, {error}"),
             // The last attempt tells of one member alone.
             _ if matches!(error, Error::Unreachable { .. }) => format!(
-                "{error}; a majority of the namenodes is needed, and /api/v1/overview tells what is missing"
+                "{error}; a majority of the namenodes is needed, and /api/v1/overview shows what is missing"
             ),
             _ => error.to_string(),
         };

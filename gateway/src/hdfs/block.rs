@@ -54,7 +54,7 @@ impl Block {
             }),
             _ => Err(Refusal::new(
                 Exception::Io,
-                format!("block {} is not of this cluster", block.block_id),
+                format!("block {} does not belong to this cluster", block.block_id),
             )),
         }
     }

@@ -164,7 +164,7 @@ impl Upload {
         let broken = |why: String| {
             Refusal::new(
                 Exception::Io,
-                format!("the request's body broke off: {why}"),
+                format!("the request body was interrupted: {why}"),
             )
         };
         match timeout(self.patience, self.stream.next()).await {
@@ -185,7 +185,7 @@ impl Upload {
             }
             Err(_) => {
                 self.ended = true;
-                Err(broken(format!("nothing came for {:?}", self.patience)))
+                Err(broken(format!("no data received for {:?}", self.patience)))
             }
         }
     }

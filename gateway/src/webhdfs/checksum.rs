@@ -55,7 +55,7 @@ async fn md5_of_md5s(call: &Call) -> Answer {
             return Ok(answer(&algorithm, &bytes));
         }
     }
-    let message = format!("{} changes while it is read", call.path_text());
+    let message = format!("{} changed while it was being read", call.path_text());
     Err(Refusal::new(Exception::Io, message))
 }
 

@@ -159,7 +159,7 @@ impl Download {
             Ok(Some(bytes)) => bytes,
             Ok(None) => return Err(Broken::Shorter),
             Err(error) => {
-                tracing::warn!(%error, "download broke off");
+                tracing::warn!(%error, "download interrupted");
                 return Err(error.into());
             }
         };

@@ -114,10 +114,7 @@ impl Operation {
     /// What is asked for. A HEAD is a GET whose body nobody wants.
     pub(crate) fn parse(method: &Method, name: Option<&str>) -> Result<Self, Refusal> {
         let Some(name) = name else {
-            return Err(Refusal::parameter(
-                "op",
-                "it says what to do and is missing",
-            ));
+            return Err(Refusal::parameter("op", "it is required"));
         };
         let wanted = if *method == Method::HEAD {
             Method::GET
@@ -130,11 +127,7 @@ impl Operation {
             match elsewhere {
                 Some(found) => Refusal::parameter(
                     "op",
-                    format!(
-                        "{} goes with {}, not {method}",
-                        found.name(),
-                        found.method()
-                    ),
+                    format!("{} requires {}, not {method}", found.name(), found.method()),
                 ),
                 None => Refusal::parameter("op", format!("there is no operation {name}")),
             }

@@ -175,7 +175,8 @@ pub(super) async fn list_batch(call: &Call) -> Answer {
     let mut page = page.map_err(|error| absent_directory(call, error))?;
     if page.more && !end_at_text(&mut page.entries) {
         let message = format!(
-            "{} has more than {PAGE_ENTRIES} names in a row that are no text, and LISTSTATUS_BATCH cannot go on after one: use LISTSTATUS",
+            "{} has more than {PAGE_ENTRIES} names in a row that are not UTF-8, and LISTSTATUS_BATCH cannot \
+             continue after one: use LISTSTATUS",
             call.path_text()
         );
         return Err(Refusal::new(Exception::Io, message));

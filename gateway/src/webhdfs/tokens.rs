@@ -98,6 +98,11 @@ fn named(call: &Call) -> Result<TokenName, Refusal> {
         return Err(Refusal::new(Exception::InvalidToken, message));
     }
     let text = String::from_utf8_lossy(call.params.required("token")?).into_owned();
-    let bad = || Refusal::new(Exception::InvalidToken, "that is no token of this cluster");
+    let bad = || {
+        Refusal::new(
+            Exception::InvalidToken,
+            "the token was not issued by this cluster",
+        )
+    };
     parse_token(&text).map(TokenName::Token).ok_or_else(bad)
 }

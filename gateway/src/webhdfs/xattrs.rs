@@ -26,7 +26,7 @@ impl Encoding {
                 "base64" => Ok(Self::Base64),
                 _ => Err(Refusal::parameter(
                     "encoding",
-                    format!("\"{text}\" is none of text, hex, base64"),
+                    format!("\"{text}\" is not text, hex or base64"),
                 )),
             },
         }

@@ -66,7 +66,7 @@ pub(super) fn decode_message<M: Message>(from: NodeId, bytes: &[u8]) -> Result<M
     let vote = message.vote();
     if vote.leader_id.voted_for != from {
         let owner = vote.leader_id.voted_for;
-        return Err(malformed(format!("namenode {from} speaks for {owner}")).into());
+        return Err(malformed(format!("namenode {from} sent a message as {owner}")).into());
     }
     if vote.leader_id.term > NUMBER_MAX {
         return Err(malformed(format!("term {}", vote.leader_id.term)).into());
@@ -176,12 +176,12 @@ fn check_members(members: &Membership) -> Result<(), Failure> {
     if quorums && whole && members.nodes().count() <= MEMBERS_MAX {
         return Ok(());
     }
-    Err(malformed("a membership that cannot be"))
+    Err(malformed("invalid membership"))
 }
 
 fn check_meta(meta: &SnapshotMeta, vote: &Vote) -> Result<(), Failure> {
     if meta.last_log_id.is_none() {
-        return Err(malformed("a snapshot of nothing"));
+        return Err(malformed("empty Raft snapshot"));
     }
     check_log_id(meta.last_log_id.as_ref(), vote)?;
     let since = meta.last_membership.log_id();

@@ -94,7 +94,7 @@ impl Room {
                         reserve,
                         "less than the reserve is free on this namenode's disk"
                     ),
-                    true => info!("there is room on this namenode's disk again"),
+                    true => info!("this namenode's disk has enough free space again"),
                 }
             }
             tokio::select! {

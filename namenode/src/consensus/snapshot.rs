@@ -287,7 +287,7 @@ fn list_files(directory: &Path) -> io::Result<Vec<(String, u64)>> {
         let entry = entry?;
         let name = entry.file_name().into_string().map_err(|name| {
             io::Error::other(format!(
-                "snapshot file with a strange name: {}",
+                "invalid file name in a Raft snapshot: {}",
                 name.display()
             ))
         })?;

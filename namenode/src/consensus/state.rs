@@ -258,7 +258,7 @@ impl State {
         // Readers may still hold the old store open: unlinked files stay readable until they close them.
         // Its background jobs may also add a file meanwhile. The next start removes what is left.
         if let Err(error) = std::fs::remove_dir_all(root.join(old_number.to_string())) {
-            tracing::warn!(%error, "cannot remove the state that a snapshot has replaced");
+            tracing::warn!(%error, "cannot remove the state that a Raft snapshot has replaced");
         }
         Ok(())
     }

@@ -478,7 +478,7 @@ async fn compact(controllers: &Controllers, term: u64, plan: &Plan) -> Moved {
             Moved::All
         }
         Err(GivenUp { reason, is_lost }) => {
-            tracing::warn!(sources, bytes = plan.length, reason, "compaction given up");
+            tracing::warn!(sources, bytes = plan.length, reason, "compaction abandoned");
             let avoid = match plan.is_damaged && is_lost {
                 true => AVOID_DAMAGED_FOR,
                 false => AVOID_FOR,

@@ -334,7 +334,7 @@ fn is_confirmed(
     let target = soft.datanodes.get(order.target);
     let is_alive = target.is_some_and(Datanode::is_alive);
     let Some(job) = soft.copies.get_mut(&order.chunk) else {
-        return Err("it was given up".to_owned());
+        return Err("it was cancelled".to_owned());
     };
     if let Some(state) = state {
         job.take_state(&state);

@@ -315,6 +315,8 @@ impl Soft {
         }
         self.forget_proofs(&views);
         self.note_health(id, health);
+        let is_held = matches!(health, Health::Held | Health::HeldUnavailable);
+        self.space.set_held(id, is_held.then_some(record.length));
         self.damaged_everywhere.remove(&id);
         if views.iter().any(ReplicaView::is_live) {
             self.copied_in_vain.remove(&id);
@@ -515,6 +517,7 @@ impl Soft {
 
     fn forget_chunk(&mut self, id: ChunkId) {
         self.health.remove(&id);
+        self.space.set_held(id, None);
         self.waiting.remove(&id);
         self.resizing.remove(&id);
         self.offered.remove(&id);

@@ -48,7 +48,7 @@ impl Hosts {
         let count = self.sessions.entry(host.to_owned()).or_default();
         if *count >= SESSIONS_PER_HOST_MAX {
             let message = format!(
-                "{host} has {SESSIONS_PER_HOST_MAX} sessions open, and one machine may have no more: end some of its clients"
+                "{host} has reached the limit of {SESSIONS_PER_HOST_MAX} sessions per machine: stop some of its clients"
             );
             return Ok(Err(RpcError::new(ErrorCode::Overloaded, message)));
         }

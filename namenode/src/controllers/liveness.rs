@@ -67,7 +67,7 @@ fn tick(controllers: &Controllers, now: Instant, stalled: bool) -> Result<(), St
         return Ok(());
     };
     if stalled {
-        tracing::warn!("this process was asleep: every datanode has its full time again");
+        tracing::warn!("this process was paused; resetting all datanode timeouts");
         soft.datanodes.heard_all(now);
     }
     if soft.watch(&store.snapshot(), now)? {
@@ -97,7 +97,7 @@ impl Controllers {
     fn rest(&self) {
         let mut soft = self.lock();
         if soft.term != 0 {
-            tracing::info!(term = soft.term, "controllers rest");
+            tracing::info!(term = soft.term, "controllers stopped");
             soft.forget_term();
             self.group.state().collect_touched(false);
         }
@@ -111,7 +111,11 @@ impl Soft {
         let dead_after = Duration::from_millis(settings(reader)?.datanode_dead_after_ms);
         let dead = self.datanodes.bury(now, dead_after);
         for id in &dead {
-            tracing::warn!(datanode = %id, "datanode is dead");
+            let address = self
+                .datanodes
+                .get(*id)
+                .map(|known| known.record.address.as_str());
+            tracing::warn!(datanode = %id, address, "datanode is dead");
             self.outbox.drop_datanode(*id);
         }
         for id in changed.iter().chain(&dead) {

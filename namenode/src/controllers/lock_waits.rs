@@ -149,7 +149,7 @@ impl LockWaits {
             || in_session >= WAITS_PER_SESSION_MAX
             || queues.count >= WAITS_MAX
         {
-            let message = "too many wait for locks";
+            let message = "too many clients are waiting for locks";
             return Err(RpcError::new(ErrorCode::Overloaded, message));
         }
         let taken = |queue: &BTreeMap<u64, Waiter>| queue.contains_key(&place);

@@ -11,6 +11,7 @@
 //! instruct     orders to datanodes and what they answer;   reconcile: what reports and answers mean (pure)
 //! trash        expires entries, and purges the oldest when space is short
 //! usage        settles the totals of directories, and counts them after an upgrade
+//! space        what is left and what occupies the rest;  trash_overcount: data that the trash shares with clones
 //! lock_waits   who waits for a lock;      hosts: how many sessions a machine has
 //! sync         durable on every replica;  reclaim: sweeps, dropping dead chunks;  upkeep: token keys, decommissioning
 //! snapshots    pruning and schedules;     quiesce: flushes mounts and syncs chunks for a snapshot
@@ -45,8 +46,10 @@ mod restraint;
 mod sessions;
 mod snapshots;
 mod soft;
+mod space;
 mod sync;
 mod trash;
+mod trash_overcount;
 mod upkeep;
 mod usage;
 
@@ -58,7 +61,7 @@ use std::time::Duration;
 use cairn_daemon::Tasks;
 use cairn_daemon::clock::Clock;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation, SessionId};
-use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus};
+use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, SpaceReply};
 use cairn_protocol::messages::datanode::{
     HeartbeatRequest, RegisterDatanodeRequest, ReplicaReportRequest, VolumeSpace,
 };
@@ -210,7 +213,9 @@ impl Controllers {
     /// Where a new chunk goes, and which idle chunk may be handed on instead. `NotEnoughDatanodes` if fewer are alive, in
     /// service and not excluded than the replication asks for; `NoSpace` if there are enough, but full.
     pub fn place(&self, request: &AllocateChunk) -> Result<Placement, RpcError> {
-        requests::place(self, request).map_err(|error| trash::defer_refusal(self, request, error))
+        requests::place(self, request)
+            .map_err(|error| trash::defer_refusal(self, request, error))
+            .map_err(|error| space::explain_refusal(self, error))
     }
 
     /// Bytes that [`Controllers::place`] can still place, at least, by replication from 1 up.
@@ -320,7 +325,12 @@ impl Controllers {
         reads::datanode_statuses(self)
     }
 
-    /// What is stored, and what is at risk.
+    /// The space that backups hold, and the space that is left for files.
+    pub fn space_report(&self) -> Result<SpaceReply, RpcError> {
+        space::report(self)
+    }
+
+    /// What is stored, and what is at risk. Blocks.
     pub fn counts(&self) -> ClusterCounts {
         reads::counts(self)
     }
@@ -372,7 +382,7 @@ impl Controllers {
                 tracing::error!(%error, "cannot read the state to begin a term");
                 return None;
             }
-            tracing::info!(term, "controllers begin");
+            tracing::info!(term, "controllers started");
             self.work.notify_one();
         }
         Some(soft)

@@ -62,14 +62,10 @@ pub(super) fn choose(
     rng: &mut impl Rng,
 ) -> Result<Vec<DatanodeId>, RpcError> {
     if candidates.len() < wish.count {
-        let others = match wish.count {
-            ..=2 => "",
-            _ => " (or two, while others are away)",
-        };
         let message = format!(
-            "replication {} needs as many datanodes that are alive, in service and not excluded{others}: there are {} of {0}; \
-             start datanodes, or ask for fewer replicas",
+            "replication {0} needs {0} datanode{1}, with {2} available; start or add datanodes, or lower the replication",
             wish.count,
+            if wish.count == 1 { "" } else { "s" },
             candidates.len(),
         );
         return Err(RpcError::new(ErrorCode::NotEnoughDatanodes, message));
@@ -80,11 +76,10 @@ pub(super) fn choose(
         .collect();
     if left.len() < wish.count {
         let message = format!(
-            "{} of {} datanodes have {} bytes free besides their reserve, {} are needed; delete what is not needed (its space \
-             comes back within a minute), add datanodes, or ask for fewer replicas",
+            "the cluster is full, with space on {} of {} datanode{} and {} needed",
             left.len(),
             candidates.len(),
-            wish.bytes,
+            if candidates.len() == 1 { "" } else { "s" },
             wish.count,
         );
         return Err(RpcError::new(ErrorCode::NoSpace, message));
@@ -250,16 +245,14 @@ mod tests {
         assert_eq!(error.code(), ErrorCode::NotEnoughDatanodes);
         assert_eq!(
             error.failure.message,
-            "replication 3 needs as many datanodes that are alive, in service and not excluded (or two, while others are away): there are 2 of 3; start \
-             datanodes, or ask for fewer replicas"
+            "replication 3 needs 3 datanodes, with 2 available; start or add datanodes, or lower the replication"
         );
         candidates[1].free_bytes = 0;
         let error = choose(&candidates, &wish(2, ""), &mut rng).unwrap_err();
         assert_eq!(error.code(), ErrorCode::NoSpace);
         assert_eq!(
             error.failure.message,
-            "1 of 2 datanodes have 1048576 bytes free besides their reserve, 2 are needed; delete what is not needed (its space \
-             comes back within a minute), add datanodes, or ask for fewer replicas"
+            "the cluster is full, with space on 1 of 2 datanodes and 2 needed"
         );
         assert_eq!(
             choose(&candidates, &wish(1, ""), &mut rng).unwrap(),

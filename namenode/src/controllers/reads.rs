@@ -14,9 +14,10 @@ use super::Controllers;
 use super::balance::extremes;
 use super::decide::Health;
 use super::registry::{Datanode, Standing, address};
-use super::requests::reserve_bytes;
 use super::soft::{Soft, datanode_records, settings};
-use crate::store::records::{DatanodeRecord, ReplicaRecord};
+use super::space::usable_bytes;
+use super::trash_overcount::trash_overcount;
+use crate::store::records::{ClusterRecord, DatanodeRecord, ReplicaRecord};
 use crate::store::{Read, StoreError, chunk, dead_map, detached, orphan};
 
 /// The rank of replicas that are known bad, after all others.
@@ -190,22 +191,23 @@ fn is_full(known: &Datanode, chunk_size: u64) -> bool {
     let space = VolumeSpace::of(answering);
     // A leader that has just been elected has not heard of its disks yet.
     let is_known = known.is_alive() && space.capacity_bytes > 0;
-    is_known && space.available_bytes <= reserve_bytes(space.capacity_bytes, chunk_size)
+    is_known && usable_bytes(&space, chunk_size) == 0
 }
 
 pub(super) fn counts(controllers: &Controllers) -> ClusterCounts {
     let store = controllers.store();
     let snapshot = store.snapshot();
-    let mut counts = match committed_counts(&snapshot) {
+    let (mut counts, overcount) = match committed_counts(&snapshot) {
         Ok(counts) => counts,
         Err(error) => {
             tracing::error!(%error, "cannot count what is stored");
-            ClusterCounts::default()
+            (ClusterCounts::default(), 0)
         }
     };
-    let Some(soft) = controllers.soft() else {
+    let Some(mut soft) = controllers.soft() else {
         return counts;
     };
+    soft.space.trash_overcount = overcount;
     counts.copies_running = soft.copies.len() as u64;
     counts.moves_running = soft.balance.running.len() as u64;
     counts.chunks_staying = soft.staying.len() as u64;
@@ -233,18 +235,31 @@ pub(super) fn counts(controllers: &Controllers) -> ClusterCounts {
     counts
 }
 
-fn committed_counts(reader: &impl Read) -> Result<ClusterCounts, StoreError> {
+/// Also returns the trash's overcount, which the counts leave out.
+fn committed_counts(reader: &impl Read) -> Result<(ClusterCounts, u64), StoreError> {
     let cluster = reader.cluster_record()?;
-    Ok(ClusterCounts {
+    let overcount = trash_overcount(reader, &cluster)?;
+    let mut counts = stored_counts(&cluster, overcount);
+    counts.sweeping = sweeping(reader)?;
+    Ok((counts, overcount))
+}
+
+/// The counts that the cluster record keeps.
+pub(super) fn stored_counts(cluster: &ClusterRecord, trash_overcount: u64) -> ClusterCounts {
+    let snapshots = cluster.snapshots.unwrap_or_default();
+    ClusterCounts {
         files: cluster.file_count,
         directories: cluster.directory_count,
         inodes: cluster.inode_count,
         chunks: cluster.chunk_count,
         live_bytes: cluster.live_bytes,
         chunk_bytes: cluster.chunk_bytes,
-        sweeping: sweeping(reader)?,
+        trash_entries: cluster.trash_entries,
+        trash_bytes: cluster.trash_bytes.saturating_sub(trash_overcount),
+        snapshots: snapshots.count.into(),
+        snapshot_bytes: snapshots.bytes,
         ..ClusterCounts::default()
-    })
+    }
 }
 
 fn sweeping(reader: &impl Read) -> Result<u64, StoreError> {

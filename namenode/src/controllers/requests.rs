@@ -224,7 +224,7 @@ pub(super) fn place(
         asked => asked,
     };
     if replication == 0 || replication > REPLICATION_MAX {
-        let message = format!("replication {replication}: it may be 1 to {REPLICATION_MAX}");
+        let message = format!("replication {replication}: it must be 1 to {REPLICATION_MAX}");
         return Err(RpcError::new(ErrorCode::InvalidArgument, message));
     }
     let excluded: BTreeSet<DatanodeId> = request.exclude.iter().map(|id| DatanodeId(*id)).collect();
@@ -320,7 +320,7 @@ fn free_for_writer(known: &Datanode, chunk_size: u64) -> u64 {
 /// How many replicas a new chunk begins with. While datanodes are away (dead, in maintenance, on their way out), a cluster that has enough of them goes on with those that are
 /// there, and the missing replicas are added later; but never on fewer than two if more than one is asked for, because then one
 /// more loss would be the loss of acknowledged data. A cluster that never had enough says so.
-fn degraded_count(asked: usize, available: usize, meant: usize) -> usize {
+pub(super) fn degraded_count(asked: usize, available: usize, meant: usize) -> usize {
     if available < asked && meant >= asked && available >= asked.min(2) {
         return available;
     }
@@ -593,11 +593,11 @@ impl Soft {
             }
             Meaning::Unsure => {}
             Meaning::Unlisted if record.is_some_and(|record| has_what_is_lost(state, record)) => {
-                tracing::error!(%chunk, datanode = %id, %incarnation, length = state.length, "replica outside the set may hold what the chunk lost: it is left alone");
+                tracing::error!(%chunk, datanode = %id, %incarnation, length = state.length, "keeping an unlisted replica that may hold the chunk's lost data");
             }
             Meaning::Unlisted => self.take_unlisted(id, state),
             Meaning::Foreign => {
-                tracing::error!(%chunk, datanode = %id, %incarnation, "replica of a state that this cluster never had is left alone");
+                tracing::error!(%chunk, datanode = %id, %incarnation, "keeping a replica in a state that the metadata does not know");
             }
         }
     }

@@ -226,7 +226,7 @@ async fn expire(controllers: &Controllers, now: Instant, stalled: bool) -> Resul
         };
         soft.sessions.find(&snapshot, now + ttl)?;
         if stalled {
-            tracing::warn!("this process was asleep: every session has its full time again");
+            tracing::warn!("this process was paused; resetting all session timeouts");
             soft.sessions.renew_all(now, ttl);
         }
         let expired = soft.sessions.expired(now, EXPIRE_MAX);
@@ -267,10 +267,10 @@ async fn spare(
     soft.ending.remove(&id);
     if let Err(error) = proposed {
         // The next look comes to the same.
-        tracing::debug!(session = %id, %error, "cannot end the delegations of a silent session now");
+        tracing::debug!(session = %id, %error, "cannot revoke the delegations of an unresponsive session now");
         return Ok(());
     }
-    tracing::info!(session = %id, "session is silent, and spared while nobody wants what it has");
+    tracing::info!(session = %id, "session unresponsive; kept until a lock conflicts");
     let (now, store) = (Instant::now(), controllers.store());
     let snapshot = store.snapshot();
     soft.sessions.spare(id, now + courtesy);

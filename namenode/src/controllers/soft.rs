@@ -20,6 +20,7 @@ use super::quiesce::UnsyncedChunks;
 use super::registry::Registry;
 use super::restraint::Restraint;
 use super::sessions::Sessions;
+use super::space::SpaceTotals;
 use super::trash::TrashProgress;
 use crate::store::records::DatanodeRecord;
 use crate::store::{Read, StoreError, datanode};
@@ -74,6 +75,7 @@ pub(super) struct Soft {
     /// Chunks whose compaction failed, and until when they are left alone.
     pub compaction_avoid: BTreeMap<ChunkId, Instant>,
     pub restraint: Restraint,
+    pub space: SpaceTotals,
     pub adoption: Adoption,
     pub refusals: Refusals,
     pub trash: TrashProgress,
@@ -117,6 +119,7 @@ impl Soft {
             compacting: false,
             compaction_avoid: BTreeMap::new(),
             restraint: Restraint::default(),
+            space: SpaceTotals::default(),
             adoption: Adoption::default(),
             refusals: Refusals::default(),
             trash: TrashProgress::default(),

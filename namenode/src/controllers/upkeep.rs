@@ -49,8 +49,8 @@ fn watch_time(controllers: &Controllers, told: &mut bool) -> Result<(), StoreErr
     if is_ahead && !*told {
         tracing::warn!(
             ahead_s = ahead.as_secs(),
-            "the cluster's time is ahead of this machine's date, and passes at half its pace until that has caught up; \
-             check the clocks of all namenodes"
+            "the cluster's time is ahead of this machine's clock, and runs at half speed until the clock catches \
+             up; check the clocks of all namenodes"
         );
     }
     *told = is_ahead;

@@ -27,7 +27,7 @@ impl NamenodeService {
         }
         Err(RpcError::new(
             ErrorCode::NotPermitted,
-            format!("{what}: only the superuser may"),
+            format!("{what}: only the superuser may do this"),
         ))
     }
 
@@ -37,7 +37,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let FoundClusterRequest { caller } = request.decode()?;
-        self.require_superuser(principal, caller, "found a cluster")
+        self.require_superuser(principal, caller, "create a cluster")
             .await?;
         let cluster_id = self.founder.found().await?.to_vec();
         let members = self.group.members().into_iter();
@@ -75,14 +75,14 @@ impl NamenodeService {
             .find(|member| member.address == them.address && member.id != them.namenode);
         if let Some(before) = before.filter(|before| before.id != replaces) {
             let message = format!(
-                "namenode {0} was at {address} and is a member still, though the one there now is another, without its data: `dfs namenode add {address} \
-                 --replace {0}` puts it in its place",
+                "namenode {0} is still a member, but {address} now runs a new namenode without its data: replace it \
+                 with `dfs namenode add {address} --replace {0}`",
                 before.id
             );
             return Err(RpcError::new(ErrorCode::AlreadyExists, message));
         }
         if them.in_group && them.cluster_id.is_empty() && listed(them.namenode).is_none() {
-            let message = format!("the namenode at {address} is about to belong to another one");
+            let message = format!("the namenode at {address} is joining another cluster");
             return Err(RpcError::new(ErrorCode::WrongCluster, message));
         }
         let votes = |id: u64| listed(id).is_some_and(|member| member.voter);
@@ -96,8 +96,8 @@ impl NamenodeService {
             && !in_between
         {
             let message = format!(
-                "the namenode at {address} is a member already ({}): in place of namenode {old} it would leave one fewer; to do that, \
-                 remove namenode {old}",
+                "the namenode at {address} is already a member ({}), so it cannot replace namenode {old}; to shrink \
+                 the cluster, remove namenode {old}",
                 them.namenode
             );
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
@@ -109,7 +109,7 @@ impl NamenodeService {
         };
         if loopback(&them.address) && !loopback(&address) {
             let message = format!(
-                "the namenode at {address} says that others reach it at {}: set `advertise` in its settings",
+                "the namenode at {address} advertises {}: set `advertise` in its settings",
                 them.address
             );
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
@@ -193,7 +193,7 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let TransferLeadershipRequest { caller, to } = request.decode()?;
-        self.require_superuser(principal, caller, "hand leadership over")
+        self.require_superuser(principal, caller, "transfer leadership")
             .await?;
         self.group.require_leader()?;
         self.group.transfer(Some(to).filter(|id| *id != 0)).await?;

@@ -50,8 +50,7 @@ impl NamenodeService {
             return Err(RpcError::new(
                 ErrorCode::Unavailable,
                 format!(
-                    "the namenode at {own} belongs to no cluster: dfs namenode found {own} founds one, dfs namenode add {own} adds it \
-                     to one",
+                    "the namenode at {own} belongs to no cluster: dfs namenode found {own} creates one, dfs namenode add {own} adds it to one",
                     own = self.address
                 ),
             ));
@@ -468,7 +467,7 @@ impl NamenodeService {
                 result = namespace::query(&snapshot, &superuser, &query);
             }
             let QueryResult::LocatedExtents(page) = result.map_err(op_error)? else {
-                return Err(internal("extents answered something else"));
+                return Err(internal("unexpected reply to a query for extents"));
             };
             for one in &page.extents {
                 let end = one.extent.offset_in_chunk + one.extent.length;
@@ -509,7 +508,7 @@ impl NamenodeService {
 pub(super) fn check_caller(caller: &Caller) -> Result<(), RpcError> {
     if caller.groups.len() > GROUPS_MAX {
         let message = format!(
-            "{} groups of the caller, at most {GROUPS_MAX} are supported",
+            "the caller has {} groups, at most {GROUPS_MAX} are supported",
             caller.groups.len()
         );
         return Err(RpcError::new(ErrorCode::InvalidArgument, message));

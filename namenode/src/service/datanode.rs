@@ -131,7 +131,7 @@ impl NamenodeService {
         if cluster.cluster_id.is_empty() {
             return Err(RpcError::new(
                 ErrorCode::Unavailable,
-                "the cluster is not founded yet",
+                "the cluster has not been created yet",
             ));
         }
         Ok(cluster)
@@ -158,8 +158,8 @@ fn check_certificate(peer: &Peer, address: &str) -> Result<(), RpcError> {
         return Ok(());
     }
     let message = format!(
-        "the certificate of the datanode does not name the host of {address}, where it says that others reach it: issue one with that \
-         --host, and restart it"
+        "the datanode's certificate does not name the host of its advertised address {address}: issue one \
+         with that --host, and restart it"
     );
     Err(RpcError::new(ErrorCode::Unauthenticated, message))
 }

@@ -43,7 +43,8 @@ impl NamenodeService {
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
         let Ok(_waiting) = self.waiting.try_acquire() else {
-            let message = format!("{WAITING_MAX} clients wait for changes, no more may");
+            let message =
+                format!("the limit of {WAITING_MAX} clients waiting for changes is reached");
             return Err(RpcError::new(ErrorCode::Overloaded, message));
         };
         // Whoever hears from us knows how the world was when it asked.

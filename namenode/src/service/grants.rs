@@ -41,7 +41,7 @@ pub(super) fn directions(
     let Some(settings) = cluster.settings.clone() else {
         return Err(RpcError::new(
             ErrorCode::Unavailable,
-            "the cluster is not founded yet",
+            "the cluster has not been created yet",
         ));
     };
     let keys = cluster

@@ -26,7 +26,7 @@ impl NamenodeService {
         self.check_session(principal, request.session)?;
         let wish = locks::wish(request.session.into(), &request.lock).map_err(op_error)?;
         if wish.range.mode == LockMode::Unlocked {
-            let message = "nobody waits to unlock";
+            let message = "an unlock request cannot wait";
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
         self.group.require_leader()?;

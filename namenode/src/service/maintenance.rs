@@ -96,7 +96,7 @@ impl NamenodeService {
         let count = datanodes.iter().filter(in_service).count();
         if settings.replication > old.replication && settings.replication as usize > count {
             let message = format!(
-                "replication {} would make writes fail, with {count} datanodes in service",
+                "replication {} would make writes fail, with {count} of the datanodes in service",
                 settings.replication
             );
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
@@ -145,8 +145,9 @@ impl NamenodeService {
         let unavailable = self.controllers.counts().chunks_unavailable;
         if !force && (missing > 0 || unavailable > 0) {
             let message = format!(
-                "{missing} datanodes are absent or lack a volume, and {unavailable} chunks have no live replica: start every datanode \
-                 with --adopt and run `dfs fsck`, or accept the loss with --force"
+                "data is missing (datanodes that are absent or lack a volume: {missing}; chunks that have no live \
+                 replica: {unavailable}): start every datanode with --adopt and run `dfs fsck`, or accept the loss \
+                 with --force"
             );
             return Err(RpcError::new(ErrorCode::PreconditionFailed, message));
         }

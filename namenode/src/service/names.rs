@@ -92,7 +92,7 @@ impl NamenodeService {
             Ok(None) => Ok(()),
             Ok(Some(id)) => {
                 let message = format!(
-                    "{noun} `{name}` has id {id} on namenode {}: create the same account on the machine that asks, or use the id",
+                    "{noun} `{name}` has id {id} on namenode {}: create the same account on the client's machine, or use the id",
                     self.address
                 );
                 Err(RpcError::new(ErrorCode::InvalidArgument, message))

@@ -64,7 +64,7 @@ fn unauthenticated(message: impl Into<String>) -> RpcError {
 
 fn token_wanted() -> RpcError {
     unauthenticated(
-        "this cluster wants a token: get one with `dfs token issue`, give it with --token-file or CAIRN_TOKEN",
+        "this cluster requires a token: get one with `dfs token issue`, pass it with --token-file or CAIRN_TOKEN",
     )
 }
 
@@ -252,7 +252,7 @@ impl NamenodeService {
         match record {
             Some(record) if record.owner != principal.owner() => Err(RpcError::new(
                 ErrorCode::PermissionDenied,
-                format!("session {id} is another's"),
+                format!("session {id} belongs to another user"),
             )),
             known => Ok(known.is_some()),
         }

@@ -151,7 +151,8 @@ impl NamenodeService {
     ) -> Result<(), RpcError> {
         self.group.require_leader()?;
         let Ok(_waiting) = self.recalls.waiting.try_acquire() else {
-            let message = format!("{WAITING_MAX} requests wait for delegations, no more may");
+            let message =
+                format!("the limit of {WAITING_MAX} requests waiting for delegations is reached");
             return Err(RpcError::new(ErrorCode::Unavailable, message));
         };
         let recall = self.recalls.of(directory);
@@ -167,7 +168,7 @@ impl NamenodeService {
             }
             ended = timeout_at(until, given_back) => ended.unwrap_or_else(|_| {
                 let message = format!(
-                    "a mount that works there has not told yet what it did (directory inode {directory})"
+                    "waiting for a mount to return its delegation (directory inode {directory})"
                 );
                 Err(RpcError::new(ErrorCode::Unavailable, message))
             }),

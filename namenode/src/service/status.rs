@@ -2,6 +2,7 @@
 
 use std::sync::PoisonError;
 
+use cairn_daemon::blocking;
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, MetricsReply, NamenodeStatus, SlowRequest, StatusReply, StatusRequest,
 };
@@ -39,20 +40,11 @@ impl NamenodeService {
         } else {
             (self.group.require_leader()?, self.group.id())
         };
+        let controllers = self.controllers.clone();
+        let counts = blocking(move || controllers.counts()).await;
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         let datanodes = self.controllers.datanode_statuses().map_err(internal)?;
-        let mut counts = self.controllers.counts();
-        counts.files = cluster.file_count;
-        counts.directories = cluster.directory_count;
-        counts.inodes = cluster.inode_count;
-        counts.chunks = cluster.chunk_count;
-        counts.live_bytes = cluster.live_bytes;
-        let snapshots = cluster.snapshots.unwrap_or_default();
-        (counts.snapshots, counts.snapshot_bytes) = (snapshots.count.into(), snapshots.bytes);
-        counts.chunk_bytes = cluster.chunk_bytes;
-        counts.trash_entries = cluster.trash_entries;
-        counts.trash_bytes = cluster.trash_bytes;
         let recovery = self.controllers.recovery_status(&cluster);
         let settings = cluster.settings.as_ref();
         let replication = settings.map_or(0, |settings| settings.replication);

@@ -26,7 +26,7 @@ pub(super) fn check_proved(principal: &Principal) -> Result<(), RpcError> {
     match principal {
         Principal::Believed => Err(RpcError::new(
             ErrorCode::NotSupported,
-            "tokens of users are for clusters with auth = \"tokens\" in [security]",
+            "user tokens require auth = \"tokens\" in [security]",
         )),
         _ => Ok(()),
     }
@@ -69,7 +69,7 @@ impl NamenodeService {
         self.group.require_leader()?;
         super::client::check_caller(&request.bearer)?;
         if request.lifetime_ms == 0 || request.lifetime_ms > LIFETIME_MS_MAX {
-            let message = "a token is good for 1 ms to 10 years";
+            let message = "a token's lifetime must be 1 ms to 10 years";
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
         let uid = caller.uid;
@@ -77,7 +77,7 @@ impl NamenodeService {
         bearer.token.clear();
         if caller.uid != 0 {
             if bearer.uid != caller.uid || request.acts_for_others {
-                let message = "issue a token for somebody else: only the superuser may";
+                let message = "only the superuser may issue a token for another user";
                 return Err(RpcError::new(ErrorCode::NotPermitted, message));
             }
             bearer = caller;
@@ -110,7 +110,7 @@ impl NamenodeService {
         audit("issued", id, &self.token_info(id)?, uid, parent);
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        let key = user_token_key(&cluster).ok_or_else(|| internal("no key of tokens"))?;
+        let key = user_token_key(&cluster).ok_or_else(|| internal("no token signing key"))?;
         Ok((key, self.token_info(id)?))
     }
 
@@ -176,7 +176,7 @@ impl NamenodeService {
             self.token_id(&request.token)?
         };
         if caller.uid != 0 && self.token_info(id)?.bearer.uid != caller.uid {
-            let message = format!("token {id}: only its user and the superuser may");
+            let message = format!("token {id}: only its user and the superuser may change it");
             return Err(RpcError::new(ErrorCode::NotPermitted, message));
         }
         let lifetime_ms = request.lifetime_ms;

@@ -91,8 +91,8 @@ pub enum BadSecurity {
 }
 
 const FROM_INIT: &str =
-    "every node and client needs a copy that it may read of the one that `dfs admin ca init` made";
-const FROM_ISSUE: &str = "`dfs admin ca issue` makes it for each node";
+    "every node and client needs a readable copy of the one that `dfs admin ca init` created";
+const FROM_ISSUE: &str = "`dfs admin ca issue` creates it for each node";
 
 impl SecuritySettings {
     /// What a namenode or datanode needs; `None` with `auth = "simple"`. Reads the files, which may block.

@@ -414,6 +414,21 @@ pub struct ClusterCounts {
     pub snapshot_bytes: u64,
 }
 
+/// Asks the leader for the figures about space that the status lacks.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct SpaceRequest {}
+
+/// Reply to `Space`. Bytes are counted before replication.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct SpaceReply {
+    /// Bytes of the unused chunks that are kept for backups.
+    #[prost(uint64, tag = "1")]
+    pub held_bytes: u64,
+    /// Bytes that can still be written with the default replication.
+    #[prost(uint64, tag = "2")]
+    pub writable_bytes: u64,
+}
+
 /// One page of checks. The leader answers from one snapshot per page.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FsckRequest {

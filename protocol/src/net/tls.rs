@@ -217,7 +217,7 @@ impl Tls {
     ) -> Result<(Stream, Proof), Failure> {
         let host = host_of(address);
         let name = ServerName::try_from(host.to_owned()).map_err(|_| {
-            let message = format!("{address}: `{host}` is no host name");
+            let message = format!("{address}: `{host}` is not a host name");
             Failure::new(ErrorCode::InvalidArgument, message)
         })?;
         let connector = TlsConnector::from(self.configs().dial);
@@ -254,7 +254,7 @@ async fn accept(
     config: Option<Arc<ServerConfig>>,
     stream: TcpStream,
 ) -> io::Result<(Stream, Proof)> {
-    let config = config.ok_or_else(|| io::Error::other("there is no certificate to show"))?;
+    let config = config.ok_or_else(|| io::Error::other("no certificate is configured"))?;
     let stream = TlsAcceptor::from(config).accept(stream).await?;
     let proof = proof(stream.get_ref().1.peer_certificates());
     Ok((Stream::Tls(Box::new(TlsStream::Server(stream))), proof))
@@ -337,14 +337,14 @@ fn roots(ca: &[u8]) -> Result<RootCertStore, TlsError> {
 fn revoked(ca: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     CertificateRevocationListDer::pem_slice_iter(ca)
         .collect::<Result<_, _>>()
-        .map_err(|error| TlsError::Authority(format!("list of the revoked: {error}")))
+        .map_err(|error| TlsError::Authority(format!("certificate revocation list: {error}")))
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let all = all.map_err(|error| TlsError::Certificate(error.to_string()))?;
     if all.is_empty() {
-        return Err(TlsError::Certificate("there is none in it".to_owned()));
+        return Err(TlsError::Certificate("the file contains none".to_owned()));
     }
     Ok(all)
 }
@@ -366,16 +366,16 @@ pub(crate) fn refused_certificate(error: &io::Error) -> Option<String> {
     };
     let why = match alert {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "it is not of this cluster's CA"
+            "it was not issued by this cluster's CA"
         }
         AlertDescription::CertificateExpired => "it has expired, or is not valid yet",
         AlertDescription::CertificateRevoked => "it was revoked",
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
-        | AlertDescription::CertificateUnknown => "it is not good for this",
+        | AlertDescription::CertificateUnknown => "it is not valid for this purpose",
         _ => return None,
     };
-    Some(format!("the certificate that we show is refused: {why}"))
+    Some(format!("this process's certificate was refused: {why}"))
 }
 
 /// What a failed handshake means to people. What a retry can mend is `Unavailable`.

@@ -164,7 +164,7 @@ impl Connection {
             Ok(permit) => Some(permit),
             Err(_) => match timeout_at(deadline, shared.in_flight.acquire()).await {
                 Ok(permit) => permit.ok(),
-                Err(_) => return Err(self.timed_out(timeout, "waiting for a turn")),
+                Err(_) => return Err(self.timed_out(timeout, "waiting for a request slot")),
             },
         };
         let (id, reply) = shared.submit(method, header, payload)?;
@@ -244,7 +244,7 @@ impl Drop for PendingCall<'_> {
 impl Inner {
     fn close_as_silent(&self) {
         let (address, silence) = (&self.peer.address, self.shared.silence());
-        let message = format!("{address} has been silent for {silence:?}");
+        let message = format!("{address} has not responded for {silence:?}");
         self.shared
             .close(RpcError::new(ErrorCode::ConnectionLost, message));
     }
@@ -275,7 +275,7 @@ impl Shared {
             if state.queue.len() > QUEUE_BYTES_MAX {
                 return Err(RpcError::new(
                     ErrorCode::Overloaded,
-                    "requests are not taken in time",
+                    "timed out sending requests",
                 ));
             }
             let id = state.last_id + 1;

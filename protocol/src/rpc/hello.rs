@@ -101,7 +101,7 @@ impl Hello {
             Some(role) if !proof.allows(role) => Err(Failure::new(
                 ErrorCode::Unauthenticated,
                 format!(
-                    "it says that it is a {role}, and has no certificate for that",
+                    "it claims to be a {role}, but has no certificate for that role",
                     role = self.role
                 ),
             )),

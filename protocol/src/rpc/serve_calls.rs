@@ -393,7 +393,7 @@ async fn flush_while_taken(
         Ok(flushed) => Ok(flushed.map_err(FrameError::Io)?),
         Err(_) => Err(Failure::new(
             ErrorCode::ConnectionLost,
-            "replies were not taken in time",
+            "timed out sending replies",
         )),
     }
 }

@@ -124,7 +124,7 @@ pub async fn serve<S: Service>(
             accepted = accept(&listener) => match accepted {
                 Ok((stream, address)) if connections.len() < options.connections_max => {
                     let Some(arrival) = guests.arrive(address, &options) else {
-                        debug!(%address, "connection refused, too many of its address have proved nothing");
+                        debug!(%address, "connection refused: too many unauthenticated connections from its address");
                         continue;
                     };
                     let one = connection(stream, arrival, guests.clone(), service.clone(), options.clone(), shutdown.clone());
@@ -153,7 +153,7 @@ pub async fn serve<S: Service>(
         }
     };
     if timeout(options.drain_timeout, drain).await.is_err() {
-        debug!(left = connections.len(), "connections cut off at shutdown");
+        debug!(left = connections.len(), "connections closed at shutdown");
     }
     connections.shutdown().await;
     Ok(())
@@ -217,9 +217,8 @@ impl Guests {
         let seat = seat.map_err(|_| overloaded("too many connections without a certificate"))?;
         let max = options.unproved_per_address_max;
         let place = self.unproved.take(address.ip(), max);
-        let place = place.ok_or_else(|| {
-            overloaded("too many connections of your address that have shown no token yet")
-        })?;
+        let place = place
+            .ok_or_else(|| overloaded("too many unauthenticated connections from your address"))?;
         Ok((seat, Standing::unproved(place)))
     }
 }
@@ -233,8 +232,8 @@ async fn secure(mut stream: TcpStream, tls: Option<&Tls>) -> Result<(Stream, Pro
     let lost = |error: io::Error| Failure::new(ErrorCode::ConnectionLost, error.to_string());
     let spoken = timeout(HANDSHAKE_TIMEOUT, Tls::is_spoken(&mut stream));
     if !spoken.await.map_err(|_| timed_out())?.map_err(lost)? {
-        let message = "this cluster speaks TLS only: say which CA it has with --ca FILE or CAIRN_CA=FILE, or with auth = \"tokens\" and \
-                       ca in [security] of the settings";
+        let message = "this cluster speaks TLS only: give its CA certificate with --ca FILE or CAIRN_CA=FILE, or with auth \
+         = \"tokens\" and ca in [security] of the settings";
         let failure = Failure::new(ErrorCode::Unauthenticated, message);
         stream::refuse(stream, &failure.clone().into()).await;
         return Err(failure);

@@ -90,13 +90,13 @@ impl FramedStream {
         let Some(answer) = answer? else {
             return Err(Failure::new(
                 ErrorCode::ConnectionLost,
-                format!("{address} hung up on our hello"),
+                format!("{address} closed the connection during the handshake"),
             ));
         };
         if answer.method != Method::Hello as u16 || !answer.flags.contains(Flags::REPLY) {
             return Err(Failure::new(
                 ErrorCode::Malformed,
-                format!("{address} did not answer our hello"),
+                format!("{address} did not answer the handshake"),
             ));
         }
         let theirs: Hello = answer
@@ -139,7 +139,7 @@ impl FramedStream {
             Ok(Ok(None)) => {
                 return Err(Failure::new(
                     ErrorCode::ConnectionLost,
-                    "hung up without a hello",
+                    "connection closed before the handshake",
                 ));
             }
             Ok(Err(failure)) => Err(failure),
@@ -161,7 +161,12 @@ impl FramedStream {
         )?;
         match timeout(HANDSHAKE_TIMEOUT, sender.flush()).await {
             Ok(flushed) => flushed?,
-            Err(_) => return Err(Failure::new(ErrorCode::TimedOut, "hello was not taken")),
+            Err(_) => {
+                return Err(Failure::new(
+                    ErrorCode::TimedOut,
+                    "timed out sending the handshake",
+                ));
+            }
         }
         receiver.limit_to_frames();
         let peer = Peer {
@@ -203,7 +208,7 @@ fn judge(
     if frame.method != Method::Hello as u16 || frame.flags != Flags::NONE || frame.request_id != 0 {
         return Err(Failure::new(
             ErrorCode::Malformed,
-            "a connection starts with a hello",
+            "a connection must start with a handshake",
         ));
     }
     let theirs: Hello = frame

@@ -184,7 +184,7 @@ async fn a_member_does_not_take_the_place_of_another() {
     let refused = fs.add_namenode(address, Some(old)).await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::InvalidArgument);
     assert!(
-        refused.to_string().contains("is a member already"),
+        refused.to_string().contains("is already a member"),
         "{refused}"
     );
     let members = cluster.namenode(0).unwrap().group().members();

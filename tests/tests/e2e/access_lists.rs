@@ -61,7 +61,7 @@ fn lists_are_set_shown_obeyed_and_removed() {
         (
             ["-m", "user:4321:rwz", "/d"],
             2,
-            "`rwz` is none of --- to rwx",
+            "`rwz` is not a permission from --- to rwx",
         ),
         (
             ["-m", "default:user:4321:r--", "/d/f"],

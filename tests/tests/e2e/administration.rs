@@ -132,7 +132,7 @@ fn a_cluster_on_one_machine_starts_without_a_datanode_that_was_forgotten() {
         let folder = cluster.directory().display().to_string();
         let said = cluster.last_words();
         // Of a process the log tells why it ended, and `dfs up` may have been stopped before it noticed.
-        let word = "datanode-4 has stopped, and the others go on";
+        let word = "datanode-4 has stopped, and the others keep running";
         let told = said.iter().any(|line| line.starts_with(word));
         assert_eq!(told, how.is_empty(), "{said:?}");
         let stopped = format!("stopped; the data is in {folder}");
@@ -183,7 +183,7 @@ fn a_datanode_that_cannot_leave_says_what_it_waits_for() {
     cluster.run_with(["put", "-", "/file"], b"kept").ok();
     let id = datanodes(&cluster)[0]["id"].to_string();
     let asked = cluster.run(["datanode", "decommission", &id]);
-    let warning = "2 datanodes are left in service, and files ask for 3 replicas";
+    let warning = "default replication of 3, with only 2 of the datanodes left";
     let way_out = format!("`dfs datanode recommission {id}`");
     assert_eq!(asked.status, Some(0), "{}", asked.err);
     assert!(
@@ -192,7 +192,7 @@ fn a_datanode_that_cannot_leave_says_what_it_waits_for() {
         asked.err
     );
 
-    let why = format!("Datanode {id} cannot leave yet: for 1 of ");
+    let why = format!("Datanode {id} cannot be decommissioned yet: for 1 of ");
     eventually("it is told why it does not go", || {
         let status = cluster.run(["status"]).text();
         status.lines().next().expect("a line").contains(&why)
@@ -205,7 +205,7 @@ fn a_datanode_that_cannot_leave_says_what_it_waits_for() {
     cluster.run(["setrep", "-R", "2", "/"]).ok();
     eventually("it is decommissioned", || {
         let list = cluster.run(["datanode", "list"]).text();
-        list.contains(" decommissioned ") && !list.contains("cannot leave")
+        list.contains(" decommissioned ") && !list.contains("cannot be decommissioned")
     });
     assert_eq!(cluster.run(["cat", "/file"]).text(), "kept");
 }

@@ -84,7 +84,7 @@ fn attributes_are_set_told_and_removed() {
     run("setfattr -x user.origin /f").ok();
     run("getfattr -n user.origin /f").fails(1, "dfs: /f: user.origin: No such attribute");
     run("setfattr -x user.origin /f").fails(1, "dfs: /f: user.origin: No such attribute");
-    run("setfattr -n colour -v red /f").fails(1, "begins with user., trusted. or security.");
+    run("setfattr -n colour -v red /f").fails(1, "must begin with user., trusted. or security.");
     run("setfattr -n user.x -v 0x0 /f").fails(2, "an even number of hexadecimal digits");
     assert_eq!(
         run("getfattr /f").text(),
@@ -103,8 +103,8 @@ fn more_replicas_than_datanodes_are_a_wish_and_said_to_be_one() {
     let set = cluster.run(["setrep", "-R", "9", "/r"]);
     assert_eq!(set.status, Some(0), "{}", set.err);
     for part in [
-        "dfs: 9 replicas are asked for, and 3 datanodes are in service",
-        "`dfs setrep -R 3 /r` asks for as many as there can be",
+        "dfs: replication is 9, but the number of datanodes in service is 3",
+        "`dfs setrep -R 3 /r` sets the highest possible value",
     ] {
         assert!(set.err.contains(part), "{}", set.err);
     }
@@ -115,13 +115,12 @@ fn more_replicas_than_datanodes_are_a_wish_and_said_to_be_one() {
         &["put", "-", "/r/new"][..],
         &["put", "--replication", "9", "-", "/new"],
     ] {
-        cluster.run_with(put, b"new").fails(
-            1,
-            "there are 3 of 9; start datanodes, or ask for fewer replicas",
-        );
+        cluster
+            .run_with(put, b"new")
+            .fails(1, "replication 9 needs 9 datanodes, with 3 available");
     }
     let nothing = cluster.run(["setrep", "9", "/none"]);
-    assert!(!nothing.err.contains("are asked for"), "{}", nothing.err);
+    assert!(!nothing.err.contains("replication is"), "{}", nothing.err);
     nothing.fails(1, "/none: No such file or directory");
     cluster.run(["setrep", "-R", "3", "/r"]).ok();
     cluster.run_with(["put", "-", "/r/new"], b"new").ok();
@@ -144,7 +143,7 @@ fn replicas_are_as_many_as_were_asked_for() {
     let set = cluster.run(["setrep", "2", "/r"]);
     assert_eq!(set.status, Some(0));
     assert!(
-        set.err.contains("-R changes those that it holds, too"),
+        set.err.contains("-R also changes existing files"),
         "{}",
         set.err
     );
@@ -224,7 +223,10 @@ fn sizes_are_for_people_where_people_ask() {
         assert!(known, "{df}");
     }
     assert!(lines[1][3].ends_with('%'), "{df}");
-    assert!(df.contains(" of files with 3 replicas each"), "{df}");
+    assert!(
+        df.contains(" can still be written, with 3 replicas"),
+        "{df}"
+    );
     // The same in bytes.
     let bytes = run("df");
     let capacity = columns(&bytes)[1][0].parse::<u64>();

@@ -91,12 +91,12 @@ fn of_two_paths_the_one_to_blame_is_named() {
         ("ln /f /g", "/g: File exists"),
         (
             "ln /d /y",
-            "/d: Is a directory (only files get further names; ln -s makes a symbolic link)",
+            "/d: Is a directory (cannot hard-link a directory; use ln -s)",
         ),
         ("ln -s x /g", "/g: File exists"),
-        ("mv / /d", "/: the root is always there"),
-        ("mv -T /d /", "/: the root is always there"),
-        ("rmdir /", "/: the root is always there"),
+        ("mv / /d", "/: the root cannot be moved"),
+        ("mv -T /d /", "/: the root cannot be moved"),
+        ("rmdir /", "/: the root cannot be moved"),
         ("mv /f /nope/x", "/nope/x: No such file or directory"),
         ("mv /nope /x", "/nope: No such file or directory"),
         ("mv -T /f /d", "/d: Is a directory\n"),
@@ -104,20 +104,17 @@ fn of_two_paths_the_one_to_blame_is_named() {
         ("mv -n /f /g", "/g: File exists\n"),
         (
             "cp /f /nope/x",
-            "/nope/x: No such file or directory (`dfs mkdir -p /nope` makes the directory)\n",
+            "/nope/x: No such file or directory (`dfs mkdir -p /nope` creates the directory)\n",
         ),
         (
             "datanode forget 99",
-            "datanode 99: there is none with this number; see `dfs datanode list`",
+            "datanode 99: no such id; see `dfs datanode list`",
         ),
         ("datanode forget 1", "datanode 1 "),
-        (
-            "datanode decommission 99",
-            "datanode 99: there is none with this number",
-        ),
+        ("datanode decommission 99", "datanode 99: no such id"),
         (
             "namenode remove 99",
-            "namenode 99: there is none with this number; see `dfs namenode list`",
+            "namenode 99: no such id; see `dfs namenode list`",
         ),
         (
             "namenode transfer 99",
@@ -125,7 +122,7 @@ fn of_two_paths_the_one_to_blame_is_named() {
         ),
         (
             "namenode transfer",
-            "leadership stays where it is: no such voting namenode",
+            "leadership was not transferred: no such voting namenode",
         ),
     ] {
         let done = cluster.run(words(line));

@@ -162,7 +162,7 @@ fn a_file_that_is_replaced_leaves_its_attributes_and_is_found_through_links() {
     assert_eq!(cluster.run(["cat", "/secret"]).text(), "from below");
 
     cluster.run(["ln", "-s", "nowhere", "/dangling"]).ok();
-    let refused = "a symbolic link to nowhere is neither followed nor replaced";
+    let refused = "refusing to follow or replace a dangling symbolic link";
     cluster.run(["cp", "/other", "/dangling"]).fails(1, refused);
     put(&["put", "-f", "-", "/dangling"], "x").fails(1, refused);
     cluster.run(["ln", "/other", "/same"]).ok();

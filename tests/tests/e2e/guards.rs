@@ -37,7 +37,7 @@ fn two_sources_of_one_name_do_not_become_one() {
         (vec!["get", "-f", "/a/x", "/b/x", out], "/b/x"),
         (vec!["mv", "/a/x", "/b/x", "/f"], "/b/x"),
     ] {
-        let text = format!("dfs: {refused}: left out, because an earlier source");
+        let text = format!("dfs: {refused}: skipped, because it would overwrite");
         cluster.run(&command).fails(1, &text);
     }
     for place in ["/d/x", "/e/x", "/f/x"] {
@@ -153,7 +153,7 @@ fn braces_do_not_hide_a_directory_that_nobody_named() {
         "mv /a/b/{../../a,..} /user",
     ] {
         let refused = cluster.run(line.split(' '));
-        refused.fails(1, "which an alternative in braces comes to");
+        refused.fails(1, "which the braces expand to");
     }
     assert_eq!(cluster.run(["find", "/"]).text(), before);
     cluster.run(["rm", "-r", "/a/{b,none}/x", "-f"]).ok();

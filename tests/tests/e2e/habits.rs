@@ -212,7 +212,7 @@ fn get_writes_into_what_is_no_file_and_through_links() {
     assert_eq!(fs::read(&file).unwrap(), b"small");
     cluster
         .run(["get", "-f", "/small", path(&dangling)])
-        .fails(1, "dangling: a symbolic link to nowhere");
+        .fails(1, "dangling: refusing to follow or replace");
     assert!(!work.path().join("nowhere").exists());
 }
 
@@ -370,7 +370,7 @@ fn who_has_no_home_is_told_how_to_get_one() {
     ] {
         let found = finish(cluster.command(words(line)).env("CAIRN_USER", "0"), b"");
         assert!(!found.err.contains("/."), "{}", found.err);
-        found.fails(1, "dfs: /user/root, your home directory and where relative paths begin, does not exist: make it with `dfs mkdir -p /user/root`");
+        found.fails(1, "dfs: /user/root, your home directory and where relative paths begin, does not exist: create it with `dfs mkdir -p /user/root`");
     }
     cluster.run(["mkdir", "-p", "/user/root"]).ok();
     cluster.run(["put", path(&local)]).ok();
@@ -642,10 +642,9 @@ fn what_is_no_namenode_is_told_so() {
         .as_str()
         .unwrap()
         .to_owned();
-    cluster.run(["--cluster", &datanode, "ls", "/"]).fails(
-        1,
-        "answers as datanodes do. The address of a cluster is that of its namenodes",
-    );
+    cluster
+        .run(["--cluster", &datanode, "ls", "/"])
+        .fails(1, "is a datanode; use the address of a namenode");
     let lonely = finish(cluster.command(["ls", "/"]).env("CAIRN_CLUSTER", ""), b"");
     assert!(!lonely.err.contains("write host:port"), "{}", lonely.err);
     cluster

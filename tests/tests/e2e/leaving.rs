@@ -71,7 +71,7 @@ fn what_a_datanode_in_maintenance_holds_is_not_copied() {
         settled() == Some(3 * all - 1)
     });
     let checked = cluster.run(["--user", "0", "fsck"]).text();
-    assert!(checked.contains(": 2 of 3 replicas live"), "{checked}");
+    assert!(checked.contains(": healthy replicas 2 of 3"), "{checked}");
     parts_are_checked_by_themselves(&cluster);
 
     let said = cluster.run(["datanode", "recommission", &away.to_string()]);
@@ -108,7 +108,7 @@ fn parts_are_checked_by_themselves(cluster: &Cluster) {
         let told = check(path);
         let verdict = format!("\n{part} checked: 1 problem, none severe");
         assert!(
-            told.contains(": 2 of 3 replicas live") && told.contains(&verdict),
+            told.contains(": healthy replicas 2 of 3") && told.contains(&verdict),
             "{path}: {told}"
         );
     }

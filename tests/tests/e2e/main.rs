@@ -58,6 +58,7 @@ mod traces;
 mod trash;
 mod upgrade;
 mod user_names;
+mod verdicts;
 mod waits;
 mod watch;
 mod webhdfs;

@@ -12,7 +12,7 @@ fn settings_change_together_or_not_at_all() {
     assert!(before.contains("replication = 3\n"), "{before}");
     for (change, status, cause) in [
         ("chunk_size=1g", 1, "1 MiB to 128 MiB"),
-        ("replication=4", 1, "3 datanodes in service"),
+        ("replication=4", 1, "3 of the datanodes in service"),
         ("root_mode=755", 2, "no such setting"),
     ] {
         let refused = nodes.dfs(&["admin", "settings", "sync_on_close=true", change]);

@@ -106,7 +106,7 @@ for how in "$W/all" all "-c $W/all" "-a -t fuse.cairn"; do
     umount $how 2> said-$round & unmounting=$!
     exec 3< said-$round
     read -r said <&3 || true
-    [[ $said == *"still storing"* ]] || { echo "umount $how has not waited: $said" >&2; exit 3; }
+    [[ $said == *"still flushing"* ]] || { echo "umount $how has not waited: $said" >&2; exit 3; }
     kill -CONT "$DATANODE"
     wait $unmounting
     # As if the machine had lost its power.

@@ -87,7 +87,7 @@ fn all_is_stored_when_dfs_umount_returns() {
     // As if the machine had lost its power.
     mounted.kill();
     assert!(
-        status.success() && said.contains("still storing"),
+        status.success() && said.contains("still flushing"),
         "{status}: {said}"
     );
     let mut numbers: Vec<u32> = cluster
@@ -98,7 +98,7 @@ fn all_is_stored_when_dfs_umount_returns() {
         .collect();
     numbers.sort_unstable();
     assert_eq!(numbers, Vec::from_iter(1..=320));
-    unmount().fails(1, "is not where a cluster is mounted");
+    unmount().fails(1, "is not a Cairn mount point");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn what_cannot_be_stored_is_told_and_stays_mounted() {
     shell(&folder, "echo late > dir/late");
     // Not only once: it is not stored because somebody was told so.
     for _ in 0..2 {
-        unmount().fails(1, "could be stored, so it stays mounted");
+        unmount().fails(1, "could not be stored, so it stays mounted");
     }
     assert!(is_mounted(&folder));
     mounted.kill();
@@ -159,7 +159,7 @@ fn what_was_closed_without_room_is_tried_again_before_it_is_unmounted() {
     assert_eq!(cluster.run(["setrep", "9", "/common"]).status, Some(0));
     shell(&folder, "echo text > common/file || true");
     let unmount = || finish(cluster.command(["umount"]).arg(&folder), b"");
-    unmount().fails(1, "could be stored, so it stays mounted");
+    unmount().fails(1, "could not be stored, so it stays mounted");
     assert!(is_mounted(&folder));
     cluster.run(["setrep", "-R", "2", "/common"]).ok();
     unmount().ok();
@@ -205,7 +205,7 @@ fn a_mounted_cluster_is_not_copied_into_itself_nor_removed_as_a_source() {
     let root = std::path::Path::new("/");
     let inbox = folder.join("inbox");
     run(&["put", "--remove-source"], &[&inbox, root])
-        .fails(1, "nothing is removed where a cluster is mounted");
+        .fails(1, "refusing to remove a source on a mounted cluster");
     run(&["put"], &[&inbox, root]).fails(1, "cannot be copied into itself");
     run(&["put"], &[&work.path().join("tree"), root]).fails(1, "cannot be copied into itself");
     run(&["get", "/inbox"], &[&inbox]).fails(1, "cannot be copied into itself");
@@ -340,7 +340,7 @@ fn a_remount_leaves_other_file_systems_alone() {
     shell(work.path(), "mkdir other && mount -t tmpfs none other");
     let mut command = dfs(work.path());
     command.args(["mount", "-o", "remount,ro"]).arg(&folder);
-    finish(&mut command, b"").fails(1, "is not where a cluster is mounted");
+    finish(&mut command, b"").fails(1, "is not a Cairn mount point");
     fs::write(folder.join("file"), "").expect("it is writable");
 }
 

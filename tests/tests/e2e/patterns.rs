@@ -78,7 +78,7 @@ fn a_slash_behind_a_pattern_asks_for_directories_and_classes_are_known() {
     );
     cluster
         .run(["find", "/d", "-name", "[[:digits:]]*", "-delete"])
-        .fails(2, "[:digits:] is not a class");
+        .fails(2, "unknown character class [:digits:]");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_pattern_may_lead_to_one_target_and_to_questions() {
     assert_eq!(cluster.run(["cat", "/g/done/file"]).text(), "x");
     for target in ["/g/d*", "/g/d*/file"] {
         let copied = cluster.run(["cp", "/g/data/file", target]);
-        copied.fails(1, "stands for 2 paths, and a target is one");
+        copied.fails(1, "matches 2 paths, but the target must be a single path");
     }
     // A name that is given is itself, and not what it would match.
     put("/g/a1", "old").ok();

@@ -163,7 +163,9 @@ fn follow(recipes: Vec<(String, Vec<String>)>, cluster: &Cluster, work: &Path) {
         let lines: Vec<&str> = out.lines().collect();
         let alike = |written: &str, line: &str| match command.as_str() {
             // How chunks are shared is up to the cluster.
-            "dfs --user 0 fsck" => without_numbers(written) == without_numbers(line),
+            "dfs --user 0 fsck" => {
+                without_numbers(written) == without_numbers(&line.replace("chunk ", "chunks "))
+            }
             _ => same_but_for_times(written, line),
         };
         let all =

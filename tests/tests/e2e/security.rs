@@ -126,7 +126,7 @@ fn users_are_their_tokens(cluster: &Cluster, ca: &Path) {
     cluster.run(["chmod", "600", "/secret"]).ok();
     ada(&["cat", "/secret"], b"").fails(1, "Permission denied");
     ada(&["rm", "/secret"], b"").fails(1, "not permitted");
-    ada(&["--user", "0", "cat", "/secret"], b"").fails(1, "here a token says who asks");
+    ada(&["--user", "0", "cat", "/secret"], b"").fails(1, "the token determines the user");
     ada(&["put", "-", "/of-ada"], b"hello").ok();
     assert_eq!(ada(&["cat", "/of-ada"], b"").ok(), b"hello");
     let owner = cluster.run(["stat", "--format", "%u", "/of-ada"]).text();
@@ -147,16 +147,16 @@ fn nobody_gets_in_without_proof(cluster: &Cluster, ca: &Path, work: &Path) {
     };
     finish(&mut cluster.stranger(["ls", "/"]), b"").fails(
         1,
-        "speaks TLS only: say which CA it has with --ca FILE or CAIRN_CA=FILE",
+        "speaks TLS only: give its CA certificate with --ca FILE or CAIRN_CA=FILE",
     );
-    ask(None).fails(1, "wants a token");
+    ask(None).fails(1, "requires a token");
 
     let good = issue(cluster, &[ADA]);
     ask(Some(&good)).ok();
     let last = if good.ends_with('0') { "1" } else { "0" };
     let forged = format!("{}{last}", &good[..good.len() - 1]);
-    ask(Some(&forged)).fails(1, "not genuine");
-    ask(Some("nonsense")).fails(1, "CAIRN_TOKEN: that is not a token");
+    ask(Some(&forged)).fails(1, "invalid signature");
+    ask(Some("nonsense")).fails(1, "CAIRN_TOKEN: malformed token");
 
     let id = number_of_last_token(cluster);
     let issued_with_it = user(cluster, ca, Some(&good), &["token", "issue"]);
@@ -192,7 +192,7 @@ fn nobody_gets_in_without_proof(cluster: &Cluster, ca: &Path, work: &Path) {
     let mut operator = user(cluster, ca, None, &["ls", "/", "--timeout", "1h"]);
     operator.env("CAIRN_CERTIFICATE", other.join("op.pem"));
     operator.env("CAIRN_KEY", other.join("op.key"));
-    finish(&mut operator, b"").fails(1, "refused: it is not of this cluster's CA");
+    finish(&mut operator, b"").fails(1, "refused: it was not issued by this cluster's CA");
 }
 
 /// Status and body.
@@ -508,10 +508,10 @@ fn refusals_are_in_the_audit_log(cluster: &Cluster) {
         );
     };
     for word in [
-        "not genuine",
+        "invalid signature",
         "was revoked",
         "has expired",
-        "wants a token",
+        "requires a token",
         "operation=\"RaftVote\"",
         "operation=\"read\"",
         "outcome=\"issued\"",

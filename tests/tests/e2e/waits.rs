@@ -36,7 +36,7 @@ fn without_a_quorum_everybody_is_told_what_is_waited_for() {
         assert_eq!(notices, 1, "{line}: {told}");
         assert!(
             told.contains("1 of 3 namenodes answers (127.0.0.1:")
-                && told.contains("and 2 are needed; not 127.0.0.1:")
+                && told.contains("and 2 are needed; unreachable: 127.0.0.1:")
                 && told.contains("tried for up to 5s (--timeout)"),
             "{line}: {told}"
         );
@@ -71,9 +71,9 @@ fn a_dead_namenode_is_waited_for_with_a_word() {
     let mut command = dfs(work.path());
     command.args(["ls", "/", "--timeout", "4s", "--cluster", &address]);
     let asked = finish(&mut command, b"");
-    let yet = format!("dfs: no answer yet of {address}; trying for up to 4s (--timeout)\n");
+    let yet = format!("dfs: no answer yet from {address}; trying for up to 4s (--timeout)\n");
     assert!(asked.err.contains(&yet), "{}", asked.err);
-    asked.fails(1, "does not answer as a namenode does");
+    asked.fails(1, "does not respond like a namenode");
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_namenode_without_a_cluster_is_told_and_not_waited_for() {
         ask(&[command, &["--cluster", &empty]].concat()).fails(
             1,
             &format!(
-                "{empty} belongs to no cluster: `dfs namenode found {empty}` founds a new one"
+                "{empty} belongs to no cluster: `dfs namenode found {empty}` creates a new one"
             ),
         );
     }
@@ -146,12 +146,14 @@ fn replicas_that_cannot_be_are_not_waited_for_in_silence() {
     waiting.wait().unwrap();
     let told = told();
     assert!(
-        told.starts_with("dfs: waiting for 5 replicas of /f: there can be 3 now"),
+        told.starts_with(
+            "dfs: waiting for replication 5 of /f: the number of datanodes in service is only 3"
+        ),
         "{told}"
     );
     assert_eq!(
         cluster.run(["stat", "--format", "%r", "/f"]).text(),
         "5\n",
-        "the wish stays"
+        "keeps the setting"
     );
 }

@@ -82,7 +82,7 @@ impl CaCommand {
                 let certificate = authority::init(&dir, &name, days)?;
                 writeln!(
                     io::stdout(),
-                    "made {} and its key; copy {} to every node and client, and ca.key nowhere",
+                    "created {} and its key; copy {} to every node and client, and keep ca.key private",
                     certificate.display(),
                     certificate.display()
                 )?;
@@ -96,7 +96,7 @@ impl CaCommand {
                 days,
             } => {
                 if hosts.is_empty() && roles.iter().any(|role| *role != Role::Operator) {
-                    bail!("{name}: --host says by which names or addresses others reach it");
+                    bail!("{name}: --host is required: give the node's host names or addresses");
                 }
                 let request = Request {
                     name: &name,
@@ -117,7 +117,7 @@ impl CaCommand {
                 let list = authority::revoke(&dir, &files)?.display().to_string();
                 writeln!(
                     io::stdout(),
-                    "revoked in {list}; copy it over the one of every node: those that run refuse new connections within a minute"
+                    "revoked in {list}; copy this file to every node, which then refuses the certificate on new connections within a minute"
                 )?;
             }
             CaCommand::Show { files } => {
@@ -160,7 +160,7 @@ fn show(file: &std::path::Path) -> anyhow::Result<()> {
     writeln!(out, "  hosts    {}", hosts.join(", "))?;
     writeln!(
         out,
-        "  good     {} to {} ({state})",
+        "  valid    {} to {} ({state})",
         date(said.good_from_secs),
         date(said.good_until_secs)
     )?;

@@ -114,9 +114,9 @@ impl Condition {
             "-group" => Some(Self::Group(users.gid(text).context("-group")?)),
             "-links" => Comparison::parse(text).map(Self::Links),
             "-perm" => Some(mode(text)?),
-            _ => bail!("`{name}` is not a condition that is known"),
+            _ => bail!("unknown condition `{name}`"),
         };
-        condition.with_context(|| format!("{name}: `{text}` makes no sense"))
+        condition.with_context(|| format!("{name}: invalid value `{text}`"))
     }
 
     pub(super) fn holds(&self, found: &Found, facts: &Facts) -> bool {

@@ -43,7 +43,7 @@ impl Run {
                 together,
             });
         }
-        bail!("-exec ends with `;`, which the shell wants quoted, or with `{{}} +`")
+        bail!("-exec must end with a quoted `;` or with `{{}} +`")
     }
 
     pub(super) fn is_enough(&self, paths: &[Vec<u8>]) -> bool {

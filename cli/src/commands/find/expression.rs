@@ -179,11 +179,11 @@ impl<I: Iterator<Item = OsString>> Parser<I> {
             is_negated = !is_negated;
         }
         let Some(word) = self.words.next() else {
-            bail!("something is missing at the end")
+            bail!("the expression is incomplete")
         };
         let expression = if word == "(" {
             if depth >= NESTING_MAX {
-                bail!("more than {NESTING_MAX} brackets in brackets");
+                bail!("parentheses are nested more than {NESTING_MAX} deep");
             }
             let inner = self.either(depth + 1)?;
             if !self.take(&[")"]) {
@@ -222,11 +222,11 @@ impl<I: Iterator<Item = OsString>> Parser<I> {
             }
             "-true" | "-false" => return Ok(Expression::Always(name == "-true")),
             "-empty" => return Ok(Expression::Condition(Condition::Empty)),
-            "-o" | "-or" | "-a" | "-and" | ")" => bail!("nothing stands before `{name}`"),
+            "-o" | "-or" | "-a" | "-and" | ")" => bail!("expected a condition before `{name}`"),
             _ => {}
         }
         let Some(value) = self.words.next() else {
-            bail!("`{name}` is not a condition, or misses its value")
+            bail!("`{name}` is not a condition, or lacks its value")
         };
         match name.as_str() {
             "-newer" => {

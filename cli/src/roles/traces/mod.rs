@@ -59,7 +59,7 @@ pub(crate) fn start(
         ))
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
         .build();
-    tracing::info!(collector = collector.url, "traces are sent");
+    tracing::info!(collector = collector.url, "exporting traces");
     let (sender, queue) = Sender::new(collector, &resource, counts);
     trace::install(Box::new(SpanRecorder::new(
         queue,

@@ -171,7 +171,7 @@ impl Sender {
         match (posted, self.pause) {
             (Ok(()), None) => {}
             (Ok(()), Some(_)) => {
-                tracing::info!(collector, "the collector takes traces again");
+                tracing::info!(collector, "the collector accepts traces again");
                 self.pause = None;
             }
             (Err(error), None) => {

@@ -180,7 +180,7 @@ impl LockChange {
                 .await;
             match done {
                 Err(error) if is_transient(&error) => {
-                    tracing::debug!(%error, "a lock is not taken back yet");
+                    tracing::debug!(%error, "a lock is still being released");
                 }
                 Ok(_) | Err(_) => return,
             }

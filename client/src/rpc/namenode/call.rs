@@ -154,7 +154,7 @@ impl Namenode {
                         });
                     }
                     if is_new {
-                        debug!(%address, error = %failure, "namenode does not come into question");
+                        debug!(%address, error = %failure, "skipping namenode");
                         continue;
                     }
                     (failure, None)

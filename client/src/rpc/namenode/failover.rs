@@ -60,7 +60,7 @@ impl Namenode {
             leader = Box::pin(self.other_leader(address)) => {
                 // This also fails the other requests that wait on the connection.
                 self.peers.hang_up(address);
-                let message = format!("{address} does not answer, and {leader} leads by now");
+                let message = format!("{address} does not answer, and {leader} is now the leader");
                 Err(AttemptError::Failed(Failure::new(ErrorCode::TimedOut, message), Some(leader)))
             }
         }

@@ -212,7 +212,7 @@ impl Namenode {
             return;
         }
         if let Err(error) = self.refresh(self.timeouts.request).await {
-            debug!(error = %error.failure, "who the namenodes are is not known yet");
+            debug!(error = %error.failure, "the list of namenodes is not known yet");
             self.members_index.store(known, Ordering::Relaxed);
         }
     }

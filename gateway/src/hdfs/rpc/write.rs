@@ -159,7 +159,7 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
         .count();
     if datanodes < replication {
         return io(format!(
-            "the file asks for {replication} replicas, but the cluster has {datanodes} datanodes: lower dfs.replication"
+            "the file's replication is {replication}, but the number of datanodes is {datanodes}: lower dfs.replication"
         ));
     }
     // Several are listed so that the client survives the loss of the first, which does the work.

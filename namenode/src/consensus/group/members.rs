@@ -144,7 +144,7 @@ impl Group {
             return Ok(());
         }
         let message = format!(
-            "this would stop the cluster: only {sound} of {count} namenodes would be sound ({}); start, replace or remove those first",
+            "this would stop the cluster: only {sound} of {count} namenodes would be healthy ({}); start, replace or remove those first",
             faults.join("; ")
         );
         Err(RpcError::new(ErrorCode::PreconditionFailed, message))

@@ -160,7 +160,7 @@ impl Memory {
         for entry in entries {
             if expected.is_some_and(|expected| expected != entry.log_id.index) {
                 let message = format!(
-                    "entry {} does not continue the log, which goes on at {}",
+                    "entry {} does not continue the log, whose next index is {}",
                     entry.log_id,
                     expected.unwrap_or_default()
                 );

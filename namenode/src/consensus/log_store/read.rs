@@ -76,7 +76,7 @@ impl Run {
             let entry = decode(record, &location, &source)
                 .map_err(|reason| LogError::damaged(&source.path, location.offset, reason))?;
             if entry.log_id != log_id {
-                let reason = format!("entry {} stands where {log_id} was written", entry.log_id);
+                let reason = format!("found entry {} where {log_id} was written", entry.log_id);
                 return Err(LogError::damaged(&source.path, location.offset, reason));
             }
             entries.push(entry);

@@ -118,17 +118,17 @@ async function facts(page) {
   const { status } = await realOverview();
   const { version, level, volumes } = status.datanodes[0];
   await firstRow(page, "Namenodes", { Lag: "none", Version: version, Level: String(level) });
-  await firstRow(page, "Datanodes", { Level: String(level), "Certificate ends": "–" });
+  await firstRow(page, "Datanodes", { Level: String(level), "Certificate expires": "–" });
   await reads(fact(page, "Feature level"), String(status.level));
   await reads(fact(page, "Last backup"), "never");
   await reads(fact(page, "Mode"), "normal");
-  await firstRow(page, "Datanodes", { State: "in service", Heard: "now", Writes: "0", Copies: "0", Version: version, Disks: String(volumes.length) });
+  await firstRow(page, "Datanodes", { State: "in service", Heartbeat: "now", Writes: "0", Copies: "0", Version: version, Disks: String(volumes.length) });
   await reads(fact(page, "Term"), /^[1-9]\d*$/);
   for (const name of ["Capacity", "Available"]) await reads(fact(page, name), /^[\d.]+ .iB$/);
   await fetch(`${settings.base}/webhdfs/v1/news?user.name=root&op=MKDIRS`, { method: "PUT" });
   await reads(items(page, "Recent changes"), "news appeared");
   await fetch(`${settings.base}/webhdfs/v1/news?user.name=root&op=DELETE`, { method: "DELETE" });
-  await reads(items(page, "Recent changes"), /news (was removed|went from)/);
+  await reads(items(page, "Recent changes"), /news was removed/);
 }
 
 // What a small, young and healthy cluster has not to show.
@@ -143,20 +143,20 @@ async function troubles() {
   Object.assign(status.datanodes[199], { heartbeat_age_ms: 8000, write_streams: 5, copies: 2, volumes });
   const samples = [100, 200, 250].map((used_bytes, index) => ({ time_ms: time_ms + index * 60000, used_bytes }));
   Object.assign(told.space, { capacity_bytes: 1000, used_bytes: 250, available_bytes: 750, full_in_seconds: 7200, samples });
-  Object.assign(told.safety, { level: "warned", repair: { state: "running", text: "Copies are being made.", seconds_left: 90 } });
+  Object.assign(told.safety, { level: "warned", repair: { state: "running", text: "Re-replication is running.", seconds_left: 90 } });
   told.work = ["re-replication", "decommission", "balance"].map((kind, index) => ({ kind, text: kind, left: index + 1, of: 10 }));
   told.slow = [{ time_ms, duration_ms: 3000, operation: "OPEN", path: "/slow", user: "root", asked_through: told.gateway, status: 200 }];
   await tell(told);
-  await reads(page.locator("#safety.warned"), "Copies are being made. About 1 min 30 s to go.");
+  await reads(page.locator("#safety.warned"), "Re-replication is running. About 1 min 30 s to go.");
   await firstRow(page, "Namenodes", { Lag: "7 entries" });
-  await firstRow(page, "Datanodes", { Id: "199", Heard: "8 s ago", Writes: "5", Copies: "2", Disks: "1 of 1 in trouble" });
+  await firstRow(page, "Datanodes", { Id: "199", Heartbeat: "8 s ago", Writes: "5", Copies: "2", Disks: "1 of 1 unhealthy" });
   await firstRow(page, "Slow requests", { Took: "3 s", Operation: "OPEN", Path: "/slow", User: "root" });
   for (const [name, text] of Object.entries({ Term: "41", Used: "250 B", "Full in": "2 h" })) is(await fact(page, name).textContent(), text, name);
   for (const name of ["25.0 % used", /^Used space from 100 B at .* to 250 B now$/]) await page.getByRole("img", { name }).waitFor();
   const bars = await page.getByRole("progressbar").evaluateAll((all) => all.map((bar) => `${bar.ariaLabel} ${bar.value}/${bar.max}`).join(", "));
   is(bars, "re-replication 9/10, decommission 8/10, balance 7/10", "progress");
   await page.getByRole("button", { name: "Disks of datanode 199" }).click();
-  await reads(page.getByRole("dialog"), "/data/2 withdrawn: I/O error");
+  await reads(page.getByRole("dialog"), "/data/2 out of service: I/O error");
   await page.keyboard.press("Escape");
   await page.getByRole("button", { name: "Show all 200" }).click();
   is(await rows(page, "Datanodes").count(), 200, "datanodes");
@@ -197,12 +197,12 @@ async function maintenance() {
   const expected = {
     Read: "50.0 KiB/s", Written: "25.0 KiB/s", "Metadata requests": "50/s", "Data requests": "–",
     Mode: "in recovery, paused", "Feature level": "2", "Last backup": "2 h ago", "Held chunks": "12 (2 unavailable)",
-    "Node certificates end": nodeEnd, "CA certificate ends": `expired on ${authorityEnd}`,
+    "Node certificates expire": nodeEnd, "CA certificate expires": `expired on ${authorityEnd}`,
   };
   for (const [name, text] of Object.entries(expected)) is(await fact(page, name).textContent(), text, name);
   await firstRow(page, "Namenodes", { State: "faulty", Version: "–", Level: "–" });
   await reads(rows(page, "Namenodes").nth(1), "lagging");
-  await firstRow(page, "Datanodes", { State: "in service, ahead of the metadata", "Certificate ends": nodeEnd });
+  await firstRow(page, "Datanodes", { State: "in service, ahead of the metadata", "Certificate expires": nodeEnd });
   await firstRow(page, "Backup holds", { Backup: "77", State: "complete" });
   for (const text of [
     `Namenode ${status.namenodes[0].address}: ${markup}`, `Datanode twin:1 was refused: ${markup}`,
@@ -329,7 +329,7 @@ async function directories(page) {
   await page.getByLabel("Name of the directory").fill("a dir");
   await page.keyboard.press("Enter");
   await page.getByRole("link", { name: "a dir/" }).click();
-  await page.getByText("Nothing is in it.").waitFor();
+  await page.getByText("This directory is empty.").waitFor();
   await page.getByRole("link", { name: "root" }).click();
   // Esc is no.
   await act(page, "a dir", "Delete …");
@@ -354,7 +354,7 @@ async function others(page) {
   await page.getByText("No such file or directory").waitFor();
   is(await page.getByRole("button", { name: "Delete …" }).count(), 0, "buttons of a file that is gone");
   await go(page, "#/files/there");
-  await page.getByText("Nothing is in it.").waitFor();
+  await page.getByText("This directory is empty.").waitFor();
   await please("freeze");
   await page.locator("#live", { hasText: "not connected" }).waitFor();
   await safety(page, "bad");
@@ -375,7 +375,7 @@ async function loss(page) {
   await safety(page, "warned");
   await page.getByText(/Since .*\./).first().waitFor();
   await page.getByRole("region", { name: "Datanodes" }).getByText("DEAD").waitFor();
-  await firstRow(page, "Datanodes", { Heard: / ago$/ });
+  await firstRow(page, "Datanodes", { Heartbeat: / ago$/ });
   await violations(page, "a datanode is dead");
   await picture(page, "console-datanode-dead");
   await please("revive");
@@ -436,6 +436,7 @@ async function trash(page) {
 async function space(page) {
   await page.evaluate(() => fetch("/webhdfs/v1/bin?user.name=root&op=SETQUOTA&namespacequota=50", { method: "PUT" }));
   await go(page, "#/space/");
+  for (const part of ["Stored data", "Live files", "Held for backups"]) await reads(fact(page, part), /\d.*B$/);
   await row(page, "/bin").getByText("2 of 50").waitFor();
   await violations(page, "space");
   await page.getByRole("link", { name: "/bin", exact: true }).click();

@@ -206,7 +206,7 @@ async fn an_entry_beyond_the_limit_is_refused_and_changes_nothing() {
         "{error}"
     );
     let error = log.blocking_append(entries(1, 4..5, 1)).await.unwrap_err();
-    assert!(error.to_string().contains("goes on at 3"), "{error}");
+    assert!(error.to_string().contains("next index is 3"), "{error}");
     append(&mut log, entries(1, 3..4, 1)).await;
     drop(log);
     assert_eq!(all(&mut open(&disk).unwrap()).await.len(), 4);
