@@ -13,10 +13,10 @@ use crate::session::Ending;
 /// The cluster listens only on 127.0.0.1. Other shells can use it without configuration:
 /// `dfs ls /`. Ctrl-C stops it, and the same command restarts it with all its files.
 ///
-/// Its timeouts suit a laptop and are shorter than the daemons' defaults. A datanode that is silent
-/// for 10 s (30 s by default) is declared dead, and its replicas are re-replicated. A client that
-/// is silent for 15 s (30 s by default) loses its locks. The space of removed files is reclaimed
-/// after 5 s (30 s by default). Each node's configuration is in DIR/config.
+/// Its timeouts suit a laptop and are shorter than the daemons' defaults. A datanode that sends no
+/// heartbeat for 10 s (30 s by default) is declared dead, and its chunks are re-replicated. A client
+/// that is unresponsive for 15 s (30 s by default) loses its locks. Removed files keep their space
+/// for 24 hours, in the trash. Each node's configuration is in DIR/config.
 #[derive(Debug, Args)]
 pub(crate) struct Up {
     /// Directory for the cluster's data; created if it does not exist.
@@ -65,7 +65,7 @@ pub(crate) struct Up {
 fn namenode_count(text: &str) -> Result<u16, String> {
     match text.parse() {
         Ok(count @ (1 | 3 | 5)) => Ok(count),
-        _ => Err("1, 3 or 5: a majority must always be able to decide".to_owned()),
+        _ => Err("must be 1, 3 or 5, because Raft needs a majority".to_owned()),
     }
 }
 

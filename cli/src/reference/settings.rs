@@ -9,13 +9,21 @@ pub(super) fn page() -> String {
     let mut page = String::from(
         "Each role reads one TOML file. The packages install commented copies in `/etc/cairn`.\n",
     );
-    for name in ["namenode.toml", "datanode.toml", "cluster.toml"] {
-        page += &format!(
-            "\n## {name}\n\n{}",
-            file(&read(&format!("deploy/config/{name}")))
-        );
-    }
+    let [namenode, datanode, cluster] = ["namenode", "datanode", "cluster"]
+        .map(|name| file(&read(&format!("deploy/config/{name}.toml"))));
+    let (namenode, shared) = split_shared(&namenode);
+    let (datanode, also_shared) = split_shared(&datanode);
+    assert_eq!(shared, also_shared, "the daemons' shared sections differ");
+    page += &format!(
+        "\n## namenode.toml\n\n{namenode}\n## datanode.toml\n\n{datanode}\
+         \n## Sections of both namenode.toml and datanode.toml\n{shared}\n## cluster.toml\n\n{cluster}"
+    );
     page
+}
+
+/// Splits a daemon's settings into its own and those that both daemons have.
+fn split_shared(text: &str) -> (&str, &str) {
+    text.split_at(text.find("\n### `[gateway]`").expect("a gateway section"))
 }
 
 const TABLE: &str = "\n| Key | Value | Meaning |\n|---|---|---|\n";
