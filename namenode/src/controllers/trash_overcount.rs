@@ -13,7 +13,7 @@ use crate::store::records::ClusterRecord;
 use crate::store::{Read, StoreError, chunk, chunk_use, extent, inode, map_owner, trash};
 
 /// The newest entries that are considered, and how many of the largest among them are examined.
-const ENTRIES_MAX: u64 = 4096;
+const ENTRIES_MAX: usize = 4096;
 const FILES_MAX: usize = 256;
 /// Extents, and uses of chunks, that are read.
 const EXTENTS_MAX: usize = 4096;
@@ -58,10 +58,11 @@ fn chunks_of_largest_files(
 ) -> Result<BTreeSet<ChunkId>, StoreError> {
     let mut files = Vec::new();
     // Stopping at the oldest entry avoids stepping over all that were purged.
-    let limit = cluster.trash_entries.min(ENTRIES_MAX) as usize;
+    let mut left = cluster.trash_entries;
     trash::scan_back(read, cluster.last_trash_entry, &mut |_, entry| {
         files.push((entry.bytes, InodeId(entry.inode)));
-        Ok(files.len() < limit)
+        left = left.saturating_sub(u64::from(entry.tombstone.is_none()));
+        Ok(left > 0 && files.len() < ENTRIES_MAX)
     })?;
     files.retain(|(bytes, _)| *bytes > 0);
     files.sort_unstable();

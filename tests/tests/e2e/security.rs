@@ -457,7 +457,7 @@ fn a_datanode_is_where_its_certificate_says(cluster: &Cluster) {
     assert!(
         refused
             .to_string()
-            .contains("does not name the host of elsewhere.example"),
+            .contains("does not name the host of its advertised address elsewhere.example"),
         "{refused}"
     );
 }
