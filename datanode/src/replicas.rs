@@ -555,5 +555,6 @@ pub(crate) fn state_message(info: &ReplicaInfo) -> ReplicaStateMessage {
         synced_length: info.synced_length,
         bad: info.bad,
         gone: false,
+        has_stranded_blocks: info.has_stranded_blocks,
     }
 }

@@ -55,8 +55,12 @@ pub(crate) async fn read(
     let mut refused = None;
     loop {
         let (answer, failed) = HedgedRead::run(core, &replicas, &request, kind).await;
-        let mismatch = ErrorCode::ChecksumMismatch as u32;
-        let bad = failed.iter().filter(|one| one.code == mismatch);
+        // A replica that is short, or has a gap, may still have the first part.
+        let partial = [
+            ErrorCode::ChecksumMismatch as u32,
+            ErrorCode::WrongLength as u32,
+        ];
+        let bad = failed.iter().filter(|one| partial.contains(&one.code));
         let bad: Vec<u64> = bad.map(|one| one.datanode).collect();
         report(core, failed);
         let failure = match answer {

@@ -269,7 +269,12 @@ impl History {
         let epoch = replica.epoch + 1;
         replica.maybe_epoch = epoch;
         let start = replica.acknowledged as u64;
+        let has_gap = self
+            .volume
+            .find(ChunkId(chunk))
+            .is_some_and(|info| info.has_stranded_blocks);
         match self.volume.open_append(ChunkId(chunk), Epoch(epoch), start) {
+            Err(StoreError::WrongLength { .. }) if has_gap => Ok(()),
             Err(StoreError::Stopped { .. }) => Ok(()),
             Err(error) => Err(error),
             Ok(stream) => {
@@ -402,6 +407,14 @@ impl History {
         let found = read(&self.volume, info.chunk, 0, info.length).unwrap();
         assert!(found == replica.bytes[..length], "bytes are wrong");
         assert_eq!(self.volume.verify(info.chunk, 0, u64::MAX).unwrap().bad, []);
+        for offset in (length..replica.bytes.len()).step_by(997) {
+            if let Ok(found) = read(&self.volume, info.chunk, offset as u64, 1) {
+                assert!(
+                    found == replica.bytes[offset..=offset],
+                    "a stranded byte is wrong"
+                );
+            }
+        }
         replica.bytes.truncate(length);
         replica.acknowledged = length;
         // Reported now, so promised from now on.
@@ -411,6 +424,7 @@ impl History {
         replica.maybe_epoch = 0;
         replica.stream = match replica.sealed {
             Some(_) => None,
+            None if info.has_stranded_blocks => None,
             None => Some(
                 self.volume
                     .open_append(info.chunk, info.epoch, info.length)

@@ -300,3 +300,65 @@ fn bytes_that_cannot_be_opened_are_one_bad_replica_and_not_the_end_of_the_volume
     assert!(read(&volume, ChunkId(3), 0, 10_000).is_ok());
     create_sealed(&volume, ChunkId(4));
 }
+
+/// A disk with five synced blocks of 10,000 bytes, whose synced record was lost with the power.
+fn without_synced_record() -> SimDisk {
+    let disk = SimDisk::new();
+    let volume = open(&disk);
+    append(&create(&volume, CHUNK), &bytes(1, 50_000), 10_000).unwrap();
+    volume.sync(CHUNK, 50_000).unwrap();
+    disk.crash_losing_everything_unsynced();
+    disk
+}
+
+#[test]
+fn sound_blocks_after_a_gap_are_kept_until_a_seal_discards_them() {
+    // The second block's data, or its record.
+    for (extension, offset) in [("data", 15_000), ("sum", 85)] {
+        let disk = without_synced_record();
+        disk.flip_bit(&sum_path(CHUNK).with_extension(extension), offset)
+            .unwrap();
+        for _ in 0..2 {
+            let volume = open(&disk);
+            let info = volume.find(CHUNK).unwrap();
+            assert_eq!(
+                (info.length, info.bad, info.has_stranded_blocks),
+                (10_000, false, true)
+            );
+            assert_eq!(
+                read(&volume, CHUNK, 20_000, 30_000).unwrap(),
+                &bytes(1, 50_000)[20_000..]
+            );
+            assert_eq!(
+                code(read(&volume, CHUNK, 15_000, 1)),
+                ErrorCode::WrongLength
+            );
+            for start in [10_000, 50_000] {
+                assert_eq!(
+                    code(volume.open_append(CHUNK, Epoch(2), start)),
+                    ErrorCode::WrongLength
+                );
+            }
+            assert_eq!(code(volume.sync(CHUNK, 50_000)), ErrorCode::WrongLength);
+            volume.sync_all_open().unwrap();
+            disk.kill();
+        }
+        assert!(!open(&disk).seal(CHUNK, ONE, 10_000).unwrap().bad);
+        disk.kill();
+        assert_eq!(
+            code(read(&open(&disk), CHUNK, 20_000, 1)),
+            ErrorCode::WrongLength
+        );
+    }
+}
+
+#[test]
+fn a_read_error_at_startup_truncates_nothing() {
+    let disk = without_synced_record();
+    let path = sum_path(CHUNK).with_extension("data");
+    disk.fail_reads(&path);
+    let info = open(&disk).find(CHUNK).unwrap();
+    assert_eq!((info.length, info.has_stranded_blocks), (0, true));
+    let file = disk.open(&path, OpenMode::Read, Caching::Buffered).unwrap();
+    assert_eq!(file.len().unwrap(), 50_000);
+}

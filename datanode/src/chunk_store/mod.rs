@@ -139,6 +139,8 @@ pub struct ReplicaInfo {
     pub state: ReplicaState,
     /// True if some range is known to be unreadable or wrong.
     pub bad: bool,
+    /// True if some blocks beyond `length` can be read.
+    pub has_stranded_blocks: bool,
 }
 
 /// What a seal left behind.

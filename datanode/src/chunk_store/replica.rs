@@ -12,9 +12,13 @@
 //!
 //! **A small sync** syncs data and block records side by side, then writes the synced record and
 //! does not wait for it. Either file may reach the disk first, as with any append. If power loss
-//! takes the synced record, start-up verifies the blocks and keeps them. The price: should one of
-//! those blocks also be damaged, start-up cuts the replica there instead of reporting a bad range.
-//! So only a sync of at most [`SMALL_SYNC_BYTES_MAX`] goes this way.
+//! takes the synced record, start-up verifies the blocks and keeps them.
+//! Only a sync of at most [`SMALL_SYNC_BYTES_MAX`] goes this way.
+//!
+//! **Stranded blocks.** Start-up cannot tell a torn append from damage to bytes whose synced record
+//! is lost. So the replica ends at the gap, but sound blocks beyond it stay on disk and can be read,
+//! and nothing is appended over them. The leader knows the synced length: it has them copied if
+//! they are needed, and otherwise a seal or a deletion discards them.
 //!
 //! **Epochs.** A higher epoch is synced before its first append is taken: otherwise power loss could bring back the
 //! epoch before, and with it a writer whose time is over.
@@ -114,6 +118,8 @@ struct View {
     epoch: Epoch,
     synced_length: u64,
     index: BlockIndex,
+    /// All blocks that can be read, if some are stranded beyond the end of `index`.
+    stranded: Option<BlockIndex>,
     sealed: Option<(Epoch, u64)>,
 }
 
@@ -125,6 +131,8 @@ pub(super) struct Snapshot {
     pub synced_length: u64,
     pub sealed: Option<(Epoch, u64)>,
     pub bad: bool,
+    /// Where the last stranded block ends.
+    pub stranded_end: Option<u64>,
 }
 
 /// The state that a replica is opened with.
@@ -134,6 +142,7 @@ pub(super) struct Opened {
     pub index: BlockIndex,
     pub sum_end: u64,
     pub stopped: bool,
+    pub stranded: Option<BlockIndex>,
 }
 
 /// The right to append to one replica, until a newer stream, a seal or a deletion takes it away.
@@ -182,6 +191,7 @@ impl OpenReplica {
             epoch: opened.epoch,
             synced_length: opened.synced_length,
             index: opened.index,
+            stranded: opened.stranded,
             sealed: None,
         };
         Self {
@@ -214,6 +224,7 @@ impl OpenReplica {
             synced_length: view.synced_length,
             sealed: view.sealed,
             bad: view.index.first_hole().is_some(),
+            stranded_end: view.stranded.as_ref().map(BlockIndex::length),
         }
     }
 
@@ -223,7 +234,14 @@ impl OpenReplica {
 
     /// The blocks around `range`, for a read.
     pub(super) fn cover(&self, range: Range<u64>) -> Result<Vec<BlockChecksum>, StoreError> {
-        lock(&self.view).index.cover_checked(self.chunk(), range)
+        let view = lock(&self.view);
+        if range.end > view.index.length()
+            && let Some(stranded) = &view.stranded
+            && let Ok(blocks) = stranded.cover_checked(self.chunk(), range.clone())
+        {
+            return Ok(blocks);
+        }
+        view.index.cover_checked(self.chunk(), range)
     }
 
     /// Blocks from `from` on, for verification.
@@ -253,7 +271,12 @@ impl OpenReplica {
                 recorded: writer.epoch,
             });
         }
-        let Snapshot { length, bad, .. } = self.snapshot();
+        let Snapshot {
+            length,
+            bad,
+            stranded_end,
+            ..
+        } = self.snapshot();
         if bad {
             // Appending behind missing bytes would hide that they are missing.
             return Err(StoreError::Damaged {
@@ -262,6 +285,13 @@ impl OpenReplica {
             });
         }
         if start != length {
+            return Err(StoreError::WrongLength {
+                chunk,
+                asked: start,
+                length,
+            });
+        }
+        if let Some(length) = stranded_end {
             return Err(StoreError::WrongLength {
                 chunk,
                 asked: start,
@@ -503,6 +533,7 @@ impl OpenReplica {
         let bad = {
             let mut view = lock(&self.view);
             view.index.seal(length, shortened);
+            view.stranded = None;
             view.epoch = epoch;
             view.synced_length = length;
             view.sealed = Some((epoch, length));

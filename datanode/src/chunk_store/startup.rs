@@ -1,8 +1,9 @@
 //! What a start finds on a volume, what of it is cut, and what is only reported.
 //!
 //! Of a sealed replica only the last 80 bytes of `.sum` are read, so that a volume with hundreds of thousands of them
-//! is ready at once. Of an open replica everything above the synced length is verified; from the first block on that
-//! lost its record or its bytes, the rest is cut. Below the synced length nothing is ever cut: what is missing there
+//! is ready at once. Of an open replica everything above the synced length is verified; the replica ends at the first block
+//! that lost its record or its bytes. The rest is cut, unless it has sound blocks: those are *stranded*, and kept (see `replica`).
+//! Below the synced length nothing is ever cut: what is missing there
 //! is a bad range. Destinations of copies that were not sealed are removed. A file without its partner, or in the format of
 //! newer software, is reported as damaged and left alone: it is one replica, and no reason to give up the others. One that was never synced
 //! may have lost everything, also which life of the replica it was: it is void, which is said too.
@@ -25,6 +26,7 @@ use super::CHECKSUM_BLOCK_MAX;
 use super::data_file::{DataFile, DirectFrom};
 use super::error::StoreError;
 use super::health::Health;
+use super::index::BlockIndex;
 use super::layout::{self, FileKind};
 use super::record::{self, FORMAT_VERSION, HeaderError, Origin, Record, Seal};
 use super::replica::{OpenReplica, Opened, Parts};
@@ -286,9 +288,12 @@ impl Scan<'_> {
             data.settle()
                 .map_err(|source| self.health.fatal("sync data at start-up", source))?;
         }
-        let keep = self.intact_length(chunk, &replayed, &data)?;
+        let (keep, stranded) = self.verify_tail(chunk, &replayed, &data)?;
         let mut stopped = false;
-        if keep < replayed.index.length() {
+        if stranded.is_some() {
+            tracing::info!(%chunk, offset = keep, "replica has a gap; keeping the blocks after it");
+            replayed.index.truncate(keep);
+        } else if keep < replayed.index.length() {
             tracing::info!(%chunk, from = replayed.index.length(), to = keep, "torn tail cut");
             replayed.index.truncate(keep);
             stopped = !self.write_cut(&mut replayed, sum.as_ref(), keep)?;
@@ -296,7 +301,7 @@ impl Scan<'_> {
         // Before anything is reported, and before other records or bytes come where the cut ones were.
         sum.sync_data()
             .map_err(|source| self.health.fatal("sync records at start-up", source))?;
-        if data_length > keep {
+        if data_length > keep && stranded.is_none() {
             data.cut(keep)
                 .map_err(|source| self.health.failure("cut data at start-up", source))?;
             data.sync()
@@ -318,6 +323,7 @@ impl Scan<'_> {
             index: replayed.index,
             sum_end: replayed.end,
             stopped,
+            stranded,
         };
         Ok(OpenReplica::new(
             chunk,
@@ -328,44 +334,46 @@ impl Scan<'_> {
         ))
     }
 
-    /// Where the torn tail starts: the first block above the synced length without a valid record or the right bytes.
-    fn intact_length(
+    /// Verifies the blocks above the synced length. Returns where the first one without a valid
+    /// record or the right bytes starts, and, if blocks are stranded beyond it, an index of all
+    /// blocks that may be read.
+    fn verify_tail(
         &self,
         chunk: ChunkId,
         replayed: &Replayed,
         data: &DataFile,
-    ) -> Result<u64, StoreError> {
+    ) -> Result<(u64, Option<BlockIndex>), StoreError> {
         let synced = replayed.synced_length;
         let holes = replayed.index.holes();
-        let first_hole = holes
-            .into_iter()
-            .map(|hole| hole.start)
-            .find(|start| *start >= synced);
-        let limit = first_hole.unwrap_or(replayed.index.length());
+        let first_hole = holes.iter().find(|hole| hole.start >= synced);
+        let mut intact = first_hole.map_or(replayed.index.length(), |hole| hole.start);
+        let mut readable = BlockIndex::default();
         let mut buffer = vec![0; CHECKSUM_BLOCK_MAX];
-        for block in replayed.index.blocks_from(synced, usize::MAX) {
-            if block.offset < synced {
+        let mut has_read_error = false;
+        for block in replayed.index.blocks_from(0, usize::MAX) {
+            if block.offset < synced || has_read_error {
+                readable.push(block);
                 continue;
             }
-            if block.offset >= limit {
-                break;
-            }
-            match data.read(block.offset..block.end(), &mut buffer) {
-                Ok(Some(range)) if crc32c(&buffer[range.clone()]) == block.crc32c => {}
-                Ok(_) => return Ok(block.offset),
-                Err(source) => {
-                    // Never promised to survive, and not readable: gone.
-                    match self
-                        .health
-                        .read_failure(chunk, block.offset..block.end(), source)
-                    {
-                        StoreError::BadBlock { offset, .. } => return Ok(offset),
-                        other => return Err(other),
-                    }
+            let range = block.offset..block.end();
+            match data.read(range.clone(), &mut buffer) {
+                Ok(Some(found)) if crc32c(&buffer[found.clone()]) == block.crc32c => {
+                    readable.push(block)
                 }
+                Ok(_) => intact = intact.min(block.offset),
+                Err(source) => match self.health.read_failure(chunk, range, source) {
+                    // The error may pass, so it condemns no block. Readers verify this one and
+                    // the rest; more failed reads now would only withdraw the volume.
+                    StoreError::BadBlock { .. } => {
+                        intact = intact.min(block.offset);
+                        has_read_error = true;
+                        readable.push(block);
+                    }
+                    other => return Err(other),
+                },
             }
         }
-        Ok(limit)
+        Ok((intact, (readable.length() > intact).then_some(readable)))
     }
 
     /// Records a cut. False if the disk is full: then the replica can only be sealed.

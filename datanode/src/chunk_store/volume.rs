@@ -245,6 +245,7 @@ impl Volume {
             index: BlockIndex::default(),
             sum_end: HEADER_LEN as u64,
             stopped: false,
+            stranded: None,
         };
         let replica = Arc::new(OpenReplica::new(chunk, incarnation, copy, parts, opened));
         // Before it is in the table: if the disk hangs just then, nobody would know of a replica that is in the way of all others.
@@ -536,6 +537,7 @@ impl Entry {
             synced_length: length,
             state: ReplicaState::Sealed,
             bad: false,
+            has_stranded_blocks: false,
         };
         match self {
             Self::Sealed(sealed) => Some(sealed_info(sealed.epoch, sealed.length)),
@@ -562,6 +564,7 @@ impl Entry {
                         Some(ReplicaInfo {
                             state,
                             synced_length,
+                            has_stranded_blocks: now.stranded_end.is_some(),
                             bad: now.bad,
                             ..info
                         })

@@ -410,6 +410,9 @@ impl Soft {
             let incarnation = Incarnation(replica.incarnation);
             let known = self.datanodes.get(datanode);
             let (rack, host) = place(replica.datanode);
+            let fault = known
+                .and_then(|known| known.failed.get(&incarnation))
+                .map(|fault| fault.given_synced_length(record.synced_length));
             ReplicaView {
                 datanode,
                 incarnation,
@@ -420,17 +423,11 @@ impl Soft {
                     .filter(|_| has_surplus)
                     .map_or(0, |known| Fill::of(datanode, known).permille()),
                 askable: known.is_some_and(|known| known.is_alive() && known.has_reported()),
-                empty: known.is_some_and(|known| {
-                    let fault = known.failed.get(&incarnation);
-                    fault.is_some_and(Fault::is_empty)
-                }),
+                empty: fault.as_ref().is_some_and(Fault::is_empty),
                 short_length: known
                     .filter(|known| known.is_alive())
-                    .and_then(|known| known.failed.get(&incarnation)?.short_length),
-                unreadable: known.is_some_and(|known| {
-                    let fault = known.failed.get(&incarnation);
-                    fault.is_some_and(|fault| fault.unreadable)
-                }),
+                    .and_then(|_| fault?.short_length),
+                unreadable: fault.is_some_and(|fault| fault.unreadable),
                 proven: known.is_some_and(|known| known.proven.contains(&incarnation)),
             }
         });

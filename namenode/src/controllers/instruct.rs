@@ -287,6 +287,7 @@ pub(super) fn fault(
     Fault {
         code,
         short_length: state.filter(is_short).map(|state| state.length),
+        has_stranded_blocks: state.is_some_and(|state| state.has_stranded_blocks),
         unreadable: state.is_some_and(is_unreadable),
     }
 }

@@ -50,6 +50,8 @@ pub(super) struct Fault {
     pub code: ErrorCode,
     /// All that is wrong is that it ends here, too early, and it is not sealed.
     pub short_length: Option<u64>,
+    /// Some blocks beyond `short_length` can be read.
+    pub has_stranded_blocks: bool,
     /// There are files of it, and its datanode can make nothing of them. A start may: when a disk reads again, or newer software runs.
     pub unreadable: bool,
 }
@@ -64,6 +66,15 @@ pub(super) enum Leaving {
 }
 
 impl Fault {
+    /// The fault in a chunk with this synced length. A gap below that length is damage, not a torn
+    /// append, so the replica is more than short: its stranded blocks may be the last copies.
+    pub fn given_synced_length(mut self, synced_length: u64) -> Self {
+        if self.has_stranded_blocks {
+            self.short_length.take_if(|length| *length < synced_length);
+        }
+        self
+    }
+
     /// There is nothing that could be read.
     pub fn is_empty(&self) -> bool {
         self.code == ErrorCode::NoReplica || self.short_length == Some(0)
@@ -75,6 +86,7 @@ impl From<ErrorCode> for Fault {
         Self {
             code,
             short_length: None,
+            has_stranded_blocks: false,
             unreadable: false,
         }
     }

@@ -207,6 +207,9 @@ pub struct ReplicaState {
     /// The replica is gone (its volume failed or was withdrawn).
     #[prost(bool, tag = "8")]
     pub gone: bool,
+    /// The replica has a gap at `length`, and some blocks beyond it can be read.
+    #[prost(bool, tag = "170")]
+    pub has_stranded_blocks: bool,
 }
 
 /// What a datanode has transferred since its process started.

@@ -333,3 +333,39 @@ async fn a_healthy_replica_stays_though_it_is_reported() {
     let healthy = before[1].incarnation;
     assert!(after.iter().any(|replica| replica.incarnation == healthy));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn synced_bytes_are_repaired_after_damage_to_every_replica_and_its_synced_record() {
+    const RECORD_LEN: usize = 16;
+    const KIND_SYNCED: u8 = 3;
+    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let data = content(1, 600_000);
+    let options = WriteOptions {
+        sync: true,
+        ..WriteOptions::default()
+    };
+    fs.write_file("/file", data.clone(), &options)
+        .await
+        .unwrap();
+    let chunk = only_chunk(&cluster, &fs, "/file").await;
+    cluster.kill_all().await;
+    for (index, offset) in [0, 300_000, 599_999].into_iter().enumerate() {
+        let path = &cluster.data_files(index).unwrap()[&chunk];
+        let sum = path.with_extension("sum");
+        let records = fs::read(&sum).unwrap();
+        let (kept, last) = records.split_at(records.len() - RECORD_LEN);
+        assert_eq!(last[0], KIND_SYNCED);
+        fs::write(sum, kept).unwrap();
+        flip(path, offset);
+    }
+    cluster.start_all().await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let rewritten = cluster.until("the file moves to a sound chunk", async || {
+        ensure!(!cluster.chunks_of(&fs, "/file").await?.contains(&chunk));
+        Ok(())
+    });
+    rewritten.await.unwrap();
+    cluster.wait_healthy(&fs).await.unwrap();
+    assert!(fs.read_file("/file").await.unwrap() == data);
+}
