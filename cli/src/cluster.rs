@@ -260,8 +260,11 @@ pub(crate) async fn session(global: &Global, purpose: &str) -> anyhow::Result<Se
     let config = reached(global, purpose).await?;
     let (mut caller, is_proved) = (config.caller.clone(), config.tls.is_some());
     let fs = connect_with(config).await?;
+    let default_fs = global.default_fs.iter().map(Into::into);
+    let words: Vec<_> = std::env::args_os().chain(default_fs).collect();
+    let addresses = crate::uri::own_addresses(&fs, &words).await;
     if let Some(uri) = &global.default_fs {
-        let path = crate::uri::path(uri.as_bytes(), &fs.namenodes());
+        let path = crate::uri::path(uri.as_bytes(), &addresses);
         if path.map_err(|cause| anyhow!("-fs {cause}"))?.is_none() {
             bail!("-fs {uri}: not a URI; write hdfs://HOST:PORT");
         }
@@ -302,6 +305,7 @@ pub(crate) async fn session(global: &Global, purpose: &str) -> anyhow::Result<Se
         caller.gid,
         users::umask(),
     );
+    session.addresses = addresses;
     session.claimed_user = claimed_user;
     session.is_authenticated = is_proved;
     Ok(session)

@@ -108,6 +108,8 @@ pub(crate) fn of_stdout(error: io::Error) -> io::Error {
 pub(crate) struct Session {
     /// The cluster.
     pub(crate) fs: FileSystem,
+    /// The addresses by which a URI may name the cluster.
+    pub(crate) addresses: Vec<String>,
     /// Standard output.
     pub(crate) out: Out,
     /// Where relative paths begin: `/user/<name>`.
@@ -134,6 +136,7 @@ impl Session {
     pub(crate) fn new(fs: FileSystem, home: Vec<u8>, uid: u32, gid: u32, umask: u32) -> Self {
         let out = Out(BufWriter::with_capacity(64 << 10, io::stdout()));
         Self {
+            addresses: fs.namenodes(),
             fs,
             out,
             home,
@@ -151,7 +154,7 @@ impl Session {
 
     /// The path that `typed` means.
     pub(crate) fn path(&self, typed: &OsStr) -> Result<Vec<u8>, NoPath> {
-        let path = paths::absolute(&self.home, &self.fs.namenodes(), typed)?;
+        let path = paths::absolute(&self.home, &self.addresses, typed)?;
         if paths::is_relative(typed) {
             self.homely.set(true);
         }

@@ -1,11 +1,19 @@
 //! Hadoop URIs as cluster paths. As in Hadoop, the path is literal: `%20` is not a space.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use cairn_client::FileSystem;
 use cairn_protocol::config::address;
 
 use crate::output::escape;
 
 /// The nameservice that means the configured cluster.
 const NAMESERVICE: &str = "cairn";
+
+/// How long a namenode has to report its ports.
+const PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 const OWN_SCHEMES: [&str; 3] = ["hdfs", "webhdfs", "swebhdfs"];
 
@@ -36,7 +44,38 @@ pub(crate) fn has_own_scheme(typed: &[u8]) -> bool {
     split(typed).is_some_and(|(scheme, _)| is_among(scheme, &OWN_SCHEMES))
 }
 
-/// The absolute path in a URI of the cluster with these namenodes; `None` if `typed` is no URI.
+/// The addresses by which a URI may name this cluster. The namenodes are asked for their other
+/// ports only if a URI among the `words` of the command line needs that.
+pub(crate) async fn own_addresses(fs: &FileSystem, words: &[OsString]) -> Vec<String> {
+    let has_unknown_uri = |addresses: &[String]| {
+        words.iter().map(|word| word.as_bytes()).any(|word| {
+            // The value of an option may be attached to it.
+            let starts = if word.starts_with(b"-") {
+                word.len()
+            } else {
+                1
+            };
+            let mut values = (0..starts).map(|start| &word[start..]);
+            values.any(|value| has_own_scheme(value) && path(value, addresses).is_err())
+        })
+    };
+    let mut addresses = fs.namenodes();
+    if has_unknown_uri(&addresses) {
+        addresses.extend(fs.gateway_addresses(PORTS_TIMEOUT).await);
+    }
+    if has_unknown_uri(&addresses)
+        && let Ok(status) = fs.status().await
+    {
+        // The leader also knows the Hadoop RPC ports of namenodes that run older software.
+        let reported = status.namenodes.into_iter().map(|it| it.hdfs_rpc_address);
+        addresses.extend(reported.filter(|address| !address.is_empty()));
+    }
+    addresses.sort();
+    addresses.dedup();
+    addresses
+}
+
+/// The absolute path in a URI of the cluster with these [`own_addresses`]; `None` if `typed` is no URI.
 pub(crate) fn path<'a>(typed: &'a [u8], namenodes: &[String]) -> Result<Option<&'a [u8]>, String> {
     let Some((scheme, rest)) = split(typed) else {
         return Ok(None);
@@ -54,7 +93,7 @@ pub(crate) fn path<'a>(typed: &'a [u8], namenodes: &[String]) -> Result<Option<&
     let slash = rest.iter().position(|&byte| byte == b'/');
     let (authority, path) = rest.split_at(slash.unwrap_or(rest.len()));
     if !authority.is_empty() {
-        check_authority(&String::from_utf8_lossy(authority), namenodes).map_err(refused)?;
+        check_authority(scheme, &String::from_utf8_lossy(authority), namenodes).map_err(refused)?;
     }
     // An unset variable must not turn `rm -r hdfs://host$DIR` into the root or the home directory.
     if path.is_empty() {
@@ -65,18 +104,29 @@ pub(crate) fn path<'a>(typed: &'a [u8], namenodes: &[String]) -> Result<Option<&
     Ok(Some(path))
 }
 
-/// The port is not compared: each protocol has its own.
-fn check_authority(authority: &str, namenodes: &[String]) -> Result<(), String> {
-    let (host, _) =
+/// The port that Hadoop 3 assumes if a URI has none.
+fn default_port(scheme: &[u8]) -> u16 {
+    match scheme.to_ascii_lowercase().as_slice() {
+        b"webhdfs" => 9870,
+        b"swebhdfs" => 9871,
+        _ => 8020,
+    }
+}
+
+/// Host and port must both match: another cluster, or an HDFS, may run on the same host.
+fn check_authority(scheme: &[u8], authority: &str, namenodes: &[String]) -> Result<(), String> {
+    let (host, port) =
         address::split(authority).map_err(|error| escape(error.to_string().as_bytes()))?;
-    let wanted = canonical(host);
-    let is_host =
-        |namenode: &String| address::split(namenode).is_ok_and(|(own, _)| canonical(own) == wanted);
-    if wanted == NAMESERVICE || namenodes.iter().any(is_host) {
+    let (wanted, port) = (canonical(host), port.unwrap_or(default_port(scheme)));
+    let is_named = |namenode: &String| {
+        address::split(namenode)
+            .is_ok_and(|(own, own_port)| canonical(own) == wanted && own_port == Some(port))
+    };
+    if (wanted == NAMESERVICE && port == default_port(scheme)) || namenodes.iter().any(is_named) {
         return Ok(());
     }
     Err(format!(
-        "`{host}` is not a namenode of this cluster ({}) or its nameservice `{NAMESERVICE}`: write hdfs:///PATH for this cluster, or select another with --cluster",
+        "`{host}:{port}` is not a namenode of this cluster ({}) or its nameservice `{NAMESERVICE}`: write hdfs:///PATH for this cluster, or select another with --cluster",
         namenodes.join(", ")
     ))
 }
@@ -94,7 +144,7 @@ mod tests {
     use rand::{Rng, SeedableRng};
 
     fn path(typed: &str) -> Result<Option<&[u8]>, String> {
-        let namenodes = ["nn1.example:9000".to_owned(), "127.0.0.1:9001".to_owned()];
+        let namenodes = ["nn1.example:8020".to_owned(), "127.0.0.1:9870".to_owned()];
         super::path(typed.as_bytes(), &namenodes)
     }
 
@@ -106,7 +156,8 @@ mod tests {
             "HDFS://NN1.example.",
             "hdfs://cairn",
             "webhdfs://localhost:9870",
-            "swebhdfs://[::1]:1",
+            "webhdfs://localhost",
+            "swebhdfs://[::1]:9870",
         ] {
             assert_eq!(
                 path(&format!("{start}/a%20:b")).unwrap().unwrap(),
@@ -121,7 +172,15 @@ mod tests {
     #[test]
     fn other_uris_are_refused_with_the_cause() {
         for (typed, cause) in [
-            ("hdfs://data/a", "`data` is not a namenode"),
+            ("hdfs://data/a", "`data:8020` is not a namenode"),
+            ("hdfs://localhost/a", "`localhost:8020` is not a namenode"),
+            (
+                "swebhdfs://localhost/a",
+                "`localhost:9871` is not a namenode",
+            ),
+            ("webhdfs://nn1.example:9870/a", "not a namenode"),
+            ("hdfs://nn1.example:8021/a", "not a namenode"),
+            ("hdfs://cairn:8021/a", "not a namenode"),
             ("hdfs://cairn", "no path"),
             ("hdfs://cairn:x/a", "port"),
             ("hdfs://ada@cairn/a", "character"),

@@ -219,6 +219,15 @@ impl Default for RaftSettings {
 }
 
 impl NamenodeConfig {
+    /// The Hadoop RPC and HTTP ports, as far as they are open.
+    pub(crate) fn gateway_ports(&self) -> Vec<u32> {
+        [&self.gateway.hdfs_rpc, &self.http]
+            .into_iter()
+            .filter_map(|listen| address::split(listen).ok()?.1)
+            .map(u32::from)
+            .collect()
+    }
+
     /// A configuration with defaults for a directory.
     pub fn new(directory: PathBuf) -> Self {
         Self {

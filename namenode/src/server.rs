@@ -182,6 +182,7 @@ impl Namenode {
                 clock: doors.clock.clone(),
                 address: address.clone(),
                 hdfs: config.gateway.hdfs_addresses(&address),
+                gateway_ports: config.gateway_ports(),
                 monitor,
                 exports,
                 certificates: certificates.subscribe(),

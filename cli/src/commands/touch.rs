@@ -55,7 +55,7 @@ pub(super) async fn expand_or_name(session: &mut Session, typed: &[OsString]) ->
     let mut paths = Vec::new();
     for typed in typed {
         // Brackets around the host of a URI are no pattern.
-        let plain = crate::uri::path(typed.as_bytes(), &session.fs.namenodes());
+        let plain = crate::uri::path(typed.as_bytes(), &session.addresses);
         if glob::has_pattern(plain.ok().flatten().unwrap_or(typed.as_bytes())) {
             paths.extend(expand(session, std::slice::from_ref(typed)).await);
             continue;

@@ -9,6 +9,7 @@ use cairn_protocol::messages::admin::{
     RemoveNamenodeRequest, SetDatanodeStateRequest, SlowRequest, StatusReply, StatusRequest,
     TransferLeadershipRequest,
 };
+use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
 use cairn_protocol::{ErrorCode, Method};
 use prost::Message;
 
@@ -44,6 +45,24 @@ impl FileSystem {
             .namenode
             .ask_all(Method::Status, &request, patience);
         together(replies.await)
+    }
+
+    /// The Hadoop RPC and HTTP addresses, as `host:port`, of the namenodes that reply within
+    /// `timeout`. Namenodes before version 0.3.0 report none.
+    pub async fn gateway_addresses(&self, timeout: Duration) -> Vec<String> {
+        let (namenode, request) = (&self.core().namenode, ClusterInfoRequest {});
+        let replies = namenode.ask_all::<ClusterInfo>(Method::ClusterInfo, &request, timeout);
+        let mut addresses = Vec::new();
+        for (address, info) in replies.await {
+            if let Some((host, _)) = address.rsplit_once(':') {
+                addresses.extend(
+                    info.gateway_ports
+                        .iter()
+                        .map(|port| format!("{host}:{port}")),
+                );
+            }
+        }
+        addresses
     }
 
     /// One page of consistency checks: `cursor` is empty for the first, and comes from the last reply for the next. What is severe

@@ -76,6 +76,7 @@ impl NamenodeService {
             members_index,
             term: leadership.term,
             level: cluster.feature_level,
+            gateway_ports: self.gateway_ports.clone(),
         }))
     }
 

@@ -67,6 +67,8 @@ pub(crate) struct Parts {
     pub address: String,
     /// Where Hadoop clients reach this process.
     pub hdfs: HdfsAddresses,
+    /// The Hadoop RPC and HTTP ports of this process.
+    pub gateway_ports: Vec<u32>,
     /// Founds a cluster when an operator says so.
     pub founder: Founder,
     /// Whether this member was removed.
@@ -105,6 +107,7 @@ pub(crate) struct NamenodeService {
     changing_settings: tokio::sync::Mutex<()>,
     address: String,
     hdfs: HdfsAddresses,
+    gateway_ports: Vec<u32>,
     founder: Founder,
     removed: Removed,
     cluster: ClusterCell,
@@ -134,6 +137,7 @@ impl NamenodeService {
             changing_settings: tokio::sync::Mutex::default(),
             address: parts.address,
             hdfs: parts.hdfs,
+            gateway_ports: parts.gateway_ports,
             founder: parts.founder,
             removed: parts.removed,
             cluster,

@@ -45,6 +45,9 @@ pub struct ClusterInfo {
     /// The cluster's feature level; see [`crate::level::reported`].
     #[prost(uint32, tag = "8")]
     pub level: u32,
+    /// The Hadoop RPC and HTTP ports of the namenode that replies; empty from older software.
+    #[prost(uint32, repeated, tag = "170")]
+    pub gateway_ports: Vec<u32>,
 }
 
 /// Registers a session.

@@ -131,6 +131,7 @@ fn cluster_info(state: &State) -> ClusterInfo {
     ClusterInfo {
         members_index: 1,
         level: 0,
+        gateway_ports: Vec::new(),
         cluster_id: CLUSTER.to_vec(),
         namenodes: namenodes.map(address).collect(),
         leader: match state.faults.silent_followers {
