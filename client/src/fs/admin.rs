@@ -173,11 +173,22 @@ impl FileSystem {
         method: Method,
         request: &impl Message,
     ) -> Result<R> {
+        let attempt_timeout = self.core().config.timeouts.patience / 6;
+        self.ask_within(method, request, attempt_timeout).await
+    }
+
+    /// Like [`FileSystem::ask`], with another limit for a single attempt.
+    pub(super) async fn ask_within<R: Message + Default>(
+        &self,
+        method: Method,
+        request: &impl Message,
+        attempt_timeout: Duration,
+    ) -> Result<R> {
         let patience = self.core().config.timeouts.patience;
         let reply = self
             .core()
             .namenode
-            .call_within(method, request, patience / 6, patience)
+            .call_within(method, request, attempt_timeout, patience)
             .await;
         reply.map_err(|error| error.into_error(&Subject::Cluster, patience))
     }

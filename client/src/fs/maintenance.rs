@@ -56,7 +56,9 @@ impl FileSystem {
     /// [`FileSystem::end_backup`].
     pub async fn begin_backup(&self) -> Result<BeginBackupReply> {
         let caller = self.asker();
-        self.ask(Method::BeginBackup, &BeginBackupRequest { caller })
+        // Each attempt commits a hold and starts a checkpoint, so a slow one is not repeated.
+        let timeout = self.core().config.timeouts.patience;
+        self.ask_within(Method::BeginBackup, &BeginBackupRequest { caller }, timeout)
             .await
     }
 

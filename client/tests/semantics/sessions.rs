@@ -268,3 +268,14 @@ async fn closing_ends_the_session() {
     assert_eq!(state.applied.last(), Some(&"close"));
     assert_eq!(state.returned.len(), 1);
 }
+
+#[tokio::test]
+async fn a_backup_with_a_slow_checkpoint_is_begun_only_once() {
+    let cluster = FakeCluster::start(1, 0).await;
+    let mut config = cluster.config();
+    config.timeouts.patience = Duration::from_secs(2);
+    let fs = cairn_client::FileSystem::connect(config).await.unwrap();
+    let error = fs.begin_backup().await.unwrap_err();
+    assert_eq!(error.code(), ErrorCode::TimedOut);
+    assert_eq!(cluster.state().backups, 1);
+}

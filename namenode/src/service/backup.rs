@@ -92,7 +92,18 @@ impl NamenodeService {
             }
             io::Result::Ok((open, files))
         });
-        let (open, files) = exported.await.map_err(internal)?;
+        let (open, files) = match exported.await {
+            Ok(exported) => exported,
+            Err(error) => {
+                // The client never learns the id. If the release fails too, the hold expires.
+                let release = EndBackup {
+                    backup,
+                    hold_ms: None,
+                };
+                let _ = self.commit(CommandKind::EndBackup(release)).await;
+                return Err(internal(error));
+            }
+        };
         let entry = (Arc::new(open), Instant::now());
         self.exports.lock().insert(backup, entry);
         Ok(Reply::new(&BeginBackupReply { backup, files }))

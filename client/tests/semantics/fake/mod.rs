@@ -68,6 +68,8 @@ pub struct State {
     pub seals: Vec<(u64, Vec<u64>)>,
     pub returned: Vec<u64>,
     pub queries: usize,
+    /// `BeginBackup` requests, none of which is ever answered.
+    pub backups: usize,
     pub packets: usize,
     pub reads: usize,
     /// `ReadRanges` requests, answered or not.

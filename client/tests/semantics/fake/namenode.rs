@@ -61,6 +61,10 @@ impl FakeNamenode {
         if self.shared.state().faults.vanished.contains(&self.index) {
             return pending().await;
         }
+        if method == Method::BeginBackup {
+            self.shared.state().backups += 1;
+            return pending().await;
+        }
         if method == Method::Mutate {
             self.answer_late().await;
         }
