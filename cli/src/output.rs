@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::space::human_size;
 pub(crate) use cairn_protocol::space::size_with_unit;
@@ -77,14 +78,20 @@ pub(crate) fn json_attributes(
     object.insert("size".to_owned(), json!(attributes.size));
     object.insert("allocated".to_owned(), json!(attributes.allocated));
     object.insert("replication".to_owned(), json!(attributes.replication));
-    object.insert("mtime_ns".to_owned(), json!(attributes.mtime_ns));
-    object.insert("atime_ns".to_owned(), json!(attributes.atime_ns));
+    object.insert("mtime_ns".to_owned(), json_time(attributes.mtime_ns));
+    object.insert("atime_ns".to_owned(), json_time(attributes.atime_ns));
     object.insert("ctime_ns".to_owned(), json!(attributes.ctime_ns));
     object.insert("btime_ns".to_owned(), json!(attributes.btime_ns));
     if kind(attributes) == InodeKind::Symlink {
         json_name(&mut object, "target", &attributes.symlink_target);
     }
     object
+}
+
+/// Nanoseconds since 1970. Before 1678 they exceed 64 bits, and become a floating-point number.
+fn json_time(field: u64) -> Value {
+    let ns = file_time::decode(field);
+    serde_json::Number::from_i128(ns).map_or_else(|| json!(ns as f64), Value::Number)
 }
 
 /// One JSON value, readable, with a new line.
@@ -192,7 +199,7 @@ pub(crate) fn time_in_full(ns: u64) -> String {
 }
 
 fn format_time(ns: u64, zone: &TimeZone, format: &str) -> String {
-    match Timestamp::from_nanosecond(ns.into()) {
+    match Timestamp::from_nanosecond(file_time::decode(ns)) {
         Ok(timestamp) => timestamp
             .to_zoned(zone.clone())
             .strftime(format)

@@ -14,9 +14,9 @@ pub struct AttributeChange {
     pub uid: Option<u32>,
     /// Group.
     pub gid: Option<u32>,
-    /// Time of the last read, in nanoseconds since 1970.
+    /// Time of the last read, in nanoseconds since 1970; [`crate::file_time`] encodes earlier ones.
     pub atime_ns: Option<u64>,
-    /// Time of the last change, in nanoseconds since 1970.
+    /// Time of the last change, in nanoseconds since 1970; [`crate::file_time`] encodes earlier ones.
     pub mtime_ns: Option<u64>,
     /// Set `atime` to the cluster's time.
     pub atime_now: bool,

@@ -57,6 +57,7 @@ mod write;
 // The types of other crates that the API uses, so that a program needs no other dependency.
 pub use bytes::Bytes;
 pub use cairn_protocol as protocol;
+pub use cairn_protocol::file_time;
 pub use cairn_protocol::ids::InodeId;
 pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;

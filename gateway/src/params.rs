@@ -93,6 +93,21 @@ impl Params {
         }
     }
 
+    /// Milliseconds since 1970, negative before. `-1` means that the parameter is not given.
+    pub(crate) fn time_ms(&self, name: &str) -> Result<Option<i64>, Refusal> {
+        let Some(text) = self.text(name) else {
+            return Ok(None);
+        };
+        match text.parse() {
+            Ok(-1) => Ok(None),
+            Ok(ms) => Ok(Some(ms)),
+            Err(_) => Err(Refusal::parameter(
+                name,
+                format!("\"{text}\" is not a whole number of milliseconds"),
+            )),
+        }
+    }
+
     /// Permission bits, `0` to `7777`.
     pub(crate) fn permission(&self, name: &str) -> Result<Option<u32>, Refusal> {
         let Some(text) = self.text(name) else {

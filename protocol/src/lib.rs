@@ -6,6 +6,7 @@ pub mod buffer;
 pub mod checksum;
 pub mod config;
 pub mod error;
+pub mod file_time;
 pub mod frame;
 pub mod ids;
 pub mod inode_handle;

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use cairn_client::walk::searched;
 use cairn_daemon::users::Users;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use clap::Args;
 use serde_json::Value;
@@ -195,7 +196,9 @@ impl Ls {
 
     fn sort(&self, entries: &mut [Entry]) {
         if self.by_time {
-            entries.sort_by_key(|entry| std::cmp::Reverse(time(&entry.attributes, self.by_access)));
+            entries.sort_by_key(|entry| {
+                std::cmp::Reverse(file_time::decode(time(&entry.attributes, self.by_access)))
+            });
         }
         if self.by_size {
             entries.sort_by_key(|entry| std::cmp::Reverse(entry.attributes.size));

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::snapshot::export_inode;
 use clap::Args;
@@ -168,7 +169,7 @@ impl Filler {
         {
             return value;
         }
-        let seconds = |ns: u64| (ns / 1_000_000_000).to_string();
+        let seconds = |ns: u64| file_time::seconds(ns).to_string();
         match directive {
             'n' => escape(path),
             'N' if kind(attributes) == InodeKind::Symlink => {
@@ -208,7 +209,7 @@ impl Filler {
         path: &[u8],
         attributes: &Attributes,
     ) -> Option<String> {
-        let milliseconds = |ns: u64| (ns / 1_000_000).to_string();
+        let milliseconds = |ns: u64| file_time::milliseconds(ns).to_string();
         Some(match directive {
             'A' => mode_string(kind(attributes), attributes.mode)[1..].to_owned(),
             'b' => attributes.size.to_string(),

@@ -4,9 +4,9 @@ use std::fs::{self, DirBuilder, File, FileTimes, OpenOptions, Permissions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
 
 use cairn_client::AccessLists;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::Attributes;
 use rustix::fs::{
     AtFlags, CWD, RenameFlags, Timespec, Timestamps, XattrFlags, fremovexattr, fsetxattr,
@@ -192,8 +192,8 @@ pub(crate) fn take_back(path: &Path, bits: u32) -> io::Result<()> {
 pub(crate) fn preserve_link(path: &Path, like: &Attributes) -> io::Result<Vec<Loss>> {
     let owner = lchown(path, Some(like.uid), Some(like.gid));
     let time = |ns: u64| Timespec {
-        tv_sec: (ns / 1_000_000_000) as i64,
-        tv_nsec: (ns % 1_000_000_000) as _,
+        tv_sec: file_time::seconds(ns),
+        tv_nsec: file_time::decode(ns).rem_euclid(1_000_000_000) as _,
     };
     let times = Timestamps {
         last_access: time(like.atime_ns),
@@ -256,10 +256,9 @@ fn replace_acl(file: &File, name: &str, acl: Option<&[u8]>) -> io::Result<Option
 }
 
 fn times(like: &Attributes) -> FileTimes {
-    let time = |ns: u64| SystemTime::UNIX_EPOCH + Duration::from_nanos(ns);
     FileTimes::new()
-        .set_accessed(time(like.atime_ns))
-        .set_modified(time(like.mtime_ns))
+        .set_accessed(file_time::to_system_time(like.atime_ns))
+        .set_modified(file_time::to_system_time(like.mtime_ns))
 }
 
 /// The mode of a copy. A program that runs as its owner or group would run as somebody else if they were not kept.

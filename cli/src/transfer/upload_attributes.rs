@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 
 use cairn_client::{AccessLists, FileSystem, Result};
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::Attributes;
 
 use super::attributes::{Keeping, give, mode_without_acl};
@@ -81,11 +82,11 @@ pub(super) fn as_here(item: &Item) -> AccessLists {
     }
 }
 
-/// Times in the cluster begin in 1970, and 0 means now.
+/// The access and modification times. Never 0, which means now.
 pub(super) fn times(item: &Item) -> (u64, u64) {
     let nanoseconds = |seconds: i64, rest: i64| {
         let total = i128::from(seconds) * 1_000_000_000 + i128::from(rest);
-        u64::try_from(total.max(1)).unwrap_or(u64::MAX)
+        file_time::encode_clamped(total).max(1)
     };
     let metadata = &item.metadata;
     let atime = nanoseconds(metadata.atime(), metadata.atime_nsec());

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use cairn_protocol::file_time;
 use tokio::time::Instant;
 
 /// Questions in a row that are answered by a commit. Editors and git ask once or twice, and compare the time of change, too.
@@ -77,7 +78,7 @@ impl Mtime {
 
     /// The file has this time, and not by a commit of ours: the next one must not take it back.
     pub(super) fn set_by_others(&mut self, mtime_ns: u64) {
-        if self.shown_ns < Some(mtime_ns) {
+        if self.shown_ns < Some(file_time::at_least_1970(mtime_ns)) {
             self.forget();
         }
     }

@@ -1,7 +1,6 @@
 //! Converts numbers, flags and attributes between the kernel's types and the mount's.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
+use cairn_protocol::file_time::to_system_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockMode;
 use cairn_protocol::snapshot::{export_inode, import_inode};
@@ -15,17 +14,6 @@ use crate::locks::owners::LockCall;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::LockSpace;
 use fuser::{LockOwner, Request};
-
-/// Converts nanoseconds since 1970 to a time.
-fn time(ns: u64) -> SystemTime {
-    UNIX_EPOCH + Duration::from_nanos(ns)
-}
-
-/// Converts a time to nanoseconds since 1970. Earlier times become 0.
-pub(super) fn nanoseconds(time: SystemTime) -> u64 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
-}
 
 /// The inode that the kernel knows by this number. The two differ in a snapshot.
 pub(super) fn inode_id(number: INodeNo) -> InodeId {
@@ -61,10 +49,10 @@ pub(super) fn file_attr(attributes: &Attributes) -> FileAttr {
         ino: kernel_inode(attributes.inode),
         size: attributes.size,
         blocks,
-        atime: time(attributes.atime_ns),
-        mtime: time(attributes.mtime_ns),
-        ctime: time(attributes.ctime_ns),
-        crtime: time(attributes.btime_ns),
+        atime: to_system_time(attributes.atime_ns),
+        mtime: to_system_time(attributes.mtime_ns),
+        ctime: to_system_time(attributes.ctime_ns),
+        crtime: to_system_time(attributes.btime_ns),
         kind,
         perm: (attributes.mode & 0o7777) as u16,
         nlink: attributes.nlink,

@@ -24,8 +24,8 @@ use self::convert::{
     NOBODY, cookie, entry_index, inode_id, kernel_inode, lock_call, maker, requester,
 };
 use self::convert::{
-    bypasses_cache, file_attr, file_type, is_writable, lock_type, nanoseconds, new_handle,
-    open_flags, reply_xattr,
+    bypasses_cache, file_attr, file_type, is_writable, lock_type, new_handle, open_flags,
+    reply_xattr,
 };
 use self::dispatch::Refuse;
 pub(crate) use self::interrupts::Interrupts;
@@ -37,6 +37,7 @@ use crate::errno::Outcome;
 use crate::fs::{MountedFs, NewAttributes};
 use bytes::Bytes;
 use cairn_client::AttributeChange;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lock::LockSpace;
 use cairn_protocol::messages::operation::{RenameMode, XattrMode};
@@ -226,7 +227,7 @@ impl Filesystem for Adapter {
         reply: ReplyAttr,
     ) {
         let specific = |time: Option<TimeOrNow>| match time {
-            Some(TimeOrNow::SpecificTime(time)) => Some(nanoseconds(time)),
+            Some(TimeOrNow::SpecificTime(time)) => Some(file_time::from_system_time(time)),
             Some(TimeOrNow::Now) | None => None,
         };
         let change = AttributeChange {

@@ -6,6 +6,7 @@
 //! An update applies only while the inode still has the access time that it was based on, so a time
 //! that a program sets explicitly wins.
 
+use cairn_protocol::file_time;
 use cairn_protocol::ids::InodeId;
 use std::collections::BTreeMap;
 
@@ -30,7 +31,9 @@ impl Times {
     pub(crate) fn of(attributes: &Attributes) -> Self {
         Self {
             atime_ns: attributes.atime_ns,
-            changed_ns: Some(attributes.mtime_ns.max(attributes.ctime_ns)),
+            changed_ns: Some(
+                file_time::at_least_1970(attributes.mtime_ns).max(attributes.ctime_ns),
+            ),
         }
     }
 
@@ -46,9 +49,10 @@ impl Times {
     /// Returns the new access time if a read counts now. It is later than the last change, even if
     /// this machine's clock is behind.
     fn read(self, now_ns: u64) -> Option<u64> {
-        let is_old = now_ns.saturating_sub(self.atime_ns) >= DAY_NS;
-        let counts = self.changed_ns.is_none_or(|at| self.atime_ns <= at);
-        let after = self.changed_ns.unwrap_or(0).max(self.atime_ns);
+        let atime_ns = file_time::at_least_1970(self.atime_ns);
+        let is_old = now_ns.saturating_sub(atime_ns) >= DAY_NS;
+        let counts = self.changed_ns.is_none_or(|at| atime_ns <= at);
+        let after = self.changed_ns.unwrap_or(0).max(atime_ns);
         (counts || is_old).then(|| now_ns.max(after.saturating_add(1)))
     }
 }

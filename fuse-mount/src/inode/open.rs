@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use cairn_client::{FileSystem, OpenFile};
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::ReadNote;
 use tokio::time::Instant;
@@ -30,7 +31,7 @@ pub(crate) fn add_dirty(attributes: &mut Attributes, file: &OpenFile) {
 fn add_pending_mtime(attributes: &mut Attributes, file: &OpenFile) {
     if let Some(mtime_ns) = file.pending_mtime_ns() {
         // If more was written since, these attributes may already include that commit.
-        if file.has_promised(mtime_ns) || attributes.mtime_ns < mtime_ns {
+        if file.has_promised(mtime_ns) || file_time::at_least_1970(attributes.mtime_ns) < mtime_ns {
             attributes.mtime_ns = mtime_ns;
         }
         attributes.ctime_ns = attributes.ctime_ns.max(mtime_ns);

@@ -6,6 +6,7 @@ use axum::Json;
 use cairn_client::join;
 use cairn_client::{Place, normalise};
 use cairn_daemon::users::Users;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::{ChunkLocation, LocatedExtents};
 use cairn_protocol::snapshot::export_inode;
@@ -40,7 +41,7 @@ pub(super) struct Entry {
     group: String,
     /// The replication factor; 0 if it does not apply.
     replication: u32,
-    modified_ms: u64,
+    modified_ms: i64,
     created_ms: u64,
     /// Grows with each change.
     version: u64,
@@ -65,7 +66,7 @@ impl Entry {
             owner: users.user_name(attributes.uid),
             group: users.group_name(attributes.gid),
             replication: attributes.replication,
-            modified_ms: attributes.mtime_ns / 1_000_000,
+            modified_ms: file_time::milliseconds(attributes.mtime_ns),
             created_ms: attributes.btime_ns / 1_000_000,
             version: attributes.version,
             target: is_link.then(|| shown(&attributes.symlink_target)),

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation as wire;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeKind};
@@ -106,7 +107,7 @@ enum Operation {
         mode: Option<String>,
         uid: Option<u32>,
         gid: Option<u32>,
-        modified_ms: Option<u64>,
+        modified_ms: Option<i64>,
         replication: Option<u32>,
     },
     /// Truncates or extends a file.
@@ -275,7 +276,8 @@ impl Operation {
                 mode: octal(mode.as_deref())?,
                 uid,
                 gid,
-                mtime_ns: modified_ms.map(|ms| ms.saturating_mul(1_000_000)),
+                mtime_ns: modified_ms
+                    .map(|ms| file_time::encode_clamped(i128::from(ms) * 1_000_000)),
                 replication,
                 ..wire::SetAttributes::default()
             }),

@@ -2,6 +2,7 @@
 
 use cairn_client::AttributeChange;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::InodeKind;
 
 use super::{Exception, Refusal, Result, User, shown};
@@ -85,17 +86,17 @@ impl User {
     pub(crate) async fn set_times(
         &self,
         path: &[u8],
-        mtime_ms: Option<u64>,
-        atime_ms: Option<u64>,
+        mtime_ms: Option<i64>,
+        atime_ms: Option<i64>,
     ) -> Result<()> {
         if mtime_ms.is_none() && atime_ms.is_none() {
             return self.stat(path).await.map(drop);
         }
-        let nanoseconds = |ms: u64| {
-            ms.checked_mul(1_000_000).ok_or_else(|| {
+        let nanoseconds = |ms: i64| {
+            file_time::encode(i128::from(ms) * 1_000_000).ok_or_else(|| {
                 Refusal::new(
                     Exception::IllegalArgument,
-                    format!("{ms} ms is out of range"),
+                    format!("{ms} ms is not a time from 1601 to 2554"),
                 )
             })
         };

@@ -280,7 +280,7 @@ impl User {
         for snapshot in listing.snapshots {
             let status = FileStatus {
                 name: snapshot.name,
-                modification_time: snapshot.created_ms,
+                modification_time: snapshot.created_ms.cast_signed(),
                 ..self.status(&snapshot.root).await?
             };
             let id = (snapshot.id % (1 << 31)) as u32;

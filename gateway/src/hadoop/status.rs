@@ -3,6 +3,7 @@
 use cairn_client::Place;
 use cairn_daemon::users::Users;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::ListingEntry;
 use cairn_protocol::snapshot::export_inode;
@@ -40,8 +41,8 @@ pub(crate) struct FileStatus {
     pub(crate) permission: u32,
     pub(crate) has_acl: bool,
     pub(crate) snapshottable: bool,
-    pub(crate) access_time: u64,
-    pub(crate) modification_time: u64,
+    pub(crate) access_time: i64,
+    pub(crate) modification_time: i64,
     pub(crate) symlink: Option<Vec<u8>>,
 }
 
@@ -120,8 +121,8 @@ impl User {
             permission: attributes.mode & MODE_BITS,
             has_acl: attributes.has_acl,
             snapshottable: attributes.snapshottable,
-            access_time: attributes.atime_ns / 1_000_000,
-            modification_time: attributes.mtime_ns / 1_000_000,
+            access_time: file_time::milliseconds(attributes.atime_ns),
+            modification_time: file_time::milliseconds(attributes.mtime_ns),
             symlink: (file_type == FileType::Symlink).then(|| attributes.symlink_target.clone()),
         }
     }

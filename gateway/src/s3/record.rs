@@ -1,9 +1,8 @@
 //! The object record: the ETag and the checksum of a content. The namenode stores it in the inode,
 //! and drops it when the content changes, so it is never stale.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use cairn_client::{Attributes, InodeKind};
+use cairn_protocol::file_time;
 use md5::{Digest, Md5};
 use prost::Message;
 use s3s::dto::{ETag, Timestamp};
@@ -94,7 +93,8 @@ impl Record {
 
 /// Whole seconds, so that listings, headers and conditions agree.
 pub(super) fn timestamp(time_ns: u64) -> Timestamp {
-    (UNIX_EPOCH + Duration::from_secs(time_ns / 1_000_000_000)).into()
+    let whole_ns = i128::from(file_time::seconds(time_ns)) * 1_000_000_000;
+    file_time::to_system_time(file_time::encode_clamped(whole_ns)).into()
 }
 
 #[cfg(test)]

@@ -31,8 +31,8 @@ pub(super) async fn set_quota(call: &Call) -> Answer {
 }
 
 pub(super) async fn set_times(call: &Call) -> Answer {
-    let mtime_ms = call.params.number_unless_minus_one("modificationtime")?;
-    let atime_ms = call.params.number_unless_minus_one("accesstime")?;
+    let mtime_ms = call.params.time_ms("modificationtime")?;
+    let atime_ms = call.params.time_ms("accesstime")?;
     call.user.set_times(&call.path, mtime_ms, atime_ms).await?;
     Ok(empty())
 }

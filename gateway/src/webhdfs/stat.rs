@@ -24,13 +24,13 @@ pub(super) struct StatusDocument {
     /// Said only where there is a list: whoever copies a file looks for the list then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     acl_bit: bool,
-    access_time: u64,
+    access_time: i64,
     block_size: u64,
     children_num: u64,
     file_id: u64,
     group: String,
     length: u64,
-    modification_time: u64,
+    modification_time: i64,
     owner: String,
     path_suffix: String,
     permission: String,

@@ -121,10 +121,10 @@ pub struct Attributes {
     /// Bytes of a file, target length of a symlink, entries of a directory.
     #[prost(uint64, tag = "7")]
     pub size: u64,
-    /// Last read.
+    /// Last read. See [`crate::file_time`] for times before 1970.
     #[prost(uint64, tag = "8")]
     pub atime_ns: u64,
-    /// Last change of content.
+    /// Last change of content. See [`crate::file_time`] for times before 1970.
     #[prost(uint64, tag = "9")]
     pub mtime_ns: u64,
     /// Last change of content or attributes.

@@ -4,6 +4,7 @@ use anyhow::{Context, bail};
 use cairn_client::glob::{is_match, matcher, spelt_out};
 use cairn_client::walk::Found;
 use cairn_daemon::users::Users;
+use cairn_protocol::file_time;
 use cairn_protocol::messages::common::InodeKind;
 use globset::GlobMatcher;
 
@@ -132,11 +133,14 @@ impl Condition {
                     Time::Accessed => attributes.atime_ns,
                     Time::Changed => attributes.ctime_ns,
                 };
-                comparison.holds(facts.now_ns.saturating_sub(then_ns) / unit)
+                let age_ns = (i128::from(facts.now_ns) - file_time::decode(then_ns)).max(0);
+                comparison.holds(u64::try_from(age_ns / i128::from(*unit)).unwrap_or(u64::MAX))
             }
             Self::Newer(index) => {
                 let than = facts.newer_than.get(*index);
-                than.is_some_and(|than| attributes.mtime_ns > *than)
+                than.is_some_and(|than| {
+                    file_time::decode(attributes.mtime_ns) > file_time::decode(*than)
+                })
             }
             Self::Empty => {
                 attributes.size == 0

@@ -60,8 +60,8 @@ pub(super) async fn set_quota(call: &mut Call, request: SetQuotaRequest) -> Resu
 pub(super) async fn set_times(call: &mut Call, request: SetTimesRequest) -> Result<()> {
     let path = call.path(&request.path)?;
     // -1 leaves a time as it is.
-    let [mtime, atime] =
-        [request.mtime, request.atime].map(|time| Some(time).filter(|time| *time != u64::MAX));
+    let [mtime, atime] = [request.mtime, request.atime]
+        .map(|time| Some(time.cast_signed()).filter(|time| *time != -1));
     call.user.set_times(path, mtime, atime).await
 }
 

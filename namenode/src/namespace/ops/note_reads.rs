@@ -1,7 +1,9 @@
 //! Takes notes of when inodes were read. Each is worth nothing by itself, so one that does not fit is passed over.
 
 use cairn_protocol::ErrorCode;
+use cairn_protocol::file_time;
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::level;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{Done, NoteReads, OutcomeKind, OutcomeValue, ReadNote};
 
@@ -39,8 +41,13 @@ fn note(txn: &mut Txn, read: &ReadNote, ctx: &Context) -> Result<(), OpError> {
         path: Vec::new(),
     };
     let atime_ns = read.atime_ns.min(ctx.stamp.time_ns);
+    let before_ns = if txn.cluster().feature_level >= level::RESTORES {
+        file_time::at_least_1970(read.before_ns)
+    } else {
+        read.before_ns
+    };
     // Somebody has said since what it is to be.
-    let is_known = inode::atime_ns(&record) == read.before_ns && read.before_ns < atime_ns;
+    let is_known = inode::atime_ns(&record) == read.before_ns && before_ns < atime_ns;
     let may_read = inode::check_access(&ctx.caller, &location, &record, READ).is_ok();
     let ours = record.delegated_to == ctx.caller.session;
     if is_known && may_read && (ours || !delegation::stands(txn, record.delegation())?) {
