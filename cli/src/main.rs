@@ -5,7 +5,7 @@
 //! cluster waiting  where the cluster is, connecting, and saying what is waited for   roles/      namenode, datanode, `dfs up`
 //! session     what the file commands share           transfer/   engines of put and get
 //! paths uri completion   names in the cluster        crew        many operations at once
-//! mode users quantity output progress                what people read and type
+//! mode users quantity instant output progress        what people read and type
 //! ```
 //!
 //! Exit status: 0 all done, 1 something failed and was named on standard error, 2 the command line makes no sense,
@@ -19,6 +19,7 @@ mod completion;
 mod crew;
 mod habits;
 mod hadoop;
+mod instant;
 mod mode;
 mod output;
 mod paths;

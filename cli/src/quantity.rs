@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_daemon::config::{ByteSize, duration};
+use cairn_daemon::config::{ByteSize, count, duration};
 
 /// The unit `b` of coreutils. In settings, `b` is a byte.
 const BLOCK_BYTES: u64 = 512;
@@ -16,6 +16,14 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
     let factor = if unit.trim() == "b" { BLOCK_BYTES } else { 1 };
     let bytes = size.bytes().checked_mul(factor);
     bytes.ok_or_else(|| format!("`{text}` is not a size: it is too large"))
+}
+
+/// A count of at least 1, such as `500`, `10k` or `1M`.
+pub(crate) fn positive_count(text: &str) -> Result<u64, String> {
+    match count::parse(text).map_err(|error| error.to_string())? {
+        0 => Err("it must be at least 1".to_owned()),
+        count => Ok(count),
+    }
 }
 
 /// What a number is followed by: no letter means itself in every place.

@@ -3,6 +3,7 @@
 //!
 //! Checking what values mean is not done here: each daemon's config has its own `validate()`.
 
+pub mod count;
 pub mod duration;
 mod gateway;
 mod hdfs;

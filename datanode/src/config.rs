@@ -46,12 +46,14 @@ pub struct DatanodeConfig {
     #[serde(with = "duration")]
     pub heartbeat_interval: Duration,
     /// Most write streams at once; more are refused. 1 to 100,000, default 4,096.
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub write_streams_max: u32,
     /// Memory for the windows of write streams together; a stream that does not fit is refused. At least 1 MiB, default
     /// 1 GiB.
     pub write_memory: ByteSize,
     /// Most threads that read from the disks at once; more reads wait. Half are shared out evenly among the volumes, at least one
     /// each. Those that wait for a disk that hangs do not count. 1 to 10,000, default 64.
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub reads_max: u32,
     /// Most copies of replicas made at once. 1 to 64, default 2.
     pub copies_max: u32,

@@ -202,6 +202,7 @@ pub struct RaftSettings {
     #[serde(with = "cairn_daemon::config::duration")]
     pub read_lease: Duration,
     /// A snapshot after so many log entries. Default 50000, at least 100.
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub snapshot_every_entries: u64,
 }
 

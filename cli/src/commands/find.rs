@@ -24,7 +24,8 @@ use expression::{Action, Search};
 /// Conditions: -name PATTERN, -iname PATTERN (ignores case), -path PATTERN (matches the whole path;
 /// `*` also matches slashes), -type f|d|l|p|s|c|b, -size [+-]N[c|w|b|k|M|G|T] (rounded up; the
 /// default unit is 512-byte blocks), -mtime, -atime, -ctime [+-]DAYS, -mmin, -amin, -cmin
-/// [+-]MINUTES, -newer FILE, -empty, -user NAME, -group NAME, -perm [-/]MODE, -links [+-]N.
+/// [+-]MINUTES, -newer FILE, -newermt TIME, -empty, -user NAME, -group NAME, -perm [-/]MODE,
+/// -links [+-]N. After + or -, an age may have a unit and a size a fraction: -mtime +2w, -size +1.5G.
 ///
 /// Operators: -a (implied between conditions), -o, ! or -not, and parentheses. Quote parentheses to
 /// protect them from the shell.

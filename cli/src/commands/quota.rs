@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use cairn_client::{DirectoryUsage, LimitChange};
 use cairn_daemon::config::ByteSize;
-use clap::{ArgGroup, Args, Subcommand, value_parser};
+use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, json};
 
 use super::expand;
@@ -26,8 +26,8 @@ enum QuotaCommand {
     /// Set limits. A directory that is over its new limit keeps its files and cannot grow.
     #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
     Set {
-        /// Most files, directories and links, including the directory itself.
-        #[arg(long, value_name = "COUNT", group = "limits", value_parser = value_parser!(u64).range(1..))]
+        /// Most files, directories and links, including the directory itself, such as 5000 or 1M (a million).
+        #[arg(long, value_name = "COUNT", group = "limits", value_parser = crate::quantity::positive_count)]
         names: Option<u64>,
         /// Most bytes across all replicas, such as 30G: with three replicas, that holds 10G of files.
         #[arg(long, value_name = "SIZE", group = "limits")]

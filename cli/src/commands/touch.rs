@@ -3,18 +3,16 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use anyhow::Context;
 use cairn_client::glob;
 use cairn_client::{AttributeChange, Error};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::IfExists;
 use clap::Args;
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::Zoned;
 
 use super::{about_new, expand, no_slash};
+use crate::instant::parse_file_time;
 use crate::output::{escape, kind};
 use crate::session::{Session, Usage};
 
@@ -31,8 +29,14 @@ pub(crate) struct Touch {
     #[arg(short = 'm')]
     modification: bool,
     /// Use this time instead of the current time: 2026-01-31, 2026-01-31 12:00 (local time),
-    /// 2026-01-31T12:00:00Z or @SECONDS.
-    #[arg(short = 'd', long, value_name = "TIME", group = "time")]
+    /// 2026-01-31T12:00:00Z, @SECONDS, yesterday, 09:00 or "2 hours ago".
+    #[arg(
+        short = 'd',
+        long,
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        group = "time"
+    )]
     date: Option<String>,
     /// Use this local time, given as `[[CC]YY]MMDDhhmm[.ss]` as in touch(1), or as
     /// `CCYYMMDD:hhmmss` as in HDFS.
@@ -71,11 +75,11 @@ pub(super) async fn expand_or_name(session: &mut Session, typed: &[OsString]) ->
 
 impl Touch {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let date = self.date.as_deref().map(parse_time);
+        let date = self.date.as_deref().map(parse_file_time);
         let stamp = self.stamp.as_deref().map(parse_stamp);
         let mut time = match date.or(stamp).transpose() {
             Ok(time) => time.map(Times::both),
-            Err(error) => return Usage::error(format!("{error:#}")),
+            Err(error) => return Usage::error(error),
         };
         if let Some(reference) = &self.reference {
             let path = session.path(reference)?;
@@ -154,7 +158,7 @@ impl Times {
 }
 
 /// `[[CC]YY]MMDDhhmm[.ss]`, where a year of two digits is between 1969 and 2068, or `CCYYMMDD:hhmmss`, as HDFS has it.
-fn parse_stamp(text: &str) -> anyhow::Result<u64> {
+fn parse_stamp(text: &str) -> Result<u64, String> {
     let of_hdfs = text
         .split_once(':')
         .filter(|(day, time)| day.len() == 8 && time.len() == 6);
@@ -178,42 +182,16 @@ fn parse_stamp(text: &str) -> anyhow::Result<u64> {
         };
         let (month, day, hour, minute) = (&rest[..2], &rest[2..4], &rest[4..6], &rest[6..]);
         let plain = format!("{year:04}-{month}-{day} {hour}:{minute}:{seconds}");
-        parse_time(&plain).ok()
+        parse_file_time(&plain).ok()
     };
     let is_stamp = fits && all.clone().all(|byte| byte.is_ascii_digit());
     let parsed = is_stamp.then(parsed).flatten();
-    parsed.with_context(|| format!("`{text}` is not a time since 1970 as [[CC]YY]MMDDhhmm[.ss]"))
-}
-
-/// Nanoseconds since 1970.
-pub(super) fn parse_time(text: &str) -> anyhow::Result<u64> {
-    let timestamp = || -> Option<Timestamp> {
-        if let Some(seconds) = text.strip_prefix('@') {
-            return Timestamp::from_second(seconds.parse().ok()?).ok();
-        }
-        if let Ok(timestamp) = text.parse::<Timestamp>() {
-            return Some(timestamp);
-        }
-        if let Ok(zoned) = text.parse::<Zoned>() {
-            return Some(zoned.timestamp());
-        }
-        let local = text
-            .parse::<DateTime>()
-            .ok()?
-            .to_zoned(TimeZone::system())
-            .ok()?;
-        Some(local.timestamp())
-    };
-    let nanoseconds =
-        timestamp().and_then(|timestamp| u64::try_from(timestamp.as_nanosecond()).ok());
-    nanoseconds.with_context(|| {
-        format!("`{text}` is not a time since 1970 such as 2026-01-31, 2026-01-31T12:00:00Z or @1767225600")
-    })
+    parsed.ok_or_else(|| format!("`{text}` is not a time of the form [[CC]YY]MMDDhhmm[.ss]"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{parse_stamp, parse_time};
+    use super::{parse_file_time, parse_stamp};
 
     #[test]
     fn stamps_are_those_of_touch() {
@@ -225,7 +203,7 @@ mod tests {
         ] {
             assert_eq!(
                 parse_stamp(stamp).unwrap(),
-                parse_time(plain).unwrap(),
+                parse_file_time(plain).unwrap(),
                 "{stamp}"
             );
         }
@@ -240,25 +218,6 @@ mod tests {
             "01311200.5",
         ] {
             assert!(parse_stamp(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn times_are_understood() {
-        assert_eq!(parse_time("@1").unwrap(), 1_000_000_000);
-        assert_eq!(
-            parse_time("2026-01-01T00:00:00Z").unwrap(),
-            1_767_225_600_000_000_000
-        );
-        assert_eq!(
-            parse_time("2026-01-01T01:00:00.5+01:00").unwrap(),
-            1_767_225_600_500_000_000
-        );
-        for local in ["2026-01-31", "2026-01-31 12:00", "2026-01-31 12:00:01"] {
-            assert!(parse_time(local).is_ok(), "{local}");
-        }
-        for bad in ["", "yesterday", "@x", "@-1", "1960-01-01T00:00:00Z"] {
-            assert!(parse_time(bad).is_err(), "{bad}");
         }
     }
 }

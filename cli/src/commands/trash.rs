@@ -8,15 +8,12 @@ use std::io::Write;
 
 use anyhow::{Context, bail};
 use cairn_client::{TrashEntry, TrashFilter, counted};
-use cairn_daemon::config::duration;
 use clap::{Args, Subcommand};
-use jiff::Timestamp;
 use serde_json::json;
 
 use self::locate::Scope;
 use self::restore::Restore;
 use super::expand;
-use super::touch::parse_time;
 use crate::output::{
     Align, JsonArray, Table, escape, is_directory, json_attributes, size, time_to_minute,
 };
@@ -66,7 +63,7 @@ enum TrashCommand {
 #[derive(Debug, Args)]
 struct Conditions {
     /// Only what was deleted since TIME: an age such as 2h, or a date such as "2026-01-31 12:00".
-    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    #[arg(long, value_name = "TIME", value_parser = crate::instant::parse_past)]
     since: Option<u64>,
     /// Only what this user deleted, by name or ID.
     #[arg(long, value_name = "NAME")]
@@ -104,15 +101,6 @@ struct Purge {
     /// Where the files were; `/` purges all your entries, and as the superuser those of all users.
     #[arg(required = true)]
     paths: Vec<OsString>,
-}
-
-/// Nanoseconds since 1970.
-fn parse_since(text: &str) -> Result<u64, String> {
-    if let Ok(age) = duration::parse(text) {
-        let since = Timestamp::now().as_nanosecond() - age.as_nanos().cast_signed();
-        return Ok(u64::try_from(since).unwrap_or(0));
-    }
-    parse_time(text.trim()).map_err(|error| format!("{error}, nor an age such as 90m or 2h"))
 }
 
 impl Conditions {
@@ -278,33 +266,5 @@ impl Purge {
             "{} purged",
             counted(purged as u64, "entry", "entries")
         )?)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
-
-    use super::*;
-
-    #[test]
-    fn since_is_an_age_or_a_date() {
-        let now = || u64::try_from(Timestamp::now().as_nanosecond()).unwrap();
-        let mut rng = StdRng::seed_from_u64(1);
-        for _ in 0..200 {
-            let seconds = rng.random_range(1..1_000_000_000u64);
-            let (before, since, after) = (now(), parse_since(&format!("{seconds}s")), now());
-            assert!((before..=after).contains(&(since.unwrap() + seconds * 1_000_000_000)));
-            let date = Timestamp::from_second(seconds.cast_signed()).unwrap();
-            assert_eq!(parse_since(&date.to_string()), Ok(seconds * 1_000_000_000));
-        }
-        assert_eq!(parse_since("40000d"), Ok(0));
-        for bad in ["", "2", "-2h", "yesterday", "31.01.2026"] {
-            assert!(
-                parse_since(bad).unwrap_err().contains("nor an age"),
-                "{bad}"
-            );
-        }
     }
 }

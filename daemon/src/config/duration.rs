@@ -41,7 +41,8 @@ fn nanoseconds(mut text: &str) -> Result<u64, &'static str> {
         if rest.is_empty() {
             return Ok(sum);
         }
-        (text, previous_factor) = (rest, factor);
+        let rest = rest.strip_prefix(", ").unwrap_or(rest);
+        (text, previous_factor) = (rest.strip_prefix("and ").unwrap_or(rest), factor);
     }
 }
 
@@ -52,6 +53,11 @@ fn unit_nanoseconds(unit: &str) -> Result<u64, &'static str> {
     let unit = unit.to_ascii_lowercase();
     let short = match unit.as_str() {
         "" => return Err(NO_UNIT),
+        // Not among `UNITS`, so that durations are shown in units that older versions read.
+        "w" | "wk" | "wks" | "week" | "weeks" => return Ok(7 * UNITS[0].1),
+        "mo" | "month" | "months" | "y" | "yr" | "yrs" | "year" | "years" => {
+            return Err("months and years vary in length: use days or weeks");
+        }
         "day" | "days" => "d",
         "hr" | "hrs" | "hour" | "hours" => "h",
         "min" | "mins" | "minute" | "minutes" => "m",
@@ -69,7 +75,7 @@ fn bad(text: &str, cause: &'static str) -> BadQuantity {
         text: text.to_owned(),
         noun: "duration",
         cause,
-        units: "ns, us, ms, s, m, h, d",
+        units: "ns, us, ms, s, m, h, d, w",
         example: "10s",
     }
 }
@@ -135,6 +141,8 @@ mod tests {
         assert_eq!(parse("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!(parse("1m30s"), Ok(Duration::from_secs(90)));
         assert_eq!(parse(" 1 Hour 30 min "), Ok(Duration::from_secs(5400)));
+        assert_eq!(parse("1w"), Ok(Duration::from_secs(604_800)));
+        assert_eq!(parse("2 weeks, 1 day and 1 hour"), parse("361h"));
         assert_eq!(parse("10 S"), Ok(Duration::from_secs(10)));
     }
 
@@ -145,7 +153,8 @@ mod tests {
             ("s", "number is missing"),
             ("10", "unit is missing"),
             ("1m30", "unit is missing"),
-            ("1y", "unit is unknown"),
+            ("1x", "unit is unknown"),
+            ("1y", "use days or weeks"),
             ("6M", "months"),
             ("-1s", "negative"),
             ("1m-1s", "negative"),

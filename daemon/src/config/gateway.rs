@@ -37,8 +37,10 @@ pub struct GatewaySettings {
     /// With `simple`: who asks if a request does not say. A name that this machine does not know is nobody. Default `dr.who`.
     pub default_user: String,
     /// Most connections at once, 1 to 100,000; more are told so and closed. Default 4,096.
+    #[serde(deserialize_with = "super::count::deserialize")]
     pub connections_max: u32,
     /// Most connections from one address at once, 1 to 100,000. Default 512.
+    #[serde(deserialize_with = "super::count::deserialize")]
     pub connections_per_address_max: u32,
     /// With `simple`: names of this machine besides those that the gateway knows by itself. A request that calls it by another name is
     /// refused: it may come from a page whose server pretends to be this machine. Default none.
@@ -48,6 +50,7 @@ pub struct GatewaySettings {
     #[serde(with = "duration")]
     pub idle_timeout: Duration,
     /// Most requests of one user per second, 1 to 1,000,000; more are told to come back. Default 100,000.
+    #[serde(deserialize_with = "super::count::deserialize")]
     pub requests_per_second_max: u32,
     /// Largest upload in one request, at least 1 MiB. Default 1 TiB.
     pub upload_size_max: ByteSize,

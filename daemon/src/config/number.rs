@@ -10,7 +10,7 @@ pub(super) const TOO_LARGE: &str = "it is too large";
 /// The cause when a unit is in no table.
 pub(super) const UNKNOWN_UNIT: &str = "its unit is unknown";
 
-/// A size or a duration that cannot be understood.
+/// A size, a count or a duration that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{text}` is not a {noun}: {cause}; write a number and a unit ({units}), such as \"{example}\""
@@ -65,6 +65,11 @@ impl<'a> Term<'a> {
             unit,
         };
         Ok((term, rest.trim_start()))
+    }
+
+    /// Whether [`Term::times`] need not round.
+    pub(super) fn is_exact(&self, factor: u64) -> bool {
+        (u128::from(self.numerator) * u128::from(factor)).is_multiple_of(self.denominator.into())
     }
 
     /// The value in the smallest unit, of which its own unit has `factor`. Rounds down, but never

@@ -38,6 +38,11 @@ impl ByteSize {
         if matches!(unit.as_str(), "" | "b" | "byte" | "bytes") {
             return Some(ByteSize(1));
         }
+        let unit = match unit.strip_suffix('s').unwrap_or(&unit).strip_suffix("byte") {
+            Some(name @ ("kilo" | "mega" | "giga" | "tera" | "peta")) => format!("{}b", &name[..1]),
+            Some(name @ ("kibi" | "mebi" | "gibi" | "tebi" | "pebi")) => name[..1].to_owned(),
+            _ => unit,
+        };
         let (prefix, suffix) = unit.split_at_checked(1)?;
         let power = u32::try_from(PREFIXES.find(prefix)?).ok()? + 1;
         match suffix {
@@ -152,6 +157,8 @@ mod tests {
         assert_eq!(bytes("64 MiB"), Ok(64 << 20));
         assert_eq!(bytes("128MiB"), Ok(128 << 20));
         assert_eq!(bytes(" 1 gb "), Ok(1_000_000_000));
+        assert_eq!(bytes("2 Gigabytes"), Ok(2_000_000_000));
+        assert_eq!(bytes("1 mebibyte"), Ok(1 << 20));
         assert_eq!(bytes("17"), Ok(17));
         assert_eq!(bytes("0 B"), Ok(0));
         assert_eq!(bytes("128m"), Ok(128 << 20));

@@ -178,3 +178,38 @@ fn options_say_which_reads_count() {
     }
     assert!(fs::exists(work.path().join("mnt")).expect("look"));
 }
+
+#[test]
+fn times_before_1970_are_kept_shown_and_ordered() {
+    let Some((work, cluster, mounted)) = setting(&[]) else {
+        return;
+    };
+    shell(
+        mounted.path(),
+        "mkdir d && echo x | tee d/old d/read d/new && touch -d @-315619200.25 d/old d/read",
+    );
+    cluster
+        .run(["touch", "-d", "1950-01-01 UTC", "/d/older"])
+        .ok();
+    let mounted = mounted.afresh(&cluster);
+    let shown = shell(mounted.path(), "stat -c '%.2X %.2Y' d/old d/older");
+    assert_eq!(
+        shown.trim(),
+        "-315619200.25 -315619200.25\n-631152000.00 -631152000.00"
+    );
+    shell(mounted.path(), "cat d/read");
+    mounted.unmount();
+
+    let dfs = |line: &str| cluster.run(line.split(' ')).text();
+    assert_eq!(dfs("find /d -atime +1w"), "/d/old\n/d/older\n");
+    dfs("rm /d/read");
+    assert_eq!(dfs("ls -t /d"), "new\nold\nolder\n");
+    assert_eq!(dfs("find /d -type f -newer /d/old"), "/d/new\n");
+    assert_eq!(dfs("find /d ! -newermt 1955-01-01"), "/d/older\n");
+    assert!(dfs("stat --json /d/old").contains("-315619200250000000"));
+    let local = work.path().join("local");
+    dfs(&format!("get -p /d/old {}", local.display()));
+    dfs(&format!("put -p {} /back", local.display()));
+    dfs("cp -p /back /copy");
+    assert_eq!(dfs("stat -c %Y /copy"), "-315619201\n");
+}

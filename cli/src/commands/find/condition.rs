@@ -3,11 +3,13 @@
 use anyhow::{Context, bail};
 use cairn_client::glob::{is_match, matcher, spelt_out};
 use cairn_client::walk::Found;
+use cairn_daemon::config::duration;
 use cairn_daemon::users::Users;
 use cairn_protocol::file_time;
 use cairn_protocol::messages::common::InodeKind;
 use globset::GlobMatcher;
 
+use crate::instant::parse_file_time;
 use crate::mode::ModeChange;
 use crate::output::kind;
 use crate::paths::base_name;
@@ -35,6 +37,8 @@ pub(super) enum Condition {
     Age(Time, Comparison, u64),
     /// Changed after the file with this place among those of -newer.
     Newer(usize),
+    /// In nanoseconds since 1970.
+    ModifiedAfter(i128),
     Empty,
     User(u32),
     Group(u32),
@@ -73,6 +77,15 @@ impl Comparison {
         }
     }
 
+    /// `+AMOUNT` or `-AMOUNT`, for an amount that is too fine to be matched exactly.
+    fn bound(text: &str, amount: impl Fn(&str) -> Option<u64>) -> Option<Self> {
+        match text.split_at_checked(1)? {
+            ("+", rest) => amount(rest).map(Self::More),
+            ("-", rest) => amount(rest).map(Self::Less),
+            _ => None,
+        }
+    }
+
     fn holds(self, value: u64) -> bool {
         match self {
             Self::More(than) => value > than,
@@ -87,7 +100,11 @@ impl Condition {
     pub(super) fn parse(name: &str, value: &[u8], users: &Users) -> anyhow::Result<Self> {
         let text = String::from_utf8_lossy(value);
         let text = text.as_ref();
-        let age = |time, unit| Comparison::parse(text).map(|age| Self::Age(time, age, unit));
+        let age = |time, unit| {
+            let in_units = Comparison::parse(text).map(|age| Self::Age(time, age, unit));
+            let nanoseconds = |text: &str| duration::parse(text).ok()?.as_nanos().try_into().ok();
+            in_units.or_else(|| Some(Self::Age(time, Comparison::bound(text, nanoseconds)?, 1)))
+        };
         let condition = match name {
             "-name" => Some(Self::Name(matcher(value)?)),
             "-iname" => {
@@ -104,7 +121,13 @@ impl Condition {
                 Some(Self::Path(glob?.compile_matcher()))
             }
             "-type" => kind_of_letter(text).map(Self::Kind),
-            "-size" => size(text),
+            "-size" => size(text).or_else(|| fractional_size(text)),
+            "-newermt" => {
+                let time = parse_file_time(text).map_err(anyhow::Error::msg);
+                Some(Self::ModifiedAfter(file_time::decode(
+                    time.context("-newermt")?,
+                )))
+            }
             "-mtime" => age(Time::Modified, DAY_NS),
             "-atime" => age(Time::Accessed, DAY_NS),
             "-ctime" => age(Time::Changed, DAY_NS),
@@ -142,6 +165,7 @@ impl Condition {
                     file_time::decode(attributes.mtime_ns) > file_time::decode(*than)
                 })
             }
+            Self::ModifiedAfter(ns) => file_time::decode(attributes.mtime_ns) > *ns,
             Self::Empty => {
                 attributes.size == 0
                     && matches!(kind(attributes), InodeKind::File | InodeKind::Directory)
@@ -196,4 +220,12 @@ fn size(text: &str) -> Option<Condition> {
     };
     let number = &text[..sign + number.len()];
     Comparison::parse(number).map(|comparison| Condition::Size(comparison, unit_bytes))
+}
+
+/// `+1.5G`, which is compared to the byte.
+fn fractional_size(text: &str) -> Option<Condition> {
+    let bound = Comparison::bound(text, |size| quantity::size(size).ok())?;
+    // Without a unit, find(1) counts blocks.
+    text.ends_with(char::is_alphabetic)
+        .then_some(Condition::Size(bound, 1))
 }

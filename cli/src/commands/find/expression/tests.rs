@@ -61,6 +61,8 @@ fn conditions_mean_what_find_means() {
     assert!(matches("/ -size 3w", "/a", 5, 0) && matches("/ -size -2MiB", "/a", 99, 0));
     assert!(matches("/ -size -1k -empty", "/a", 0, 0) && matches("/ -size 5c", "/a", 5, 0));
     assert!(matches("/ -mtime +2", "/a", 0, 3) && !matches("/ -mtime +3", "/a", 0, 3));
+    assert!(matches("/ -mtime +1w", "/a", 0, 8) && !matches("/ -mtime +1w", "/a", 0, 6));
+    assert!(matches("/ -size +1.5k", "/a", 1537, 0) && !matches("/ -size +1.5k", "/a", 1536, 0));
     assert!(matches("/ -mtime -1", "/a", 0, 0) && matches("/ -mtime 3", "/a", 0, 3));
     assert!(matches("/ -atime 0", "/a", 0, 3) && !matches("/ -amin +5", "/a", 0, 3));
     assert!(!matches("/ -mindepth 2", "/a", 0, 0) && !matches("/ -type d", "/a", 0, 0));
