@@ -40,6 +40,8 @@ pub struct MountConfig {
     pub delegations: bool,
     /// Which reads update access times.
     pub access_times: AccessTimes,
+    /// Whether each of those reads does (`strictatime`), instead of those that `relatime` selects.
+    pub strict_access_times: bool,
     /// Options that the kernel understands by itself: `nosuid`, `nodev`, `noexec`, `noatime` …
     pub kernel_options: Vec<String>,
 }
@@ -56,6 +58,7 @@ impl MountConfig {
             cache_bytes: CACHE_BYTES_DEFAULT,
             delegations: true,
             access_times: AccessTimes::On,
+            strict_access_times: false,
             kernel_options: Vec::new(),
         }
     }

@@ -19,6 +19,7 @@ use self::options::Options;
 use super::ignores_hangups;
 use crate::arguments::Global;
 use crate::cluster;
+use crate::output::quoted;
 use crate::session::{Ending, complain};
 
 pub(crate) use self::helper::as_helper;
@@ -45,8 +46,9 @@ pub(crate) struct Mount {
     /// Append the errors of a background mount to this file instead of the system log.
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
-    /// Comma-separated mount options. As in mount(8): ro, suid, dev, noexec, noatime, sync,
-    /// dirsync, allow_other and remount. The options hard, timeout=TIME, log=FILE and
+    /// Comma-separated mount options. The generic options of mount(8) work, such as ro, noexec,
+    /// noatime, strictatime, sync and remount, and so does allow_other.
+    /// The options hard, timeout=TIME, log=FILE and
     /// token_file=FILE correspond to --hard, --timeout, --log and --token-file. With wsync, as with
     /// sync and dirsync, a call returns only after the cluster has recorded its changes.
     /// read_ahead_max=SIZE limits the memory for read-ahead (default 64M), and cache_size=SIZE
@@ -101,10 +103,10 @@ impl Mount {
         let mut config = MountConfig::new(mountpoint, source);
         config.allow_other = options.allow_other || rustix::process::geteuid().is_root();
         config.read_only = options.read_only;
-        let in_step = |word: &String| word == "sync" || word == "dirsync";
-        config.delegations = !options.wsync && !options.kernel.iter().any(in_step);
+        config.delegations = !options.wsync && !options.has("sync") && !options.has("dirsync");
         config.cache_bytes = options.cache_bytes.unwrap_or(config.cache_bytes);
         config.access_times = options.access_times;
+        config.strict_access_times = options.has("strictatime");
         config.kernel_options.clone_from(&options.kernel);
         Ok(config)
     }
@@ -129,7 +131,8 @@ impl Mount {
         init_logs("warn,fuser::reply=off,fuser::mnt=off")?;
         let config = self.config(global, &options)?;
         if let Some(before) = mounted_before(&config.source) {
-            let (before, here) = (before.display(), config.mountpoint.display());
+            let [before, here] = [&before, &config.mountpoint]
+                .map(|path| quoted(path.as_os_str().as_encoded_bytes()));
             complain(format!(
                 "note: {before} shows the same cluster. For `cp` and `mv` the two are different disks: `mv` of a file onto itself \
                  removes it. For a second place use `mount --bind {before} {here}` instead"

@@ -14,10 +14,11 @@ use crate::config::AccessTimes;
 const READS_MAX: usize = 1024;
 
 impl MountedFs {
-    /// Sets which reads update access times, and the clock that stamps them.
+    /// Sets which reads update access times, whether each of them does, and the clock that stamps them.
     #[must_use]
-    pub fn with_access_times(mut self, which: AccessTimes, clock: Clock) -> Self {
+    pub fn with_access_times(mut self, which: AccessTimes, is_strict: bool, clock: Clock) -> Self {
         self.access_times = (which, clock);
+        self.strict_access_times = is_strict;
         self
     }
 
@@ -33,7 +34,10 @@ impl MountedFs {
     pub(super) fn note_read(&self, inode: InodeId) {
         if self.notes_reads(InodeKind::File as i32) {
             let now_ns = self.access_times.1.now_ns();
-            if self.inodes.note_read(inode, now_ns) {
+            if self
+                .inodes
+                .note_read(inode, now_ns, self.strict_access_times)
+            {
                 self.is_noted(inode);
             }
         }
@@ -44,7 +48,10 @@ impl MountedFs {
     pub fn note_read_in_cache(&self, inode: InodeId) {
         if self.notes_reads(InodeKind::File as i32) {
             let now_ns = self.access_times.1.now_ns();
-            if self.inodes.note_read(inode, now_ns) {
+            if self
+                .inodes
+                .note_read(inode, now_ns, self.strict_access_times)
+            {
                 self.is_noted(inode);
                 self.invalidator
                     .invalidate_soon(Invalidation::Attributes { inode });
@@ -56,7 +63,10 @@ impl MountedFs {
     pub fn note_read_of(&self, mut attributes: Attributes) {
         if self.notes_reads(attributes.kind) {
             let now_ns = self.access_times.1.now_ns();
-            if self.inodes.note_read_of(&mut attributes, now_ns) {
+            if self
+                .inodes
+                .note_read_of(&mut attributes, now_ns, self.strict_access_times)
+            {
                 self.is_noted(InodeId(attributes.inode));
             }
         }

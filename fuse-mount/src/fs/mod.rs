@@ -105,6 +105,7 @@ pub struct MountedFs {
     numbers: tokio::sync::Mutex<()>,
     /// Which reads update access times, and the clock that stamps them.
     access_times: (AccessTimes, Clock),
+    strict_access_times: bool,
     /// Held while access times are flushed to the cluster.
     atime_flush: tokio::sync::Mutex<()>,
     /// The feed subscriber sends the log index of the last request to flush for a snapshot.
@@ -150,6 +151,7 @@ impl MountedFs {
             fragmented: DefragmentQueue::default(),
             numbers: tokio::sync::Mutex::default(),
             access_times: (AccessTimes::Off, Clock::system()),
+            strict_access_times: false,
             atime_flush: tokio::sync::Mutex::default(),
             flush_requests: tokio::sync::watch::Sender::default(),
         }

@@ -4,6 +4,7 @@ use std::ffi::CString;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::Path;
 
 use super::Adapter;
 use super::workers::THREADS;
@@ -52,13 +53,23 @@ pub(crate) fn flags(read_only: bool, options: &[String]) -> MountFlags {
             "noexec" => flags.insert(MountFlags::NOEXEC),
             "exec" => flags.remove(MountFlags::NOEXEC),
             "noatime" => flags.insert(MountFlags::NOATIME),
+            "nodiratime" => flags.insert(MountFlags::NODIRATIME),
+            "relatime" => flags.insert(MountFlags::RELATIME),
+            "strictatime" => flags.insert(MountFlags::STRICTATIME),
+            "nosymfollow" => flags.insert(MountFlags::NOSYMFOLLOW),
             "dirsync" => flags.insert(MountFlags::DIRSYNC),
             "sync" => flags.insert(MountFlags::SYNCHRONOUS),
-            // The caller accepts no other options.
+            // SELinux contexts are not flags.
             _ => {}
         }
     }
     flags
+}
+
+/// Whether an option sets an SELinux context, and SELinux is enabled. A kernel without it would
+/// reject the option, so mount(8) drops it too.
+fn is_usable_context(option: &str) -> bool {
+    option.contains("context=") && Path::new("/sys/fs/selinux/enforce").exists()
 }
 
 /// Returns advice for a user who may not mount.
@@ -109,6 +120,14 @@ fn mount_directly(config: &MountConfig) -> io::Result<Option<OwnedFd>> {
     if config.allow_other {
         data.push_str(",allow_other");
     }
+    for context in config
+        .kernel_options
+        .iter()
+        .filter(|it| is_usable_context(it))
+    {
+        data.push(',');
+        data.push_str(context);
+    }
     let data = CString::new(data).map_err(io::Error::other)?;
     let flags = flags(config.read_only, &config.kernel_options);
     let mounted = rustix::mount::mount(
@@ -146,7 +165,11 @@ fn session_options(config: &MountConfig) -> Config {
             "noatime" => MountOption::NoAtime,
             "dirsync" => MountOption::DirSync,
             "sync" => MountOption::Sync,
-            other => MountOption::CUSTOM(other.to_owned()),
+            other if other == "nosymfollow" || is_usable_context(other) => {
+                MountOption::CUSTOM(other.to_owned())
+            }
+            // Not every `fusermount3` knows the rules for access times, which the mount applies itself.
+            _ => continue,
         });
     }
     let mut options = Config::default();

@@ -324,17 +324,30 @@ impl InodeTable {
         attributes
     }
 
-    /// Records a read of an open file. Returns whether it updates the access time.
-    pub(crate) fn note_read(&self, inode: InodeId, now_ns: u64) -> bool {
+    /// Records a read of an open file. Returns whether it updates the access time. With
+    /// `is_strict`, every read counts like the first after a change.
+    pub(crate) fn note_read(&self, inode: InodeId, now_ns: u64, is_strict: bool) -> bool {
         let State { open, reads, .. } = &mut *self.lock();
-        open.get_mut(&inode)
-            .is_some_and(|open| reads.note(inode, &mut open.times, now_ns))
+        open.get_mut(&inode).is_some_and(|open| {
+            if is_strict {
+                open.times.change();
+            }
+            reads.note(inode, &mut open.times, now_ns)
+        })
     }
 
     /// Records a read of an inode with these attributes, as this mount sees them. If the read
     /// counts, updates their access time and returns true.
-    pub(crate) fn note_read_of(&self, attributes: &mut Attributes, now_ns: u64) -> bool {
+    pub(crate) fn note_read_of(
+        &self,
+        attributes: &mut Attributes,
+        now_ns: u64,
+        is_strict: bool,
+    ) -> bool {
         let mut times = Times::of(attributes);
+        if is_strict {
+            times.change();
+        }
         let inode = attributes.inode;
         let counts = self.lock().reads.note(InodeId(inode), &mut times, now_ns);
         attributes.atime_ns = times.atime_ns();

@@ -70,7 +70,7 @@ impl Mount {
         } else {
             config.access_times
         };
-        let fs = Arc::new(fs.with_access_times(which, Clock::system()));
+        let fs = Arc::new(fs.with_access_times(which, config.strict_access_times, Clock::system()));
         let tasks = TaskTracker::new();
         let cpus = thread::available_parallelism().map_or(1, usize::from);
         let workers = Arc::new(Workers::new(cpus));

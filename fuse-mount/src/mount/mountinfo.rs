@@ -3,7 +3,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::unmount::is_served;
 use crate::fuse::session::KIND;
+
+/// How the kernel escapes paths, the backslash first. See getmntent(3).
+const ESCAPED: [(&str, &str); 4] = [
+    ("\\", "\\134"),
+    (" ", "\\040"),
+    ("\t", "\\011"),
+    ("\n", "\\012"),
+];
 
 /// Reads a kernel table, in which any user may have put a name that is not UTF-8.
 pub(crate) fn read_table(path: &str) -> io::Result<String> {
@@ -43,11 +52,10 @@ pub(crate) fn mounted_at(mountpoint: &Path) -> Option<Entry> {
 
 /// Finds the last mount on a path, which hides the earlier ones.
 fn find(table: &str, path: &str) -> Option<Entry> {
-    // Escape the path as the kernel does. See getmntent(3).
-    let path = ['\\', ' ', '\t', '\n']
-        .into_iter()
-        .fold(path.to_owned(), |path, special| {
-            path.replace(special, &format!("\\{:03o}", u32::from(special)))
+    let path = ESCAPED
+        .iter()
+        .fold(path.to_owned(), |path, (plain, escaped)| {
+            path.replace(plain, escaped)
         });
     let entry = |line: &str| {
         let (mount, source) = line.split_once(" - ")?;
@@ -64,19 +72,28 @@ fn find(table: &str, path: &str) -> Option<Entry> {
     table.lines().filter_map(entry).next_back()
 }
 
-/// Returns where this machine already has a mount of the same source.
+/// Returns where this machine already has a working mount of the whole of the same source.
 pub fn mounted_before(source: &str) -> Option<PathBuf> {
     let table = read_table("/proc/self/mountinfo").ok()?;
-    find_source(&table, source)
+    find_source(&table, source, is_served)
 }
 
-fn find_source(table: &str, source: &str) -> Option<PathBuf> {
+fn find_source(table: &str, source: &str, is_served: fn(&Entry) -> bool) -> Option<PathBuf> {
     table.lines().find_map(|line| {
         let (mount, of) = line.split_once(" - ")?;
         let mut of = of.split(' ');
-        let same = of.next() == Some(KIND) && of.next() == Some(source);
-        let shown = mount.split(' ').nth(4).filter(|_| same)?;
-        Some(shown.replace("\\040", " ").into())
+        let mut mount = mount.split(' ').skip(2);
+        let (device, root, shown) = (mount.next()?, mount.next()?, mount.next()?);
+        if of.next() != Some(KIND) || of.next() != Some(source) || root != "/" {
+            return None;
+        }
+        let path = ESCAPED
+            .iter()
+            .rfold(shown.to_owned(), |path, (plain, escaped)| {
+                path.replace(escaped, plain)
+            });
+        let topmost = find(table, &path)?;
+        (topmost.device == device && is_served(&topmost)).then(|| path.into())
     })
 }
 
@@ -103,8 +120,19 @@ mod tests {
         assert_eq!(find(table, "/mnt/\\\t\n").unwrap().kind, "tmpfs");
         assert_eq!(find(table, "/mnt"), None);
         assert_eq!(find("nonsense - \n - ", "/mnt"), None);
-        let before = |source| find_source(table, source);
+        let before = |source| find_source(table, source, |_| true);
         assert_eq!(before("host:9000").as_deref(), Some(Path::new("/mnt/a")));
         assert_eq!(before("host:/"), None, "another kind");
+    }
+
+    #[test]
+    fn only_a_live_visible_mount_of_the_root_is_worth_binding() {
+        let table = "90 25 0:50 / /dead rw - fuse.cairn c rw\n\
+            91 25 0:51 /sub /part rw - fuse.cairn c rw\n\
+            92 25 0:51 / /hidden rw - fuse.cairn c rw\n\
+            93 92 0:52 / /hidden rw - tmpfs x rw\n\
+            94 25 0:51 / /a\\040\\134040 rw - fuse.cairn c rw\n";
+        let found = find_source(table, "c", |entry| entry.device != "0:50");
+        assert_eq!(found.as_deref(), Some(Path::new("/a \\040")));
     }
 }

@@ -66,6 +66,11 @@ fn sockets_of(mounted: &Entry) -> io::Result<BTreeSet<String>> {
     Ok(ours.map(|name| name[1..].to_owned()).collect())
 }
 
+/// Whether a process serves the mount. Sends it no request, which could block.
+pub(super) fn is_served(mounted: &Entry) -> bool {
+    sockets_of(mounted).is_ok_and(|sockets| !sockets.is_empty()) && !was_killed(mounted)
+}
+
 /// Whether a mount's process was killed but cannot exit. One of its threads then waits for a
 /// directory that a program holds, and that program waits for the mount. The kernel still expects a
 /// reply.

@@ -213,3 +213,25 @@ fn times_before_1970_are_kept_shown_and_ordered() {
     dfs("cp -p /back /copy");
     assert_eq!(dfs("stat -c %Y /copy"), "-315619201\n");
 }
+
+#[test]
+fn strictatime_counts_every_read_and_other_generic_options_are_accepted() {
+    let options = "noatime,strictatime,lazytime,iversion,mand,silent,loud,noowner,nosymfollow";
+    let Some((_work, _cluster, mounted)) = setting(&["-o", options]) else {
+        return;
+    };
+    let folder = mounted.path();
+    shell(
+        folder,
+        "mkdir d && echo text > d/file && ln -s d/file link && ! cat link 2>&1",
+    );
+    for (name, read) in [("d/file", "cat d/file"), ("d", "ls d")] {
+        for round in 0..3 {
+            let before = times(folder, name)[0];
+            shell(folder, read);
+            eventually(&format!("read {round} of {name} counts"), || {
+                times(folder, name)[0] > before
+            });
+        }
+    }
+}

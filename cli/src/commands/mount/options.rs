@@ -41,14 +41,25 @@ pub(super) struct Options {
     pub(super) kernel: Vec<String>,
 }
 
-/// Reads the list; `sloppy` lets unknown words pass.
+impl Options {
+    /// Whether this option of the kernel is in effect.
+    pub(super) fn has(&self, option: &str) -> bool {
+        self.kernel.iter().any(|word| word == option)
+    }
+
+    fn unset(&mut self, options: &[&str]) {
+        self.kernel.retain(|word| !options.contains(&word.as_str()));
+    }
+}
+
+/// Reads the list, in which the later of two opposite options wins; `sloppy` lets unknown words pass.
 ///
 /// # Errors
 /// The word that is not understood.
 pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
     let mut options = Options::default();
     let remounts = words.iter().any(|word| word == "remount");
-    for word in words {
+    for word in &rejoin_quoted(words)? {
         let (key, value) = match word.split_once('=') {
             Some((key, value)) => (key, Some(value)),
             None => (word.as_str(), None),
@@ -87,29 +98,49 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 }
                 options.cache_bytes = Some(usize::try_from(bytes)?);
             }
-            ("noatime", None) => {
-                options.access_times = AccessTimes::Off;
+            ("noatime" | "relatime" | "strictatime", None) => {
+                options.unset(&["noatime", "relatime", "strictatime"]);
                 options.kernel.push(word.clone());
             }
-            ("nodiratime", None) if options.access_times == AccessTimes::On => {
-                options.access_times = AccessTimes::NotOfDirectories;
-            }
-            ("atime" | "relatime", None) => {
-                options.access_times = AccessTimes::On;
-                options.kernel.retain(|word| word != "noatime");
-            }
             (
-                "nosuid" | "suid" | "nodev" | "dev" | "noexec" | "exec" | "dirsync" | "sync",
+                "suid" | "dev" | "noexec" | "dirsync" | "sync" | "nodiratime" | "nosymfollow",
                 None,
-            ) => options.kernel.push(word.clone()),
-            // What fstab says to others, and what is so anyway.
+            ) => {
+                options.kernel.push(word.clone());
+            }
+            ("nosuid" | "nodev" | "norelatime" | "nostrictatime", None) => {
+                options.unset(&[&key[2..]])
+            }
+            ("exec" | "atime" | "diratime" | "symfollow", None) => {
+                options.unset(&[&format!("no{key}")])
+            }
+            ("async", None) => options.unset(&["sync"]),
+            ("context" | "fscontext" | "defcontext" | "rootcontext", Some(_)) => {
+                options.kernel.push(word.clone());
+            }
+            // These are for mount(8) and systemd.
             (
-                "" | "defaults" | "diratime" | "nodiratime" | "auto" | "noauto" | "nofail"
-                | "_netdev" | "async" | "user" | "nouser" | "users" | "nousers" | "owner" | "group"
-                | "nomand" | "norelatime" | "nolazytime",
+                "" | "defaults" | "auto" | "noauto" | "nofail" | "_netdev" | "user" | "nouser"
+                | "users" | "nousers" | "owner" | "noowner" | "group" | "nogroup",
+                None,
+            )
+            | ("comment" | "user" | "helper" | "uhelper", Some(_)) => {}
+            // These make no difference here. Linux itself ignores `mand` since 5.15.
+            (
+                "lazytime" | "nolazytime" | "iversion" | "noiversion" | "mand" | "nomand"
+                | "silent" | "loud" | "seclabel",
                 None,
             ) => {}
-            ("comment" | "user", Some(_)) => {}
+            (
+                "shared" | "rshared" | "private" | "rprivate" | "slave" | "rslave" | "unbindable"
+                | "runbindable",
+                None,
+            ) if !sloppy => {
+                bail!("mount option `{word}`: mount first, then run `mount --make-{word}`");
+            }
+            ("bind" | "rbind" | "X-mount.subdir", _) => {
+                bail!("mount option `{word}`: mount the whole cluster, then use `mount --bind`");
+            }
             // When a mount is changed, mount(8) repeats what the kernel's table says of it.
             ("default_permissions", None)
             | ("user_id" | "group_id" | "max_read" | "blksize", Some(_))
@@ -119,7 +150,28 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
             _ => bail!("mount option `{word}` is not known: see `dfs mount --help`"),
         }
     }
+    if options.has("noatime") {
+        options.access_times = AccessTimes::Off;
+    } else if options.has("nodiratime") {
+        options.access_times = AccessTimes::NotOfDirectories;
+    }
     Ok(options)
+}
+
+/// Undoes the split at commas between double quotes, as in `context="u:r:t:s0:c1,c2"`.
+fn rejoin_quoted(parts: &[String]) -> anyhow::Result<Vec<String>> {
+    let is_open = |word: &str| word.matches('"').count() % 2 == 1;
+    let mut words: Vec<String> = Vec::new();
+    for part in parts {
+        match words.last_mut() {
+            Some(word) if is_open(word) => *word = format!("{word},{part}"),
+            _ => words.push(part.clone()),
+        }
+    }
+    if let Some(word) = words.last().filter(|word| is_open(word)) {
+        bail!("mount option `{word}` lacks its closing quote");
+    }
+    Ok(words)
 }
 
 #[cfg(test)]
@@ -176,9 +228,36 @@ mod tests {
     }
 
     #[test]
+    fn the_later_of_two_opposite_options_wins() {
+        let kernel = |line: String| parse(&words(&line), false).unwrap().kernel;
+        for (on, off) in [
+            ("suid", "nosuid"),
+            ("dev", "nodev"),
+            ("noexec", "exec"),
+            ("sync", "async"),
+            ("noatime", "atime"),
+            ("nodiratime", "diratime"),
+            ("strictatime", "nostrictatime"),
+            ("nosymfollow", "symfollow"),
+        ] {
+            assert_eq!(kernel(format!("{off},{on}")), [on]);
+            assert!(kernel(format!("{on},{off}")).is_empty(), "{off}");
+        }
+    }
+
+    #[test]
+    fn a_quoted_value_keeps_its_commas() {
+        let context = r#"context="u:r:t:s0:c1,suid,c2""#;
+        let options = parse(&words(&format!("{context},noexec")), false).unwrap();
+        assert_eq!(options.kernel, [context, "noexec"]);
+    }
+
+    #[test]
     fn an_unknown_word_is_named_unless_the_caller_is_sloppy() {
         for word in [
             "bogus",
+            "context=\"a,ro",
+            "X-mount.subdir=a",
             "timeout",
             "timeout=soon",
             "ro=1",
