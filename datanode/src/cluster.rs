@@ -112,7 +112,10 @@ impl Cluster {
     pub(crate) fn accept_term(&self, term: u64) -> Result<(), Failure> {
         let mut state = self.lock();
         if term < state.term {
-            let text = format!("term {term} is over, {} has been heard of", state.term);
+            let text = format!(
+                "term {term} is stale; the latest known term is {}",
+                state.term
+            );
             return Err(Failure::new(ErrorCode::StaleTerm, text));
         }
         state.term = term;
@@ -130,11 +133,11 @@ fn key_ring(cluster: [u8; 16], keys: &[TokenKeyMessage]) -> Result<KeyRing, Fail
         let secret = <[u8; 32]>::try_from(key.secret.as_slice());
         secret
             .map(|secret| TokenKey { id: key.id, secret })
-            .map_err(|_| Failure::new(ErrorCode::Malformed, "a token key has 32 bytes"))
+            .map_err(|_| Failure::new(ErrorCode::Malformed, "a token key must have 32 bytes"))
     });
-    let current = ring
-        .next()
-        .ok_or_else(|| Failure::new(ErrorCode::Malformed, "directions without a token key"))??;
+    let current = ring.next().ok_or_else(|| {
+        Failure::new(ErrorCode::Malformed, "the leader's reply has no token key")
+    })??;
     let previous = ring.next().transpose()?;
     Ok(KeyRing {
         cluster,

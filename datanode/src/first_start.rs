@@ -39,10 +39,11 @@ pub async fn check_first_start(config: &DatanodeConfig) -> Result<(), DatanodeEr
     match known.find(|it| it.address.address == address && it.replica_count > 0) {
         None => Ok(()),
         Some(known) => Err(DatanodeError::Volume(format!(
-            "{} is missing, and the cluster expects {} replica{} at {address}: mount its disk, or create the directory on a new disk",
+            "{} is missing, and the cluster expects {} replica{plural} at {address}: mount its \
+             disk, or create the directory on a new disk",
             missing.display(),
             known.replica_count,
-            if known.replica_count == 1 { "" } else { "s" }
+            plural = if known.replica_count == 1 { "" } else { "s" }
         ))),
     }
 }

@@ -316,7 +316,7 @@ impl Replicas {
             let asked = blocking(move || {
                 if let Err(error) = volume.refresh_space() {
                     let volume = volume.path().display();
-                    tracing::warn!(%volume, %error, "free space unknown");
+                    tracing::warn!(%volume, %error, "cannot determine free space");
                 }
             });
             timeout(ASK_MAX, asked)
@@ -431,10 +431,10 @@ async fn sync_for_the_last_time(volume: &Arc<Volume>) {
     match timeout(LAST_SYNC_MAX, synced).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {
-            tracing::warn!(volume = %path, %error, "volume was not synced before the stop");
+            tracing::warn!(volume = %path, %error, "volume was not synced before shutdown");
         }
         Err(_) => {
-            tracing::warn!(volume = %path, "volume was not synced before the stop: its disk does not answer");
+            tracing::warn!(volume = %path, "volume was not synced before shutdown: its disk is unresponsive");
         }
     }
 }
@@ -449,7 +449,7 @@ fn volume_report(status: &VolumeStatus) -> VolumeReport {
         VolumeState::Full => (false, "full".to_owned()),
         VolumeState::Hanging(lasted) => (
             false,
-            format!("its disk has not answered for {} s", lasted.as_secs()),
+            format!("its disk has not responded for {} s", lasted.as_secs()),
         ),
         VolumeState::Failed(reason) => (true, reason.clone()),
     };

@@ -447,7 +447,10 @@ impl Service for DatanodeService {
             })),
             other => {
                 let name = other.map_or("unknown", Method::name);
-                let text = format!("method {} ({name}) on a datanode", request.method);
+                let text = format!(
+                    "method {} ({name}) is not supported on a datanode",
+                    request.method
+                );
                 Err(RpcError::new(ErrorCode::NotSupported, text))
             }
         }

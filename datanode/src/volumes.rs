@@ -180,7 +180,7 @@ fn common<T: PartialEq + Copy + std::fmt::Display>(
 }
 
 fn leave_out(volume: &Path, error: &dyn std::fmt::Display) -> VolumeReport {
-    tracing::error!(volume = %volume.display(), %error, "volume left out");
+    tracing::error!(volume = %volume.display(), %error, "skipping unusable volume");
     VolumeReport {
         path: volume.display().to_string(),
         failed: true,
@@ -241,6 +241,7 @@ fn read_uuid(
         Err(error) => return Err(DatanodeError::Volume(error.to_string())),
     };
     let uuid = <[u8; 16]>::try_from(content.payload.as_slice());
-    uuid.map(|uuid| Ok(Some(Uuid(uuid))))
-        .map_err(|_| DatanodeError::Volume(format!("{}: a uuid has 16 bytes", path.display())))
+    uuid.map(|uuid| Ok(Some(Uuid(uuid)))).map_err(|_| {
+        DatanodeError::Volume(format!("{}: a UUID must have 16 bytes", path.display()))
+    })
 }

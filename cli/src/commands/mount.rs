@@ -99,7 +99,7 @@ impl Mount {
         let named = self.source.clone().filter(|word| !word.is_empty());
         let source = named.unwrap_or(of_cluster);
         let mountpoint = std::fs::canonicalize(&self.mountpoint)
-            .with_context(|| format!("look at {}", self.mountpoint.display()))?;
+            .with_context(|| format!("access {}", self.mountpoint.display()))?;
         let mut config = MountConfig::new(mountpoint, source);
         config.allow_other = options.allow_other || rustix::process::geteuid().is_root();
         config.read_only = options.read_only;
@@ -134,8 +134,9 @@ impl Mount {
             let [before, here] = [&before, &config.mountpoint]
                 .map(|path| quoted(path.as_os_str().as_encoded_bytes()));
             complain(format!(
-                "note: {before} shows the same cluster. For `cp` and `mv` the two are different disks: `mv` of a file onto itself \
-                 removes it. For a second place use `mount --bind {before} {here}` instead"
+                "note: the same cluster is already mounted at {before}. `cp` and `mv` treat two \
+                 mounts as different file systems, so moving a file onto itself deletes it. For \
+                 a second mount point, use `mount --bind {before} {here}` instead"
             ));
         }
         let global = self.asks_as(global, &options);

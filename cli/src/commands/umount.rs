@@ -39,7 +39,7 @@ impl Umount {
         let ours = is_mount(&self.mountpoint);
         let shown = self.mountpoint.display().to_string();
         if !ours && !self.any {
-            bail!("{shown} is not a Cairn mount point: `findmnt -t fuse.cairn` lists them");
+            bail!("{shown} is not a Cairn mount; list the mounts with `findmnt -t fuse.cairn`");
         }
         let waits = ours && !self.lazy && !self.force;
         let mountpoint = self.mountpoint.clone();
@@ -52,7 +52,7 @@ impl Umount {
             Ok::<_, anyhow::Error>(unmount(&self.flags(), &mountpoint)?.then_some(unmounting))
         });
         let stored = format!(
-            "still flushing changes in {shown}; if the cluster is unreachable (dfs status), this waits for it"
+            "still flushing the changes in {shown}; this blocks while the cluster is unreachable (see `dfs status`)"
         );
         let unmounted = told(stored, unmounted).await.context("unmount")??;
         let Some(unmounting) = unmounted else {
@@ -61,11 +61,12 @@ impl Umount {
         };
         if let Some(unmounting) = unmounting.filter(|unmounting| !unmounting.goes_on()) {
             let text = format!(
-                "{shown} is unmounted, but its process is still running: it is flushing changes, or a container still \
-                 uses the mount. Ctrl-C stops waiting and leaves it running"
+                "{shown} is unmounted, but its process is still running: it is flushing the last \
+                 changes, or a container still uses the mount. Ctrl-C stops waiting and does not \
+                 affect the process"
             );
             let waited = told(text, unmounting.wait()).await;
-            waited.context("flush pending changes")?;
+            waited.context("flush the last changes")?;
         }
         Ok(Ending::Done)
     }
@@ -80,7 +81,7 @@ impl Umount {
 /// Has everything stored that was done so far; returns what to wait for after it is unmounted.
 fn store(mountpoint: &Path) -> anyhow::Result<Unmounting> {
     let shown = mountpoint.display();
-    let unmounting = Unmounting::of(mountpoint).with_context(|| format!("look at {shown}"))?;
+    let unmounting = Unmounting::of(mountpoint).with_context(|| format!("access {shown}"))?;
     let stored = File::open(mountpoint).and_then(|folder| folder.sync_all());
     if let Err(error) = &stored
         && matches!(
@@ -93,9 +94,9 @@ fn store(mountpoint: &Path) -> anyhow::Result<Unmounting> {
     }
     stored.with_context(|| {
         format!(
-            "some changes in {shown} could not be stored, so it stays mounted. See the mount's log (`journalctl \
-             -t cairn-mount`). A permanent loss is reported once, and the next `dfs umount` then succeeds; \
-             `umount -l {shown}` always does"
+            "some changes in {shown} could not be flushed, so it stays mounted. See the mount's \
+             log (`journalctl -t cairn-mount`). A permanent loss is reported only once, so the \
+             next `dfs umount` succeeds; `umount -l {shown}` always does"
         )
     })?;
     Ok(unmounting)

@@ -15,20 +15,22 @@ use cairn_protocol::ids::{ChunkId, Epoch, Incarnation};
 pub enum StoreError {
     #[error("chunk {chunk}: no replica here")]
     NoReplica { chunk: ChunkId },
-    #[error("chunk {chunk}: it is not to be deleted any more")]
+    #[error("chunk {chunk}: the deletion was cancelled")]
     Unwanted { chunk: ChunkId },
-    #[error("chunk {chunk}: a replica of incarnation {incarnation} is here already")]
+    #[error("chunk {chunk}: a replica of incarnation {incarnation} already exists")]
     ReplicaExists {
         chunk: ChunkId,
         incarnation: Incarnation,
     },
-    #[error("chunk {chunk}: incarnation {given} was named, the replica here is {recorded}")]
+    #[error(
+        "chunk {chunk}: incarnation {given} was requested, but the replica has incarnation {recorded}"
+    )]
     WrongIncarnation {
         chunk: ChunkId,
         given: Incarnation,
         recorded: Incarnation,
     },
-    #[error("chunk {chunk}: epoch {given} is over, the replica is at {recorded}")]
+    #[error("chunk {chunk}: epoch {given} is stale; the replica is at epoch {recorded}")]
     StaleEpoch {
         chunk: ChunkId,
         given: Epoch,
@@ -36,15 +38,15 @@ pub enum StoreError {
     },
     #[error("chunk {chunk}: another stream of epoch {epoch} has taken over")]
     Superseded { chunk: ChunkId, epoch: Epoch },
-    #[error("chunk {chunk}: offset {asked} was assumed, the replica has {length} bytes")]
+    #[error("chunk {chunk}: offset {asked} was requested, but the replica has {length} bytes")]
     WrongLength {
         chunk: ChunkId,
         asked: u64,
         length: u64,
     },
-    #[error("chunk {chunk}: an append to this replica failed half-way, it can only be sealed")]
+    #[error("chunk {chunk}: an append to this replica failed partway, so it can only be sealed")]
     Stopped { chunk: ChunkId },
-    #[error("chunk {chunk}: it has two million checksum blocks, the most that a replica takes")]
+    #[error("chunk {chunk}: the replica has reached the limit of two million checksum blocks")]
     TooManyBlocks { chunk: ChunkId },
     #[error("chunk {chunk}: sealed at epoch {epoch} with {length} bytes")]
     Sealed {
@@ -58,7 +60,7 @@ pub enum StoreError {
         offset: u64,
         end: u64,
     },
-    #[error("chunk {chunk}: the replica here is damaged, {reason}")]
+    #[error("chunk {chunk}: the replica is damaged: {reason}")]
     Damaged {
         chunk: ChunkId,
         reason: &'static str,
@@ -78,15 +80,15 @@ pub enum StoreError {
     },
     #[error("no volume can take a replica of chunk {chunk}")]
     NoVolume { chunk: ChunkId },
-    #[error("{}: {operation} failed, the volume is withdrawn", volume.display())]
+    #[error("{}: {operation} failed; the volume is out of service", volume.display())]
     DiskFailed {
         volume: PathBuf,
         operation: &'static str,
         source: io::Error,
     },
-    #[error("{}: withdrawn: {reason}", volume.display())]
+    #[error("{}: out of service: {reason}", volume.display())]
     Withdrawn { volume: PathBuf, reason: String },
-    #[error("{}: the disk has not answered for {seconds} s", volume.display())]
+    #[error("{}: the disk has not responded for {seconds} s", volume.display())]
     Hanging { volume: PathBuf, seconds: u64 },
     #[error("{}: out of file handles or memory: {operation}", volume.display())]
     Exhausted {

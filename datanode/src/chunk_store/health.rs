@@ -88,7 +88,7 @@ impl Health {
     /// Asks the file system how much room there is.
     pub(super) fn refresh_space(&self) -> Result<(), StoreError> {
         let space = self.disk.space(&self.volume);
-        let space = space.map_err(|source| self.failure("ask for free space", source))?;
+        let space = space.map_err(|source| self.failure("query free space", source))?;
         self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
         self.available_bytes
             .store(space.available_bytes, Ordering::Relaxed);
@@ -149,9 +149,9 @@ impl Health {
             let volume = self.volume.display();
             match lasted {
                 Some(lasted) => {
-                    tracing::warn!(%volume, seconds = lasted.as_secs(), "disk does not answer, volume takes nothing new");
+                    tracing::warn!(%volume, seconds = lasted.as_secs(), "disk is unresponsive; the volume accepts no writes");
                 }
-                None => tracing::warn!(%volume, "disk answers again"),
+                None => tracing::warn!(%volume, "disk is responding again"),
             }
         }
         lasted
@@ -181,7 +181,7 @@ impl Health {
 
     fn withdraw(&self, reason: String) {
         if self.failed.set(reason.clone()).is_ok() {
-            tracing::error!(volume = %self.volume.display(), reason, "volume withdrawn");
+            tracing::error!(volume = %self.volume.display(), reason, "volume failed and is out of service");
         }
     }
 

@@ -217,7 +217,7 @@ impl Volume {
             return StoreError::NoReplica { chunk };
         }
         let error = if source.kind() == io::ErrorKind::NotFound {
-            tracing::warn!(%chunk, error = %source, "a file of a sealed replica has vanished");
+            tracing::warn!(%chunk, error = %source, "a file of a sealed replica is missing");
             let (offset, end) = (0, sealed.length);
             StoreError::BadBlock { chunk, offset, end }
         } else {

@@ -422,14 +422,14 @@ impl OpenReplica {
             writer.sum_end += bytes.len() as u64;
         }
         writer.sum_scratch = bytes;
-        result.map_err(|source| self.parts.health.failure("append records", source))
+        result.map_err(|source| self.parts.health.failure("append checksums", source))
     }
 
     fn sync_sum(&self) -> Result<(), StoreError> {
         self.parts
             .sum
             .sync_data()
-            .map_err(|source| self.parts.health.fatal("sync records", source))
+            .map_err(|source| self.parts.health.fatal("sync checksums", source))
     }
 
     /// Makes everything durable that was appended before the call, and at least `through`. Returns the synced length.
@@ -474,7 +474,7 @@ impl OpenReplica {
             return self.sync_data();
         }
         let synced = self.parts.data.sync_with(self.parts.sum.as_ref());
-        synced.map_err(|source| self.parts.health.fatal("sync data and records", source))
+        synced.map_err(|source| self.parts.health.fatal("sync data and checksums", source))
     }
 
     fn sync_data(&self) -> Result<(), StoreError> {
@@ -487,7 +487,7 @@ impl OpenReplica {
     fn sync_names(&self, writer: &mut Writer) -> Result<(), StoreError> {
         if !writer.named {
             let synced = self.parts.disk.sync_dir(&self.parts.folder);
-            synced.map_err(|source| self.parts.health.fatal("sync folder", source))?;
+            synced.map_err(|source| self.parts.health.fatal("sync directory", source))?;
             writer.named = true;
         }
         Ok(())
@@ -574,7 +574,11 @@ impl OpenReplica {
 
     /// What a failed append left behind the last record must not follow the seal, which start-up looks for at the end.
     fn cut_records(&self, writer: &Writer) -> Result<(), StoreError> {
-        let failure = |source| self.parts.health.failure("cut records at the seal", source);
+        let failure = |source| {
+            self.parts
+                .health
+                .failure("truncate checksums while sealing", source)
+        };
         if self.parts.sum.len().map_err(failure)? > writer.sum_end {
             self.parts.sum.set_len(writer.sum_end).map_err(failure)?;
         }
@@ -600,7 +604,7 @@ impl OpenReplica {
                 }))
             }
             Ok(_) => {
-                tracing::warn!(chunk = %self.chunk(), offset = block.offset, "bad block at the seal");
+                tracing::warn!(chunk = %self.chunk(), offset = block.offset, "bad block found while sealing");
                 Ok(None)
             }
             Err(source) => {
@@ -618,7 +622,11 @@ impl OpenReplica {
 
     fn cut_data(&self, length: u64) -> Result<(), StoreError> {
         let cut = self.parts.data.cut(length);
-        cut.map_err(|source| self.parts.health.failure("cut data at the seal", source))
+        cut.map_err(|source| {
+            self.parts
+                .health
+                .failure("truncate data while sealing", source)
+        })
     }
 
     /// Ends all streams and syncs for good: the files are about to be removed.
@@ -670,7 +678,7 @@ impl Appender {
         let chunk = self.chunk();
         for pair in parts.windows(2) {
             if pair[0].offset.checked_add(pair[0].data.len() as u64) != Some(pair[1].offset) {
-                let reason = "appends that come together must be contiguous";
+                let reason = "batched appends must be contiguous";
                 return Err(StoreError::InvalidArgument { chunk, reason });
             }
         }

@@ -108,11 +108,11 @@ impl Scan<'_> {
             Ok(sum) => sum,
             // One file whose place on the disk is damaged is no reason to give up the others.
             Err(source) if is_damaged(&source) => {
-                tracing::warn!(%chunk, error = %source, "records cannot be opened");
+                tracing::warn!(%chunk, error = %source, "cannot open checksum file");
                 let reason = "its .sum file cannot be opened";
                 return Ok(Some(damaged(chunk, Incarnation(0), reason)));
             }
-            Err(source) => return Err(self.health.failure("open records", source)),
+            Err(source) => return Err(self.health.failure("open checksum file", source)),
         };
         let mut tail = [0; TAIL_LEN];
         let tail = &mut tail[..sum_length.min(TAIL_LEN as u64) as usize];
@@ -153,7 +153,7 @@ impl Scan<'_> {
             match self.open_data(chunk)? {
                 Some(data) => data
                     .cut(seal.length)
-                    .map_err(|source| self.health.failure("cut data at start-up", source))?,
+                    .map_err(|source| self.health.failure("truncate data at startup", source))?,
                 None => {
                     let whole = 0..seal.length.max(1);
                     bad.entry(chunk).or_default().push(whole);
@@ -177,7 +177,7 @@ impl Scan<'_> {
     fn sync_seal(&self, chunk: ChunkId, seal: Seal, seal_end: u64) -> Result<(), StoreError> {
         let sum = self.open_sum(chunk)?;
         sum.sync_data()
-            .map_err(|source| self.health.fatal("sync seal at start-up", source))?;
+            .map_err(|source| self.health.fatal("sync seal at startup", source))?;
         let origin = Origin {
             chunk,
             incarnation: seal.incarnation,
@@ -207,7 +207,7 @@ impl Scan<'_> {
             )));
         }
         sum.settle()
-            .map_err(|source| self.health.fatal("sync records at start-up", source))?;
+            .map_err(|source| self.health.fatal("sync checksums at startup", source))?;
         let mut bytes = vec![0; sum_length as usize];
         if read_exactly(sum, &mut bytes, 0).is_err() {
             return Ok(Some(damaged(
@@ -220,8 +220,8 @@ impl Scan<'_> {
             Ok(replayed) => replayed,
             // The first sync makes the header durable: nothing was ever promised of this one, and no later start will find more.
             Err(HeaderError::Damaged) if bytes.iter().all(|byte| *byte == 0) => {
-                let reason = "nothing of it was on disk when the power failed";
-                tracing::warn!(%chunk, reason, "replica is void");
+                let reason = "it had not been synced when the power failed";
+                tracing::warn!(%chunk, reason, "replica is empty");
                 return Ok(Some(Entry::Damaged(Damaged {
                     incarnation: Incarnation(0),
                     epoch: Epoch(0),
@@ -238,7 +238,7 @@ impl Scan<'_> {
             }
             Err(HeaderError::Newer(version, incarnation)) => {
                 tracing::error!(%chunk, version, newest_known = FORMAT_VERSION,
-                    "replica in a newer format: only newer software can read it, it counts as damaged here");
+                    "replica has a newer format than this version supports; treating it as damaged");
                 let reason = "it is in a newer format than this software reads";
                 return Ok(Some(damaged(chunk, incarnation, reason)));
             }
@@ -286,7 +286,7 @@ impl Scan<'_> {
         self.drop_garbage(chunk, replayed.end, sum_length)?;
         if replayed.index.length() > replayed.synced_length {
             data.settle()
-                .map_err(|source| self.health.fatal("sync data at start-up", source))?;
+                .map_err(|source| self.health.fatal("sync data at startup", source))?;
         }
         let (keep, stranded) = self.verify_tail(chunk, &replayed, &data)?;
         let mut stopped = false;
@@ -294,18 +294,18 @@ impl Scan<'_> {
             tracing::info!(%chunk, offset = keep, "replica has a gap; keeping the blocks after it");
             replayed.index.truncate(keep);
         } else if keep < replayed.index.length() {
-            tracing::info!(%chunk, from = replayed.index.length(), to = keep, "torn tail cut");
+            tracing::info!(%chunk, from = replayed.index.length(), to = keep, "truncated an incomplete write");
             replayed.index.truncate(keep);
             stopped = !self.write_cut(&mut replayed, sum.as_ref(), keep)?;
         }
         // Before anything is reported, and before other records or bytes come where the cut ones were.
         sum.sync_data()
-            .map_err(|source| self.health.fatal("sync records at start-up", source))?;
+            .map_err(|source| self.health.fatal("sync checksums at startup", source))?;
         if data_length > keep && stranded.is_none() {
             data.cut(keep)
-                .map_err(|source| self.health.failure("cut data at start-up", source))?;
+                .map_err(|source| self.health.failure("truncate data at startup", source))?;
             data.sync()
-                .map_err(|source| self.health.fatal("sync data at start-up", source))?;
+                .map_err(|source| self.health.fatal("sync data at startup", source))?;
         } else if data_length < keep {
             replayed.index.mark_missing_from(data_length);
         }
@@ -394,7 +394,7 @@ impl Scan<'_> {
                 replayed.end += bytes.len() as u64;
                 Ok(true)
             }
-            Err(source) => match self.health.failure("record a cut", source) {
+            Err(source) => match self.health.failure("record a truncation", source) {
                 StoreError::NoSpace { .. } => Ok(false),
                 other => Err(other),
             },
@@ -407,7 +407,7 @@ impl Scan<'_> {
             return Ok(());
         }
         let cut = self.open_sum(chunk)?.set_len(end);
-        cut.map_err(|source| self.health.failure("cut records at start-up", source))
+        cut.map_err(|source| self.health.failure("truncate checksums at startup", source))
     }
 
     fn remove(&self, chunk: ChunkId, has_data: bool) -> Result<(), StoreError> {
@@ -429,7 +429,7 @@ impl Scan<'_> {
         match DataFile::open(self.disk, path, OpenMode::ReadWrite, self.direct_from) {
             Ok(data) => Ok(Some(data)),
             Err(source) if is_damaged(&source) => {
-                tracing::warn!(%chunk, error = %source, "data cannot be opened");
+                tracing::warn!(%chunk, error = %source, "cannot open data file");
                 Ok(None)
             }
             Err(source) => Err(self.health.failure("open data", source)),
@@ -441,7 +441,7 @@ impl Scan<'_> {
         let sum = self
             .disk
             .open(&path, OpenMode::ReadWrite, Caching::Buffered);
-        sum.map_err(|source| self.health.failure("open records", source))
+        sum.map_err(|source| self.health.failure("open checksum file", source))
     }
 }
 

@@ -96,7 +96,7 @@ impl ChunkStore {
                         .is_some_and(|found| worth(&found) > worth(&info));
                     let hidden = if better { volume } else { other };
                     tracing::error!(chunk = %info.chunk, volume = %hidden.path().display(),
-                        "second replica of a chunk on another volume, hidden");
+                        "ignoring a duplicate replica on another volume");
                     hidden.hide(info.chunk);
                 }
             }
@@ -171,7 +171,7 @@ impl ChunkStore {
         for (_, volume) in by_room {
             match create(volume) {
                 Err(error) if error.is_of_volume() => {
-                    tracing::warn!(%chunk, volume = %volume.path().display(), %error, "volume passed over");
+                    tracing::warn!(%chunk, volume = %volume.path().display(), %error, "skipping volume");
                 }
                 result => return result,
             }

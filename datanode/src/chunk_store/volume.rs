@@ -136,7 +136,7 @@ impl Volume {
         let under_way = Arc::new(UnderWay::new(options.disk_timeout));
         let disk: Arc<dyn Disk> = Arc::new(WatchedDisk::new(disk, Arc::clone(&under_way)));
         let health = Arc::new(Health::new(Arc::clone(&disk), path, reserve, under_way));
-        make_folders(&disk, path).map_err(|source| health.failure("create folders", source))?;
+        make_folders(&disk, path).map_err(|source| health.failure("create directories", source))?;
         health.refresh_space()?;
         let scan = Scan {
             disk: &disk,

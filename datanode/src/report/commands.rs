@@ -98,7 +98,7 @@ impl Commands {
         );
         let result = self.carry_out(chunk, incarnation, instruction).await;
         if let Err(failure) = &result {
-            tracing::debug!(%chunk, %incarnation, error = %failure, "instruction not carried out");
+            tracing::debug!(%chunk, %incarnation, error = %failure, "instruction failed");
         }
         Ok(InstructResult {
             hanging: result.is_err() && self.transfer.replicas.is_hanging(chunk),
@@ -131,7 +131,10 @@ impl Commands {
         let known = self.transfer.cluster.known()?;
         let us = known.identity.datanode;
         if request.datanode != us.0 {
-            let text = format!("datanode {} was meant, this one is {us}", request.datanode);
+            let text = format!(
+                "the request is for datanode {}, but this is datanode {us}",
+                request.datanode
+            );
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         if !known
@@ -140,12 +143,12 @@ impl Commands {
         {
             return Err(Failure::new(
                 ErrorCode::BadToken,
-                "token is not for these instructions",
+                "token does not cover these instructions",
             ));
         }
         if request.instructions.len() > INSTRUCTIONS_MAX {
             let text = format!(
-                "{} instructions, at most {INSTRUCTIONS_MAX}",
+                "{} instructions; the limit is {INSTRUCTIONS_MAX}",
                 request.instructions.len()
             );
             return Err(Failure::new(ErrorCode::TooLarge, text));
@@ -214,12 +217,15 @@ impl Commands {
             };
         }
         if copy.length > LENGTH_MAX {
-            let text = format!("a replica of {} bytes, at most {LENGTH_MAX}", copy.length);
+            let text = format!(
+                "a replica of {} bytes; the limit is {LENGTH_MAX}",
+                copy.length
+            );
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         if copy.pieces.len() > PIECES_MAX || copy.piece_sources.len() > PIECE_SOURCES_MAX {
             let text = format!(
-                "{} pieces of {} chunks, at most {PIECES_MAX} of {PIECE_SOURCES_MAX}",
+                "{} pieces of {} chunks; the limit is {PIECES_MAX} of {PIECE_SOURCES_MAX}",
                 copy.pieces.len(),
                 copy.piece_sources.len()
             );
@@ -268,7 +274,7 @@ impl Commands {
 
 /// The leader asks again.
 fn busy(chunk: ChunkId) -> Failure {
-    let text = format!("chunk {chunk}: an order waits for the disk");
+    let text = format!("chunk {chunk}: an earlier instruction is waiting for the disk");
     Failure::new(ErrorCode::Overloaded, text)
 }
 

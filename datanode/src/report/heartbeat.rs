@@ -177,7 +177,7 @@ impl Reporter {
         let Ok(cluster) = <[u8; 16]>::try_from(reply.cluster_id.as_slice()) else {
             return Ok(Err(Failure::new(
                 ErrorCode::Malformed,
-                "a cluster id has 16 bytes",
+                "a cluster id must have 16 bytes",
             )));
         };
         let identity = Identity {
@@ -197,8 +197,9 @@ impl Reporter {
             .cluster()
             .map_or_else(|| "no cluster".to_owned(), |id| format!("cluster {id}"));
         format!(
-            "the volumes of this datanode belong to {ours}, the namenodes say: {theirs}; \
-             check `namenodes`, start it with --adopt if the cluster was recovered, or give it empty volumes"
+            "the volumes of this datanode belong to {ours}, but the namenodes report: {theirs}; \
+             check `namenodes`, start it with --adopt if the cluster was recovered, or give it \
+             empty volumes"
         )
     }
 
@@ -233,7 +234,7 @@ impl Reporter {
         if !cluster.learn(identity, directions)? {
             return Err(Failure::new(
                 ErrorCode::StaleTerm,
-                "answered by a leader whose term is over",
+                "reply from a leader with a stale term",
             ));
         }
         self.leader.peers().set_hello(cluster.hello(None));

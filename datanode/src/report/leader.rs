@@ -84,7 +84,8 @@ impl Leader {
             self.follow(last.leader_hint.as_deref());
         }
         if last.code() == ErrorCode::WrongCluster && !all_wrong {
-            let text = format!("no leader, and a namenode of another cluster: {last}");
+            let text =
+                format!("no leader found, and one namenode belongs to another cluster: {last}");
             return Err(RpcError::new(ErrorCode::Unavailable, text));
         }
         Err(last)

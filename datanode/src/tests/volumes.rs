@@ -183,7 +183,7 @@ async fn a_disk_that_hangs_takes_nothing_new_until_it_answers_and_the_other_one_
             report.hanging
                 && !report.failed
                 && report.available_bytes == 0
-                && report.reason.starts_with("its disk has not answered for")
+                && report.reason.starts_with("its disk has not responded for")
         })
     };
     cluster.namenode.until(told).await;

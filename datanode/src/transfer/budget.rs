@@ -51,7 +51,7 @@ impl Budget {
         })?;
         let memory = Arc::clone(&self.memory).try_acquire_many_owned(units).map_err(|_| {
             let text = format!(
-                "a window of {window_bytes} bytes does not fit what is left of {} bytes for write streams",
+                "a window of {window_bytes} bytes exceeds what remains of `write_memory` ({} bytes)",
                 self.memory_bytes
             );
             Failure::new(ErrorCode::Overloaded, text)

@@ -148,7 +148,7 @@ impl Copies {
                 }
                 Some((_, other)) => {
                     other.cancel();
-                    return busy("a copy of another incarnation is being given up");
+                    return busy("a copy of another incarnation is being cancelled");
                 }
                 None => {}
             }
@@ -158,7 +158,7 @@ impl Copies {
                 return Err(failure);
             }
             if state.active.len() >= ORDERS_MAX {
-                return busy("too many copies wait on this datanode");
+                return busy("too many copies are queued on this datanode");
             }
             let entry = (order.incarnation, cancel.clone());
             state.active.insert(order.chunk, entry);
@@ -168,7 +168,10 @@ impl Copies {
             let mut active = Active {
                 shared: &shared,
                 order: &order,
-                result: Err(Failure::new(ErrorCode::Internal, "the copy was lost")),
+                result: Err(Failure::new(
+                    ErrorCode::Internal,
+                    "the copy ended without a result",
+                )),
             };
             active.result = shared.run(&order, &cancel).await;
             active.result.clone()
@@ -219,7 +222,7 @@ impl Shared {
         let mut state = self.lock();
         state.active.remove(&order.chunk);
         if let Err(failure) = result {
-            tracing::debug!(chunk = %order.chunk, incarnation = %order.incarnation, error = %failure, "copy not made");
+            tracing::debug!(chunk = %order.chunk, incarnation = %order.incarnation, error = %failure, "copy failed");
             state.remember(order.chunk, (order.incarnation, failure.clone()));
         }
     }
@@ -271,7 +274,7 @@ impl Shared {
         let mut offset = 0;
         for piece in &order.pieces {
             let Some(source) = order.sources.get(piece.source) else {
-                return Err(invalid("a piece of a source that is not named"));
+                return Err(invalid("a piece of the copy refers to an unknown source"));
             };
             self.fill_piece(source, piece, offset, writer, turn).await?;
             offset += piece.length;
@@ -279,7 +282,9 @@ impl Shared {
         if offset == order.length {
             Ok(())
         } else {
-            Err(invalid("the pieces of a copy are not as long as the copy"))
+            Err(invalid(
+                "the pieces do not add up to the length of the copy",
+            ))
         }
     }
 
@@ -394,7 +399,7 @@ fn invalid(text: &str) -> Failure {
 }
 
 fn given_up() -> Failure {
-    let text = "the copy was given up, or the datanode stops";
+    let text = "the copy was cancelled, or the datanode is stopping";
     Failure::new(ErrorCode::Unavailable, text)
 }
 
@@ -430,7 +435,7 @@ fn window_packet(
     };
     let read = Packet::verified(header, payload)?;
     if read.offset > rest.start || read.end() <= rest.start {
-        return Err(malformed("sent another range than was asked for"));
+        return Err(malformed("returned a different range than requested"));
     }
     let cut = rest.start..read.end().min(rest.end);
     let bytes = (cut.start - read.offset) as usize..(cut.end - read.offset) as usize;

@@ -105,12 +105,15 @@ fn stated_failure(datanode: u64, code: u32, message: String) -> Option<StreamFai
 fn silent(wait: Duration) -> Failure {
     Failure::new(
         ErrorCode::TimedOut,
-        format!("no answer from downstream within {wait:?}"),
+        format!("no reply from the next datanode within {wait:?}"),
     )
 }
 
 fn hung_up() -> Failure {
-    Failure::new(ErrorCode::ConnectionLost, "the next datanode hung up")
+    Failure::new(
+        ErrorCode::ConnectionLost,
+        "the next datanode closed the connection",
+    )
 }
 
 /// A frame on its way downstream, with the number of its packet.
@@ -180,14 +183,14 @@ fn take_ack(frame: Frame, datanode: DatanodeId, progress: &Progress) -> Result<(
         return Err(StreamFailure { datanode, failure });
     }
     if Method::from_number(frame.method) != Some(Method::PacketAck) {
-        return Err(malformed(
-            "downstream sent something else than acknowledgements",
-        ));
+        return Err(malformed("the next datanode sent an unexpected frame"));
     }
-    let ack: PacketAck = Message::decode(frame.header)
-        .map_err(|_| malformed("an acknowledgement that cannot be read"))?;
+    let ack: PacketAck =
+        Message::decode(frame.header).map_err(|_| malformed("malformed acknowledgement"))?;
     if !progress.downstream(ack.sequence) {
-        return Err(malformed("downstream acknowledged what it was not sent"));
+        return Err(malformed(
+            "the next datanode acknowledged data that was not sent",
+        ));
     }
     stated_failure(ack.failed_datanode, ack.code, ack.message).map_or(Ok(()), Err)
 }

@@ -34,7 +34,10 @@ pub(crate) async fn locate(transfer: &Transfer, request: &Request) -> Result<Rep
     // The CRC of a block that reaches beyond would tell of a neighbour's bytes.
     blocks.retain(|block| block.offset >= range.start && block.end() <= range.end);
     if blocks.len() > BLOCKS_MAX {
-        let text = format!("{} checksum blocks, at most {BLOCKS_MAX}", blocks.len());
+        let text = format!(
+            "{} checksum blocks; the limit is {BLOCKS_MAX}",
+            blocks.len()
+        );
         return Err(Failure::new(ErrorCode::NotSupported, text));
     }
     Ok(Reply::new(&LocateReply {

@@ -83,7 +83,7 @@ async fn write(
             Err(refusal)
         }
         Err(Refusal::Bare(failure)) => {
-            tracing::debug!(peer, error = %failure, "write stream not understood");
+            tracing::debug!(peer, error = %failure, "malformed write stream");
             let error = RpcError::from(failure);
             let _ = to
                 .send(Frame::error(frame.method, frame.request_id, &error))
@@ -121,10 +121,10 @@ enum Refusal {
 async fn open(transfer: &Transfer, frame: &Frame) -> Result<(WriteStream, Reservation), Refusal> {
     let malformed = |text: &str| Refusal::Bare(Failure::new(ErrorCode::Malformed, text));
     if Method::from_number(frame.method) != Some(Method::OpenWrite) {
-        return Err(malformed("a stream connection begins with OpenWrite"));
+        return Err(malformed("a stream connection must begin with OpenWrite"));
     }
-    let mut request = OpenWrite::decode(frame.header.as_ref())
-        .map_err(|_| malformed("OpenWrite that cannot be read"))?;
+    let mut request =
+        OpenWrite::decode(frame.header.as_ref()).map_err(|_| malformed("malformed OpenWrite"))?;
     let known = transfer.cluster.known().map_err(Refusal::Bare)?;
     let datanode = known.identity.datanode;
     let ours = |failure: Failure| Refusal::Stated(StreamFailure { datanode, failure });
@@ -173,7 +173,11 @@ fn check(request: &OpenWrite, known: &Known) -> Result<(), Failure> {
         .map(|target| DatanodeId(target.datanode.datanode))
     {
         Some(first) if first == us => {}
-        Some(first) => return invalid(format!("datanode {first} was meant, this one is {us}")),
+        Some(first) => {
+            return invalid(format!(
+                "the request is for datanode {first}, but this is datanode {us}"
+            ));
+        }
         None => return invalid("a pipeline without datanodes".to_owned()),
     }
     let ids = request
@@ -185,20 +189,20 @@ fn check(request: &OpenWrite, known: &Known) -> Result<(), Failure> {
     }
     if request.pipeline.len() > PIPELINE_MAX {
         return invalid(format!(
-            "a pipeline of {} datanodes, at most {PIPELINE_MAX}",
+            "a pipeline of {} datanodes; the limit is {PIPELINE_MAX}",
             request.pipeline.len()
         ));
     }
     if !(1..=WINDOW_BYTES_MAX).contains(&request.window_bytes) {
         return invalid(format!(
-            "a window of {} bytes, 1 to {WINDOW_BYTES_MAX}",
+            "a window of {} bytes; the allowed range is 1 to {WINDOW_BYTES_MAX}",
             request.window_bytes
         ));
     }
     if request.capacity > CAPACITY_MAX || request.start > request.capacity {
         let (start, capacity) = (request.start, request.capacity);
         return invalid(format!(
-            "start {start}, capacity {capacity}, at most {CAPACITY_MAX}"
+            "start {start}, capacity {capacity}; the limit is {CAPACITY_MAX}"
         ));
     }
     let (chunk, epoch) = (ChunkId(request.chunk), Epoch(request.epoch));
@@ -207,7 +211,7 @@ fn check(request: &OpenWrite, known: &Known) -> Result<(), Failure> {
         .covers_append(chunk, epoch, request.start)
     {
         let text = format!(
-            "token does not allow to append to chunk {chunk} at epoch {epoch} from {}",
+            "token does not allow appending to chunk {chunk} at epoch {epoch} from {}",
             request.start
         );
         return Err(Failure::new(ErrorCode::BadToken, text));

@@ -29,7 +29,7 @@ impl Packet {
     pub(super) fn decode(frame: &Frame) -> Result<Self, Failure> {
         let malformed = |text: &str| Failure::new(ErrorCode::Malformed, format!("packet: {text}"));
         if Method::from_number(frame.method) != Some(Method::Packet) {
-            return Err(malformed("another frame on a write stream"));
+            return Err(malformed("unexpected frame on a write stream"));
         }
         let header =
             PacketHeader::decode(frame.header.as_ref()).map_err(|_| malformed("header"))?;
@@ -43,7 +43,7 @@ impl Packet {
     pub(super) fn verified(header: PacketHeader, payload: Bytes) -> Result<Self, Failure> {
         let malformed = |text: &str| Failure::new(ErrorCode::Malformed, format!("packet: {text}"));
         if header.block_lengths.len() != header.block_crcs.len() {
-            return Err(malformed("as many lengths as CRCs are needed"));
+            return Err(malformed("the numbers of lengths and CRCs differ"));
         }
         if header
             .offset_in_chunk
@@ -83,7 +83,8 @@ fn verify(header: &PacketHeader, payload: &[u8]) -> Result<Vec<BlockChecksum>, F
             .split_at_checked(len)
             .ok_or_else(|| malformed("blocks reach beyond the payload"))?;
         if crc32c(block) != crc {
-            let text = format!("{length} bytes at {offset} changed on their way to this datanode");
+            let text =
+                format!("{length} bytes at {offset} were corrupted in transit to this datanode");
             return Err(Failure::new(ErrorCode::ChecksumMismatch, text));
         }
         blocks.push(BlockChecksum {

@@ -178,7 +178,7 @@ impl ReadQueue {
 
 /// A job is dropped without an answer only when its thread panics.
 fn lost() -> Failure {
-    Failure::new(ErrorCode::Internal, "the read was lost")
+    Failure::new(ErrorCode::Internal, "the read ended without a result")
 }
 
 impl Shared {
@@ -189,7 +189,7 @@ impl Shared {
         if queue.jobs.len() >= WAITING_MAX {
             return Err(Failure::new(
                 ErrorCode::Overloaded,
-                "too many reads wait for the disk",
+                "too many reads are queued for the disk",
             ));
         }
         queue.weight += job.weight;

@@ -224,7 +224,12 @@ impl Intake<'_> {
         loop {
             let frame = match from.recv().await {
                 Ok(Some(frame)) => frame,
-                Ok(None) => return self.fail(ErrorCode::ConnectionLost, "upstream hung up"),
+                Ok(None) => {
+                    return self.fail(
+                        ErrorCode::ConnectionLost,
+                        "the sender closed the connection",
+                    );
+                }
                 Err(failure) => return self.progress.fail(self.datanode, failure),
             };
             let packet = match Packet::decode(&frame).and_then(|packet| self.check(packet)) {
@@ -266,7 +271,7 @@ impl Intake<'_> {
     fn check(&mut self, packet: Packet) -> Result<Packet, Failure> {
         if packet.sequence != self.next_sequence || packet.offset != self.next_offset {
             let text = format!(
-                "packet {} at {} came, {} at {} was due",
+                "received packet {} at {}, expected {} at {}",
                 packet.sequence, packet.offset, self.next_sequence, self.next_offset
             );
             return Err(Failure::new(ErrorCode::Malformed, text));
@@ -274,7 +279,7 @@ impl Intake<'_> {
         if packet.payload.len() > self.window_bytes {
             // Its memory was not reserved.
             let text = format!(
-                "a packet of {} bytes, the window has {}",
+                "a packet of {} bytes exceeds the window of {}",
                 packet.payload.len(),
                 self.window_bytes
             );
@@ -282,7 +287,7 @@ impl Intake<'_> {
         }
         if packet.end() > self.capacity {
             let text = format!(
-                "packet ends at {}, the chunk may have {} bytes",
+                "packet ends at {}, beyond the chunk's capacity of {} bytes",
                 packet.end(),
                 self.capacity
             );

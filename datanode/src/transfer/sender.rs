@@ -33,7 +33,10 @@ pub(crate) async fn read(transfer: &Transfer, request: &Request) -> Result<Reply
 async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure> {
     let request: ReadReplica = request.decode()?;
     if request.length == 0 || request.length as usize > BUFFER_BYTES {
-        let text = format!("a read of {} bytes, 1 to {BUFFER_BYTES}", request.length);
+        let text = format!(
+            "a read of {} bytes; the allowed range is 1 to {BUFFER_BYTES}",
+            request.length
+        );
         return Err(Failure::new(ErrorCode::InvalidArgument, text));
     }
     let chunk = ChunkId(request.chunk);

@@ -31,7 +31,7 @@ pub(super) const PAGE: u32 = 10_000;
 pub(super) const IDLE: Duration = Duration::from_secs(600);
 
 pub(super) fn session_over(inode: InodeId) -> Error {
-    let message = "the session that directories were delegated to has ended";
+    let message = "the session that held the directory delegations has ended";
     Error::Refused {
         subject: Subject::Inode(inode),
         failure: Failure::new(ErrorCode::SessionExpired, message),
@@ -56,7 +56,7 @@ impl MountedFs {
         if let Some((lost, names)) = self.write_behind.end(session) {
             self.small_files.clear();
             if lost > 0 {
-                tracing::error!(%error, lost, names, "the session ended: changes that were made here are lost");
+                tracing::error!(%error, lost, names, "the session ended: unflushed changes are lost");
             }
             // The kernel may cache the effects of the lost operations.
             self.tracker.request_reset();
@@ -126,7 +126,7 @@ impl MountedFs {
                 if !self.client.session_may_live(session) {
                     return self.lose(session, &error);
                 }
-                tracing::debug!(%error, "directories not returned yet");
+                tracing::debug!(%error, "cannot return delegations yet");
                 sleep(PAUSE).await;
             }
         }
@@ -149,7 +149,7 @@ impl MountedFs {
         while let Err(error) = give_back().await
             && self.client.session_may_live(session)
         {
-            tracing::debug!(%error, "directories not returned yet");
+            tracing::debug!(%error, "cannot return delegations yet");
             sleep(PAUSE).await;
         }
     }
@@ -162,7 +162,7 @@ impl MountedFs {
         let some = strays.clone();
         match self.client.delegate(session, Vec::new(), some).await {
             Ok(()) => self.write_behind.strays_returned(&strays),
-            Err(error) => tracing::debug!(%error, "directories not returned yet"),
+            Err(error) => tracing::debug!(%error, "cannot return delegations yet"),
         }
     }
 

@@ -64,7 +64,9 @@ impl MountedFs {
                         self.listen(watch).await;
                     }
                     has_missed = true;
-                    tracing::info!("changes of others were missed: the kernel forgets everything");
+                    tracing::info!(
+                        "missed events of the change feed; invalidating all kernel caches"
+                    );
                     self.invalidator.invalidate(self.everything()).await;
                     self.invalidate_again().await;
                 }

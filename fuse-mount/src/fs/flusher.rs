@@ -107,7 +107,7 @@ impl MountedFs {
             match self.actor().await {
                 Ok(actor) => break actor,
                 Err(error) => {
-                    tracing::debug!(%error, "cannot learn this mount's identity yet");
+                    tracing::debug!(%error, "cannot determine this mount's identity yet");
                 }
             }
             sleep(PAUSE).await;
@@ -175,7 +175,7 @@ impl MountedFs {
             let unknown = code == ErrorCode::OutcomeUnknown;
             if unknown || !self.client.session_may_live(batch.session) {
                 let names = describe::of_all(batch.steps.iter());
-                tracing::error!(%error, names, "the session ended: these changes were on their way");
+                tracing::error!(%error, names, "the session ended: the outcome of these changes is unknown");
                 self.lose(batch.session, &error);
                 return self.write_behind.lost(batch, unknown.then_some(sent_after));
             }
@@ -189,7 +189,7 @@ impl MountedFs {
                 if batch.has_waiter() {
                     tracing::debug!(%error, change, "refused");
                 } else {
-                    tracing::error!(%error, change, "a change that was made here was refused, and is lost");
+                    tracing::error!(%error, change, "the cluster refused a pending change, which is lost");
                 }
                 self.tracker.request_reset();
                 // A name that the operation should have removed still exists, and no later

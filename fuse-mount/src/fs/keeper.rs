@@ -117,10 +117,10 @@ impl MountedFs {
             Err(error) if error.code() == ErrorCode::NotFound => {
                 tracing::warn!(
                     %inode,
-                    "a file that is open was removed elsewhere, and is gone"
+                    "an open file was deleted by another client and is no longer available"
                 );
             }
-            Err(error) => tracing::warn!(%inode, %error, "an unlinked file is not claimed yet"),
+            Err(error) => tracing::warn!(%inode, %error, "cannot claim an unlinked open file yet"),
         }
     }
 

@@ -64,8 +64,9 @@ impl MountedFs {
             if self.locks.may_warn() {
                 tracing::warn!(
                     %inode,
-                    "an SQLite database in WAL mode is open on another mount, which shares no memory with this one: it is locked here. \
-                     `PRAGMA journal_mode=DELETE` lets several machines use it"
+                    "an SQLite database in WAL mode is open on another mount, and mounts cannot \
+                     share memory, so it is locked on this one. `PRAGMA journal_mode=DELETE` \
+                     lets several machines use it"
                 );
             }
             return Ok(false);

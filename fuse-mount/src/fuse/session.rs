@@ -86,16 +86,16 @@ fn way_out(error: &io::Error) -> &'static str {
     }
     match error.kind() {
         io::ErrorKind::NotFound => {
-            ": only root may mount by itself; run it as root, or install fuse3 for `fusermount3`"
+            ": only root can mount directly; run it as root, or install fuse3 for `fusermount3`"
         }
         _ if reason.contains("user_allow_other") => {
-            ": others may use it if root puts a line `user_allow_other` into /etc/fuse.conf; or leave `allow_other` out"
+            ": add the line `user_allow_other` to /etc/fuse.conf, or omit `allow_other`"
         }
         io::ErrorKind::PermissionDenied => {
-            ": this user may not open /dev/fuse; run it as root, or have root do `chmod 666 /dev/fuse` and install fuse3"
+            ": this user may not open /dev/fuse; run it as root, or have root run `chmod 666 /dev/fuse` and install fuse3"
         }
         _ if reason.contains("Operation not permitted") => {
-            ": `fusermount3` mounts for others than root only if root has done `chmod u+s` on it"
+            ": `fusermount3` must be set-user-ID root; have root run `chmod u+s` on it"
         }
         _ => "",
     }

@@ -88,7 +88,7 @@ async fn leads_to(fs: &FileSystem, path: &Path, inode: u64) -> bool {
 async fn names_to(fs: &FileSystem, mut directory: InodeId) -> anyhow::Result<Vec<OsString>> {
     let mut names = Vec::new();
     while directory != InodeId::ROOT {
-        ensure!(names.len() < DEPTH_MAX, "it lies too deep");
+        ensure!(names.len() < DEPTH_MAX, "it is nested too deeply");
         let parent = InodeId(fs.stat_link(directory).await?.parent);
         let mut entries = fs.list(parent, false)?;
         let name = loop {
@@ -120,9 +120,9 @@ async fn show_anew(fs: &FileSystem, mountpoint: &Path, inode: u64) -> anyhow::Re
     let Ok(status) = timeout(CHILD_WITHIN, child.wait()).await else {
         // This waits for the child to exit, so there is never more than one.
         child.kill().await?;
-        bail!("the look-up took too long");
+        bail!("the lookup timed out");
     };
-    ensure!(status?.success(), "the look-up failed");
+    ensure!(status?.success(), "the lookup failed");
     Ok(())
 }
 

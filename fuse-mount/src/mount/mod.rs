@@ -85,12 +85,12 @@ impl Mount {
         let session = session::mount(adapter, &config)?;
         let notifier = session.notifier();
         let device = session.as_fd().try_clone_to_owned();
-        let device = device.context("keep the kernel's device open")?;
+        let device = device.context("duplicate the FUSE device descriptor")?;
         let again = device.try_clone();
-        workers.listen_at(again.context("keep the kernel's device open")?);
+        workers.listen_at(again.context("duplicate the FUSE device descriptor")?);
         let serve = move || {
             if let Err(error) = session.run() {
-                tracing::warn!(%error, "the kernel's requests ended with an error");
+                tracing::warn!(%error, "the FUSE session failed");
             }
         };
         let session = thread::Builder::new()
@@ -107,14 +107,15 @@ impl Mount {
             raise_read_ahead(&entry.device);
             let _runtime = runtime.enter();
             let (fs, top, device) = (fs.clone(), mountpoint.clone(), entry.device.clone());
-            keepers.component("follower of working directories", |_| async move {
+            keepers.component("working directory tracker", |_| async move {
                 cwd::follow(&fs, &top, &device).await;
                 anyhow::Ok(())
             });
         }
         let exit_socket = ExitSocket::of(&mountpoint);
-        let exit_socket =
-            exit_socket.inspect_err(|error| tracing::debug!(%error, "cannot be waited for"));
+        let exit_socket = exit_socket.inspect_err(
+            |error| tracing::debug!(%error, "cannot create the socket that `dfs umount` waits on"),
+        );
         Ok(Self {
             fs,
             session,
@@ -150,7 +151,7 @@ impl Mount {
         // After `umount -l` another mount may have taken the place.
         anyhow::ensure!(
             mounted_at(&self.config.mountpoint) == self.entry,
-            "{} does not show this mount any more",
+            "this file system is no longer mounted at {}",
             self.config.mountpoint.display()
         );
         mountpoint::detach(&self.config.mountpoint)
@@ -177,7 +178,7 @@ impl Mount {
                 self.keepers.kill();
                 let committed = self.fs.shut_down().await;
                 self.flusher.kill();
-                committed.context("commit what was written")
+                committed.context("commit pending writes")
             }
         };
         if let Some(exit_socket) = &self.exit_socket {
@@ -194,7 +195,7 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
     let _runtime = runtime.enter();
     let (keepers, flusher) = (Tasks::new(), Tasks::new());
     let (keeper_fs, feed_fs, flusher_fs) = (fs.clone(), fs.clone(), fs.clone());
-    keepers.component("keeper of open files", |_| async move {
+    keepers.component("open file maintenance", |_| async move {
         look_after(keeper_fs).await;
         anyhow::Ok(())
     });
@@ -260,7 +261,7 @@ async fn look_after(fs: Arc<MountedFs>) {
 fn raise_read_ahead(device: &str) {
     let setting = format!("/sys/class/bdi/{device}/read_ahead_kb");
     if let Err(error) = std::fs::write(&setting, READ_AHEAD_KIB.to_string()) {
-        tracing::debug!(%setting, %error, "read-ahead not raised");
+        tracing::debug!(%setting, %error, "cannot increase read-ahead");
     }
 }
 

@@ -22,7 +22,8 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
     let shown = mountpoint.display();
     if !Path::new("/dev/fuse").exists() {
         bail!(
-            "this machine has no /dev/fuse: load the kernel's module with `modprobe fuse`, or in a container pass `--device /dev/fuse`"
+            "this machine has no /dev/fuse: load the kernel module with `modprobe fuse`, or in a \
+             container pass `--device /dev/fuse`"
         );
     }
     release_killed(mountpoint)?;
@@ -34,32 +35,32 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
         {
             let kind = found.kind;
             bail!(
-                "{shown} is a {kind} mount whose process is gone; clear it with `umount -l {shown}` as root"
+                "{shown} is a {kind} mount whose process has exited; clear it with `umount -l {shown}` as root"
             );
         }
         detach(mountpoint).with_context(|| {
-            format!("{shown} is the mount of a process that is gone; clear it with `umount -l {shown}` as root")
+            format!("{shown} is a mount whose process has exited; clear it with `umount -l {shown}` as root")
         })?;
     }
     let metadata = match std::fs::metadata(mountpoint) {
         Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            bail!("{shown} does not exist; make it with `mkdir -p {shown}`")
+            bail!("{shown} does not exist; create it with `mkdir -p {shown}`")
         }
-        Err(error) => return Err(error).with_context(|| format!("look at {shown}")),
+        Err(error) => return Err(error).with_context(|| format!("access {shown}")),
     };
     if !metadata.is_dir() {
-        bail!("{shown} is not a directory; name an empty directory to mount on");
+        bail!("{shown} is not a directory; choose an empty directory to mount on");
     }
-    let path = std::fs::canonicalize(mountpoint).with_context(|| format!("look at {shown}"))?;
+    let path = std::fs::canonicalize(mountpoint).with_context(|| format!("access {shown}"))?;
     let above = path.parent().map(std::fs::metadata).transpose();
-    let above = above.with_context(|| format!("look above {shown}"))?;
+    let above = above.with_context(|| format!("access the parent of {shown}"))?;
     // A btrfs subvolume is another device but not a mount, and an autofs mount is meant to be
     // covered by this one.
     let is_mounted = mounted_at(&path).is_some_and(|found| found.kind != "autofs");
     if is_mounted && above.is_none_or(|above| above.dev() != metadata.dev()) {
         bail!(
-            "{shown} is mounted already; unmount it with `dfs umount {shown}`, or name another directory"
+            "{shown} is already mounted; unmount it with `dfs umount {shown}`, or choose another directory"
         );
     }
     // The same checks as in `fusermount3`, which mounts for users other than root.
@@ -69,15 +70,15 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
         let writable = access(&path, Access::WRITE_OK);
         if metadata.uid() != user.as_raw() && (is_sticky || writable.is_err()) {
             bail!(
-                "{shown} is another user's; name an empty directory of your own, or mount it as root"
+                "{shown} belongs to another user; choose an empty directory of your own, or mount it as root"
             );
         }
-        writable.with_context(|| format!("{shown} must be writable for who mounts there"))?;
+        writable.with_context(|| format!("{shown} must be writable by the user who mounts"))?;
     }
-    let mut entries = std::fs::read_dir(&path).with_context(|| format!("look into {shown}"))?;
+    let mut entries = std::fs::read_dir(&path).with_context(|| format!("list {shown}"))?;
     if entries.next().is_some() {
         bail!(
-            "{shown} is not empty, and a mount would hide what is in it; name an empty directory"
+            "{shown} is not empty, and a mount would hide its contents; choose an empty directory"
         );
     }
     Ok(())
@@ -98,7 +99,10 @@ pub fn release_killed(mountpoint: &Path) -> anyhow::Result<()> {
         Ok(()) | Err(Errno::BUSY) => Ok(()),
         Err(error) => Err(error).with_context(|| {
             let shown = mountpoint.display();
-            format!("{shown} is the mount of a process that was killed, and programs still wait for it; end both with `umount -f {shown}` as root")
+            format!(
+                "{shown} is a mount whose process was killed, and programs are blocked on it; \
+             release them with `umount -f {shown}` as root"
+            )
         }),
     }
 }
@@ -130,10 +134,10 @@ pub fn remount(mountpoint: &Path, read_only: bool, options: &[String]) -> anyhow
     // The kernel would remount any other file system too, and make it nosuid.
     if !is_mount(mountpoint) {
         bail!(
-            "{} is not where a cluster is mounted; `findmnt -t {KIND}` lists those, and without `remount` one is mounted",
+            "{} is not a Cairn mount; list the mounts with `findmnt -t {KIND}`, or omit `remount` to mount",
             mountpoint.display()
         );
     }
     mount_remount(mountpoint, flags(read_only, options), "")
-        .with_context(|| format!("change how {} is mounted", mountpoint.display()))
+        .with_context(|| format!("remount {}", mountpoint.display()))
 }

@@ -151,7 +151,7 @@ impl Unmounting {
             }
             let mut word = String::new();
             let read = stream.read_to_string(&mut word).await;
-            read.context("the mount's process died before it had stored everything")?;
+            read.context("the mount process died before it had flushed all changes")?;
             if !word.is_empty() {
                 bail!("{word}");
             }

@@ -20,8 +20,8 @@ pub(crate) fn of_all<'a>(mut steps: impl Iterator<Item = &'a Step>) -> String {
 fn of(step: &Step) -> String {
     let (what, place) = match &step.operation.kind {
         Some(OperationKind::Create(create)) => ("make", &create.location),
-        Some(OperationKind::Mkdir(mkdir)) => ("make directory", &mkdir.location),
-        Some(OperationKind::Symlink(symlink)) => ("make link", &symlink.location),
+        Some(OperationKind::Mkdir(mkdir)) => ("create directory", &mkdir.location),
+        Some(OperationKind::Symlink(symlink)) => ("create symbolic link", &symlink.location),
         Some(OperationKind::Unlink(unlink)) => ("remove", &unlink.location),
         Some(OperationKind::Rmdir(rmdir)) => ("remove directory", &rmdir.location),
         Some(OperationKind::SetAttributes(set)) => ("change attributes of", &set.location),
@@ -78,7 +78,7 @@ mod tests {
         let words = of_all(steps.iter());
         assert_eq!(
             words,
-            "make directory \"a b\" in directory inode 7; write to inode 8"
+            "create directory \"a b\" in directory inode 7; write to inode 8"
         );
         let unlink = step(OperationKind::Unlink(Unlink { location }));
         let many = vec![unlink; NAMED_MAX + 3];

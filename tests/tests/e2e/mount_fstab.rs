@@ -44,7 +44,7 @@ $A                    $W/never  cairn _netdev,bogus                             
 END
 # The one that is wrong is said to be, and holds nobody up.
 mount -a -T fstab 2> refused && exit 3
-grep -q "mount option .bogus. is not known" refused
+grep -q "unknown mount option .bogus." refused
 grep "^$A $W/all fuse.cairn rw,nosuid,nodev,noatime," /proc/self/mounts >&2
 grep "^$A $W/ro fuse.cairn ro,nosuid,nodev,relatime," /proc/self/mounts >&2
 # To user= mount(8) adds suid and dev.

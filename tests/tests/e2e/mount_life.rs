@@ -40,7 +40,7 @@ fn it_returns_when_the_folder_can_be_used_and_umount_ends_it() {
         "{line}"
     );
     assert!(line.starts_with(&cluster.address), "{line}");
-    run(&[]).fails(1, "is mounted already; unmount it with");
+    run(&[]).fails(1, "is already mounted; unmount it with");
     run(&["-o", "remount,ro"]).ok();
     let refused = fs::write(folder.join("other"), "abc").expect_err("it is read-only");
     assert_eq!(refused.raw_os_error(), Some(libc::EROFS));
@@ -98,7 +98,7 @@ fn all_is_stored_when_dfs_umount_returns() {
         .collect();
     numbers.sort_unstable();
     assert_eq!(numbers, Vec::from_iter(1..=320));
-    unmount().fails(1, "is not a Cairn mount point");
+    unmount().fails(1, "is not a Cairn mount");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn what_cannot_be_stored_is_told_and_stays_mounted() {
     shell(&folder, "echo late > dir/late");
     // Not only once: it is not stored because somebody was told so.
     for _ in 0..2 {
-        unmount().fails(1, "could not be stored, so it stays mounted");
+        unmount().fails(1, "could not be flushed, so it stays mounted");
     }
     assert!(is_mounted(&folder));
     mounted.kill();
@@ -159,7 +159,7 @@ fn what_was_closed_without_room_is_tried_again_before_it_is_unmounted() {
     assert_eq!(cluster.run(["setrep", "9", "/common"]).status, Some(0));
     shell(&folder, "echo text > common/file || true");
     let unmount = || finish(cluster.command(["umount"]).arg(&folder), b"");
-    unmount().fails(1, "could not be stored, so it stays mounted");
+    unmount().fails(1, "could not be flushed, so it stays mounted");
     assert!(is_mounted(&folder));
     cluster.run(["setrep", "-R", "2", "/common"]).ok();
     unmount().ok();
@@ -271,7 +271,7 @@ fn a_mount_in_the_background_says_in_the_system_log_what_goes_wrong() {
     tool("umount", &[&folder]).ok();
     eventually("its last words are there", || {
         let said = fs::read_to_string(&log).unwrap_or_default();
-        said.contains("commit what was written")
+        said.contains("commit pending writes")
     });
 }
 
@@ -291,10 +291,10 @@ fn what_cannot_be_mounted_is_said_in_a_sentence() {
             b"",
         )
     };
-    mount("none", &[]).fails(1, "does not exist; make it with `mkdir -p");
-    mount("file", &[]).fails(1, "is not a directory; name an empty directory");
-    mount("cluster", &[]).fails(1, "is not empty, and a mount would hide what is in it");
-    mount("empty", &["-o", "bogus"]).fails(1, "mount option `bogus` is not known");
+    mount("none", &[]).fails(1, "does not exist; create it with `mkdir -p");
+    mount("file", &[]).fails(1, "is not a directory; choose an empty directory");
+    mount("cluster", &[]).fails(1, "is not empty, and a mount would hide its contents");
+    mount("empty", &["-o", "bogus"]).fails(1, "unknown mount option `bogus`");
     mount("empty", &["--log", "/nowhere/log"]).fails(1, "/nowhere/log: No such file");
     assert!(!is_mounted(Path::new(&path("empty"))));
     let nobody = ["--cluster", "127.0.0.1:9"];
@@ -319,7 +319,7 @@ fn who_cannot_mount_is_told_why_and_what_to_do() {
     command.arg("mount -t tmpfs none /dev && exec \"$0\" mount -f \"$1\"");
     command.arg(&dfs).arg(&folder);
     command.env("CAIRN_CLUSTER", &cluster.address);
-    finish(&mut command, b"").fails(1, "this machine has no /dev/fuse: load the kernel's module");
+    finish(&mut command, b"").fails(1, "this machine has no /dev/fuse: load the kernel module");
 
     // Root of a container that may not mount.
     let mut command = Command::new("setpriv");
@@ -340,7 +340,7 @@ fn a_remount_leaves_other_file_systems_alone() {
     shell(work.path(), "mkdir other && mount -t tmpfs none other");
     let mut command = dfs(work.path());
     command.args(["mount", "-o", "remount,ro"]).arg(&folder);
-    finish(&mut command, b"").fails(1, "is not a Cairn mount point");
+    finish(&mut command, b"").fails(1, "is not a Cairn mount");
     fs::write(folder.join("file"), "").expect("it is writable");
 }
 
@@ -411,10 +411,10 @@ fn others_than_root_mount_with_the_program_that_may() {
     let mount = "exec ./dfs mount -f own";
     run("600", "", mount).fails(1, "this user may not open /dev/fuse; run it as root");
     run("666", "/nowhere/fusermount3", mount).fails(1, "run it as root, or install fuse3");
-    run("666", "", "exec ./dfs mount -f foreign").fails(1, "foreign is another user's; name an");
+    run("666", "", "exec ./dfs mount -f foreign").fails(1, "foreign belongs to another user");
     if has("fusermount3") {
         let others = "exec ./dfs mount -f -o allow_other own";
-        run("666", "", others).fails(1, "a line `user_allow_other` into /etc/fuse.conf");
+        run("666", "", others).fails(1, "the line `user_allow_other` to /etc/fuse.conf");
         let whole = "./dfs mount own && echo abc >own/file && ./dfs umount own";
         run("666", "", whole).ok();
         assert_eq!(cluster.run(["cat", "/file"]).text(), "abc\n");
@@ -556,7 +556,7 @@ fn a_signal_does_not_unmount_the_successor() {
         assert!(is_mounted(&folder));
         fs::read_to_string(&log)
             .unwrap()
-            .contains("does not show this mount")
+            .contains("is no longer mounted at")
     });
 }
 

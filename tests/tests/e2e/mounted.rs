@@ -124,7 +124,7 @@ impl Mounted {
         let said = fs::read_to_string(self.folder.with_extension("log")).unwrap_or_default();
         let lines = said.split_inclusive('\n');
         lines
-            .filter(|line| !line.contains("shows the same cluster"))
+            .filter(|line| !line.contains("the same cluster is already mounted"))
             .collect()
     }
 

@@ -29,21 +29,18 @@ pub(super) fn start(line: &[OsString]) -> anyhow::Result<Ending> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
-        .context("start the mount's process")?;
-    let out = child
-        .stdout
-        .take()
-        .context("listen to the mount's process")?;
+        .context("start the mount process")?;
+    let out = child.stdout.take().context("read from the mount process")?;
     let mut word = String::new();
     BufReader::new(out)
         .read_line(&mut word)
-        .context("listen to the mount's process")?;
+        .context("read from the mount process")?;
     if word.trim() == READY {
         return Ok(Ending::Done);
     }
-    let status = child.wait().context("wait for the mount's process")?;
+    let status = child.wait().context("wait for the mount process")?;
     if status.success() {
-        bail!("the mount ended before it could be used");
+        bail!("the mount process exited before the mount was ready");
     }
     // It has said why.
     Ok(Ending::Failed)
@@ -62,7 +59,7 @@ pub(super) fn log(log: Option<&Path>) -> anyhow::Result<Option<OwnedFd>> {
             .open(log)
             .with_context(|| format!("open {}", log.display()))?
             .into(),
-        None => system_log().context("reach the system's log")?,
+        None => system_log().context("open the system log")?,
     };
     Ok(Some(log))
 }
@@ -71,12 +68,12 @@ pub(super) fn log(log: Option<&Path>) -> anyhow::Result<Option<OwnedFd>> {
 pub(super) fn detach(log: &OwnedFd) -> anyhow::Result<()> {
     // The folder that it was started in may be unmounted, the terminal closed.
     std::env::set_current_dir("/").context("leave the working directory")?;
-    rustix::process::setsid().context("leave the terminal")?;
+    rustix::process::setsid().context("detach from the terminal")?;
     let mut out = std::io::stdout();
-    writeln!(out, "{READY}").context("say that the mount is up")?;
-    out.flush().context("say that the mount is up")?;
-    rustix::stdio::dup2_stdout(log).context("let go of standard output")?;
-    rustix::stdio::dup2_stderr(log).context("let go of standard error")?;
+    writeln!(out, "{READY}").context("report that the mount is ready")?;
+    out.flush().context("report that the mount is ready")?;
+    rustix::stdio::dup2_stdout(log).context("redirect standard output")?;
+    rustix::stdio::dup2_stderr(log).context("redirect standard error")?;
     Ok(())
 }
 

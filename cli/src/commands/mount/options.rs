@@ -86,7 +86,7 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 let bytes = quantity::size(value).map_err(anyhow::Error::msg);
                 let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
                 if !READ_AHEAD.contains(&bytes) {
-                    bail!("mount option `{word}`: from 2M to 1G");
+                    bail!("mount option `{word}`: the size must be from 2M to 1G");
                 }
                 options.read_ahead_bytes_max = Some(bytes as usize);
             }
@@ -94,7 +94,7 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 let bytes = quantity::size(value).map_err(anyhow::Error::msg);
                 let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
                 if !CACHE.contains(&bytes) {
-                    bail!("mount option `{word}`: from 16M to 64G");
+                    bail!("mount option `{word}`: the size must be from 16M to 64G");
                 }
                 options.cache_bytes = Some(usize::try_from(bytes)?);
             }
@@ -147,7 +147,7 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 if remounts => {}
             (key, _) if key.starts_with("x-") || key.starts_with("X-") => {}
             _ if sloppy => {}
-            _ => bail!("mount option `{word}` is not known: see `dfs mount --help`"),
+            _ => bail!("unknown mount option `{word}`; see `dfs mount --help`"),
         }
     }
     if options.has("noatime") {
