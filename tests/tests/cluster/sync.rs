@@ -138,8 +138,10 @@ async fn a_small_write_and_its_sync_are_one_entry_of_the_log() {
     let leader = cluster.leader().await.unwrap();
     let (attributes, _) = fs.create("/file", 0o644, IfExists::Fail).await.unwrap();
     let file = fs.open_file_known(&attributes);
+    // The file gets its final size first. While it grows, the leader adds an entry at every tick to
+    // settle the directory totals, so the count would depend on the speed of the machine.
     for at in 0..4 {
-        file.write(at, content(at, 4096)).await.unwrap();
+        file.write(0, content(at, 50 * 4096)).await.unwrap();
         file.sync().await.unwrap();
     }
     let (entries, asked) = costs(&cluster, leader);

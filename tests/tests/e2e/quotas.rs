@@ -56,7 +56,7 @@ fn a_mount_reports_the_limit_gives_edquot_and_loses_nothing_that_it_acknowledged
     cluster.run(["mkdir", "/names", "/space"]).ok();
     as_root(&cluster, "quota set --space 12M /space");
     // Far from its limit, so that the mount gets delegations.
-    as_root(&cluster, "quota set --names 100000 /names");
+    as_root(&cluster, "quota set --names 100k /names");
     let mount = Mounted::on(&cluster, work.path().join("mount"), &[]);
     let run = |line: &str| shell(mount.path(), line).trim().to_owned();
     assert_eq!(

@@ -211,6 +211,8 @@ async fn attributes_are_set_and_told() {
     );
     assert_eq!(file["modificationTime"], 1234);
     assert_ne!(file["accessTime"], 1234);
+    web.put("/dir?op=SETTIMES&modificationtime=-1234").await;
+    assert_eq!(status(&web, "/dir").await["modificationTime"], -1234);
     web.refused(
         Method::PUT,
         "/file?op=SETOWNER",
