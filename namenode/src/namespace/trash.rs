@@ -11,6 +11,7 @@
 //! deletes the directory (I12). From level 9 on, a restored or purged entry leaves a tombstone
 //! until its retention is over.
 
+use cairn_protocol::file_time;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
 use cairn_protocol::messages::common::Caller;
@@ -100,8 +101,9 @@ fn add(txn: &mut Txn, mut record: TrashRecord, node: &mut Node) {
     record.bytes = if is_last { node.inode.allocated } else { 0 };
     if let Some(details) = &mut record.details {
         // `rm -r` on a mount has emptied the directory by now.
-        let was_emptied =
-            !record.is_tree && details.run_ns != 0 && node.inode.mtime_ns >= details.run_ns;
+        let was_emptied = !record.is_tree
+            && details.run_ns != 0
+            && file_time::at_least_1970(node.inode.mtime_ns) >= details.run_ns;
         details.lacks_contents =
             node.inode.is_trash_exempt && (was_emptied || !tree::is_empty(&node.inode));
     }

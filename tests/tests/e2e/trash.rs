@@ -78,7 +78,7 @@ fn removing_everything_is_undone_by_one_command() {
         .fails(1, "in the trash");
     cluster
         .run(["trash", "ls", "--since", "2"])
-        .fails(2, "nor an age");
+        .fails(2, "is not a time");
 }
 
 #[test]
