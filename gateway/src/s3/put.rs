@@ -95,8 +95,8 @@ pub(super) async fn receive(
     }
     check_content_fits(at, length)?;
     let mut verifier = Verifier::new(&call.headers, algorithm)?;
-    // One piece arrives while the previous one is hashed. The client library bounds those in flight.
-    call.reserve(length.min(2 * PIECE_BYTES)).await?;
+    // One piece arrives while the previous one is hashed, and the writer may copy both.
+    call.reserve(2 * length.min(2 * PIECE_BYTES)).await?;
     let mut body = Pieces {
         call,
         body,
