@@ -287,6 +287,7 @@ impl World {
         let peers = Peers::new(hello, ConnectionOptions::default());
         let (group, address) = (self.group.clone(), "namenode".to_owned());
         let parts = Parts {
+            gateway_ports: Default::default(),
             hdfs: Default::default(),
             founder: Founder::new(Vec::new(), group.clone(), peers, address.clone()),
             group,

@@ -1,8 +1,8 @@
 //! Sets or removes the limits of a directory.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::OutcomeValue;
 use cairn_protocol::messages::quota::{Quota, SetQuota};
+use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
