@@ -275,3 +275,24 @@ async fn a_restore_names_what_is_missing_and_is_continued_by_the_same_call() {
     assert!(root.read_file("/home/e/secret").await.unwrap() == content(1, 10));
     cluster.check(&root).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_journal_does_not_come_back_beside_another_database() {
+    let mut cluster = MiniCluster::start(options()).await.unwrap();
+    let fs = cluster.client().await.unwrap().as_one_deletion();
+    for path in ["/d/db", "/d/db-wal", "/d/db2"] {
+        put(&fs, path, 1, 10).await;
+        fs.unlink(path).await.unwrap();
+    }
+    put(&fs, "/d/db", 2, 10).await;
+    let report = fs
+        .restore_trash("/d", TrashFilter::default(), None)
+        .await
+        .unwrap();
+    assert_eq!(
+        (report.restored, report.errors.len()),
+        (vec![b"/d/db2".to_vec()], 2)
+    );
+    fs.skipping_trash().unlink("/d/db").await.unwrap();
+    assert_eq!(restore(&fs, "/d").await, 2);
+}

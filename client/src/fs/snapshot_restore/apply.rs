@@ -11,6 +11,7 @@ use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{
     Create, IfExists, Link, Mkdir, OperationKind, OutcomeKind, Symlink, Unlink,
 };
+use cairn_protocol::messages::trash::{DeletionKind, DeletionOrigin};
 use futures::future::join_all;
 
 use super::SnapshotRestoreAction::{Deleted, Kept};
@@ -236,7 +237,12 @@ impl Restore<'_> {
                 .await?
                 .attributes);
         }
-        match self.fs.transaction(Vec::new(), operations).await?.pop() {
+        // A journal that goes with its database must not come back from the trash without it.
+        let fs = self.fs.deleting_from(DeletionOrigin {
+            kind: DeletionKind::OwnFile as i32,
+            ..DeletionOrigin::default()
+        });
+        match fs.transaction(Vec::new(), operations).await?.pop() {
             Some(OutcomeKind::Inode(outcome)) => Ok(outcome.attributes),
             _ => Err(Error::unexpected(&subject)),
         }

@@ -11,9 +11,10 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 
 use super::plan::{Name, Restore};
-use super::refusal;
+use super::{found, refusal};
 use crate::error::{Error, Result, Subject};
 use crate::fs::FileSystem;
+use crate::path::Place;
 
 pub(super) const JOURNAL_SUFFIXES: [&[u8]; 2] = [b"-journal", b"-wal"];
 
@@ -88,11 +89,38 @@ impl Restore<'_> {
                     ErrorCode::PreconditionFailed,
                     &message,
                 ));
+            } else if !self.options.delete && self.changes_database(&extra).await? {
+                let message = "this journal holds newer changes to its database; close the database, or use --delete or --to";
+                self.log.failures.push(refusal(
+                    &extra.path,
+                    ErrorCode::PreconditionFailed,
+                    message,
+                ));
             }
             self.extras.push(extra);
         }
         self.steps.retain(|step| !step.files.is_empty());
         Ok(())
+    }
+
+    /// Whether a name that the snapshot lacks is an active journal of a database that it has.
+    async fn changes_database(&self, extra: &Name) -> Result<bool> {
+        let Some(name) = database_path(&extra.name).filter(|it| !it.is_empty()) else {
+            return Ok(false);
+        };
+        let is_journal = match &self.directories[extra.parent].source {
+            Some(directory) => match found(
+                self.fs
+                    .stat_link(Place::entry(InodeId(directory.inode), name))
+                    .await,
+            )? {
+                Some(file) => is_database(self.fs, &file).await?,
+                None => false,
+            },
+            // Beside a single file, only the journals of a database are planned.
+            None => true,
+        };
+        Ok(is_journal && is_active(self.fs, extra).await?)
     }
 
     async fn step_of_database(

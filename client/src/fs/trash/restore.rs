@@ -144,6 +144,7 @@ impl FileSystem {
             path,
             options,
             receivers: BTreeMap::new(),
+            files: files(&selection),
             selected: selection.records.iter().map(|it| it.inode()).collect(),
             report: TrashRestoreReport {
                 left: selection.left_count,
@@ -265,6 +266,13 @@ fn gaps(selection: &Selection<'_>, path: &[u8], expired_ns: u64) -> Vec<Error> {
     errors
 }
 
+fn files<'a>(selection: &Selection<'a>) -> BTreeMap<&'a [u8], u64> {
+    let all = selection.records.iter().chain(&selection.superseded);
+    all.filter(|it| !it.is_directory())
+        .map(|it| (it.entry.path.as_slice(), it.inode()))
+        .collect()
+}
+
 /// The result for one entry.
 enum Outcome {
     Restored,
@@ -285,6 +293,8 @@ struct Restorer<'a> {
     receivers: BTreeMap<u64, u64>,
     /// The inodes of all selected entries.
     selected: BTreeSet<u64>,
+    /// The inodes of the deletion's files, by path.
+    files: BTreeMap<&'a [u8], u64>,
     report: TrashRestoreReport,
 }
 
@@ -348,6 +358,7 @@ impl Restorer<'_> {
             }
             (None, None) => inside(entry.directory),
         };
+        self.check_companion(record).await?;
         let Err(error) = self.link(entry.id, &place).await else {
             return Ok(Outcome::Restored);
         };
@@ -361,6 +372,36 @@ impl Restorer<'_> {
             Some(_) => error,
             None => without_inode(error, Subject::Path(entry.path.clone())),
         })
+    }
+
+    /// Of `NAME` and `NAME-SUFFIX` that were deleted together, the second may be a journal or an index
+    /// of the first. It must not appear beside another file of that name.
+    async fn check_companion(&self, Record { entry, .. }: &Record) -> Result<()> {
+        let path = entry.path.as_slice();
+        let directory = *self
+            .receivers
+            .get(&entry.directory)
+            .unwrap_or(&entry.directory);
+        for end in path.len() - name(path).len() + 1..path.len() {
+            if path[end].is_ascii_punctuation()
+                && let Some(&inode) = self.files.get(&path[..end])
+                && let Some(other) = self
+                    .fs
+                    .occupant(&Place::entry(InodeId(directory), name(&path[..end])))
+                    .await?
+                && other.inode != inode
+            {
+                let main = Subject::Path(path[..end].to_vec());
+                let cause = format!(
+                    "it may belong to the deleted {main}, and another file has that name: restore both under other names"
+                );
+                return Err(Error::refused(
+                    &Subject::Path(path.to_vec()),
+                    Failure::new(ErrorCode::PreconditionFailed, cause),
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn link(&self, entry: u64, place: &Place) -> Result<()> {

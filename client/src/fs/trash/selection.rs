@@ -296,9 +296,10 @@ impl<'a, 'r> Selector<'a, 'r> {
     fn may_join(&self, index: usize, last: usize, chosen: &Indexes) -> bool {
         let is_complete =
             |it: usize| chosen.contains(&it) && self.recursive_runs.contains(&self.run_of[it]);
+        let is_in_tree = self.ancestors(index).any(|it| chosen.contains(&it));
         let is_unknown = |it: usize| self.records[it].details.kind() == DeletionKind::Unknown;
         self.records[index].entry.deleter == self.records[last].entry.deleter
-            && (!self.is_temporary(index) || (is_unknown(index) && is_unknown(last)))
+            && (!self.is_temporary(index) || (is_unknown(index) && is_unknown(last) && is_in_tree))
             && (!self.is_by_writer(index) || self.is_by_writer(last))
             && !self.ancestors(index).any(is_complete)
     }

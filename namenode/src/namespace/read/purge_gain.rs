@@ -1,5 +1,5 @@
 //! Estimates the bytes that purging a file from the trash would free. Bytes that a backup holds, or
-//! that a snapshot or a live copy uses, stay on the disks.
+//! that a snapshot, a live copy or an open file uses, stay on the disks.
 
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
 use cairn_protocol::messages::backup::BackupHold;
@@ -36,6 +36,9 @@ impl<'a, R: Read> PurgeGain<'a, R> {
 
     /// The bytes before replication. Bytes that only files in the trash share count for each of them.
     pub fn of(&self, id: InodeId) -> Result<u64, StoreError> {
+        if store::orphan::get(self.read, id)?.is_some_and(|it| !it.claims.is_empty()) {
+            return Ok(0);
+        }
         let inode = store::inode::get(self.read, id)?.unwrap_or_default();
         let mut sample = inode.inline_extents;
         if inode.map != 0 {

@@ -300,5 +300,9 @@ async fn a_database_is_never_restored_beside_a_journal_of_another_time() {
         assert_eq!(restore(&fs, below, DELETE).await.restored(), 2);
         let names: Vec<_> = full_copy(&fs, "/d").await.into_keys().collect();
         assert_eq!(names, ["", "db", "db-journal"]);
+        // The database's own file is unchanged while its commits are in the log.
+        write("/d/db-wal", "new").await;
+        assert_eq!(restore(&fs, below, KEEP).await.failures.len(), 1);
+        assert!(restore(&fs, below, DELETE).await.failures.is_empty());
     }
 }

@@ -152,6 +152,8 @@ fn a_journal_comes_back_only_by_name() {
             assert_eq!(ids(&rows, "/", filter, true), [1]);
             assert_eq!(ids(&rows[1..], "/", filter, true), [0; 0]);
         }
+        let notes_last = [rows[1], ("/notes", 2, 1, 0, 10_002, "u")];
+        assert_eq!(ids(&notes_last, "/", LAST, true), [2]);
         assert_eq!(ids(&rows, "/journal", LAST, false), [2]);
     }
 }
