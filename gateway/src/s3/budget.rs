@@ -20,6 +20,8 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub(super) struct Budget {
     free: Arc<Semaphore>,
+    /// The part of `free` that uploads may hold, so that slow ones cannot block every read.
+    for_uploads: Arc<Semaphore>,
     total: u64,
 }
 
@@ -30,16 +32,29 @@ pub(super) struct Share(Option<OwnedSemaphorePermit>);
 impl Budget {
     pub(super) fn new(total: u64) -> Self {
         let free = Arc::new(Semaphore::new(total as usize));
-        Self { free, total }
+        let for_uploads = Arc::new(Semaphore::new(total as usize / 4 * 3));
+        Self {
+            free,
+            for_uploads,
+            total,
+        }
     }
 
     /// Waits in order of arrival. Fails with `SlowDown`, which SDKs retry.
     pub(super) async fn reserve(&self, bytes: u64) -> S3Result<Share> {
+        Self::acquire(&self.free, bytes).await
+    }
+
+    /// An upload holds this, and then reserves the same bytes.
+    pub(super) async fn admit_upload(&self, bytes: u64) -> S3Result<Share> {
+        Self::acquire(&self.for_uploads, bytes).await
+    }
+
+    async fn acquire(pool: &Arc<Semaphore>, bytes: u64) -> S3Result<Share> {
         if bytes <= FREE_BYTES {
             return Ok(Share(None));
         }
-        let permit =
-            Arc::clone(&self.free).acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX));
+        let permit = Arc::clone(pool).acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX));
         match timeout(WAIT_MAX, permit).await {
             Ok(Ok(permit)) => Ok(Share(Some(permit))),
             _ => Err(s3_error!(
@@ -93,6 +108,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_wait_for_memory_and_then_are_refused() {
         let budget = Budget::new(4 * MIB);
+        let _uploads = budget.admit_upload(3 * MIB).await.unwrap();
+        assert!(budget.admit_upload(MIB).await.is_err());
         let unsent = budget.spare(2 * MIB).unwrap().attach("piece".into());
         assert!(budget.spare(MIB).is_none());
         let held = budget.reserve(2 * MIB).await.unwrap();

@@ -96,7 +96,9 @@ pub(super) async fn receive(
     check_content_fits(at, length)?;
     let mut verifier = Verifier::new(&call.headers, algorithm)?;
     // One piece arrives while the previous one is hashed, and the writer may copy both.
-    call.reserve(2 * length.min(2 * PIECE_BYTES)).await?;
+    let memory = 2 * length.min(2 * PIECE_BYTES);
+    let _admitted = call.budget.admit_upload(memory).await?;
+    call.reserve(memory).await?;
     let mut body = Pieces {
         call,
         body,

@@ -26,7 +26,7 @@ use super::error::translate;
 use super::list::{Scope, owner, reserve_page};
 use super::metadata::{self, xattr};
 use super::record::timestamp;
-use super::{buckets, parts, put, tags};
+use super::{parts, put, tags};
 
 /// Ends the name of an upload that is complete, until its directory is removed.
 const COMPLETED: &str = ".done";
@@ -150,11 +150,11 @@ fn delete(call: &Call, bucket: &str, key: String) -> OperationKind {
     })
 }
 
-/// The operations that remove `.s3-uploads` with the uploads of all users. If one transaction
-/// cannot hold them and the bucket has nothing else, the surplus is discarded now.
+/// The operations that remove `.s3-uploads` with the uploads of all users. Fails if one
+/// transaction cannot hold them.
 pub(super) async fn discard_all(call: &Call, bucket: &str) -> S3Result<Vec<OperationKind>> {
     let directory = format!("{UPLOADS}/");
-    let mut query = ListTree {
+    let query = ListTree {
         bucket: Location::path(call.bucket_path(bucket)),
         prefix: directory.clone(),
         after: directory.clone(),
@@ -162,26 +162,21 @@ pub(super) async fn discard_all(call: &Call, bucket: &str) -> S3Result<Vec<Opera
         limit: DISCARDED_MAX,
         ..ListTree::default()
     };
-    loop {
-        let page = call.fs.list_tree(query.clone()).await.map_err(translate)?;
-        let uploads = page.iter().filter(|entry| entry.key.ends_with('/'));
-        let mut operations: Vec<_> = uploads
-            .map(|entry| delete(call, bucket, entry.key.clone()))
-            .collect();
-        match page.get(DISCARDED_MAX as usize - 1) {
-            Some(last) if buckets::stat(call, bucket).await?.size == 1 => {
-                query.after.clone_from(&last.key);
-                call.fs
-                    .transaction(Vec::new(), operations)
-                    .await
-                    .map_err(translate)?;
-            }
-            _ => {
-                operations.push(delete(call, bucket, directory));
-                return Ok(operations);
-            }
-        }
+    let page = call.fs.list_tree(query).await.map_err(translate)?;
+    if page.len() >= DISCARDED_MAX as usize {
+        return Err(s3_error!(
+            BucketNotEmpty,
+            "the bucket has {DISCARDED_MAX} or more multipart uploads: abort them, or remove it with `dfs rm -r`"
+        ));
     }
+    let uploads = page
+        .into_iter()
+        .map(|entry| entry.key)
+        .filter(|key| key.ends_with('/'));
+    Ok(uploads
+        .chain([directory])
+        .map(|key| delete(call, bucket, key))
+        .collect())
 }
 
 fn is_own_id(call: &Call, id: &str) -> bool {

@@ -124,8 +124,7 @@ def an_empty_bucket_is_deleted_with_its_uploads():
     for upload in uploads:
         upload.send(1, b"part")
     assert outcome(guest.delete_bucket, Bucket=BUCKET) == "AccessDenied"
-    # More than one transaction can discard.
-    together([partial(Upload, owner, "c")] * 1030)
+    together([partial(Upload, owner, "c")] * 30)
     put(owner, "k")
     assert outcome(owner.delete_bucket, Bucket=BUCKET) == "BucketNotEmpty"
     assert [upload.listed(9) for upload in uploads] == [[1], [1]]
