@@ -40,6 +40,8 @@ pub struct Status {
     sessions: u64,
     counts: Counts,
     stored_bytes: StoredBytes,
+    /// Whether `stored_bytes` may count data of live files as trash, because deleted copies share it.
+    trash_estimated: bool,
     namenodes: Vec<Namenode>,
     datanodes: Vec<Datanode>,
     /// The cluster's feature level.
@@ -299,6 +301,7 @@ impl From<&StatusReply> for Status {
             time_ms: status.time_ms,
             sessions: status.session_count,
             counts: Counts::from(&status.counts),
+            trash_estimated: SpaceBreakdown::new(&status.counts, None).is_trash_estimated,
             stored_bytes: SpaceBreakdown::new(&status.counts, None).into(),
             namenodes: status.namenodes.iter().map(Namenode::from).collect(),
             datanodes: status.datanodes.iter().map(Datanode::from).collect(),

@@ -211,7 +211,7 @@ export function overviewPage(main) {
     if (status) {
       counts.set("Files", status.counts.files.toLocaleString());
       counts.set("Directories", status.counts.directories.toLocaleString());
-      stored.show(status.stored_bytes);
+      stored.show(status);
       counts.set("Chunks", status.counts.chunks.toLocaleString());
       counts.set("Clients", status.sessions.toLocaleString());
       counts.set("Term", String(status.term));

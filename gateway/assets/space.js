@@ -14,6 +14,7 @@ import { api } from "./server.js";
  * @property {number | null} space_quota_bytes
  */
 /** @typedef {{ files: number, trash: number, snapshots: number, held: number, unused: number }} StoredBytes */
+/** @typedef {{ stored_bytes: StoredBytes, trash_estimated: boolean }} Status */
 
 /** @type {[string, keyof StoredBytes][]} */
 const PARTS = [
@@ -27,10 +28,12 @@ const PARTS = [
 /** The stored bytes before replication, and the parts that add up to them. */
 export function storedFacts() {
   const list = facts(["Stored data", ...PARTS.map(([title]) => title)]);
-  /** @param {StoredBytes} stored */
-  function show(stored) {
+  /** @param {Status} status */
+  function show({ stored_bytes: stored, trash_estimated }) {
+    /** @type {Record<string, string>} */
+    const bounds = trash_estimated ? { files: " or more", trash: " or less" } : {};
     list.set("Stored data", size(PARTS.reduce((sum, [, part]) => sum + stored[part], 0)));
-    for (const [title, part] of PARTS) list.set(title, size(stored[part]));
+    for (const [title, part] of PARTS) list.set(title, size(stored[part]) + (bounds[part] ?? ""));
   }
   return { node: list.node, show };
 }
@@ -76,9 +79,9 @@ export function spacePage(main, path) {
     }
   }
 
-  /** @param {{ status: { stored_bytes: StoredBytes } | null }} overview */
+  /** @param {{ status: Status | null }} overview */
   function show({ status }) {
-    if (status) cluster.show(status.stored_bytes);
+    if (status) cluster.show(status);
   }
 
   main.replaceChildren(

@@ -4,6 +4,9 @@ use std::cmp::Reverse;
 
 use crate::messages::admin::ClusterCounts;
 
+/// How many files in the trash the leader examines for data that they share with other files.
+pub const EXAMINED_FILES_MAX: usize = 256;
+
 /// The stored bytes before replication. Each byte is in exactly one part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,6 +23,8 @@ pub struct SpaceBreakdown {
     pub unused_bytes: u64,
     /// `held_bytes` is an upper bound, which includes the unused bytes.
     pub is_held_estimated: bool,
+    /// `trash_bytes` is an upper bound: it may include data that live copies use too.
+    pub is_trash_estimated: bool,
 }
 
 impl SpaceBreakdown {
@@ -42,6 +47,7 @@ impl SpaceBreakdown {
             held_bytes,
             unused_bytes: dead - held_bytes,
             is_held_estimated,
+            is_trash_estimated: counts.trash_entries > EXAMINED_FILES_MAX as u64,
         }
     }
 
@@ -51,9 +57,16 @@ impl SpaceBreakdown {
             true => "or less held for backups (dfs admin holds)",
             false => "held for backups (dfs admin holds)",
         };
+        let (files, trash) = match self.is_trash_estimated {
+            true => (
+                "or more in files (dfs du /)",
+                "or less in the trash (dfs trash ls)",
+            ),
+            false => ("in files (dfs du /)", "in the trash (dfs trash ls)"),
+        };
         let mut parts = vec![
-            (self.file_bytes, "in files (dfs du /)"),
-            (self.trash_bytes, "in the trash (dfs trash ls)"),
+            (self.file_bytes, files),
+            (self.trash_bytes, trash),
             (self.snapshot_bytes, "in snapshots (dfs snapshot ls)"),
             (self.held_bytes, held),
             (self.unused_bytes, "deleted but not yet reclaimed"),

@@ -149,11 +149,15 @@ fn print_space(
     } else {
         ""
     };
+    let (more, less) = match space.is_trash_estimated {
+        true => ("or more ", "or less "),
+        false => ("", ""),
+    };
     let mut parts = vec![
         (
             space.trash_bytes,
             counts.trash_entries,
-            format!("in {entries} in the trash (dfs trash ls)"),
+            format!("{less}in {entries} in the trash (dfs trash ls)"),
         ),
         (
             space.snapshot_bytes,
@@ -175,7 +179,7 @@ fn print_space(
     if !parts.is_empty() {
         writeln!(
             out,
-            "{:>10} in live files",
+            "{:>10} {more}in live files",
             size_with_unit(space.file_bytes)
         )?;
     }

@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
+use cairn_protocol::space::EXAMINED_FILES_MAX;
 
 use crate::store::chunk_use::{ChunkUse, UseOwner};
 use crate::store::records::ClusterRecord;
 use crate::store::{Read, StoreError, chunk, chunk_use, extent, inode, map_owner, trash};
 
-/// The newest entries that are considered, and how many of the largest among them are examined.
+/// The newest entries that are considered. The largest among them are examined.
 const ENTRIES_MAX: usize = 4096;
-const FILES_MAX: usize = 256;
 /// Extents, and uses of chunks, that are read.
 const EXTENTS_MAX: usize = 4096;
 const USES_MAX: usize = 16_384;
@@ -67,7 +67,7 @@ fn chunks_of_largest_files(
     files.retain(|(bytes, _)| *bytes > 0);
     files.sort_unstable();
     let mut chunks = Vec::new();
-    for (_, file) in files.into_iter().rev().take(FILES_MAX) {
+    for (_, file) in files.into_iter().rev().take(EXAMINED_FILES_MAX) {
         let record = inode::get(read, file)?.unwrap_or_default();
         chunks.extend(record.inline_extents.iter().map(|extent| extent.chunk));
         if record.map != 0 {
