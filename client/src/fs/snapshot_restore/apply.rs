@@ -277,7 +277,7 @@ impl Restore<'_> {
     async fn delete(&mut self, name: &Name) -> Result<bool> {
         let place = self
             .place(name)
-            .expect("an existing name has a live directory");
+            .ok_or_else(|| Error::unexpected(&Subject::Path(name.path.clone())))?;
         let removed = found(self.fs.remove_tree(place).await);
         let removed = self.log.check(&name.path, removed)?;
         if matches!(removed, Some(Some(_))) {
