@@ -7,7 +7,7 @@ mod apply;
 mod attributes;
 mod plan;
 mod quota;
-mod sqlite;
+pub(super) mod sqlite;
 mod top;
 
 use cairn_protocol::messages::common::{Attributes, InodeKind};

@@ -296,3 +296,19 @@ async fn a_journal_does_not_come_back_beside_another_database() {
     fs.skipping_trash().unlink("/d/db").await.unwrap();
     assert_eq!(restore(&fs, "/d").await, 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_comes_back_by_name_with_the_journal_that_was_deleted_with_it() {
+    let mut cluster = MiniCluster::start(options()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    for path in ["/d/db", "/d/db-wal", "/d/db-other"] {
+        put(&fs, path, 1, 10).await;
+    }
+    fs.remove_tree("/d").await.unwrap();
+    let report = fs
+        .restore_trash("/d/db", TrashFilter::default(), Some("/old".into()))
+        .await
+        .unwrap();
+    assert_eq!(report.restored, [b"/d/db".as_slice(), b"/d/db-wal"]);
+    assert!(fs.read_file("/old-wal").await.unwrap() == content(1, 10));
+}

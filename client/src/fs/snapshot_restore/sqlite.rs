@@ -16,7 +16,7 @@ use crate::error::{Error, Result, Subject};
 use crate::fs::FileSystem;
 use crate::path::Place;
 
-pub(super) const JOURNAL_SUFFIXES: [&[u8]; 2] = [b"-journal", b"-wal"];
+pub(in crate::fs) const JOURNAL_SUFFIXES: [&[u8]; 2] = [b"-journal", b"-wal"];
 
 const HEADER: &[u8] = b"SQLite format 3\0";
 

@@ -11,8 +11,9 @@ use futures::future::join_all;
 
 use super::FileSystem;
 use super::history::{History, Record, depth, name};
-use super::selection::{PathTest, Request, Selection, TrashFilter, select};
+use super::selection::{PathTest, Request, Selection, TrashFilter, deleted_with, select};
 use crate::error::{Error, Result, Subject};
+use crate::fs::snapshot_restore::sqlite::JOURNAL_SUFFIXES;
 use crate::path::Place;
 
 /// Entries that are restored at the same time.
@@ -160,6 +161,14 @@ impl FileSystem {
             if !restorer.restore_batch(batch).await {
                 break;
             }
+        }
+        if let Some(file) = selection.records.last()
+            && file.entry.path == path
+            && !file.is_directory()
+            && restorer.report.errors.is_empty()
+            && let Err(error) = restorer.restore_journals(file).await
+        {
+            restorer.report.errors.push(error);
         }
         Ok(restorer.report)
     }
@@ -323,6 +332,39 @@ impl Restorer<'_> {
         is_answered
     }
 
+    /// A database that is restored by name is incomplete without the journal that was deleted with it.
+    async fn restore_journals(&mut self, file: &Record) -> Result<()> {
+        for suffix in JOURNAL_SUFFIXES {
+            let path = [self.path, suffix].concat();
+            let history = match self.fs.trash_history(&path, false).await {
+                Err(error) if error.code() == ErrorCode::NameTooLong => continue,
+                history => history?,
+            };
+            let journal = deleted_with(file, &history.records).filter(|it| !it.is_directory());
+            self.restore_batch(journal.as_slice()).await;
+        }
+        Ok(())
+    }
+
+    /// The new name of the entry at the path, or of its journal.
+    fn new_name(&self, path: &[u8]) -> Result<Option<Place>> {
+        let suffix = path
+            .strip_prefix(self.path)
+            .filter(|it| !it.starts_with(b"/"));
+        Ok(match (&self.options.to, suffix) {
+            (Some(to), Some([])) => Some(to.clone()),
+            (Some(to), Some(suffix)) => {
+                let (to, _) = to.resolve()?;
+                let path = [&to.path, suffix].concat();
+                Some(match path.starts_with(b"/") {
+                    true => Place::from(path),
+                    false => Place::entry(InodeId(to.inode), path),
+                })
+            }
+            _ => None,
+        })
+    }
+
     async fn restore(&self, record: &Record) -> Result<Outcome> {
         let entry = &record.entry;
         let lacks = |cause| Err(missing(&entry.path, cause));
@@ -343,9 +385,9 @@ impl Restorer<'_> {
                 );
             }
         }
-        let to = self.options.to.as_ref().filter(|_| entry.path == self.path);
+        let to = self.new_name(&entry.path)?;
         let inside = |directory| Place::entry(InodeId(directory), name(&entry.path));
-        let place = match (to, self.receivers.get(&entry.directory)) {
+        let place = match (&to, self.receivers.get(&entry.directory)) {
             (Some(to), _) => to.clone(),
             (None, Some(&directory)) => inside(directory),
             (None, None) if self.selected.contains(&entry.directory) => {
@@ -358,7 +400,9 @@ impl Restorer<'_> {
             }
             (None, None) => inside(entry.directory),
         };
-        self.check_companion(record).await?;
+        if to.is_none() {
+            self.check_companion(record).await?;
+        }
         let Err(error) = self.link(entry.id, &place).await else {
             return Ok(Outcome::Restored);
         };

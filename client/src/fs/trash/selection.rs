@@ -14,6 +14,8 @@ use super::history::{Record, depth};
 const SECOND_NS: u64 = 1_000_000_000;
 /// The longest pause between two runs of one deletion.
 const PAUSE_NS_MAX: u64 = 5 * SECOND_NS;
+/// The longest pause between two processes that share the removal of one tree.
+const SHARED_PAUSE_NS_MAX: u64 = SECOND_NS / 4;
 /// A file with a shorter lifetime is taken for a script's temporary file.
 const LIFETIME_NS_MIN: u64 = SECOND_NS;
 /// The same, if a program that writes other files deleted it.
@@ -70,6 +72,20 @@ pub(super) struct Selection<'a> {
     pub(super) left_count: usize,
 }
 
+/// The last record of a name, if one command removed it together with `file`.
+pub(super) fn deleted_with<'a>(file: &Record, records: &'a [Record]) -> Option<&'a Record> {
+    let beside = records
+        .iter()
+        .filter(|it| it.entry.directory == file.entry.directory);
+    let last = beside.max_by_key(|it| (it.entry.deleted_ns, it.entry.id))?;
+    let is_together = (last.details.run_ns != 0 && last.details.run_ns == file.details.run_ns)
+        || (last.details.kind() == DeletionKind::Plain
+            && last.end_ns().abs_diff(file.end_ns()) <= PAUSE_NS_MAX);
+    let has_coexisted = last.entry.attributes.btime_ns <= file.end_ns()
+        && file.entry.attributes.btime_ns <= last.end_ns();
+    (is_together && has_coexisted && !last.entry.is_replaced).then_some(last)
+}
+
 /// Records are referred to by their index, which orders them by time.
 type Indexes = BTreeSet<usize>;
 
@@ -91,11 +107,13 @@ struct Selector<'a, 'r> {
     records: Vec<&'a Record>,
     /// For each record, the next deletion of its directory.
     parents: Vec<Option<usize>>,
+    /// For each record, when its name was created. A replacement by a rename keeps the name.
+    named_ns: Vec<u64>,
     /// For each record, the first record of its run.
     run_of: Vec<usize>,
     /// The deleted names of each run that match the request.
     runs: BTreeMap<usize, Vec<usize>>,
-    /// The runs that removed directories together with their files. Such a directory needs no other run.
+    /// The runs that removed directories together with their files.
     recursive_runs: Indexes,
 }
 
@@ -109,6 +127,7 @@ impl<'a, 'r> Selector<'a, 'r> {
         }
         let mut selector = Self {
             request,
+            named_ns: times_of_naming(&records),
             records,
             parents: Vec::new(),
             run_of: Vec::new(),
@@ -192,12 +211,12 @@ impl<'a, 'r> Selector<'a, 'r> {
             DeletionKind::ByWriter | DeletionKind::OwnFile => WRITER_LIFETIME_NS_MIN,
             DeletionKind::Plain | DeletionKind::Unknown => LIFETIME_NS_MIN,
         };
-        record.lifetime_ns() >= lifetime_ns_min
+        record.end_ns().saturating_sub(self.named_ns[index]) >= lifetime_ns_min
             || self
                 .request
                 .filter
                 .since_ns
-                .is_some_and(|since| record.entry.attributes.btime_ns < since)
+                .is_some_and(|since| self.named_ns[index] < since)
     }
 
     /// Whether its deletion can be one that the user wants to undo without naming it.
@@ -279,7 +298,19 @@ impl<'a, 'r> Selector<'a, 'r> {
                 .iter()
                 .copied()
                 .filter(|it| is_within(it) && self.may_join(*it, last, &chosen));
-            let members = Indexes::from_iter(members);
+            let mut members = Indexes::from_iter(members);
+            // `rm -r d/*; rm -r d`, `xargs rm -r` and concurrent removals all share one tree.
+            let pause_ns = span.begin_ns.saturating_sub(self.span(&members).end_ns);
+            let established = members
+                .iter()
+                .filter(|&&it| self.is_established(it))
+                .count();
+            if pause_ns > 0 && (pause_ns > SHARED_PAUSE_NS_MAX || established < 2) {
+                let is_complete = |it: usize| {
+                    chosen.contains(&it) && self.recursive_runs.contains(&self.run_of[it])
+                };
+                members.retain(|&it| !self.ancestors(it).any(is_complete));
+            }
             let other = self.span(&members);
             let pause_ns = span.begin_ns.saturating_sub(other.end_ns);
             // All names of a deletion existed at one instant, and for longer than the pause.
@@ -294,14 +325,11 @@ impl<'a, 'r> Selector<'a, 'r> {
 
     /// Whether a record of an earlier run can be part of the deletion that ended with `last`.
     fn may_join(&self, index: usize, last: usize, chosen: &Indexes) -> bool {
-        let is_complete =
-            |it: usize| chosen.contains(&it) && self.recursive_runs.contains(&self.run_of[it]);
         let is_in_tree = self.ancestors(index).any(|it| chosen.contains(&it));
         let is_unknown = |it: usize| self.records[it].details.kind() == DeletionKind::Unknown;
         self.records[index].entry.deleter == self.records[last].entry.deleter
             && (!self.is_temporary(index) || (is_unknown(index) && is_unknown(last) && is_in_tree))
             && (!self.is_by_writer(index) || self.is_by_writer(last))
-            && !self.ancestors(index).any(is_complete)
     }
 
     fn span(&self, indexes: &Indexes) -> Span {
@@ -410,6 +438,21 @@ impl<'a, 'r> Selector<'a, 'r> {
             .sort_by_cached_key(|it| (depth(&it.entry.path), Reverse(it.entry.id)));
         selection
     }
+}
+
+fn times_of_naming(records: &[&Record]) -> Vec<u64> {
+    let mut replaced = BTreeMap::new();
+    let mut times = Vec::new();
+    for Record { entry, .. } in records {
+        let key = (entry.directory, &entry.path);
+        let named_ns = replaced
+            .remove(&key)
+            .unwrap_or(u64::MAX)
+            .min(entry.attributes.btime_ns);
+        replaced.extend(entry.is_replaced.then_some((key, named_ns)));
+        times.push(named_ns);
+    }
+    times
 }
 
 /// The times of a set of records.

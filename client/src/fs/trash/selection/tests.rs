@@ -228,3 +228,26 @@ fn an_older_directory_of_the_same_name_neither_hides_nor_joins_a_later_deletion(
     assert_eq!(ids(&rows[..2], "/d", LAST, true), [1, 2]);
     assert_eq!(ids(&rows, "/", since(0), true), [4, 3]);
 }
+
+#[test]
+fn processes_that_share_the_removal_of_a_tree_are_one_deletion() {
+    for (second_rm, expected) in [(9_010, [4, 3, 2, 1].as_slice()), (10_000, &[4, 3])] {
+        let rows = [
+            ("/d/a", 3, 2, 0, 9_000, "1"),
+            ("/d/b", 4, 2, 0, 9_001, "1"),
+            ("/d/.hidden", 5, 2, 0, second_rm, "2"),
+            ("/d", 2, 1, 0, second_rm + 1, "d2"),
+        ];
+        assert_eq!(ids(&rows, "/d", LAST, false), expected);
+    }
+}
+
+#[test]
+fn a_name_keeps_its_age_when_an_editor_replaces_the_file() {
+    let rows = [
+        ("/a", 2, 1, 10, 9_001, "r"),
+        ("/a", 3, 1, 9_000, 9_002, ""),
+        ("/b", 4, 1, 10, 90_000, ""),
+    ];
+    assert_eq!(ids(&rows, "/", since(0), true), [3, 2]);
+}
