@@ -173,9 +173,15 @@ impl MountedFs {
         }
     }
 
-    /// Returns the cluster's capacity and usage.
+    /// Returns the cluster's capacity and usage. Only what writers can use counts as available.
     pub async fn space(&self) -> Outcome<FilesystemSpace> {
-        self.client.statfs().await.map_err(to_errno)
+        let (mut space, writable) =
+            tokio::try_join!(self.client.statfs(), self.client.writable_bytes())
+                .map_err(to_errno)?;
+        if let Some(bytes) = writable {
+            space.available_bytes = bytes.saturating_mul(space.replication.max(1).into());
+        }
+        Ok(space)
     }
 }
 

@@ -61,6 +61,7 @@ impl MountedFs {
     /// If a close failed because data was discarded, the file's next fsync fails too. Shells ignore
     /// the result of `close`, and the kernel ignores that of a release.
     pub(super) fn keep_close_error(&self, inode: InodeId, closed: Outcome<()>) {
+        self.inodes.note_close(inode, closed.is_err());
         if let Err(errno) = closed
             && errno != Errno::EINTR
             && self

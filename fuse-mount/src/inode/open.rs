@@ -70,6 +70,8 @@ pub(super) struct OpenInode {
     losses: u64,
     /// How many of the kernel's writes have failed.
     refused: u64,
+    /// Its last close failed. The kernel releases the handle later, so it may still count as open.
+    has_failed_close: bool,
     /// The offset from which a cached page may hold zeros that only pad the end of the file.
     padded_from: Option<u64>,
     /// How many reads have reached the end of the file.
@@ -179,6 +181,7 @@ impl InodeTable {
                 // The kernel has no pages from before these losses. See `look`.
                 losses: file.losses(),
                 refused: 0,
+                has_failed_close: false,
                 // The kernel may have kept pages from an earlier open.
                 padded_from: Some(file.size()).filter(|&size| size > 0),
                 ends: Ends::default(),
@@ -256,6 +259,13 @@ impl InodeTable {
         }
     }
 
+    /// Records the result of a close.
+    pub(crate) fn note_close(&self, inode: InodeId, has_failed: bool) {
+        if let Some(open) = self.lock().open.get_mut(&inode) {
+            open.has_failed_close = has_failed;
+        }
+    }
+
     /// Returns how many writes have failed since the file was opened.
     pub(crate) fn refused(&self, inode: InodeId) -> u64 {
         self.lock().open.get(&inode).map_or(0, |open| open.refused)
@@ -283,9 +293,11 @@ impl InodeTable {
     pub(crate) fn left(&self) -> Vec<InodeId> {
         let state = self.lock();
         let open = state.open.iter();
-        open.filter(|(_, open)| open.handles == 0 && open.file.is_dirty())
-            .map(|(inode, _)| *inode)
-            .collect()
+        open.filter(|(_, open)| {
+            (open.handles == 0 || open.has_failed_close) && open.file.is_dirty()
+        })
+        .map(|(inode, _)| *inode)
+        .collect()
     }
 
     /// Merges this mount's uncommitted writes and access times into attributes from the cluster.

@@ -44,6 +44,7 @@ fn when_the_datanodes_are_full() {
     });
     let mount = Mounted::on(&cluster, mounts.path().join("mount"), &[]);
     a_move_fails_and_keeps_its_source(mount.path());
+    assert_eq!(shell(mount.path(), "stat -f -c %a ."), "0\n");
     let script = "echo new > notes || echo refused; echo new > fresh || echo refused; cat notes";
     let said = shell(mount.path(), &format!("exec 2> /dev/null; {script}"));
     assert_eq!(said.trim(), "refused\nrefused\nold");
