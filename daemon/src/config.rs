@@ -110,8 +110,8 @@ mod tests {
         );
         assert!(text.contains("such as \"10s\""), "{text}");
 
-        let text = refused("session_ttl = \"3 weeks\"");
-        assert!(text.contains("`3 weeks` is not a duration"), "{text}");
+        let text = refused("session_ttl = \"3 moons\"");
+        assert!(text.contains("`3 moons` is not a duration"), "{text}");
 
         let text = refused("chunk_size = -1");
         assert!(text.contains("line 1"), "{text}");

@@ -16,7 +16,8 @@ use crate::session::Ending;
 /// Its timeouts suit a laptop and are shorter than the daemons' defaults. A datanode that sends no
 /// heartbeat for 10 s (30 s by default) is declared dead, and its chunks are re-replicated. A client
 /// that is unresponsive for 15 s (30 s by default) loses its locks. Removed files keep their space
-/// for 24 hours, in the trash. Each node's configuration is in DIR/config.
+/// for 24 hours, in the trash; space returns 5 s (30 s by default) after a purge.
+/// Each node's configuration is in DIR/config.
 #[derive(Debug, Args)]
 pub(crate) struct Up {
     /// Directory for the cluster's data; created if it does not exist.

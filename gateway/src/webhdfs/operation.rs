@@ -154,7 +154,7 @@ mod tests {
         let head = Operation::parse(&Method::HEAD, Some("OPEN")).unwrap();
         assert_eq!(head, Operation::Open);
         let other = Operation::parse(&Method::GET, Some("CREATE")).unwrap_err();
-        assert!(other.message.contains("goes with PUT"), "{other:?}");
+        assert!(other.message.contains("requires PUT"), "{other:?}");
         assert!(Operation::parse(&Method::GET, Some("FLY")).is_err());
         assert!(Operation::parse(&Method::GET, None).is_err());
     }

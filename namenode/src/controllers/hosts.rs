@@ -90,7 +90,9 @@ mod tests {
         let refused = admit("10.0.0.1", now).unwrap_err();
         assert_eq!(refused.code(), ErrorCode::Overloaded);
         assert!(
-            refused.to_string().contains("10.0.0.1 has 10000 sessions"),
+            refused
+                .to_string()
+                .contains("10.0.0.1 has reached the limit of 10000 sessions"),
             "{refused}"
         );
         admit("10.0.0.2", now).unwrap();

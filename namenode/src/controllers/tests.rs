@@ -47,7 +47,7 @@ use crate::fsck::{self, Evidence, Wish};
 use crate::keys::key_ring;
 use crate::namespace::command::{
     ClientCommand, CommandKind, ExpireSession, ForgetDatanode, FoundCluster, OpenSession, Outcome,
-    RegisterDatanode, SealOpenChunk, SetDatanodeState,
+    RaiseLevel, RegisterDatanode, SealOpenChunk, SetDatanodeState, SetPaused,
 };
 use crate::removal::Removed;
 use crate::service::principal::Principal;
@@ -1184,6 +1184,14 @@ async fn readers_are_sent_to_replicas_that_work() {
     while first.len() < 3 {
         first.insert(order().await[0]);
     }
+    // Otherwise the leader may replace the bad replica before the order is read.
+    let raise = CommandKind::RaiseLevel(RaiseLevel {
+        level: cairn_protocol::level::BACKUP,
+    });
+    for command in [raise, CommandKind::SetPaused(SetPaused { paused: true })] {
+        world.controllers.group.propose(command).await.unwrap();
+    }
+    assert_eq!(world.controllers.term_unless_halted().unwrap(), None);
     {
         // They are as bad as the leader believes: it goes on asking them.
         let replicas = |target| world.datanodes[&id(target)].replicas.lock().unwrap();

@@ -336,6 +336,7 @@ async fn a_healthy_replica_stays_though_it_is_reported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn synced_bytes_are_repaired_after_damage_to_every_replica_and_its_synced_record() {
+    const HEADER_LEN: usize = 64;
     const RECORD_LEN: usize = 16;
     const KIND_SYNCED: u8 = 3;
     let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
@@ -354,9 +355,10 @@ async fn synced_bytes_are_repaired_after_damage_to_every_replica_and_its_synced_
         let path = &cluster.data_files(index).unwrap()[&chunk];
         let sum = path.with_extension("sum");
         let records = fs::read(&sum).unwrap();
-        let (kept, last) = records.split_at(records.len() - RECORD_LEN);
-        assert_eq!(last[0], KIND_SYNCED);
-        fs::write(sum, kept).unwrap();
+        // A seal may follow that record, and a power loss takes both.
+        let mut starts = (HEADER_LEN..records.len()).step_by(RECORD_LEN);
+        let synced = starts.find(|&at| records[at] == KIND_SYNCED).unwrap();
+        fs::write(sum, &records[..synced]).unwrap();
         flip(path, offset);
     }
     cluster.start_all().await.unwrap();

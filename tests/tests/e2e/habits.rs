@@ -532,7 +532,7 @@ fn the_words_of_hdfs_are_understood() {
     cluster.run(["-frob"]).fails(2, "frob");
     cluster
         .run(["ls", "hdfs://other:9000/docs"])
-        .fails(1, "`other` is not a namenode of this cluster");
+        .fails(1, "`other:9000` is not a namenode of this cluster");
 }
 
 #[test]

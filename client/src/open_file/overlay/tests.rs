@@ -79,10 +79,16 @@ struct Model {
     fill: u8,
 }
 
+/// `Vec::resize` goes byte by byte in an unoptimised build.
+fn resize(file: &mut Vec<u8>, len: usize) {
+    file.truncate(len);
+    file.append(&mut vec![0; len - file.len()]);
+}
+
 fn put(file: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     let (start, end) = (offset as usize, offset as usize + bytes.len());
     if file.len() < end {
-        file.resize(end, 0);
+        resize(file, end);
     }
     file[start..end].copy_from_slice(bytes);
 }
@@ -102,8 +108,8 @@ impl Model {
             Step::Read { offset, length } => self.compare(offset..offset + length),
             Step::Truncate { size } => {
                 self.settle();
-                self.committed.resize(size as usize, 0);
-                self.expected.resize(size as usize, 0);
+                resize(&mut self.committed, size as usize);
+                resize(&mut self.expected, size as usize);
                 self.overlay.cut(size..u64::MAX);
             }
             Step::Punch { offset, length } => {
@@ -126,7 +132,9 @@ impl Model {
     fn write(&mut self, offset: u64, length: usize) {
         let offset = offset.min(4 * PACKET);
         self.fill = self.fill.wrapping_add(1).max(1);
-        let bytes: Vec<u8> = (0..length).map(|i| self.fill ^ (i % 251) as u8).collect();
+        let mut bytes =
+            Vec::from_iter((0..251).map(|i| self.fill ^ i)).repeat(length.div_ceil(251));
+        bytes.truncate(length);
         put(&mut self.expected, offset, &bytes);
         self.overlay.write(offset, Bytes::from(bytes));
         self.written_to = offset + length as u64;

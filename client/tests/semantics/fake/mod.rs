@@ -332,9 +332,9 @@ async fn start(servers: &mut JoinSet<()>, service: impl cairn_protocol::rpc::Ser
 
 /// Bytes that differ from their neighbours.
 pub fn pattern(length: usize, seed: u8) -> Bytes {
-    (0..length)
-        .map(|i| ((i * 31 + i / 251) % 256) as u8 ^ seed)
-        .collect()
+    const PERIOD: usize = 251 * 256;
+    let period = (0..length.min(PERIOD)).map(|i| ((i * 31 + i / 251) % 256) as u8 ^ seed);
+    Bytes::from(Vec::from_iter(period).repeat(length.div_ceil(PERIOD))).slice(..length)
 }
 
 /// The name of an operation.

@@ -21,7 +21,9 @@ type Names = BTreeMap<(InodeId, Vec<u8>), InodeId>;
 fn tables(world: &World) -> (Inodes, Names) {
     let snapshot = world.store.snapshot();
     let mut inodes = Inodes::new();
-    inode::scan(&snapshot, InodeId(0), &mut |id, record| {
+    inode::scan(&snapshot, InodeId(0), &mut |id, mut record| {
+        // No client sees this mark, which a rename puts on every directory above its target.
+        record.moved_into_index = 0;
         inodes.insert(id, record);
         Ok(true)
     })
