@@ -6,6 +6,7 @@ ENV := . scripts/env.sh &&
 DEBUG_DFS := "$$CARGO_TARGET_DIR/debug/dfs"
 RELEASE_DFS := "$$CARGO_TARGET_DIR/release/dfs"
 SEEDS ?= 60
+TEST_PROFILE ?= short
 OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
@@ -42,7 +43,7 @@ test: ## Everything that guards the project; what CI runs.
 	@echo "all checks passed"
 
 test-long: ## The long variants, and the release packages and `cargo install`; needs root.
-	@scripts/with-skip-report $(MAKE) test-upgrade mount-proof sim SEEDS=300 package
+	@scripts/with-skip-report $(MAKE) unit TEST_PROFILE=default test-upgrade mount-proof sim SEEDS=300 package
 	@scripts/test-install dist/*
 	@scripts/test-git-install
 
@@ -68,7 +69,7 @@ web-tools: ## Installs the browser and the tools that tests of the console run, 
 	@scripts/web-tools >/dev/null
 
 unit: debug http-clients hdfs-clients s3-clients web-tools
-	@$(ENV) scripts/test-tools && scripts/run-tests default
+	@$(ENV) scripts/test-tools && scripts/run-tests $(TEST_PROFILE)
 
 quick-tests: debug
 	@scripts/run-tests check

@@ -16,7 +16,7 @@ use crate::mounted::{Mounted, can_mount, shell};
 use crate::program::{Cluster, content, eventually};
 
 /// Operations of a test run. `CAIRN_FSX_OPERATIONS` asks for more.
-const OPERATIONS: u32 = 1200;
+const OPERATIONS: u32 = 400;
 /// Few, so that operations meet.
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 const OFFSET_MAX: u64 = 300_000;

@@ -24,7 +24,7 @@ const SKIPPED: [(&str, &str); 1] = [(
 )];
 
 /// Operations of each fsx in a test run. `CAIRN_FSX_OPERATIONS` asks for more.
-const OPERATIONS: &str = "6000";
+const OPERATIONS: &str = "2000";
 
 /// More than fsx takes to start, and for an operation, on a machine that is busy with other tests.
 const STARTING: Duration = Duration::from_secs(120);

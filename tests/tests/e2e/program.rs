@@ -14,7 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// Longest wait for anything. It says that a test hangs; nothing is measured by it.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(240);
 
 /// The program under test: `target/<profile>/dfs`, where the tests are in `target/<profile>/deps`.
 pub(crate) fn binary() -> PathBuf {

@@ -48,7 +48,10 @@ def dfs(*arguments, **options):
 
 def copy_of(top):
     paths = [top, *top.rglob("*")] if top.exists() else []
-    return {(str(p.relative_to(top)), p.stat().st_mode, p.is_file() and (p.stat().st_mtime_ns, p.read_bytes())) for p in paths}
+    return {
+        (str(p.relative_to(top)), p.stat().st_mode, p.is_file() and (p.stat().st_mtime_ns, p.read_bytes()))
+        for p in paths
+    }
 
 
 def expect(top, copy, what):
@@ -82,7 +85,14 @@ class Project:
                 self.git("commit", "--allow-empty", "-m", "work")
                 self.git("status")
             elif program == "editor":
-                run(sys.executable, "-c", EDITOR, dice.choice("abc"), str(dice.random()), cwd=self.top / "text")
+                run(
+                    sys.executable,
+                    "-c",
+                    EDITOR,
+                    dice.choice("abc"),
+                    str(dice.random()),
+                    cwd=self.top / "text",
+                )
             else:
                 run(sys.executable, "-c", SQL, program, str(self.rows[program]), cwd=self.top / "data")
                 self.rows[program] += 1
@@ -145,7 +155,12 @@ def from_a_snapshot():
             project.rows = rows
         victim = project.remove_something()
         below = victim.relative_to("s")
-        arguments = {"all": [], "path": [below], "delete": ["--delete"], "to": [below, "--to", "/elsewhere"]}[way]
+        arguments = {
+            "all": [],
+            "path": [below],
+            "delete": ["--delete"],
+            "to": [below, "--to", "/elsewhere"],
+        }[way]
         dfs("snapshot", "restore", "--dry-run", "/s", way, *arguments)
         dfs("stat", f"/{victim}", status=1)
         for _ in range(2):

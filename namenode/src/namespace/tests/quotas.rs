@@ -465,3 +465,15 @@ proptest! {
         walk(&snapshot, InodeId::ROOT, &mut homes);
     }
 }
+
+#[test]
+fn from_level_9_the_inode_keeps_its_limits_for_snapshots() {
+    let mut site = Site::at(level::RESTORES);
+    site.run(mkdir("/q", 0o777)).unwrap();
+    let id = InodeId(site.world.stat(&user(0), "/q").unwrap().inode);
+    for names in [Some(3), None] {
+        site.run(set_quota("/q", names, None)).unwrap();
+        let inode = store::inode::get(&site.world.store.snapshot(), id).unwrap();
+        assert_eq!(inode.unwrap().quota.is_some(), names.is_some());
+    }
+}

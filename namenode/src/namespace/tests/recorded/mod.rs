@@ -132,6 +132,11 @@ fn the_logs_of_levels_5_to_8_replay_to_the_recorded_states() {
     replay(8);
 }
 
+#[test]
+fn the_logs_of_level_9_replay_to_the_recorded_states() {
+    replay(9);
+}
+
 fn replay(level: u32) {
     for log in recording(level).logs {
         let mut world = World::unfounded();
