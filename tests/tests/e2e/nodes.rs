@@ -21,6 +21,8 @@ pub(crate) struct Nodes {
     pub(crate) program: PathBuf,
     /// Appended to the `[cluster]` section of the namenodes.
     pub(crate) settings: String,
+    /// Whether the settings turn the trash off. Version 0.1.0 does not know that key.
+    pub(crate) disables_trash: bool,
     work: TempDir,
 }
 
@@ -33,6 +35,7 @@ impl Nodes {
             founders,
             program: binary(),
             settings: String::new(),
+            disables_trash: true,
             work: tempfile::tempdir().expect("a directory"),
         }
     }
@@ -76,10 +79,15 @@ impl Nodes {
         let common = format!(
             "listen = {address:?}\nadvertise = {address:?}\nnamenodes = {namenodes:?}\nhttp = \"\"\nreserve = \"64 MiB\"\n"
         );
+        let trash = if self.disables_trash {
+            "trash_retention = \"0s\""
+        } else {
+            ""
+        };
         let own = match node.starts_with('n') {
             true => format!(
                 "directory = {directory:?}\ncache = \"8 MiB\"\n[cluster]\nchunk_size = \"1 MiB\"\nreclaim_grace = \"1s\"\n\
-                 datanode_dead_after = \"5s\"\ntrash_retention = \"0s\"\n{}\n",
+                 datanode_dead_after = \"5s\"\n{trash}\n{}\n",
                 self.settings
             ),
             false => format!(

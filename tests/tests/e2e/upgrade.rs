@@ -103,6 +103,7 @@ fn upgrade(commit: &str, old_level: u32) {
     let all = ["d1", "d2", "d3", "n2", "n3", "n1"];
     let mut nodes = Nodes::new(3);
     nodes.program = old.clone();
+    nodes.disables_trash = false;
     nodes.found(3);
     nodes.put_tree("before", 30);
     let mount = Mounted::start(
