@@ -1340,7 +1340,16 @@ async fn a_status_that_cannot_be_read_is_none_without_datanodes() {
         answer.map_err(|error| error.code()),
         Err(ErrorCode::Internal)
     );
-    world.stop().await;
+    // The liveness loop fails on the same record if it runs before the shutdown.
+    world.tasks.shutdown();
+    if let Err(error) = world
+        .tasks
+        .run_until_shutdown(Duration::from_secs(10))
+        .await
+    {
+        assert!(format!("{error:#}").contains("decode datanode 1"));
+    }
+    world.group.shutdown().await.unwrap();
 }
 
 #[tokio::test]
