@@ -166,6 +166,7 @@ mod tests {
             secret: vec![7; 32],
         }];
         ClusterDirections {
+            digests: Vec::new(),
             term,
             time_ms,
             keys,

@@ -27,8 +27,11 @@ pub const S3: u32 = 8;
 /// Adds what exact restores need, and corrects the rules of the trash, quotas, snapshots and objects.
 pub const RESTORES: u32 = 9;
 
+/// Adds the settings of background work.
+pub const SCALE: u32 = 10;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = RESTORES;
+pub const SUPPORTED: u32 = SCALE;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

@@ -5,6 +5,7 @@ pub mod acl;
 pub mod buffer;
 pub mod checksum;
 pub mod config;
+pub mod digest;
 pub mod error;
 pub mod file_time;
 pub mod frame;

@@ -96,6 +96,8 @@ methods! {
     Status = 74;
     /// The space that backups hold, and the space that is left for files.
     Space = 180;
+    /// The progress of background work.
+    Background = 190;
     /// One page of consistency checks.
     Fsck = 75;
     /// Counters and gauges of this process as Prometheus text.

@@ -310,6 +310,7 @@ impl Reporter {
             reads: self.transfer.reads.count() as u32,
             certificates: *self.certificates.borrow(),
             traffic: Some(self.transfer.metrics.traffic()),
+            oldest_unscrubbed_ms: None,
         };
         let reply: Result<HeartbeatReply, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;

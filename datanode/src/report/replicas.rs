@@ -26,6 +26,7 @@ pub(super) async fn report_replicas(
             first_chunk,
             last_chunk,
             replicas: page.to_vec(),
+            matched: Vec::new(),
         };
         let _: ReplicaReportReply = leader
             .call(Method::ReplicaReport, &request)

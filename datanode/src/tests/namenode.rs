@@ -44,6 +44,7 @@ impl Namenode {
     fn directions(&self, report_replicas: bool) -> ClusterDirections {
         let key = &self.keys.current;
         ClusterDirections {
+            digests: Vec::new(),
             term: TERM,
             time_ms: TIME_MS,
             keys: vec![TokenKeyMessage {

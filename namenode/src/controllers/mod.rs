@@ -330,6 +330,21 @@ impl Controllers {
         space::report(self)
     }
 
+    /// The settings of background work.
+    pub fn background_status(
+        &self,
+    ) -> Result<cairn_protocol::messages::background::BackgroundStatus, RpcError> {
+        self.group.require_leader()?;
+        let cluster = self
+            .store()
+            .snapshot()
+            .cluster_record()
+            .map_err(instruct::internal)?;
+        let mut status = cairn_protocol::messages::background::BackgroundStatus::default();
+        status.settings = cluster.background.unwrap_or_default();
+        Ok(status)
+    }
+
     /// What is stored, and what is at risk. Blocks.
     pub fn counts(&self) -> ClusterCounts {
         reads::counts(self)

@@ -343,6 +343,7 @@ impl World {
     fn report(&self, id: u64) {
         let replicas = self.datanodes[&id].replicas.lock().unwrap();
         let request = ReplicaReportRequest {
+            matched: Vec::new(),
             datanode: id,
             boot_nonce: vec![id as u8; 16],
             first_chunk: 0,

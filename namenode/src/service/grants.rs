@@ -53,6 +53,7 @@ pub(super) fn directions(
         })
         .collect();
     Ok(ClusterDirections {
+        digests: Vec::new(),
         term,
         time_ms,
         keys,

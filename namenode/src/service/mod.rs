@@ -230,6 +230,7 @@ impl NamenodeService {
             Method::ReadBackup => self.read_backup(principal, request).await,
             Method::EndBackup => self.end_backup(principal, request).await,
             Method::Status => self.status(principal, request).await,
+            Method::Background => Ok(Reply::new(&self.controllers.background_status()?)),
             Method::Space => Ok(Reply::new(&self.controllers.space_report()?)),
             Method::Fsck => self.fsck(principal, request).await,
             Method::Metrics => self.metrics(),

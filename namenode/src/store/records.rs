@@ -564,6 +564,9 @@ pub struct ClusterRecord {
     /// Absent before the first snapshot. Level 7.
     #[prost(message, optional, tag = "47")]
     pub snapshots: Option<super::snapshot::SnapshotCounters>,
+    /// Absent until the operator changes one of them. Level 10.
+    #[prost(message, optional, tag = "190")]
+    pub background: Option<cairn_protocol::messages::background::BackgroundSettings>,
 }
 
 impl ClusterRecord {

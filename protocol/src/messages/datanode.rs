@@ -161,6 +161,24 @@ pub struct ClusterDirections {
     /// Addresses of all namenodes.
     #[prost(string, repeated, tag = "6")]
     pub namenodes: Vec<String>,
+    /// With `report_replicas`: what the leader expects in some ranges of chunk ids, in ascending
+    /// order. The datanode need not list its replicas in a range whose digest it shares.
+    #[prost(message, repeated, tag = "190")]
+    pub digests: Vec<RangeDigest>,
+}
+
+/// The [digest](crate::digest) of one datanode's replicas in a range of chunk ids.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct RangeDigest {
+    /// The first id of the range.
+    #[prost(uint64, tag = "1")]
+    pub first_chunk: u64,
+    /// The last id of the range.
+    #[prost(uint64, tag = "2")]
+    pub last_chunk: u64,
+    /// The digest.
+    #[prost(fixed64, tag = "3")]
+    pub digest: u64,
 }
 
 /// Registered.
@@ -256,6 +274,9 @@ pub struct HeartbeatRequest {
     /// Its counters.
     #[prost(message, optional, tag = "9")]
     pub traffic: Option<Traffic>,
+    /// The longest time that one of its replicas has gone without a scrub.
+    #[prost(uint64, optional, tag = "190")]
+    pub oldest_unscrubbed_ms: Option<u64>,
 }
 
 /// Heard.
@@ -284,6 +305,10 @@ pub struct ReplicaReportRequest {
     /// At most 10,000.
     #[prost(message, repeated, tag = "5")]
     pub replicas: Vec<ReplicaState>,
+    /// The leader's digests that the datanode shares, in ascending order. Their ranges lie wholly
+    /// within this page, and `replicas` omits them.
+    #[prost(message, repeated, tag = "190")]
+    pub matched: Vec<RangeDigest>,
 }
 
 /// Reconciled; instructions follow on their own.

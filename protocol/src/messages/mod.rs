@@ -2,6 +2,7 @@
 //! Times are nanoseconds since 1970 in UTC, lengths and offsets are bytes, names and paths are bytes without NUL.
 
 pub mod admin;
+pub mod background;
 pub mod backup;
 pub mod common;
 pub mod datanode;

@@ -259,6 +259,7 @@ fn from_datanode() -> Vec<Sent> {
                 first_chunk: 5,
                 last_chunk: 4,
                 replicas: vec![state; 5],
+                matched: Vec::new(),
             },
         ),
     ]

@@ -1,0 +1,73 @@
+//! The work that moves replicas in the background: its limits and its progress.
+
+/// The limits of background work. An absent field has its default, or in a change keeps its value.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct BackgroundSettings {
+    /// Bytes per second that each datanode receives, and the same again that it sends.
+    #[prost(uint64, optional, tag = "1", default = "104857600")]
+    pub bandwidth: Option<u64>,
+    /// Concurrent copies to each datanode, and the same again from it.
+    #[prost(uint32, optional, tag = "2", default = "4")]
+    pub copies_per_datanode: Option<u32>,
+    /// The longest wait for a dead datanode before chunks with two good replicas are repaired.
+    #[prost(uint64, optional, tag = "3", default = "600000")]
+    pub repair_delay_max_ms: Option<u64>,
+}
+
+/// The progress of one kind of job. Totals count from the leader's election.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct JobStatus {
+    /// `repair`, `salvage`, `spread`, `compaction` or `balance`. Later releases may add others.
+    #[prost(string, tag = "1")]
+    pub kind: String,
+    /// Chunks that still need this work, including those in progress. An estimate for `balance`.
+    #[prost(uint64, tag = "2")]
+    pub backlog_chunks: u64,
+    /// Bytes that datanodes must write for them.
+    #[prost(uint64, tag = "3")]
+    pub backlog_bytes: u64,
+    /// Jobs in progress.
+    #[prost(uint64, tag = "4")]
+    pub running: u64,
+    /// Chunks that were copied or emptied.
+    #[prost(uint64, tag = "5")]
+    pub completed_chunks: u64,
+    /// Bytes that datanodes wrote for them.
+    #[prost(uint64, tag = "6")]
+    pub completed_bytes: u64,
+    /// Jobs that failed.
+    #[prost(uint64, tag = "7")]
+    pub failed: u64,
+    /// Bytes written per second, over the last minute.
+    #[prost(uint64, tag = "8")]
+    pub bytes_per_second: u64,
+}
+
+/// The leader's background work.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct BackgroundStatus {
+    /// Each kind of job, in order of priority.
+    #[prost(message, repeated, tag = "1")]
+    pub jobs: Vec<JobStatus>,
+    /// Chunks with enough replicas, but in fewer racks than they could be.
+    #[prost(uint64, tag = "2")]
+    pub chunks_misplaced: u64,
+    /// Chunks whose repair waits for a dead datanode to return.
+    #[prost(uint64, tag = "3")]
+    pub chunks_delayed: u64,
+    /// Datanodes that are not dead and whose replicas this leader has not verified yet.
+    #[prost(uint64, tag = "4")]
+    pub reports_pending: u64,
+    /// The longest time that a replica on a live datanode has gone without a scrub.
+    #[prost(uint64, optional, tag = "5")]
+    pub oldest_unscrubbed_ms: Option<u64>,
+    /// The limits in force.
+    #[prost(message, required, tag = "6")]
+    pub settings: BackgroundSettings,
+    /// The leader has chunks left to scan, so its counts may be too low.
+    #[prost(bool, tag = "7")]
+    pub is_scanning: bool,
+}
