@@ -3,7 +3,10 @@
 //! The digest of a set is the wrapping sum of its members' digests. It detects accidents, not a
 //! datanode that lies: such a datanode could lie in a full report too.
 
-use crate::messages::datanode::ReplicaState;
+use crate::messages::datanode::{RangeDigest, ReplicaReportRequest, ReplicaState};
+
+/// The most replicas that one page of a report lists.
+pub const PAGE_REPLICAS_MAX: usize = 2_000;
 
 /// The digest of an intact, sealed replica. It is part of the wire protocol.
 pub fn sealed_replica(chunk: u64, incarnation: u64, epoch: u64, length: u64) -> u64 {
@@ -17,6 +20,59 @@ pub fn of_replicas(replicas: &[ReplicaState]) -> Option<u64> {
         let digest = sealed_replica(it.chunk, it.incarnation, it.epoch, it.length);
         (it.sealed && !it.bad && !it.gone).then(|| sum.wrapping_add(digest))
     })
+}
+
+/// Splits the report of `replicas`, which are in ascending order, into pages that cover every
+/// chunk id once. The caller fills in `datanode` and `boot_nonce`.
+///
+/// A range whose digest matches is named in one page, and its replicas are not listed. Unless the
+/// ranges of `digests` are ascending and disjoint, all of them are ignored.
+pub fn report_pages(
+    replicas: &[ReplicaState],
+    digests: &[RangeDigest],
+) -> Vec<ReplicaReportRequest> {
+    let is_ordered = digests.iter().all(|it| it.first_chunk <= it.last_chunk)
+        && digests.is_sorted_by(|left, right| left.last_chunk < right.first_chunk);
+    let mut pages = Pages::default();
+    let mut rest = replicas;
+    for range in if is_ordered { digests } else { &[] } {
+        let start = rest.partition_point(|it| it.chunk < range.first_chunk);
+        let (before, from) = rest.split_at(start);
+        let end = from.partition_point(|it| it.chunk <= range.last_chunk);
+        let (within, after) = from.split_at(end);
+        if of_replicas(within) == Some(range.digest) {
+            pages.list(before);
+            pages.open.matched.push(*range);
+            rest = after;
+        }
+    }
+    pages.list(rest);
+    pages.close(u64::MAX);
+    pages.closed
+}
+
+#[derive(Default)]
+struct Pages {
+    closed: Vec<ReplicaReportRequest>,
+    open: ReplicaReportRequest,
+}
+
+impl Pages {
+    /// A page ends just before a listed replica, and so never inside a matched range.
+    fn list(&mut self, replicas: &[ReplicaState]) {
+        for replica in replicas {
+            if self.open.replicas.len() == PAGE_REPLICAS_MAX {
+                self.close(replica.chunk.saturating_sub(1));
+                self.open.first_chunk = replica.chunk;
+            }
+            self.open.replicas.push(replica.clone());
+        }
+    }
+
+    fn close(&mut self, last_chunk: u64) {
+        self.open.last_chunk = last_chunk;
+        self.closed.push(std::mem::take(&mut self.open));
+    }
 }
 
 /// One step of the SplitMix64 generator: each input bit affects every output bit.
