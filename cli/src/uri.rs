@@ -64,7 +64,7 @@ pub(crate) async fn own_addresses(fs: &FileSystem, words: &[OsString]) -> Vec<St
         addresses.extend(fs.gateway_addresses(PORTS_TIMEOUT).await);
     }
     if has_unknown_uri(&addresses)
-        && let Ok(status) = fs.status().await
+        && let Ok(status) = fs.status_summary().await
     {
         // The leader also knows the Hadoop RPC ports of namenodes that run older software.
         let reported = status.namenodes.into_iter().map(|it| it.hdfs_rpc_address);

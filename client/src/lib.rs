@@ -59,6 +59,7 @@ pub use bytes::Bytes;
 pub use cairn_protocol as protocol;
 pub use cairn_protocol::file_time;
 pub use cairn_protocol::ids::InodeId;
+pub use cairn_protocol::messages::background::{BackgroundSettings, BackgroundStatus, JobStatus};
 pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
@@ -96,6 +97,7 @@ pub use fs::snapshot_restore::{
     SnapshotRestoreReport,
 };
 pub use fs::staged_object::StagedObject;
+pub use fs::status::ClusterReport;
 pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
 pub use fs::trash::{RestoreReport, TrashFilter, TrashRestoreOptions, TrashRestoreReport};

@@ -12,7 +12,7 @@ use cairn_protocol::net;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-/// What is known of the datanodes is asked again after this long.
+/// The list of datanodes is fetched again after this long, and as long again per 200 datanodes.
 const KNOWN_FOR: Duration = Duration::from_secs(1);
 
 /// Without an answer, what was known is used for this long.
@@ -126,23 +126,24 @@ impl Datanodes {
         self.turn.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The cluster's status, about a second old at most while a leader answers.
+    /// The cluster's status without volumes, cached: see [`KNOWN_FOR`].
     pub(crate) async fn known(&self, fs: &FileSystem) -> Result<Arc<StatusReply>> {
         let mut known = self.known.lock().await;
         let usable = known
             .as_mut()
             .filter(|known| known.at.elapsed() < KNOWN_AT_MOST);
         let Some(usable) = usable else {
-            let status = Arc::new(fs.status().await?);
+            let status = Arc::new(fs.status_without_volumes().await?);
             *known = Some(Known::now(status.clone()));
             return Ok(status);
         };
-        if usable.asked.elapsed() < KNOWN_FOR {
+        let periods = 1 + usable.status.datanodes.len() as u32 / 200;
+        if usable.asked.elapsed() < KNOWN_FOR * periods {
             return Ok(usable.status.clone());
         }
         // Whoever waits for the lock waits for this answer. During an election it does not come soon, and what is known is good enough.
         usable.asked = Instant::now();
-        if let Ok(Ok(status)) = timeout(ANSWER_WITHIN, fs.status()).await {
+        if let Ok(Ok(status)) = timeout(ANSWER_WITHIN, fs.status_without_volumes()).await {
             *usable = Known::now(Arc::new(status));
         } else {
             usable.asked = Instant::now();
@@ -194,8 +195,7 @@ fn choose<'a>(
 }
 
 fn takes_writes(datanode: &&DatanodeStatus) -> bool {
-    let mut volumes = datanode.volumes.iter();
-    volumes.any(|volume| !volume.failed && !volume.hanging)
+    datanode.heartbeat_age_ms != u64::MAX
         && datanode.state == DatanodeAdminState::InService as i32
         && !is_almost_full(datanode)
 }
@@ -231,7 +231,6 @@ mod tests {
     use cairn_protocol::ids::DatanodeId;
     use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus};
     use cairn_protocol::messages::common::DatanodeAddress;
-    use cairn_protocol::messages::datanode::VolumeReport;
 
     use super::{Wish, choose};
 
@@ -243,7 +242,6 @@ mod tests {
                 ..DatanodeAddress::default()
             },
             alive: true,
-            volumes: vec![VolumeReport::default()],
             ..DatanodeStatus::default()
         }
     }

@@ -98,6 +98,8 @@ methods! {
     Space = 180;
     /// The progress of background work.
     Background = 190;
+    /// The status with one page of datanodes.
+    StatusPage = 191;
     /// One page of consistency checks.
     Fsck = 75;
     /// Counters and gauges of this process as Prometheus text.

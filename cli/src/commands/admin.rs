@@ -91,7 +91,7 @@ impl OnlineCommand {
                 raised.context(consequence)?;
                 format!(
                     "the cluster is at feature level {}",
-                    fs.status().await?.level
+                    fs.status_summary().await?.level
                 )
             }
             Self::Pause => {

@@ -65,13 +65,14 @@ struct Part {
 /// A leader that has just been elected takes all for unavailable that it has not heard yet. Who stays silent is not waited for.
 async fn wait_for_datanodes(fs: &FileSystem) -> Result<(), Error> {
     for _ in 0..LOOKS_MAX {
-        if !fs.status().await?.datanodes.iter().any(is_awaited) {
+        let status = fs.status_without_volumes().await?;
+        if !status.datanodes.iter().any(is_awaited) {
             break;
         }
         sleep(LOOK_AGAIN).await;
     }
     // Until then, a replica that has moved would be reported as lost.
-    while let Some(recovery) = fs.status().await?.recovery {
+    while let Some(recovery) = fs.status_summary().await?.recovery {
         if !recovery.is_matching {
             complain(losses(&recovery));
             break;

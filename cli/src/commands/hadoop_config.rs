@@ -34,7 +34,7 @@ impl HadoopConfig {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         let deadline = Instant::now() + PORTS_TIMEOUT;
         let status = loop {
-            let status = session.fs.status().await?;
+            let status = session.fs.status_summary().await?;
             let mut namenodes = status.namenodes.iter();
             if namenodes.all(|it| !it.hdfs_rpc_address.is_empty()) || Instant::now() >= deadline {
                 break status;

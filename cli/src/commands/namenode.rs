@@ -160,7 +160,7 @@ impl NamenodeCommand {
             Self::Found { .. } | Self::Recover(_) => bail!("this needs no connected session"),
             Self::Backup(backup) => backup.run(session).await?,
             Self::List { json } => {
-                let namenodes = session.fs.status().await?.namenodes;
+                let namenodes = session.fs.status_summary().await?.namenodes;
                 if json {
                     let list = Vec::from_iter(namenodes.iter().map(status::Namenode::from));
                     print_json(&mut session.out, &json!(list))?;

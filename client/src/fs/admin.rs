@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_protocol::ids::{DatanodeId, NamenodeId};
 use cairn_protocol::messages::admin::{
     AddNamenodeRequest, AdminReply, DatanodeAdminState, FsckReply, FsckRequest,
-    RemoveNamenodeRequest, SetDatanodeStateRequest, SlowRequest, StatusReply, StatusRequest,
+    RemoveNamenodeRequest, SetDatanodeStateRequest, StatusReply, StatusRequest,
     TransferLeadershipRequest,
 };
 use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
@@ -17,21 +17,6 @@ use super::FileSystem;
 use crate::error::{Result, Subject};
 
 impl FileSystem {
-    /// The whole cluster at a glance.
-    pub async fn status(&self) -> Result<StatusReply> {
-        self.status_telling(Vec::new()).await
-    }
-
-    /// [`FileSystem::status`] for gateways, which tell each other in this way what was slow.
-    pub async fn status_telling(&self, slow: Vec<SlowRequest>) -> Result<StatusReply> {
-        let request = StatusRequest {
-            caller: self.asker(),
-            local: false,
-            slow,
-        };
-        self.ask(Method::Status, &request).await
-    }
-
     /// What the namenodes that can be reached know by themselves, put together: for a look at a cluster that has no leader. `None`
     /// if none answers within `patience`, which each has.
     pub async fn local_status(&self, patience: Duration) -> Option<StatusReply> {

@@ -13,7 +13,7 @@
 //! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
 //! | `snapshots`, `snapshot_diff`, `snapshot_restore`, `compare` | snapshots of directories |
-//! | `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
+//! | `status`, `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
 
 pub(crate) mod acl;
@@ -39,6 +39,7 @@ pub(crate) mod snapshot_restore;
 mod snapshots;
 mod space;
 pub(crate) mod staged_object;
+pub(crate) mod status;
 pub(crate) mod summary;
 pub(crate) mod tokens;
 pub(crate) mod trash;

@@ -36,7 +36,7 @@ impl Gateways {
         self.status
             .datanodes
             .iter()
-            .filter(|datanode| datanode.alive && !datanode.hdfs_data_address.is_empty())
+            .filter(|datanode| is_serving(datanode))
     }
 
     fn is_remote(&self, location: &DatanodeInfo) -> bool {
@@ -54,8 +54,9 @@ impl Gateways {
         replication: u32,
     ) -> Vec<DatanodeInfo> {
         let live = |holder: &DatanodeAddress| {
-            self.live_datanodes()
-                .find(|it| it.address.datanode == holder.datanode)
+            let all = &self.status.datanodes;
+            let index = all.binary_search_by_key(&holder.datanode, |it| it.address.datanode);
+            all.get(index.ok()?).filter(|it| is_serving(it))
         };
         let mut locations: Vec<_> = holders.iter().filter_map(live).map(of_datanode).collect();
         if locations.is_empty() {
@@ -79,7 +80,7 @@ impl Gateways {
             .collect();
         let first = self.turn.checked_rem(datanodes.len()).unwrap_or(0);
         datanodes.rotate_left(first);
-        datanodes.sort_by_key(|(datanode, location)| {
+        datanodes.sort_by_cached_key(|(datanode, location)| {
             let id = &location.id;
             let names_it = |name: &String| {
                 let host = name
@@ -124,6 +125,10 @@ impl Gateways {
         }
         chosen
     }
+}
+
+fn is_serving(datanode: &DatanodeStatus) -> bool {
+    datanode.alive && !datanode.hdfs_data_address.is_empty()
 }
 
 fn of_datanode(datanode: &DatanodeStatus) -> DatanodeInfo {

@@ -325,6 +325,22 @@ impl Controllers {
         reads::datanode_statuses(self)
     }
 
+    /// Up to `limit` datanodes from `start` on, in order of id.
+    pub fn datanode_page(
+        &self,
+        start: DatanodeId,
+        limit: usize,
+        with_volumes: bool,
+    ) -> Result<Vec<DatanodeStatus>, StoreError> {
+        let mut page = self.datanode_statuses()?;
+        page.retain(|it| it.address.datanode >= start.0);
+        page.truncate(limit);
+        if !with_volumes {
+            page.iter_mut().for_each(|it| it.volumes.clear());
+        }
+        Ok(page)
+    }
+
     /// The space that backups hold, and the space that is left for files.
     pub fn space_report(&self) -> Result<SpaceReply, RpcError> {
         space::report(self)

@@ -20,6 +20,9 @@ use crate::store::records::ClusterRecord;
 /// A running datanode registers with a new leader within this time.
 const REGISTRATION_MS: u64 = 5000;
 
+/// Most nodes that a refusal names.
+const OBSTACLES_MAX: usize = 10;
+
 impl NamenodeService {
     /// The cluster record, including every change that was acknowledged before the call.
     async fn current_record(&self) -> Result<ClusterRecord, RpcError> {
@@ -61,6 +64,10 @@ impl NamenodeService {
                 let address = datanode.address.address;
                 obstacles.push(format!("datanode {address} runs older software"));
             }
+        }
+        if obstacles.len() > OBSTACLES_MAX {
+            let more = obstacles.split_off(OBSTACLES_MAX).len();
+            obstacles.push(format!("and {more} more (dfs datanode list)"));
         }
         if !obstacles.is_empty() {
             let obstacles = obstacles.join("; ");

@@ -25,6 +25,7 @@ mod s3_keys;
 mod slow;
 mod snapshots;
 mod status;
+mod status_frame;
 mod tokens;
 mod trash;
 
@@ -230,6 +231,7 @@ impl NamenodeService {
             Method::ReadBackup => self.read_backup(principal, request).await,
             Method::EndBackup => self.end_backup(principal, request).await,
             Method::Status => self.status(principal, request).await,
+            Method::StatusPage => self.status_page(principal, request).await,
             Method::Background => Ok(Reply::new(&self.controllers.background_status()?)),
             Method::Space => Ok(Reply::new(&self.controllers.space_report()?)),
             Method::Fsck => self.fsck(principal, request).await,
@@ -288,6 +290,8 @@ impl Service for NamenodeService {
             Method::ListTrash,
             Method::ReadBackup,
             Method::Status,
+            Method::StatusPage,
+            Method::Background,
             Method::RaftSnapshot,
             Method::ReplicaReport,
             Method::RaftAppend,

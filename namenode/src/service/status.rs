@@ -3,28 +3,89 @@
 use std::sync::PoisonError;
 
 use cairn_daemon::blocking;
+use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, MetricsReply, NamenodeStatus, SlowRequest, StatusReply, StatusRequest,
 };
+use cairn_protocol::messages::status_page::{StatusDetail, StatusPageReply, StatusPageRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
 
 use super::principal::Principal;
-use super::{NamenodeService, grants, internal};
+use super::{NamenodeService, grants, internal, status_frame};
 use crate::consensus::group::MemberStatus;
 use crate::store::Read;
 
+/// Most datanodes of a page, with and without their volumes.
+const FULL_PAGE: usize = 200;
+const BRIEF_PAGE: usize = 2000;
+
 impl NamenodeService {
+    /// The status in one frame, condensed if necessary.
     pub(crate) async fn status(
         &self,
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
+        let mut status = self.summary(principal, request.decode()?).await?;
+        let (controllers, own) = (self.controllers.clone(), self.group.id());
+        blocking(move || {
+            status.datanodes = controllers.datanode_statuses().map_err(internal)?;
+            status_frame::shrink(&mut status, own);
+            Ok(Reply::new(&status))
+        })
+        .await
+    }
+
+    pub(super) async fn status_page(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let StatusPageRequest {
+            status,
+            detail,
+            start,
+        } = request.decode()?;
+        let detail = StatusDetail::try_from(detail).map_err(|_| {
+            RpcError::new(
+                ErrorCode::NotSupported,
+                format!("status detail {detail} is unknown"),
+            )
+        })?;
+        let mut page = StatusPageReply::default();
+        match start {
+            0 => page.status = self.summary(principal, status).await?,
+            _ => page.status.term = self.group.require_leader()?,
+        }
+        let (limit, is_full) = match detail {
+            StatusDetail::Full => (FULL_PAGE, true),
+            StatusDetail::Datanodes => (BRIEF_PAGE, false),
+            StatusDetail::Summary => return Ok(Reply::new(&page)),
+        };
+        let controllers = self.controllers.clone();
+        blocking(move || {
+            if is_full && start == 0 && !page.status.local {
+                page.background = Some(controllers.background_status()?);
+            }
+            let datanodes = controllers.datanode_page(DatanodeId(start), limit + 1, is_full);
+            page.next = status_frame::fill(&mut page.status, datanodes.map_err(internal)?, limit);
+            Ok(Reply::new(&page))
+        })
+        .await
+    }
+
+    /// The status without datanodes.
+    async fn summary(
+        &self,
+        principal: &Principal,
+        request: StatusRequest,
+    ) -> Result<StatusReply, RpcError> {
         let StatusRequest {
             caller,
             local,
             slow,
-        } = request.decode()?;
+        } = request;
         if self.removed.get() {
             // What it knows is of a time when it was one of them.
             let message = format!(
@@ -44,13 +105,12 @@ impl NamenodeService {
         let counts = blocking(move || controllers.counts()).await;
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        let datanodes = self.controllers.datanode_statuses().map_err(internal)?;
         let recovery = self.controllers.recovery_status(&cluster);
         let settings = cluster.settings.as_ref();
         let replication = settings.map_or(0, |settings| settings.replication);
         let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
         let time_ahead = self.controllers.time_ahead(&cluster);
-        Ok(Reply::new(&StatusReply {
+        Ok(StatusReply {
             cluster_id: cluster.cluster_id,
             term,
             leader,
@@ -60,7 +120,7 @@ impl NamenodeService {
                 .applied_log_id()
                 .map_or(0, |log_id| log_id.index),
             namenodes: self.namenode_statuses(leader),
-            datanodes,
+            datanodes: Vec::new(),
             counts,
             time_ms,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -79,7 +139,7 @@ impl NamenodeService {
             last_backup_ms: cluster.last_backup_ms,
             holds: cluster.holds,
             refused: self.controllers.refused_datanodes(),
-        }))
+        })
     }
 
     /// What any gateway and this leader know of slow requests. A new leader learns it from their next questions.

@@ -17,6 +17,7 @@ pub mod query;
 pub mod quota;
 pub mod session;
 pub mod snapshot;
+pub mod status_page;
 pub mod transfer;
 pub mod trash;
 pub mod user_token;

@@ -34,6 +34,7 @@ mod shared_delegations;
 mod sharing;
 mod snapshots;
 mod space;
+mod status;
 mod stopping;
 mod sync;
 mod transactions;

@@ -18,7 +18,7 @@ pub(super) struct Holds {
 
 impl Holds {
     pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let holds = session.fs.status().await?.holds;
+        let holds = session.fs.status_summary().await?.holds;
         for backup in &self.release {
             if holds.iter().any(|hold| hold.backup == *backup) {
                 session.fs.end_backup(*backup, None).await?;

@@ -38,7 +38,7 @@ impl Settings {
             }
         }
         let settings = match self.changes.is_empty() {
-            true => session.fs.status().await?.settings,
+            true => session.fs.status_summary().await?.settings,
             false => Some(session.fs.set_settings(change).await?),
         };
         // A leader of level 1 does not put them into the status.
