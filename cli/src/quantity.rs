@@ -18,6 +18,25 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| format!("`{text}` is not a size: it is too large"))
 }
 
+/// Bytes per second: a size as in the settings, with or without `/s`. A unit that may mean bits,
+/// such as `Mb`, is refused.
+pub(crate) fn bandwidth(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let mut suffixes = ["/s", "/S", "/sec", "/second", "ps"].into_iter();
+    let size = suffixes.find_map(|suffix| text.strip_suffix(suffix));
+    let size = size.unwrap_or(text).trim_end();
+    if size.ends_with('b') || size.to_lowercase().contains("bit") {
+        return Err(
+            "write bytes per second, not bits: for example 100MiB/s, or 125MB/s for 1 Gbit/s"
+                .to_owned(),
+        );
+    }
+    let size = size
+        .parse::<ByteSize>()
+        .map_err(|error| error.to_string())?;
+    Ok(size.bytes())
+}
+
 /// A count of at least 1, such as `500`, `10k` or `1M`.
 pub(crate) fn positive_count(text: &str) -> Result<u64, String> {
     match count::parse(text).map_err(|error| error.to_string())? {
@@ -81,7 +100,35 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
 mod tests {
     use std::time::Duration;
 
-    use super::{Amount, size, time};
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::{Amount, bandwidth, size, time};
+
+    #[test]
+    fn a_bandwidth_is_read_as_bytes_and_bits_are_refused() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..200 {
+            let number: u64 = rng.random_range(1..100_000);
+            let space = ["", " "][rng.random_range(0..2)];
+            let per = ["", "/s", "/sec", "ps"][rng.random_range(0..4)];
+            let read = |unit| bandwidth(&format!("{number}{space}{unit}{per}"));
+            for (unit, bytes) in [
+                ("B", 1),
+                ("M", 1 << 20),
+                ("MiB", 1 << 20),
+                ("MB", 1_000_000),
+            ] {
+                assert_eq!(read(unit), Ok(number * bytes));
+            }
+            for unit in ["b", "Mb", "mb", "Mib", "Gbit", "MBit", "megabits"] {
+                assert!(read(unit).unwrap_err().contains("not bits"));
+            }
+        }
+        for bad in ["", "/s", "-1M", "1G/min", "1M/s/s", "100MBPS", "fast"] {
+            assert!(bandwidth(bad).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn sizes_have_the_units_of_coreutils_and_of_the_config_files() {

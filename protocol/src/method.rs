@@ -110,6 +110,8 @@ methods! {
     RaiseLevel = 78;
     /// Changes some of the cluster's settings.
     SetSettings = 79;
+    /// Changes the limits of background work.
+    SetBackgroundSettings = 192;
     /// A token for a user.
     IssueToken = 80;
     /// One page of tokens.

@@ -5,12 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_protocol::Method;
 use cairn_protocol::messages::admin::AdminReply;
+use cairn_protocol::messages::background::BackgroundSettings;
 use cairn_protocol::messages::backup::{
     BeginBackupReply, BeginBackupRequest, EndBackupRequest, ReadBackupReply, ReadBackupRequest,
 };
 use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::maintenance::{
-    EndRecoveryRequest, RaiseLevelRequest, SetPausedRequest, SetSettingsRequest, SettingsChange,
+    EndRecoveryRequest, RaiseLevelRequest, SetBackgroundSettingsReply,
+    SetBackgroundSettingsRequest, SetPausedRequest, SetSettingsRequest, SettingsChange,
 };
 use prost::Message;
 
@@ -33,6 +35,36 @@ impl FileSystem {
         let caller = self.asker();
         self.ask(Method::SetSettings, &SetSettingsRequest { caller, change })
             .await
+    }
+
+    /// Changes the limits of background work that `background` has, and returns all of them.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for a value out of range, and `NotSupported` below feature level 10.
+    pub async fn set_background_settings(
+        &self,
+        background: BackgroundSettings,
+    ) -> Result<BackgroundSettings> {
+        Ok(self
+            .set_all_settings(SettingsChange::default(), background)
+            .await?
+            .1)
+    }
+
+    /// [`FileSystem::set_settings`] and [`FileSystem::set_background_settings`] in one atomic step.
+    pub async fn set_all_settings(
+        &self,
+        change: SettingsChange,
+        background: BackgroundSettings,
+    ) -> Result<(ClusterSettings, BackgroundSettings)> {
+        let request = SetBackgroundSettingsRequest {
+            caller: self.asker(),
+            background,
+            change,
+        };
+        let reply: SetBackgroundSettingsReply =
+            self.ask(Method::SetBackgroundSettings, &request).await?;
+        Ok((reply.settings, reply.background))
     }
 
     /// Pauses or resumes deletion, repair and balancing.

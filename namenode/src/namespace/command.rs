@@ -3,6 +3,7 @@
 //! Clients' operations travel as they came (`protocol::messages::operation`); what only the leader may propose is
 //! defined here. The leader stamps time and nothing else; ids come from replicated counters inside apply.
 
+use cairn_protocol::messages::background::BackgroundSettings;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::operation::Operation;
 use cairn_protocol::messages::snapshot::SnapshotPeriod;
@@ -28,7 +29,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -129,6 +130,19 @@ pub enum CommandKind {
     TakeScheduledSnapshot(TakeScheduledSnapshot),
     #[prost(message, tag = "58")]
     RequestFlush(RequestFlush),
+    #[prost(message, tag = "191")]
+    SetBackgroundSettings(SetBackgroundSettings),
+}
+
+/// Changes the limits of background work.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetBackgroundSettings {
+    /// An absent field keeps its value.
+    #[prost(message, required, tag = "1")]
+    pub change: BackgroundSettings,
+    /// Replaces the other settings in the same step.
+    #[prost(message, optional, tag = "2")]
+    pub settings: Option<ClusterSettings>,
 }
 
 /// A client's mutation, exactly once under (session, sequence).

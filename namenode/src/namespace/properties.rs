@@ -111,6 +111,7 @@ impl CommandKind {
             Self::IssueUserToken(token) if token.is_s3_key => level::S3,
             Self::ExpireTrash(it) if it.is_early => level::RESTORES,
             Self::ExpireTrash(_) => level::TRASH,
+            Self::SetBackgroundSettings(_) => level::SCALE,
             Self::Client(client) => {
                 let of_options = if !client.origins.is_empty() {
                     level::RESTORES

@@ -3,8 +3,10 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::level;
 use cairn_protocol::messages::admin::{AdminReply, DatanodeAdminState, DatanodeStatus};
+use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::maintenance::{
-    EndRecoveryRequest, RaiseLevelRequest, SetPausedRequest, SetSettingsRequest,
+    EndRecoveryRequest, RaiseLevelRequest, SetBackgroundSettingsReply,
+    SetBackgroundSettingsRequest, SetPausedRequest, SetSettingsRequest, SettingsChange,
 };
 use cairn_protocol::messages::operation::{Operation, OperationKind};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
@@ -12,7 +14,9 @@ use cairn_protocol::rpc::{Reply, Request, RpcError};
 use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::config::check_cluster_settings;
-use crate::namespace::command::{CommandKind, EndRecovery, RaiseLevel, SetPaused, SetSettings};
+use crate::namespace::command::{
+    CommandKind, EndRecovery, RaiseLevel, SetBackgroundSettings, SetPaused, SetSettings,
+};
 use crate::namespace::require_level;
 use crate::store::Read;
 use crate::store::records::ClusterRecord;
@@ -89,6 +93,46 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "change the cluster's settings")
             .await?;
         let _turn = self.changing_settings.lock().await;
+        let settings = self.changed_settings(change).await?;
+        let reply = Reply::new(&settings);
+        self.commit(CommandKind::SetSettings(SetSettings { settings }))
+            .await?;
+        Ok(reply)
+    }
+
+    pub(super) async fn set_background_settings(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let SetBackgroundSettingsRequest {
+            caller,
+            background,
+            change,
+        } = request.decode()?;
+        self.require_superuser(principal, caller, "change the cluster's settings")
+            .await?;
+        self.group.require_leader()?;
+        let _turn = self.changing_settings.lock().await;
+        let mut command = SetBackgroundSettings {
+            change: background,
+            settings: None,
+        };
+        if change != SettingsChange::default() {
+            command.settings = Some(self.changed_settings(change).await?);
+        }
+        self.commit(CommandKind::SetBackgroundSettings(command))
+            .await?;
+        tracing::info!(change = ?background, "background settings changed");
+        let cluster = self.current_record().await?;
+        Ok(Reply::new(&SetBackgroundSettingsReply {
+            background: cluster.background.unwrap_or_default(),
+            settings: cluster.settings.unwrap_or_default(),
+        }))
+    }
+
+    /// Validates a change and returns its result. The caller holds `changing_settings`.
+    async fn changed_settings(&self, change: SettingsChange) -> Result<ClusterSettings, RpcError> {
         let cluster = self.current_record().await?;
         // Older members would drop these fields. The default values change no stored byte.
         if change.trash_retention_ms > Some(0) || change.protected_hardlinks == Some(true) {
@@ -108,10 +152,7 @@ impl NamenodeService {
             );
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
-        let reply = Reply::new(&settings);
-        self.commit(CommandKind::SetSettings(SetSettings { settings }))
-            .await?;
-        Ok(reply)
+        Ok(settings)
     }
 
     pub(super) async fn set_paused(

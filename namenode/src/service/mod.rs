@@ -225,6 +225,7 @@ impl NamenodeService {
             Method::SetDatanodeState => self.set_datanode_state(principal, request).await,
             Method::RaiseLevel => self.raise_level(principal, request).await,
             Method::SetSettings => self.set_settings(principal, request).await,
+            Method::SetBackgroundSettings => self.set_background_settings(principal, request).await,
             Method::SetPaused => self.set_paused(principal, request).await,
             Method::EndRecovery => self.end_recovery(principal, request).await,
             Method::BeginBackup => self.begin_backup(principal, request).await,

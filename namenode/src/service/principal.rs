@@ -284,6 +284,7 @@ impl NamenodeService {
                 | Method::FoundCluster
                 | Method::RaiseLevel
                 | Method::SetSettings
+                | Method::SetBackgroundSettings
                 | Method::SetPaused
                 | Method::EndRecovery
                 | Method::BeginBackup

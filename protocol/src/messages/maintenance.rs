@@ -1,5 +1,6 @@
 //! Upgrading, configuring, pausing and recovering a cluster. Only the superuser may send these requests.
 
+use super::background::BackgroundSettings;
 use super::common::{Caller, ClusterSettings};
 
 /// Raises the cluster's feature level. The reply is an `AdminReply`.
@@ -75,6 +76,31 @@ pub struct SetSettingsRequest {
     /// What changes.
     #[prost(message, required, tag = "2")]
     pub change: SettingsChange,
+}
+
+/// Changes the limits of background work.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetBackgroundSettingsRequest {
+    /// The caller.
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    /// The limits that change.
+    #[prost(message, required, tag = "2")]
+    pub background: BackgroundSettings,
+    /// Other settings that change in the same step.
+    #[prost(message, required, tag = "3")]
+    pub change: SettingsChange,
+}
+
+/// All settings after a change.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetBackgroundSettingsReply {
+    /// The limits of background work.
+    #[prost(message, required, tag = "1")]
+    pub background: BackgroundSettings,
+    /// The other settings.
+    #[prost(message, required, tag = "2")]
+    pub settings: ClusterSettings,
 }
 
 /// Pauses or resumes deletion, repair and balancing. The reply is an `AdminReply`.

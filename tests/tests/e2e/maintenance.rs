@@ -13,6 +13,8 @@ fn settings_change_together_or_not_at_all() {
     for (change, status, cause) in [
         ("chunk_size=1g", 1, "1 MiB to 128 MiB"),
         ("replication=4", 1, "3 of the datanodes in service"),
+        ("background_bandwidth=100", 1, "1 MiB/s to 1 TiB/s"),
+        ("background_bandwidth=1Gbps", 2, "not bits"),
         ("root_mode=755", 2, "no such setting"),
     ] {
         let refused = nodes.dfs(&["admin", "settings", "sync_on_close=true", change]);
@@ -20,11 +22,26 @@ fn settings_change_together_or_not_at_all() {
     }
     let by_user = nodes.dfs(&["--user", "7", "admin", "settings", "replication=2"]);
     by_user.fails(1, "superuser");
+    let by_user = nodes.dfs(&["--user", "7", "admin", "settings", "copies_per_datanode=2"]);
+    by_user.fails(1, "superuser");
     assert_eq!(nodes.dfs(&["admin", "settings"]).text(), before);
 
+    nodes
+        .dfs(&[
+            "admin",
+            "settings",
+            "background_bandwidth=20M",
+            "reclaim_grace=7s",
+        ])
+        .ok();
     let change = ["admin", "settings", "replication=2", "session_ttl=1m30s"];
     let after = nodes.dfs(&change).text();
     assert!(after.contains("session_ttl = \"90s\""), "{after}");
+    assert!(
+        after.contains("background_bandwidth = \"20 MiB/s\""),
+        "{after}"
+    );
+    assert!(after.contains("reclaim_grace = \"7s\""), "{after}");
     nodes.put_tree("tree", 1);
     assert_eq!(nodes.dfs(&["stat", "-c", "%r", "/tree/0"]).text(), "2\n");
     nodes.kill("n1");

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
+use cairn_client::{BackgroundSettings, ErrorCode, FileSystem};
 use cairn_daemon::config::{ByteSize, duration};
 use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::maintenance::SettingsChange;
@@ -10,15 +11,19 @@ use clap::Args;
 use serde_json::json;
 
 use crate::output::print_json;
+use crate::quantity;
 use crate::session::{Session, Usage};
 
 const KEYS: &str = "chunk_size, replication, sync_on_close, session_ttl, reclaim_grace, datanode_dead_after, datanode_sync_interval, \
-    trash_retention, protected_hardlinks";
+    trash_retention, protected_hardlinks, background_bandwidth, copies_per_datanode, repair_delay_max";
 
 /// Show or change the cluster's settings.
 ///
 /// The keys and their limits are those of `[cluster]` in a namenode's configuration, without the
 /// `root_*` keys. Existing files keep their replication; `dfs setrep` changes it.
+///
+/// Three more keys limit repair, compaction and balancing: `background_bandwidth` (per datanode,
+/// such as `100MiB/s`), `copies_per_datanode` and `repair_delay_max`.
 #[derive(Debug, Args)]
 pub(super) struct Settings {
     /// New values, such as `replication=2` or `reclaim_grace=1h`. All are applied, or none.
@@ -32,19 +37,16 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         let mut change = SettingsChange::default();
+        let mut background = BackgroundSettings::default();
         for assignment in &self.changes {
-            if let Err(cause) = assign(&mut change, assignment) {
+            if let Err(cause) = assign(&mut change, &mut background, assignment) {
                 return Usage::error(format!("{assignment}: {cause}"));
             }
         }
-        let settings = match self.changes.is_empty() {
-            true => session.fs.status_summary().await?.settings,
-            false => Some(session.fs.set_settings(change).await?),
-        };
-        // A leader of level 1 does not put them into the status.
-        let settings = settings.unwrap_or_else(|| session.fs.settings());
+        let (settings, background) = apply(&session.fs, change, background).await?;
         if !self.json {
-            return Ok(write!(session.out, "{}", as_toml(&settings))?);
+            let background = background.map(background_as_toml).unwrap_or_default();
+            return Ok(write!(session.out, "{}{background}", as_toml(&settings))?);
         }
         let object = json!({
             "chunk_size": settings.chunk_size,
@@ -56,13 +58,42 @@ impl Settings {
             "datanode_sync_interval_ms": settings.datanode_sync_interval_ms,
             "trash_retention_ms": settings.trash_retention_ms,
             "protected_hardlinks": settings.protected_hardlinks,
+            "background_bandwidth": background.map(|it| it.bandwidth()),
+            "copies_per_datanode": background.map(|it| it.copies_per_datanode()),
+            "repair_delay_max_ms": background.map(|it| it.repair_delay_max_ms()),
         });
         Ok(print_json(&mut session.out, &object)?)
     }
 }
 
+/// Makes the changes, if there are any, and returns all settings that the leader's software has.
+async fn apply(
+    fs: &FileSystem,
+    change: SettingsChange,
+    background: BackgroundSettings,
+) -> cairn_client::Result<(ClusterSettings, Option<BackgroundSettings>)> {
+    if background != BackgroundSettings::default() {
+        let (settings, background) = fs.set_all_settings(change, background).await?;
+        return Ok((settings, Some(background)));
+    }
+    let background = match fs.background_status().await {
+        Err(error) if error.code() == ErrorCode::NotSupported => None,
+        status => Some(status?.settings),
+    };
+    if change != SettingsChange::default() {
+        return Ok((fs.set_settings(change).await?, background));
+    }
+    // A leader of level 1 does not put them into the status.
+    let settings = fs.status_summary().await?.settings;
+    Ok((settings.unwrap_or_else(|| fs.settings()), background))
+}
+
 /// Accepts `key=value`, and a line of [`as_toml`].
-fn assign(change: &mut SettingsChange, assignment: &str) -> Result<(), String> {
+fn assign(
+    change: &mut SettingsChange,
+    background: &mut BackgroundSettings,
+    assignment: &str,
+) -> Result<(), String> {
     let (key, value) = assignment.split_once('=').ok_or("write KEY=VALUE")?;
     let key = key.trim().replace('-', "_");
     let value = value.trim().trim_matches('"');
@@ -96,6 +127,13 @@ fn assign(change: &mut SettingsChange, assignment: &str) -> Result<(), String> {
         "reclaim_grace" => change.reclaim_grace_ms = millis()?,
         "datanode_dead_after" => change.datanode_dead_after_ms = millis()?,
         "datanode_sync_interval" => change.datanode_sync_interval_ms = millis()?,
+        "background_bandwidth" => background.bandwidth = Some(quantity::bandwidth(value)?),
+        "copies_per_datanode" => {
+            let copies = value.parse().map_err(|_| "not a number from 1 to 64")?;
+            background.copies_per_datanode = Some(copies);
+        }
+        "repair_delay_max" if value == "0" => background.repair_delay_max_ms = Some(0),
+        "repair_delay_max" => background.repair_delay_max_ms = millis()?,
         _ => return Err(format!("no such setting; the settings are {KEYS}")),
     }
     Ok(())
@@ -119,6 +157,15 @@ fn as_toml(settings: &ClusterSettings) -> String {
     )
 }
 
+fn background_as_toml(settings: BackgroundSettings) -> String {
+    format!(
+        "background_bandwidth = \"{}/s\"\ncopies_per_datanode = {}\nrepair_delay_max = \"{}\"\n",
+        ByteSize::new(settings.bandwidth()),
+        settings.copies_per_datanode(),
+        duration::display(Duration::from_millis(settings.repair_delay_max_ms()))
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use cairn_protocol::messages::common::ClusterSettings;
@@ -126,7 +173,7 @@ mod tests {
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
-    use super::{as_toml, assign};
+    use super::{BackgroundSettings, as_toml, assign, background_as_toml};
 
     #[test]
     fn printed_settings_read_back() {
@@ -144,9 +191,14 @@ mod tests {
                 protected_hardlinks: rng.random(),
             };
             let mut change = SettingsChange::default();
-            for line in as_toml(&settings).lines() {
-                assign(&mut change, line).unwrap();
+            let [mut limits, mut background] = [BackgroundSettings::default(); 2];
+            limits.bandwidth = Some(rng.random_range(1..1000) << rng.random_range(0..=30));
+            limits.copies_per_datanode = Some(rng.random_range(1..=64));
+            limits.repair_delay_max_ms = Some(rng.random_range(0..100) * 30_000);
+            for line in (as_toml(&settings) + &background_as_toml(limits)).lines() {
+                assign(&mut change, &mut background, line).unwrap();
             }
+            assert_eq!(background, limits);
             assert_eq!(change.applied_to(&ClusterSettings::default()), settings);
         }
     }
@@ -160,7 +212,8 @@ mod tests {
             ("sync_on_close=maybe", "true nor false"),
             ("session_ttl=30", "unit"),
         ] {
-            let error = assign(&mut SettingsChange::default(), assignment).unwrap_err();
+            let (mut change, mut background) = Default::default();
+            let error = assign(&mut change, &mut background, assignment).unwrap_err();
             assert!(error.contains(cause), "{assignment}: {error}");
         }
     }

@@ -37,6 +37,7 @@ mod repoint;
 mod revoke_shared;
 mod rotate_keys;
 mod seal_open_chunk;
+mod set_background_settings;
 mod set_datanode_state;
 mod set_paused;
 mod set_settings;
@@ -62,6 +63,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::ExpireSession(cmd) => expire_session::apply(txn, cmd, ctx),
         CommandKind::FoundCluster(cmd) => found_cluster::apply(txn, cmd, ctx),
         CommandKind::RotateKeys(cmd) => rotate_keys::apply(txn, cmd, ctx),
+        CommandKind::SetBackgroundSettings(cmd) => set_background_settings::apply(txn, cmd),
         CommandKind::SetSettings(cmd) => set_settings::apply(txn, cmd),
         CommandKind::RegisterDatanode(cmd) => register_datanode::apply(txn, cmd, ctx),
         CommandKind::SetDatanodeState(cmd) => set_datanode_state::apply(txn, cmd, ctx),

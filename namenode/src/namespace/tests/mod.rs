@@ -13,6 +13,7 @@ mod determinism;
 mod files;
 mod formats;
 mod leases;
+mod level_10;
 mod level_2;
 mod level_3;
 mod links;
