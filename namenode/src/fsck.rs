@@ -1,5 +1,8 @@
 //! Consistency checks in pages: the invariants over the tables, and whether every committed byte has a live replica.
 
+mod budget;
+mod chunks;
+mod files;
 mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,19 +12,15 @@ use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure};
 
-use self::names::FileName;
+use self::budget::Budget;
+pub(crate) use self::files::files_page;
 use crate::namespace::invariants;
 use crate::store::records::{ChunkRecord, ChunkState};
-use crate::store::{Read, StoreError, chunk, chunk_use};
+use crate::store::{Read, StoreError};
 
 /// Records of one page unless the caller says otherwise, and at most.
 const LIMIT_DEFAULT: u32 = 10_000;
 const LIMIT_MAX: u32 = 100_000;
-
-/// Problems after which a page ends: each may have cost a look through a directory.
-const PROBLEMS_MAX: usize = 1_000;
-/// Files of one chunk that are named.
-const FILES_MAX: usize = 1_000;
 
 /// Which pass a cursor belongs to: its first byte.
 const PASS_INVARIANTS: u8 = 1;
@@ -63,7 +62,7 @@ pub(crate) fn page(
         .map_or((PASS_INVARIANTS, cursor), |(pass, rest)| (*pass, rest));
     let page = match pass {
         PASS_INVARIANTS => invariants_page(read, rest, limit),
-        PASS_REPLICAS => replicas_page(read, rest, (limit, wish.name_files), evidence),
+        PASS_REPLICAS => chunks::page(read, rest, limit, wish.name_files, evidence),
         _ => {
             return Err(Failure::new(ErrorCode::InvalidArgument, "invalid fsck cursor").into());
         }
@@ -71,18 +70,25 @@ pub(crate) fn page(
     page.map_err(|error| RpcError::new(ErrorCode::Internal, error.to_string()))
 }
 
+fn violation(problem: invariants::Problem) -> FsckProblem {
+    FsckProblem {
+        kind: problem.invariant.to_owned(),
+        message: problem.message,
+        path: Vec::new(),
+        severe: true,
+    }
+}
+
 fn invariants_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<FsckReply, StoreError> {
-    let page = invariants::check_page(read, cursor, limit)?;
-    let problems = page
-        .problems
-        .into_iter()
-        .map(|problem| FsckProblem {
-            kind: problem.invariant.to_owned(),
-            message: problem.message,
-            path: Vec::new(),
-            severe: true,
-        })
-        .collect();
+    let mut budget = Budget::new(limit);
+    let page = invariants::check_while(read, cursor, |problems| {
+        problems
+            .iter()
+            .for_each(|it| budget.problem(it.message.len()));
+        budget.step();
+        !budget.is_spent()
+    })?;
+    let problems = page.problems.into_iter().map(violation).collect();
     let mut next = vec![PASS_INVARIANTS];
     next.extend_from_slice(&page.cursor);
     if page.cursor.is_empty() {
@@ -95,101 +101,6 @@ fn invariants_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Fsck
         chunks: 0,
         extents: page.extents,
     })
-}
-
-fn replicas_page(
-    read: &impl Read,
-    cursor: &[u8],
-    (limit, name_files): (usize, bool),
-    evidence: &Evidence,
-) -> Result<FsckReply, StoreError> {
-    let start = <[u8; 8]>::try_from(cursor).map_or(0, u64::from_be_bytes);
-    let mut reply = FsckReply::default();
-    chunk::scan(read, ChunkId(start), &mut |id, record| {
-        if reply.chunks as usize == limit || reply.problems.len() >= PROBLEMS_MAX {
-            reply.cursor = vec![PASS_REPLICAS];
-            reply.cursor.extend_from_slice(&id.0.to_be_bytes());
-            return Ok(false);
-        }
-        reply.chunks += 1;
-        if record.live_bytes == 0 {
-            return Ok(true);
-        }
-        if let Some(problem) = loss(id, &record) {
-            per_file(read, id, record.held_length(), problem, &mut reply.problems)?;
-        }
-        // Which of its files are lost is not known yet.
-        let is_named = |problem: &FsckProblem| problem.severe && !evidence.rescued.contains(&id);
-        match replica_problem(id, &record, evidence) {
-            Some(problem) if is_named(&problem) || name_files => {
-                per_file(read, id, 0, problem, &mut reply.problems)?;
-            }
-            problem => reply.problems.extend(problem),
-        }
-        Ok(true)
-    })?;
-    Ok(reply)
-}
-
-/// The same problem for each file that uses bytes of the chunk from `start` on; nothing if none does.
-fn per_file(
-    read: &impl Read,
-    id: ChunkId,
-    start: u64,
-    problem: FsckProblem,
-    problems: &mut Vec<FsckProblem>,
-) -> Result<(), StoreError> {
-    let mut owners = BTreeSet::new();
-    let mut is_cut = false;
-    chunk_use::scan(read, id, 0, &mut |chunk_use| {
-        if chunk_use.end() > start {
-            owners.insert(chunk_use.owner);
-        }
-        is_cut = owners.len() == FILES_MAX;
-        Ok(!is_cut)
-    })?;
-    let mut files = BTreeSet::new();
-    for owner in owners {
-        files.extend(names::of_owner(read, owner, FILES_MAX - files.len())?);
-        if files.len() >= FILES_MAX {
-            is_cut = true;
-            break;
-        }
-    }
-    for file in files {
-        problems.push(of_file(read, file, problem.clone())?);
-    }
-    if is_cut {
-        problems.push(FsckProblem {
-            message: format!(
-                "{}; only the first {FILES_MAX} files are listed",
-                problem.message
-            ),
-            ..problem
-        });
-    }
-    Ok(())
-}
-
-fn of_file(
-    read: &impl Read,
-    file: FileName,
-    mut problem: FsckProblem,
-) -> Result<FsckProblem, StoreError> {
-    match file {
-        FileName::Path(path) => problem.path = path,
-        // `path` must never lead to an intact file, which a script would delete.
-        FileName::Trash(path) if !problem.severe || names::exists(read, &path)? => {
-            let path = String::from_utf8_lossy(&path);
-            problem.message = format!("an old {path:?} in the trash: {}", problem.message);
-        }
-        FileName::Trash(path) => {
-            problem.message = format!("in the trash: {}", problem.message);
-            problem.path = path;
-        }
-        FileName::Unknown => {}
-    }
-    Ok(problem)
 }
 
 fn loss(id: ChunkId, record: &ChunkRecord) -> Option<FsckProblem> {

@@ -102,6 +102,8 @@ methods! {
     StatusPage = 191;
     /// One page of consistency checks.
     Fsck = 75;
+    /// One page of consistency checks of given files.
+    FsckFiles = 193;
     /// Counters and gauges of this process as Prometheus text.
     Metrics = 76;
     /// Founds a cluster with the namenode that is asked and those that its settings name.

@@ -1,12 +1,12 @@
-//! `dfs fsck`: checks the whole namespace and all chunks, and tells all of it or what concerns a part.
+//! `dfs fsck`: checks the whole namespace and all chunks, or the files of one tree.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::Write;
 use std::time::Duration;
 
 use cairn_client::walk::{Step, Walk};
-use cairn_client::{Error, FileSystem, counted, is_awaited};
+use cairn_client::{Attributes, Error, ErrorCode, FileSystem, InodeId, counted, is_awaited};
 use cairn_protocol::messages::admin::FsckProblem;
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -22,14 +22,14 @@ use crate::session::{Ending, Session, complain};
 ///
 /// This command changes nothing; the cluster repairs itself automatically. Only the superuser can
 /// run it. The exit status is 1 if data is lost or the metadata is inconsistent. Replicas that are
-/// being restored are reported, but are not an error.
+/// being restored, or are in too few racks, are reported, but are not an error.
 #[derive(Debug, Args)]
 pub(crate) struct Fsck {
     /// Print a JSON object.
     #[arg(long)]
     json: bool,
-    /// Report and count only this path and what is below it, by file. Severe problems whose path is
-    /// unknown are also reported.
+    /// Check only this file or tree, and report by file. The trash and snapshots are left out,
+    /// unless the path is `/` or leads into `.snapshot`.
     path: Option<OsString>,
 }
 
@@ -40,6 +40,16 @@ const LOOKS_MAX: usize = 30;
 
 /// Records checked by one request.
 const PAGE: u32 = 10_000;
+
+/// Files of a tree that are checked together.
+const BATCH: usize = 2048;
+
+/// Prints and counts the findings.
+struct Report {
+    totals: Totals,
+    /// Present if the output is JSON.
+    array: Option<JsonArray>,
+}
 
 #[derive(Default)]
 struct Totals {
@@ -55,6 +65,8 @@ struct Totals {
 struct Part {
     /// Without symbolic links, as problems have it.
     path: Vec<u8>,
+    /// False for the root and with an older leader: then a check of everything is filtered.
+    is_checked_alone: bool,
     directories: u64,
     files: u64,
     bytes: u64,
@@ -84,50 +96,42 @@ async fn wait_for_datanodes(fs: &FileSystem) -> Result<(), Error> {
 
 impl Fsck {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<Ending> {
-        let part = match &self.path {
-            Some(typed) => {
-                let path = session.path(typed)?;
-                // Who may not ask is told so before a long walk.
-                session.fs.fsck_page(Vec::new(), 1).await?;
-                Some(Part::at(session, &path).await?)
-            }
-            None => None,
-        };
+        let mut start = None;
+        if let Some(typed) = &self.path {
+            let path = session.path(typed)?;
+            // This also refuses other users than the superuser before a long walk.
+            let is_supported = match session.fs.fsck_files(&[]).await {
+                Err(error) if error.code() == ErrorCode::NotSupported => {
+                    session.fs.fsck_page(Vec::new(), 1).await?;
+                    false
+                }
+                result => result.map(|_| true)?,
+            };
+            let attributes = session.fs.stat(&path).await?;
+            let part = Part {
+                path: without_links(&session.fs, &path).await?,
+                is_checked_alone: is_supported && attributes.inode != InodeId::ROOT.0,
+                ..Part::default()
+            };
+            start = Some((part, attributes));
+        }
         wait_for_datanodes(&session.fs).await?;
-        let (mut totals, mut cursor, mut array) =
-            (Totals::default(), Vec::new(), JsonArray::default());
+        let mut report = Report {
+            totals: Totals::default(),
+            array: self.json.then(JsonArray::default),
+        };
         if self.json {
             write!(session.out, "{{\"problems\": ")?;
         }
-        loop {
-            let page = match part {
-                Some(_) => session.fs.fsck_page_by_file(cursor, PAGE).await?,
-                None => session.fs.fsck_page(cursor, PAGE).await?,
-            };
-            totals.inodes += page.inodes;
-            totals.chunks += page.chunks;
-            totals.extents += page.extents;
-            for problem in &page.problems {
-                if let Some(part) = &part
-                    && !part.has(&session.fs, problem).await
-                {
-                    continue;
-                }
-                totals.problems += 1;
-                totals.severe += u64::from(problem.severe);
-                if self.json {
-                    array.element(&mut session.out, &as_json(problem))?;
-                } else {
-                    writeln!(session.out, "{}", line(problem))?;
-                }
-            }
-            session.out.flush()?;
-            cursor = page.cursor;
-            if cursor.is_empty() {
-                break;
-            }
+        let part = match start {
+            Some((part, attributes)) => Some(part.walk(session, attributes, &mut report).await?),
+            None => None,
+        };
+        if !part.as_ref().is_some_and(|part| part.is_checked_alone) {
+            report.check_everything(session, part.as_ref()).await?;
         }
-        if self.json {
+        let Report { totals, array } = report;
+        if let Some(array) = array {
             array.end(&mut session.out)?;
             let mut rest = match &part {
                 Some(part) => json!({
@@ -154,6 +158,62 @@ impl Fsck {
     }
 }
 
+impl Report {
+    fn add(&mut self, session: &mut Session, problem: &FsckProblem) -> anyhow::Result<()> {
+        self.totals.problems += 1;
+        self.totals.severe += u64::from(problem.severe);
+        match &mut self.array {
+            Some(array) => array.element(&mut session.out, &as_json(problem))?,
+            None => writeln!(session.out, "{}", line(problem))?,
+        }
+        Ok(())
+    }
+
+    async fn check_files(
+        &mut self,
+        session: &mut Session,
+        paths: BTreeMap<InodeId, Vec<u8>>,
+    ) -> anyhow::Result<()> {
+        let files = Vec::from_iter(paths.keys().copied());
+        for mut found in session.fs.fsck_files(&files).await? {
+            let path = paths.get(&InodeId(found.inode));
+            found.problem.path = path.cloned().unwrap_or_default();
+            self.add(session, &found.problem)?;
+        }
+        Ok(session.out.flush()?)
+    }
+
+    async fn check_everything(
+        &mut self,
+        session: &mut Session,
+        part: Option<&Part>,
+    ) -> anyhow::Result<()> {
+        let mut cursor = Vec::new();
+        loop {
+            let page = match part {
+                Some(_) => session.fs.fsck_page_by_file(cursor, PAGE).await?,
+                None => session.fs.fsck_page(cursor, PAGE).await?,
+            };
+            self.totals.inodes += page.inodes;
+            self.totals.chunks += page.chunks;
+            self.totals.extents += page.extents;
+            for problem in &page.problems {
+                if let Some(part) = part
+                    && !part.has(&session.fs, problem).await
+                {
+                    continue;
+                }
+                self.add(session, problem)?;
+            }
+            session.out.flush()?;
+            cursor = page.cursor;
+            if cursor.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
 impl Totals {
     fn checked(&self) -> String {
         format!(
@@ -177,31 +237,47 @@ impl Totals {
 }
 
 impl Part {
-    /// Counts what is there.
-    async fn at(session: &mut Session, path: &[u8]) -> anyhow::Result<Self> {
-        let attributes = session.fs.stat(path).await?;
-        let mut part = Self {
-            path: without_links(&session.fs, path).await?,
-            ..Self::default()
-        };
-        let mut walk = Walk::from(&session.fs, path, attributes);
+    /// Counts what is there, and checks it if it is checked alone.
+    async fn walk(
+        mut self,
+        session: &mut Session,
+        attributes: Attributes,
+        report: &mut Report,
+    ) -> anyhow::Result<Self> {
+        let mut walk = Walk::from(&session.fs, &self.path, attributes);
+        let mut batch = BTreeMap::new();
         loop {
             match walk.next().await {
-                Ok(Some(Step::Enter(found))) if is_directory(&found.attributes) => {
-                    part.directories += 1;
-                }
                 Ok(Some(Step::Enter(found))) => {
-                    part.files += 1;
-                    part.bytes = part.bytes.saturating_add(found.attributes.size);
-                    if found.attributes.nlink > 1 {
-                        part.linked.insert(found.attributes.inode);
+                    if self.count(&found.attributes) && self.is_checked_alone {
+                        batch.insert(InodeId(found.attributes.inode), found.path);
                     }
                 }
                 Ok(Some(Step::Leave(_))) => {}
-                Ok(None) => return Ok(part),
+                Ok(None) => break,
                 Err(error) => session.report(error),
             }
+            if batch.len() == BATCH {
+                report
+                    .check_files(session, std::mem::take(&mut batch))
+                    .await?;
+            }
         }
+        if !batch.is_empty() {
+            report.check_files(session, batch).await?;
+        }
+        Ok(self)
+    }
+
+    /// False if this is another name of a file that was already counted.
+    fn count(&mut self, attributes: &Attributes) -> bool {
+        if is_directory(attributes) {
+            self.directories += 1;
+            return true;
+        }
+        self.files += 1;
+        self.bytes = self.bytes.saturating_add(attributes.size);
+        attributes.nlink <= 1 || self.linked.insert(attributes.inode)
     }
 
     fn checked(&self) -> String {

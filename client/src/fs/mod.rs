@@ -13,7 +13,7 @@
 //! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
 //! | `snapshots`, `snapshot_diff`, `snapshot_restore`, `compare` | snapshots of directories |
-//! | `status`, `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
+//! | `status`, `fsck`, `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
 
 pub(crate) mod acl;
@@ -24,6 +24,7 @@ pub(crate) mod copy;
 mod data;
 mod defragment;
 pub(crate) mod founding;
+mod fsck;
 mod leases;
 pub(crate) mod locks;
 mod maintenance;

@@ -1,5 +1,7 @@
 //! Names the files that use a chunk: live ones, those in the trash and those in snapshots.
 
+use std::collections::BTreeSet;
+
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot, slot};
 
@@ -16,7 +18,7 @@ const NAMES_MAX: usize = 100_000;
 const DEPTH_MAX: usize = 2_048;
 
 /// Where a file is found.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FileName {
     /// The path of a live file, or a path through `.snapshot`.
     Path(Vec<u8>),
@@ -25,18 +27,45 @@ pub(super) enum FileName {
     Unknown,
 }
 
-/// One name of a live or deleted file, or up to `limit` names in the snapshots that have it.
-pub(super) fn of_owner(
+/// The files that these owners are. A record that is kept for snapshots stands for a version in
+/// each snapshot of its time, whether or not the file lies in that snapshot's tree.
+pub(super) fn files_of(
     read: &impl Read,
-    owner: UseOwner,
-    limit: usize,
-) -> Result<Vec<FileName>, StoreError> {
-    let file = match owner {
-        UseOwner::Inode(file) => Some(file),
-        UseOwner::Map(map) => map_owner::get(read, map)?.map(|owner| InodeId(owner.inode)),
-        UseOwner::Kept(number) => return in_snapshots(read, number, limit),
+    owners: &BTreeSet<UseOwner>,
+) -> Result<BTreeSet<InodeId>, StoreError> {
+    let snapshots = match owners.iter().any(|owner| owner.is_kept()) {
+        true => snapshot::all(read)?,
+        false => Vec::new(),
     };
-    file.into_iter().map(|file| of_inode(read, file)).collect()
+    let mut files = Vec::new();
+    for owner in owners {
+        match *owner {
+            UseOwner::Inode(file) => files.push(file),
+            UseOwner::Map(map) => {
+                files.extend(map_owner::get(read, map)?.map(|it| InodeId(it.inode)))
+            }
+            UseOwner::Kept(number) => {
+                let Some(kept) = history::get(read, number)? else {
+                    continue;
+                };
+                let file = match kept.is(KeyKind::Extent) {
+                    true => owner_of_map(read, extent::decode(&kept.key)?.0)?.unwrap_or_default(),
+                    false => inode::decode(&kept.key)?,
+                };
+                let seeing = snapshots.iter().filter(|it| kept.is_seen_by(it.id));
+                files.extend(seeing.map(|it| InodeId(in_slot(file.0, it.slot))));
+            }
+        }
+    }
+    Ok(files.into_iter().collect())
+}
+
+/// One name of a live or deleted file, or of a version in a snapshot.
+pub(super) fn of_file(read: &impl Read, file: InodeId) -> Result<FileName, StoreError> {
+    match slot(file.0) {
+        0 => of_inode(read, file),
+        _ => of_inode(&SnapshotReader::new(read), file),
+    }
 }
 
 /// Whether a live file or directory has this path.
@@ -49,28 +78,6 @@ pub(super) fn exists(read: &impl Read, path: &[u8]) -> Result<bool, StoreError> 
         }
     }
     Ok(true)
-}
-
-fn in_snapshots(read: &impl Read, number: u64, limit: usize) -> Result<Vec<FileName>, StoreError> {
-    let Some(kept) = history::get(read, number)? else {
-        return Ok(vec![FileName::Unknown]);
-    };
-    let file = match kept.is(KeyKind::Extent) {
-        true => owner_of_map(read, extent::decode(&kept.key)?.0)?.unwrap_or_default(),
-        false => inode::decode(&kept.key)?,
-    };
-    let reader = SnapshotReader::new(read);
-    let mut names = Vec::new();
-    for snapshot in snapshot::all(read)? {
-        if names.len() < limit && kept.is_seen_by(snapshot.id) {
-            let name = of_inode(&reader, InodeId(in_slot(file.0, snapshot.slot)))?;
-            names.extend((name != FileName::Unknown).then_some(name));
-        }
-    }
-    if names.is_empty() {
-        names.push(FileName::Unknown);
-    }
-    Ok(names)
 }
 
 fn of_inode(read: &impl Read, mut here: InodeId) -> Result<FileName, StoreError> {

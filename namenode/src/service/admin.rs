@@ -1,8 +1,9 @@
 //! Founding, membership, the states of datanodes, and fsck.
 
 use cairn_protocol::messages::admin::{
-    AddNamenodeRequest, AdminReply, FoundClusterReply, FoundClusterRequest, FsckRequest,
-    GreetReply, RemoveNamenodeRequest, SetDatanodeStateRequest, TransferLeadershipRequest,
+    AddNamenodeRequest, AdminReply, FoundClusterReply, FoundClusterRequest, FsckFilesRequest,
+    FsckRequest, GreetReply, RemoveNamenodeRequest, SetDatanodeStateRequest,
+    TransferLeadershipRequest,
 };
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
@@ -13,7 +14,7 @@ use super::{NamenodeService, internal};
 use crate::consensus::types::Member;
 use crate::fsck;
 use crate::namespace::command::{CommandKind, ForgetDatanode, SetDatanodeState};
-use crate::store::Read;
+use crate::store::{Read, Store};
 
 impl NamenodeService {
     pub(super) async fn require_superuser(
@@ -236,6 +237,37 @@ impl NamenodeService {
             limit,
             name_files,
         } = request.decode()?;
+        let wish = fsck::Wish { limit, name_files };
+        self.run_fsck(principal, caller, move |store, evidence| {
+            let page = fsck::page(&store.snapshot(), &cursor, wish, evidence)?;
+            Ok(Reply::new(&page))
+        })
+        .await
+    }
+
+    pub(super) async fn fsck_files(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let FsckFilesRequest {
+            caller,
+            inodes,
+            offset,
+        } = request.decode()?;
+        self.run_fsck(principal, caller, move |store, evidence| {
+            let page = fsck::files_page(&store.snapshot(), &inodes, offset, evidence);
+            Ok(Reply::new(&page.map_err(internal)?))
+        })
+        .await
+    }
+
+    async fn run_fsck(
+        &self,
+        principal: &Principal,
+        caller: Caller,
+        check: impl FnOnce(&Store, &fsck::Evidence) -> Result<Reply, RpcError> + Send + 'static,
+    ) -> Result<Reply, RpcError> {
         self.require_superuser(principal, caller, "check the file system")
             .await?;
         self.group.require_leader()?;
@@ -247,10 +279,6 @@ impl NamenodeService {
             missing: self.controllers.missing_replicas(),
             rescued: self.controllers.rescued_chunks(),
         };
-        let wish = fsck::Wish { limit, name_files };
-        let page =
-            cairn_daemon::blocking(move || fsck::page(&store.snapshot(), &cursor, wish, &evidence))
-                .await?;
-        Ok(Reply::new(&page))
+        cairn_daemon::blocking(move || check(&store, &evidence)).await
     }
 }

@@ -236,6 +236,7 @@ impl NamenodeService {
             Method::Background => Ok(Reply::new(&self.controllers.background_status()?)),
             Method::Space => Ok(Reply::new(&self.controllers.space_report()?)),
             Method::Fsck => self.fsck(principal, request).await,
+            Method::FsckFiles => self.fsck_files(principal, request).await,
             Method::Metrics => self.metrics(),
             Method::IssueToken => self.issue_token(principal, request).await,
             Method::IssueS3Key => self.issue_s3_key(principal, request).await,
@@ -288,6 +289,7 @@ impl Service for NamenodeService {
     fn is_heavy(&self, method: u16) -> bool {
         [
             Method::Fsck,
+            Method::FsckFiles,
             Method::ListTrash,
             Method::ReadBackup,
             Method::Status,

@@ -483,6 +483,46 @@ pub struct FsckReply {
     pub extents: u64,
 }
 
+/// Checks some files, or as many of them as fit one page.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct FsckFilesRequest {
+    /// The caller (superuser only).
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    /// The files. Those that no longer exist are skipped.
+    #[prost(uint64, repeated, tag = "2")]
+    pub inodes: Vec<u64>,
+    /// Where to resume in the first file.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+
+/// A problem of one file.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct FileProblem {
+    /// The file.
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// The problem, without a path.
+    #[prost(message, required, tag = "2")]
+    pub problem: FsckProblem,
+}
+
+/// One page of findings about files.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct FsckFilesReply {
+    /// A chunk's problem is repeated for each extent in it.
+    #[prost(message, repeated, tag = "1")]
+    pub problems: Vec<FileProblem>,
+    /// How many of the files were checked to their end.
+    #[prost(uint32, tag = "2")]
+    pub finished: u32,
+    /// Where to resume in the next file.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+
 /// Asks this process for its metrics.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MetricsRequest {}

@@ -13,6 +13,7 @@ mod delegations;
 mod files;
 mod forged_raft;
 mod fragmented;
+mod fsck;
 mod fuzz;
 mod fuzz_operations;
 mod leader;

@@ -59,6 +59,28 @@ const END_KEY: [u8; 1] = [0xFF];
 
 /// Checks `limit` records from `cursor` on (empty: from the first).
 pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page, StoreError> {
+    let mut left = limit;
+    check_while(read, cursor, |_| {
+        left = left.saturating_sub(1);
+        left > 0
+    })
+}
+
+/// Checks the live inode or extent with this key.
+pub fn check_file_record(read: &impl Read, key: &[u8]) -> Result<Vec<Problem>, StoreError> {
+    let mut page = Page::default();
+    if let Some(value) = read.get(key)? {
+        file_tables::check(read, key, &value, &mut page)?;
+    }
+    Ok(page.problems)
+}
+
+/// Checks records from `cursor` on. After each, `proceed` gets its problems and may end the page.
+pub fn check_while(
+    read: &impl Read,
+    cursor: &[u8],
+    mut proceed: impl FnMut(&[Problem]) -> bool,
+) -> Result<Page, StoreError> {
     let start = if cursor < FIRST_KEY.as_slice() {
         FIRST_KEY.as_slice()
     } else {
@@ -68,13 +90,13 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
     let cluster = read.cluster_record()?;
     let reader = SnapshotReader::new(read);
     let mut snapshots = snapshot_tables::Checker::new(read, &reader, &cluster)?;
-    let mut left = limit.max(1);
+    let mut is_full = false;
     read.scan(start, &END_KEY, &mut |key, value| {
-        if left == 0 {
+        if is_full {
             page.cursor = key.to_vec();
             return Ok(false);
         }
-        left -= 1;
+        let earlier = page.problems.len();
         lease_tables::check_inode(read, key, value, &mut page)?;
         let known = link_table::check(read, &cluster, (key, value), &mut page)?
             || usage_tables::check(read, &cluster, (key, value), &mut page)?
@@ -90,6 +112,7 @@ pub fn check_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Page,
         if !known && !is_free_standing(key) {
             page.problem("I7", format!("key of an unknown kind {:#04x}", key[0]));
         }
+        is_full = !proceed(&page.problems[earlier..]);
         Ok(true)
     })?;
     Ok(page)

@@ -1,0 +1,201 @@
+//! The pass over all chunks. Naming the files of one chunk can take minutes in large directories,
+//! so a page may end in the middle of that.
+
+use std::collections::BTreeSet;
+
+use cairn_protocol::ids::{ChunkId, InodeId};
+use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
+use cairn_protocol::snapshot::is_read_only;
+
+use super::budget::Budget;
+use super::names::{self, FileName};
+use super::{Evidence, PASS_REPLICAS, loss, replica_problem};
+use crate::store::records::ChunkRecord;
+use crate::store::{Read, StoreError, chunk, chunk_use};
+
+/// Files of one chunk that are named.
+const FILES_MAX: u64 = 1_000;
+
+/// Where a page starts. A cursor has these as big-endian `u64`s, or only the chunk.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Position {
+    chunk: u64,
+    /// The chunk's lost bytes have been reported; its replicas are next.
+    is_past_loss: bool,
+    /// The next file to name, and how many were named before it.
+    file: u64,
+    named: u64,
+}
+
+impl Position {
+    fn at(chunk: u64) -> Self {
+        Self {
+            chunk,
+            ..Self::default()
+        }
+    }
+
+    fn decode(cursor: &[u8]) -> Self {
+        let mut fields = cursor.as_chunks().0.iter();
+        let mut next = || fields.next().map_or(0, |it| u64::from_be_bytes(*it));
+        Self {
+            chunk: next(),
+            is_past_loss: next() != 0,
+            file: next(),
+            named: next(),
+        }
+    }
+
+    fn encode(self) -> Vec<u8> {
+        let fields = [self.chunk, self.is_past_loss.into(), self.file, self.named];
+        // A leader with older software reads only the short form.
+        let count = if self == Self::at(self.chunk) {
+            1
+        } else {
+            fields.len()
+        };
+        let bytes = fields.into_iter().take(count).flat_map(u64::to_be_bytes);
+        [PASS_REPLICAS].into_iter().chain(bytes).collect()
+    }
+}
+
+pub(super) fn page(
+    read: &impl Read,
+    cursor: &[u8],
+    limit: usize,
+    name_files: bool,
+    evidence: &Evidence,
+) -> Result<FsckReply, StoreError> {
+    let position = Position::decode(cursor);
+    let mut page = Page {
+        read,
+        evidence,
+        name_files,
+        position,
+        budget: Budget::new(limit),
+        reply: FsckReply::default(),
+    };
+    chunk::scan(read, ChunkId(position.chunk), &mut |id, record| {
+        if id.0 != page.position.chunk {
+            page.position = Position::at(id.0);
+        }
+        if page.budget.is_spent() || !page.check_chunk(id, &record)? {
+            page.reply.cursor = page.position.encode();
+            return Ok(false);
+        }
+        page.budget.step();
+        page.reply.chunks += 1;
+        Ok(true)
+    })?;
+    Ok(page.reply)
+}
+
+struct Page<'a, R> {
+    read: &'a R,
+    evidence: &'a Evidence,
+    name_files: bool,
+    position: Position,
+    budget: Budget,
+    reply: FsckReply,
+}
+
+impl<R: Read> Page<'_, R> {
+    /// False if the page ends within this chunk.
+    fn check_chunk(&mut self, id: ChunkId, record: &ChunkRecord) -> Result<bool, StoreError> {
+        if record.live_bytes == 0 {
+            return Ok(true);
+        }
+        if !self.position.is_past_loss {
+            if let Some(problem) = loss(id, record)
+                && !self.report_per_file(id, record.held_length(), problem)?
+            {
+                return Ok(false);
+            }
+            self.position = Position {
+                is_past_loss: true,
+                ..Position::at(id.0)
+            };
+        }
+        if let Some(problem) = replica_problem(id, record, self.evidence) {
+            // During a salvage it is not yet known which files are lost.
+            if self.name_files || (problem.severe && !self.evidence.rescued.contains(&id)) {
+                return self.report_per_file(id, 0, problem);
+            }
+            self.report(problem);
+        }
+        Ok(true)
+    }
+
+    /// Reports the problem for each file that uses bytes of the chunk from `start` on. False if
+    /// the page ends first.
+    fn report_per_file(
+        &mut self,
+        id: ChunkId,
+        start: u64,
+        problem: FsckProblem,
+    ) -> Result<bool, StoreError> {
+        let (mut owners, mut is_cut) = (BTreeSet::new(), false);
+        chunk_use::scan(self.read, id, 0, &mut |chunk_use| {
+            if chunk_use.end() > start {
+                owners.insert(chunk_use.owner);
+            }
+            is_cut = owners.len() as u64 == FILES_MAX;
+            Ok(!is_cut)
+        })?;
+        let mut listed = BTreeSet::new();
+        for file in names::files_of(self.read, &owners)?.range(InodeId(self.position.file)..) {
+            if self.position.named >= FILES_MAX {
+                is_cut = true;
+                break;
+            }
+            if self.budget.is_spent() {
+                self.position.file = file.0;
+                return Ok(false);
+            }
+            self.budget.step();
+            let name = names::of_file(self.read, *file)?;
+            let is_outside_snapshot = name == FileName::Unknown && is_read_only(file.0);
+            if !is_outside_snapshot && listed.insert(name.clone()) {
+                self.position.named += 1;
+                self.report(with_name(self.read, name, problem.clone())?);
+            }
+        }
+        if is_cut {
+            let message = format!(
+                "{}; only the first {FILES_MAX} files are listed",
+                problem.message
+            );
+            self.report(FsckProblem { message, ..problem });
+        } else if self.position.named == 0 && owners.iter().any(|owner| owner.is_kept()) {
+            self.report(problem);
+        }
+        Ok(true)
+    }
+
+    fn report(&mut self, problem: FsckProblem) {
+        self.budget
+            .problem(problem.message.len() + problem.path.len());
+        self.reply.problems.push(problem);
+    }
+}
+
+fn with_name(
+    read: &impl Read,
+    file: FileName,
+    mut problem: FsckProblem,
+) -> Result<FsckProblem, StoreError> {
+    match file {
+        FileName::Path(path) => problem.path = path,
+        // `path` must never lead to an intact file, which a script would delete.
+        FileName::Trash(path) if !problem.severe || names::exists(read, &path)? => {
+            let path = String::from_utf8_lossy(&path);
+            problem.message = format!("an old {path:?} in the trash: {}", problem.message);
+        }
+        FileName::Trash(path) => {
+            problem.message = format!("in the trash: {}", problem.message);
+            problem.path = path;
+        }
+        FileName::Unknown => {}
+    }
+    Ok(problem)
+}

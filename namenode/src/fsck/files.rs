@@ -1,0 +1,121 @@
+//! Checks given files and the chunks that they use, at a cost that depends on those files alone.
+
+use cairn_protocol::ids::{ChunkId, InodeId, MapId};
+use cairn_protocol::messages::admin::{FileProblem, FsckFilesReply, FsckProblem};
+use cairn_protocol::snapshot::is_read_only;
+
+use super::budget::Budget;
+use super::{Evidence, LIMIT_DEFAULT, loss, replica_problem, violation};
+use crate::namespace::invariants::check_file_record;
+use crate::store::records::ExtentRecord;
+use crate::store::{Read, SnapshotReader, StoreError, chunk, extent, inode};
+
+/// One page, which starts at `offset` in the first file.
+pub(crate) fn files_page(
+    read: &impl Read,
+    inodes: &[u64],
+    mut offset: u64,
+    evidence: &Evidence,
+) -> Result<FsckFilesReply, StoreError> {
+    let reader = SnapshotReader::new(read);
+    let mut page = Page {
+        read,
+        evidence,
+        budget: Budget::new(LIMIT_DEFAULT as usize),
+        reply: FsckFilesReply::default(),
+    };
+    for file in inodes {
+        if page.budget.is_spent() {
+            break;
+        }
+        if let Some(next) = page.check_file(&reader, InodeId(*file), offset)? {
+            page.reply.offset = next;
+            break;
+        }
+        page.budget.step();
+        page.reply.finished += 1;
+        offset = 0;
+    }
+    Ok(page.reply)
+}
+
+struct Page<'a, R> {
+    read: &'a R,
+    evidence: &'a Evidence,
+    budget: Budget,
+    reply: FsckFilesReply,
+}
+
+impl<R: Read> Page<'_, R> {
+    /// Returns the offset at which to resume, unless the file is finished.
+    fn check_file(
+        &mut self,
+        reader: &SnapshotReader<'_, R>,
+        file: InodeId,
+        offset: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        let Some(record) = inode::get(reader, file)?.filter(|it| !it.is_retired) else {
+            return Ok(None);
+        };
+        self.check_record(file, &inode::encode(file))?;
+        for extent in &record.inline_extents {
+            self.check_chunk(file, extent)?;
+        }
+        if record.map == 0 {
+            return Ok(None);
+        }
+        let (map, mut next) = (MapId(record.map), None);
+        extent::scan(reader, map, offset, &mut |extent| {
+            if self.budget.is_spent() {
+                next = Some(extent.offset_in_file);
+                return Ok(false);
+            }
+            self.check_record(file, &extent::encode(map, extent.offset_in_file))?;
+            self.check_chunk(file, &extent)?;
+            self.budget.step();
+            Ok(true)
+        })?;
+        Ok(next)
+    }
+
+    /// The records of snapshots have other invariants, which only the full check covers.
+    fn check_record(&mut self, file: InodeId, key: &[u8]) -> Result<(), StoreError> {
+        if !is_read_only(file.0) {
+            for problem in check_file_record(self.read, key)? {
+                self.report(file, violation(problem));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_chunk(&mut self, file: InodeId, extent: &ExtentRecord) -> Result<(), StoreError> {
+        let id = ChunkId(extent.chunk);
+        let Some(record) = chunk::get(self.read, id)? else {
+            let problem = FsckProblem {
+                kind: "I3".to_owned(),
+                message: format!("chunk {id} does not exist"),
+                path: Vec::new(),
+                severe: true,
+            };
+            self.report(file, problem);
+            return Ok(());
+        };
+        let end = extent.offset_in_chunk.saturating_add(extent.length);
+        let lost = loss(id, &record).filter(|_| end > record.held_length());
+        for problem in lost
+            .into_iter()
+            .chain(replica_problem(id, &record, self.evidence))
+        {
+            self.report(file, problem);
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, file: InodeId, problem: FsckProblem) {
+        self.budget.problem(problem.message.len());
+        let mut found = FileProblem::default();
+        found.inode = file.0;
+        found.problem = problem;
+        self.reply.problems.push(found);
+    }
+}
