@@ -35,11 +35,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Between looks while somebody watches, in a small cluster.
 const WATCHED: Duration = Duration::from_secs(2);
 
-/// Between looks while nobody does: for each datanode so long (a status has a line for each), within these limits. So all
-/// gateways together cost the leader little in a cluster of any size.
-const UNWATCHED_PER_DATANODE: Duration = Duration::from_secs(1);
+/// The shortest time between polls while no page is open: see [`unwatched_pause`].
 const UNWATCHED_MIN: Duration = Duration::from_secs(10);
-const UNWATCHED_MAX: Duration = Duration::from_secs(300);
 
 /// Space is noted so often, and kept for a day.
 const SAMPLE_EVERY_MS: u64 = 60_000;
@@ -145,7 +142,7 @@ struct Seen {
     failure: Option<String>,
     troubles: BTreeMap<Trouble, Since>,
     peaks: Peaks,
-    /// When balancing was last seen: it rests between two batches.
+    /// When balancing was last seen.
     balanced_at: Option<Instant>,
     /// Of now.
     space: SpaceSample,
@@ -211,13 +208,23 @@ impl Lookout {
                 () = stop.cancelled() => return Ok(()),
                 _ = shared.lookout().look(&shared) => {}
             }
-            let pause = UNWATCHED_PER_DATANODE.saturating_mul(shared.lookout().known_datanodes());
+            let pause =
+                unwatched_pause(shared.lookout().known_datanodes(), shared.leads().is_some());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
-                () = sleep(pause.clamp(UNWATCHED_MIN, UNWATCHED_MAX)) => {}
+                () = sleep(pause) => {}
             }
         }
+    }
+}
+
+/// Alerts rely on the namenodes' metrics, so those stay fresh. All datanodes together poll once a
+/// second, however many they are.
+fn unwatched_pause(datanodes: u32, is_namenode: bool) -> Duration {
+    match is_namenode {
+        true => UNWATCHED_MIN * (1 + datanodes / 500),
+        false => UNWATCHED_MIN.max(Duration::from_secs(datanodes.into())),
     }
 }
 
