@@ -104,7 +104,7 @@ pub use fs::trash::{RestoreReport, TrashFilter, TrashRestoreOptions, TrashRestor
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,
-    is_almost_full, is_awaited, is_full, is_gone, verdict,
+    is_almost_full, is_awaited, is_full, is_gone, verdict, verdict_with_background,
 };
 pub use io::{AsyncReader, AsyncWriter};
 pub use memory::MemoryUse;

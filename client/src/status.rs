@@ -1,12 +1,15 @@
 //! The cluster's status as a document to serialise: what `dfs status --json` prints and
-//! `/api/v1/status` returns. Build it from [`crate::FileSystem::status`] with `Status::from`.
+//! `/api/v1/status` returns. Build it from [`crate::FileSystem::cluster_report`] with [`Status::new`].
 //!
 //! The feature `openapi` adds schemas, whose descriptions are the comments here.
+
+mod background;
 
 use cairn_protocol::level;
 use cairn_protocol::messages::admin::{
     ClusterCounts, DatanodeAdminState, DatanodeStatus, NamenodeStatus, RefusedDatanode, StatusReply,
 };
+use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::backup::BackupHold;
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{VolumeReport, VolumeSpace};
@@ -14,7 +17,8 @@ use cairn_protocol::messages::maintenance::RecoveryStatus;
 use cairn_protocol::space::SpaceBreakdown;
 use serde::Serialize;
 
-use crate::health::{Safety, is_awaited, verdict};
+use self::background::Background;
+use crate::health::{Safety, is_awaited, verdict_with_background};
 
 /// The whole cluster at a glance.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -22,7 +26,7 @@ use crate::health::{Safety, is_awaited, verdict};
 pub struct Status {
     /// Whether all data is safe, in a sentence or two.
     verdict: String,
-    /// Whether every chunk is known to have all its replicas, and everything can be read and changed.
+    /// Whether every chunk is known to have all its replicas, none is misplaced, and everything can be read and changed.
     safe: bool,
     /// The cluster's id.
     cluster: String,
@@ -58,6 +62,9 @@ pub struct Status {
     holds: Vec<Hold>,
     /// Datanode processes that the leader refused to register in the last minutes.
     refused: Vec<RefusedProcess>,
+    /// Null without a leader, or if its software is too old to report background work.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    background: Option<Background>,
 }
 
 /// What the stored data is kept for, before replication. The parts add up to `counts.chunk_bytes`.
@@ -261,16 +268,6 @@ pub struct Volume {
     reason: String,
 }
 
-impl Status {
-    /// Sets the result of [`crate::FileSystem::space_breakdown`]. Without it, all unused bytes
-    /// count as held while a backup holds any.
-    #[must_use]
-    pub fn with_space(mut self, space: SpaceBreakdown) -> Self {
-        self.stored_bytes = space.into();
-        self
-    }
-}
-
 impl From<SpaceBreakdown> for StoredBytes {
     fn from(space: SpaceBreakdown) -> Self {
         Self {
@@ -285,9 +282,17 @@ impl From<SpaceBreakdown> for StoredBytes {
 
 impl From<&StatusReply> for Status {
     fn from(status: &StatusReply) -> Self {
-        let verdict = verdict(status);
+        Self::new(status, None)
+    }
+}
+
+impl Status {
+    /// The document of a status and the background work that was reported with it.
+    pub fn new(status: &StatusReply, background: Option<&BackgroundStatus>) -> Self {
+        let verdict = verdict_with_background(status, background);
+        let is_spread = background.is_none_or(|it| it.chunks_misplaced == 0);
         Self {
-            safe: verdict.all_replicas && verdict.safety != Safety::Bad,
+            safe: verdict.all_replicas && is_spread && verdict.safety != Safety::Bad,
             verdict: verdict.text,
             cluster: status
                 .cluster_id
@@ -311,7 +316,16 @@ impl From<&StatusReply> for Status {
             last_backup_ms: (status.last_backup_ms > 0).then_some(status.last_backup_ms),
             holds: status.holds.iter().map(Hold::from).collect(),
             refused: status.refused.iter().map(RefusedProcess::from).collect(),
+            background: background.map(Background::from),
         }
+    }
+
+    /// Sets the result of [`crate::FileSystem::space_breakdown`]. Without it, all unused bytes
+    /// count as held while a backup holds any.
+    #[must_use]
+    pub fn with_space(mut self, space: SpaceBreakdown) -> Self {
+        self.stored_bytes = space.into();
+        self
     }
 }
 
@@ -496,6 +510,7 @@ mod tests {
         for pointer in [
             "/last_backup_ms",
             "/recovery",
+            "/background",
             "/namenodes/0/level",
             "/namenodes/0/certificates",
         ] {

@@ -1,12 +1,17 @@
 //! `dfs status`: the whole cluster at a glance.
 
+mod background;
 mod maintenance;
+mod racks;
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use cairn_client::status::{self, datanode_space, datanode_state};
-use cairn_client::{SpaceBreakdown, counted, has_quorum, is_awaited, verdict};
+use cairn_client::{
+    BackgroundStatus, ClusterReport, SpaceBreakdown, counted, has_quorum, is_awaited,
+    verdict_with_background,
+};
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, NamenodeStatus, StatusReply};
 use clap::Args;
 use serde_json::{Value, json};
@@ -22,8 +27,12 @@ use maintenance::software;
 const LEADER_PATIENCE: Duration = Duration::from_secs(5);
 /// For an answer that needs nobody else.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(3);
+/// More datanodes are summarised by rack.
+const LISTED_MAX: usize = 20;
 
 /// Show the cluster's health, starting with whether all data is safe.
+///
+/// More than 20 datanodes are summarised by rack; `dfs datanode list` shows each one.
 ///
 /// If no majority of the namenodes responds, the exit status is 1, and the command prints what the
 /// responding namenodes report.
@@ -36,12 +45,14 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let status = match timeout(LEADER_PATIENCE, session.fs.status()).await {
+        let ClusterReport {
+            status, background, ..
+        } = match timeout(LEADER_PATIENCE, session.fs.cluster_report(Vec::new())).await {
             Ok(status) => status,
             // Nobody leads: those that can be reached tell what they know.
             Err(_) => match session.fs.local_status(MEMBER_PATIENCE).await {
-                Some(status) => Ok(status),
-                None => session.fs.status().await,
+                Some(status) => Ok(status.into()),
+                None => session.fs.cluster_report(Vec::new()).await,
             },
         }?;
         if !has_quorum(&status) {
@@ -49,20 +60,32 @@ impl Status {
         }
         let space = session.fs.space_breakdown(&status).await?;
         if self.json {
-            print_json(&mut session.out, &as_json(&status, space))?;
+            print_json(
+                &mut session.out,
+                &as_json(&status, background.as_ref(), space),
+            )?;
         } else {
-            print(&mut session.out, &status, space)?;
+            print(&mut session.out, &status, background.as_ref(), space)?;
         }
         Ok(())
     }
 }
 
-fn as_json(status: &StatusReply, space: SpaceBreakdown) -> Value {
-    json!(status::Status::from(status).with_space(space))
+fn as_json(
+    status: &StatusReply,
+    background: Option<&BackgroundStatus>,
+    space: SpaceBreakdown,
+) -> Value {
+    json!(status::Status::new(status, background).with_space(space))
 }
 
-fn print(out: &mut impl Write, status: &StatusReply, space: SpaceBreakdown) -> io::Result<()> {
-    writeln!(out, "{}", verdict(status).text)?;
+fn print(
+    out: &mut impl Write,
+    status: &StatusReply,
+    background: Option<&BackgroundStatus>,
+    space: SpaceBreakdown,
+) -> io::Result<()> {
+    writeln!(out, "{}", verdict_with_background(status, background).text)?;
     let cluster: String = status
         .cluster_id
         .iter()
@@ -78,10 +101,16 @@ fn print(out: &mut impl Write, status: &StatusReply, space: SpaceBreakdown) -> i
     )?;
     print_counts(out, &status.counts, space)?;
     maintenance::print(out, status)?;
+    if let Some(background) = background {
+        background::print(out, background)?;
+    }
     writeln!(out, "\nNamenodes")?;
     print_namenodes(out, &status.namenodes)?;
     if status.datanodes.is_empty() {
         return writeln!(out, "\nDatanodes\n  none has ever registered");
+    }
+    if status.datanodes.len() > LISTED_MAX {
+        return racks::print(out, &status.datanodes);
     }
     // Right after a write the space is still that of before, under a verdict that counts the write.
     writeln!(out, "\nDatanodes (space as of each one's last heartbeat)")?;
@@ -304,6 +333,7 @@ fn is_unknown(datanode: &DatanodeStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use cairn_client::{BackgroundStatus, JobStatus};
     use cairn_protocol::messages::admin::{DatanodeStatus, NamenodeStatus, StatusReply};
 
     use super::{as_json, print};
@@ -332,7 +362,7 @@ mod tests {
         status.datanodes[0].heartbeat_age_ms = u64::MAX;
         status.datanodes[0].silent_ms = 200_000;
         let mut out = Vec::new();
-        print(&mut out, &status, Default::default()).unwrap();
+        print(&mut out, &status, None, Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(
             text.contains("over 3 min 20 s ago") && !text.contains("never"),
@@ -349,7 +379,7 @@ mod tests {
         status.datanodes[0].alive = false;
         status.datanodes[0].heartbeat_age_ms = u64::MAX;
         let mut out = Vec::new();
-        print(&mut out, &status, Default::default()).unwrap();
+        print(&mut out, &status, None, Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(
             text.starts_with("NO LEADER") && text.contains("not known"),
@@ -357,7 +387,7 @@ mod tests {
         );
         assert!(!text.contains("DEAD"), "{text}");
         assert_eq!(
-            as_json(&status, Default::default())["safe"].as_bool(),
+            as_json(&status, None, Default::default())["safe"].as_bool(),
             Some(false)
         );
     }
@@ -368,21 +398,74 @@ mod tests {
         status.namenodes[0].matched_index = 77;
         status.namenodes[0].reachable = false;
         let mut out = Vec::new();
-        print(&mut out, &status, Default::default()).unwrap();
+        print(&mut out, &status, None, Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(!text.contains("77"), "{text}");
+    }
+
+    /// The text with single spaces between columns.
+    fn printed(status: &StatusReply, background: Option<&BackgroundStatus>) -> String {
+        let mut out = Vec::new();
+        print(&mut out, status, background, Default::default()).unwrap();
+        out.dedup_by(|one, other| (*one, *other) == (b' ', b' '));
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn misplaced_chunks_are_not_safe_and_their_job_has_a_time_left() {
+        let (mut background, mut job) = (BackgroundStatus::default(), JobStatus::default());
+        job.kind = "spread".to_owned();
+        (job.backlog_chunks, job.backlog_bytes, job.bytes_per_second) = (3, 900, 10);
+        background.jobs.push(job);
+        background.chunks_misplaced = 3;
+        background.oldest_unscrubbed_ms = Some(2 * 86_400_000);
+        let text = printed(&status(), Some(&background));
+        assert!(
+            text.starts_with("All data can be read; 3 of 10 chunks are misplaced"),
+            "{text}"
+        );
+        assert!(
+            text.contains("spread 3 900 B 0 10 B/s 1 min 30 s"),
+            "{text}"
+        );
+        assert!(text.contains("unscrubbed replica: 2 d 0 h"), "{text}");
+        let json = as_json(&status(), Some(&background), Default::default());
+        assert_eq!(json["safe"], false);
+        assert_eq!(json["background"]["jobs"][0]["seconds_left"], 90);
+    }
+
+    #[test]
+    fn a_thousand_datanodes_with_a_dead_rack_fit_a_screen() {
+        let mut status = status();
+        status.datanodes = vec![status.datanodes[0].clone(); 1000];
+        for (id, datanode) in (0..).zip(&mut status.datanodes) {
+            datanode.address.datanode = id;
+            datanode.address.rack = format!("/r{}", id / 40);
+            datanode.alive = id / 40 != 9;
+        }
+        let text = printed(&status, None);
+        assert!(text.lines().count() <= 25, "{text}");
+        for part in [
+            "/r9 40 40 ",
+            "19 more racks 760 0 ",
+            "total 1000 40 ",
+            "DEAD: 360, ",
+            "and 32 more",
+        ] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
     }
 
     #[test]
     fn tables_and_json_name_every_node() {
         let mut out = Vec::new();
-        print(&mut out, &status(), Default::default()).unwrap();
+        print(&mut out, &status(), None, Default::default()).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert!(
             text.contains("h:1") && text.contains("in service") && text.contains("now"),
             "{text}"
         );
-        let json = as_json(&status(), Default::default());
+        let json = as_json(&status(), None, Default::default());
         assert_eq!(
             (
                 json["safe"].as_bool(),

@@ -1,6 +1,7 @@
 //! Judges the chunks: lost, short of replicas, or impossible to place.
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, StatusReply};
+use cairn_protocol::messages::background::BackgroundStatus;
 
 use super::datanodes::{datanodes_in_service, is_missed, just_elected};
 use super::faults;
@@ -101,6 +102,21 @@ pub(super) fn incomplete(status: &StatusReply) -> Option<String> {
             ),
             warnings(status)
         )
+    })
+}
+
+pub(super) fn misplaced(status: &StatusReply, background: &BackgroundStatus) -> Option<String> {
+    let count = background.chunks_misplaced;
+    (count > 0).then(|| {
+        part(count, &all_chunks(status), "is", "are")
+            + " misplaced, with replicas in too few racks."
+    })
+}
+
+pub(super) fn delayed(background: &BackgroundStatus) -> Option<String> {
+    (background.chunks_delayed > 0).then(|| {
+        let chunks = counted(background.chunks_delayed, "chunk", "chunks");
+        format!("The repair of {chunks} waits for dead datanodes to return (repair_delay_max).")
     })
 }
 

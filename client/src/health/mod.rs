@@ -9,6 +9,7 @@ mod warnings;
 mod wording;
 
 use cairn_protocol::messages::admin::{DatanodeStatus, StatusReply};
+use cairn_protocol::messages::background::BackgroundStatus;
 
 pub use self::chunks::cannot_leave;
 pub use self::datanodes::{
@@ -17,7 +18,7 @@ pub use self::datanodes::{
 pub use self::namenodes::has_quorum;
 pub use self::wording::counted;
 
-use self::chunks::{incomplete, lost};
+use self::chunks::{delayed, incomplete, lost, misplaced};
 use self::namenodes::{no_quorum, no_room, time_is_ahead};
 use self::warnings::warnings;
 use self::wording::all_chunks;
@@ -46,8 +47,18 @@ pub struct Verdict {
 }
 
 /// Judges the leader's status report, the most serious condition first.
+///
+/// The status does not count misplaced chunks: prefer [`verdict_with_background`].
 pub fn verdict(status: &StatusReply) -> Verdict {
-    let mut verdict = data_verdict(status);
+    verdict_with_background(status, None)
+}
+
+/// Like [`verdict`], and also judges misplaced chunks and delayed repairs.
+pub fn verdict_with_background(
+    status: &StatusReply,
+    background: Option<&BackgroundStatus>,
+) -> Verdict {
+    let mut verdict = data_verdict(status, background);
     if let Some((safety, text)) = faults::overriding(status) {
         verdict.safety = verdict.safety.max(safety);
         verdict.text = match status.counts.chunks_unavailable {
@@ -70,7 +81,7 @@ pub fn verdict(status: &StatusReply) -> Verdict {
     verdict
 }
 
-fn data_verdict(status: &StatusReply) -> Verdict {
+fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> Verdict {
     let judged = |safety, text: String| Verdict {
         safety,
         all_replicas: false,
@@ -90,9 +101,21 @@ fn data_verdict(status: &StatusReply) -> Verdict {
     if let Some(text) = no_room(status) {
         return judged(Safety::Bad, text);
     }
-    let mut verdict = match incomplete(status) {
-        Some(text) => judged(Safety::Warned, text),
-        None => complete(status),
+    let misplaced = background.and_then(|it| misplaced(status, it));
+    let mut verdict = match (incomplete(status), misplaced) {
+        (Some(text), misplaced) => {
+            let all = [Some(text), background.and_then(delayed), misplaced];
+            judged(
+                Safety::Warned,
+                Vec::from_iter(all.into_iter().flatten()).join(" "),
+            )
+        }
+        (None, Some(misplaced)) => Verdict {
+            safety: Safety::Warned,
+            all_replicas: true,
+            text: format!("All data can be read; {misplaced}{}", warnings(status)),
+        },
+        (None, None) => complete(status),
     };
     if let Some(text) = cannot_write(status) {
         verdict.safety = Safety::Bad;

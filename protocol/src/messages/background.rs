@@ -45,6 +45,14 @@ pub struct JobStatus {
     pub bytes_per_second: u64,
 }
 
+impl JobStatus {
+    /// The time that the backlog needs at the current rate; `None` without a backlog or a rate.
+    pub fn seconds_left(&self) -> Option<u64> {
+        let is_known = self.backlog_bytes > 0 && self.bytes_per_second > 0;
+        is_known.then(|| self.backlog_bytes.div_ceil(self.bytes_per_second))
+    }
+}
+
 /// The leader's background work.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
