@@ -41,12 +41,40 @@ groups:
           description: "Re-replication is automatic if enough datanodes are available; the first page of the console says how long that takes."
       # What is written while a datanode is away for maintenance may have to wait for it, unless another one is dead.
       - alert: CairnRepairStands
-        expr: max(dfs_namenode_cluster_chunks_under_replicated) > 0 and max(max_over_time(dfs_namenode_cluster_copies_running[10m])) == 0 and (max(dfs_namenode_cluster_datanodes_away) == 0 or max(dfs_namenode_cluster_datanodes_dead) > 0)
+        expr: max(dfs_namenode_cluster_chunks_under_replicated) > 0 and max(max_over_time(dfs_namenode_cluster_copies_running[10m])) == 0 and (max(dfs_namenode_cluster_datanodes_away) == 0 or max(dfs_namenode_cluster_datanodes_dead) > 0) unless max(dfs_namenode_cluster_chunks_delayed) >= max(dfs_namenode_cluster_chunks_under_replicated)
         for: 10m
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} chunks lack replicas, and no copy is running: another failure may lose data"
           description: "There are too few datanodes, or they are full. Start the dead ones, or add some; dfs status says which."
+      - alert: CairnChunksMisplaced
+        expr: max(dfs_namenode_cluster_chunks_misplaced) > 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} chunks have their replicas in too few racks"
+          description: "dfs status shows the time left. Raise background_bandwidth (dfs admin settings), or add space to the other racks."
+      - alert: CairnBackgroundWorkStalled
+        expr: max by (kind) (dfs_namenode_cluster_job_backlog_bytes) > 0 and on () max(dfs_namenode_cluster_job_bytes_per_second) == 0 and on () max(dfs_namenode_cluster_paused) == 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "The {{ $labels.kind }} job has a backlog, and no background work makes progress"
+          description: "Check dfs status for failed jobs and for full or dead datanodes, and read the leader's log."
+      - alert: CairnReportsPending
+        expr: max(dfs_namenode_cluster_reports_pending) > 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "The leader has not verified the replicas of {{ $value }} datanodes"
+          description: "Lost replicas may go unnoticed. Check the leader's load, and whether datanodes keep restarting."
+      - alert: CairnScrubBehind
+        expr: max(dfs_namenode_cluster_oldest_unscrubbed_seconds) > 60 * 86400
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "A replica has not been scrubbed for {{ $value | humanizeDuration }}"
+          description: "Damage to data that is never read goes unnoticed. Raise scrub_rate on the datanodes."
       - alert: CairnNamenodeSilent
         expr: max(dfs_namenode_cluster_namenodes_silent) > 0 and max(dfs_namenode_cluster_answers) == 1
         for: 2m

@@ -1,11 +1,14 @@
 //! What this gateway last saw of the cluster, as metrics: the numbers of `dfs status`, for alerts and dashboards.
 
+mod background;
 mod optional_gauge;
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use cairn_client::{Safety, SpaceBreakdown, has_quorum, is_almost_full, verdict};
+use cairn_client::{
+    BackgroundStatus, Safety, SpaceBreakdown, has_quorum, is_almost_full, verdict_with_background,
+};
 use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
 use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
 use cairn_daemon::telemetry::{Label, Metrics as Registry};
@@ -15,6 +18,7 @@ use cairn_protocol::messages::admin::{
 };
 use cairn_protocol::messages::datanode::VolumeReport;
 
+use self::background::BackgroundMetrics;
 use self::optional_gauge::OptionalGauge;
 use crate::lookout::SpaceSample;
 use crate::status::is_unsound;
@@ -23,6 +27,7 @@ use crate::status::is_unsound;
 /// A gauge is exported only once its value is known.
 #[derive(Debug)]
 pub(crate) struct ClusterMetrics {
+    background: BackgroundMetrics,
     answers: OptionalGauge,
     safety: OptionalGauge,
     files: OptionalGauge,
@@ -78,6 +83,7 @@ impl ClusterMetrics {
             registry.gauges(&format!("cluster_{noun}"), unit, help)
         };
         Self {
+            background: BackgroundMetrics::new(registry),
             answers: gauge(
                 "answers",
                 "",
@@ -229,7 +235,13 @@ impl ClusterMetrics {
         self.safety.set(2);
     }
 
-    pub(crate) fn seen(&self, status: &StatusReply, space: &SpaceSample, stored: SpaceBreakdown) {
+    pub(crate) fn seen(
+        &self,
+        status: &StatusReply,
+        background: Option<&BackgroundStatus>,
+        space: &SpaceSample,
+        stored: SpaceBreakdown,
+    ) {
         let silent = status.namenodes.iter().filter(|one| !one.reachable).count();
         self.namenodes.set(status.namenodes.len() as u64);
         self.namenodes_silent.set(silent as u64);
@@ -252,7 +264,8 @@ impl ClusterMetrics {
             volumes.filter(|volume| which(volume)).count() as u64
         };
         let low = status.namenodes.iter().filter(|one| one.disk_low).count();
-        self.safety.set(match verdict(status).safety {
+        let verdict = verdict_with_background(status, background);
+        self.safety.set(match verdict.safety {
             Safety::Safe => 0,
             Safety::Warned => 1,
             Safety::Bad => 2,
@@ -287,6 +300,7 @@ impl ClusterMetrics {
             gauge.set(number);
         }
         self.set_maintenance(status);
+        self.background.set(background);
     }
 
     fn set_maintenance(&self, status: &StatusReply) {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{
-    Error, Safety, SpaceBreakdown, cannot_write, datanodes_in_service, has_quorum, is_almost_full,
-    is_awaited, note_answers, verdict,
+    BackgroundStatus, Error, Safety, SpaceBreakdown, cannot_write, datanodes_in_service,
+    has_quorum, is_almost_full, is_awaited, note_answers, verdict_with_background,
 };
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::admin::{
@@ -109,6 +109,8 @@ pub(crate) struct View {
     pub(crate) status: Option<Arc<StatusReply>>,
     /// The breakdown of that status.
     pub(crate) stored: SpaceBreakdown,
+    /// The background work of that status.
+    pub(crate) background: Option<BackgroundStatus>,
     /// Why the last question was not answered.
     pub(crate) failure: Option<String>,
     /// Since when there is the trouble that is told first, or none, in milliseconds since 1970.
@@ -137,6 +139,7 @@ struct Seen {
     at: Option<Instant>,
     status: Option<Arc<StatusReply>>,
     stored: SpaceBreakdown,
+    background: Option<BackgroundStatus>,
     /// When the poll began that ended at `at`.
     asked_at: Option<Instant>,
     failure: Option<String>,
@@ -162,18 +165,20 @@ impl Lookout {
                 sleep_until(poll_time).await;
             }
             let asked_at = Instant::now();
-            let status = cluster_status(shared).await.map(|(status, stored)| {
+            let status = cluster_status(shared).await.map(|(report, stored)| {
                 seen.stored = stored;
-                status
+                seen.background = report.background;
+                report.status
             });
             seen.asked_at = Some(asked_at);
             seen.note(status, Instant::now(), shared.now_ms());
             match (&seen.failure, &seen.status) {
-                (None, Some(status)) => {
-                    shared
-                        .cluster_metrics()
-                        .seen(status, &seen.space, seen.stored)
-                }
+                (None, Some(status)) => shared.cluster_metrics().seen(
+                    status,
+                    seen.background.as_ref(),
+                    &seen.space,
+                    seen.stored,
+                ),
                 _ => shared.cluster_metrics().silent(),
             }
             let count = seen
@@ -269,7 +274,7 @@ impl Seen {
         self.traffic.record(of_leader, now_ms);
         let mut troubles = match status {
             Ok(status) => {
-                let troubles = troubles(&status);
+                let troubles = troubles(&status, self.background.as_ref());
                 self.failure = None;
                 self.sample(&status, now_ms);
                 self.progress(&status, now);
@@ -370,6 +375,11 @@ impl Seen {
     }
 
     fn mended_in(&self) -> Option<Duration> {
+        let mut jobs = self.background.iter().flat_map(|it| &it.jobs);
+        if let Some(repair) = jobs.find(|job| job.kind == "repair") {
+            return repair.seconds_left().map(Duration::from_secs);
+        }
+        // An older leader reports no rate.
         // From where it was worst: while datanodes die there is nothing to foretell.
         let most = self
             .lacking
@@ -389,6 +399,7 @@ impl Seen {
         View {
             status: self.status.clone(),
             stored: self.stored,
+            background: self.background.clone(),
             failure: self.failure.clone(),
             since_ms: since.map_or(0, |since| since.ms),
             since_seen: since.is_some_and(|since| since.is_seen),
@@ -406,8 +417,8 @@ fn lacks_datanodes(status: &StatusReply) -> bool {
     !status.local && (too_few || status.datanodes.iter().any(is_awaited))
 }
 
-fn troubles(status: &StatusReply) -> BTreeSet<Trouble> {
-    if verdict(status).safety == Safety::Safe {
+fn troubles(status: &StatusReply, background: Option<&BackgroundStatus>) -> BTreeSet<Trouble> {
+    if verdict_with_background(status, background).safety == Safety::Safe {
         return [Trouble::None].into();
     }
     let counts = &status.counts;

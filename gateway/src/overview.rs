@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_client::status::Status;
 use cairn_client::{
     Safety, cannot_write, counted, datanodes_in_service, is_almost_full, is_awaited, is_full,
-    is_gone, verdict,
+    is_gone, verdict_with_background,
 };
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
@@ -133,7 +133,7 @@ pub(crate) async fn of(shared: &Shared, who: Option<&Who>) -> Overview {
         status: view
             .status
             .as_deref()
-            .map(|status| Status::from(status).with_space(view.stored)),
+            .map(|status| Status::new(status, view.background.as_ref()).with_space(view.stored)),
         space,
         traffic: view.traffic.clone(),
         work: view
@@ -170,13 +170,18 @@ pub(crate) async fn applied_index(shared: &Shared) -> u64 {
 fn safety(view: &View, wanted: u32) -> SafetyLine {
     let (level, text, repair) = match (&view.failure, &view.status) {
         (None, Some(status)) => {
-            let verdict = verdict(status);
+            let verdict = verdict_with_background(status, view.background.as_ref());
             let level = match verdict.safety {
                 Safety::Safe => Level::Safe,
                 Safety::Warned => Level::Warned,
                 Safety::Bad => Level::Bad,
             };
-            (level, verdict.text, repair(status, view.mended_in, wanted))
+            let mut repair = repair(status, view.mended_in, wanted);
+            let misplaced = view.background.as_ref().map_or(0, |it| it.chunks_misplaced);
+            if repair.state == RepairState::None && misplaced > 0 {
+                repair = Repair::waiting("Replicas move automatically if other racks have space.");
+            }
+            (level, verdict.text, repair)
         }
         (failure, _) => {
             let why = failure.as_deref().unwrap_or("it has not been polled yet");

@@ -11,14 +11,13 @@ use axum::http::{StatusCode, Uri, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
-use cairn_client::{ClusterConfig, Error, FileSystem, Subject};
+use cairn_client::{ClusterConfig, ClusterReport, Error, FileSystem, Subject};
 use cairn_daemon::audit::AuditLog;
 use cairn_daemon::config::GatewaySettings;
 use cairn_daemon::telemetry::{METRICS_CONTENT_TYPE, Metrics as Registry};
 use cairn_daemon::{Clock, Tasks};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::admin::StatusReply;
 use cairn_protocol::net::{self, TcpListener};
 use cairn_protocol::space::SpaceBreakdown;
 use cairn_protocol::trace;
@@ -481,13 +480,13 @@ async fn nowhere(uri: Uri) -> (StatusCode, String) {
 /// As the leader sees it now, or what members know by themselves while there is none. Learns from other gateways what was slow.
 pub(crate) async fn cluster_status(
     shared: &Shared,
-) -> Result<(StatusReply, SpaceBreakdown), Error> {
+) -> Result<(ClusterReport, SpaceBreakdown), Error> {
     let asked = timeout(STATUS_WITHIN, async {
         let fs = shared.fs().await?;
-        let mut status = fs.status_telling(shared.slow().known()).await?;
-        shared.slow().learn(std::mem::take(&mut status.slow));
-        let stored = fs.space_breakdown(&status).await?;
-        Ok::<_, Error>((status, stored))
+        let mut report = fs.cluster_report(shared.slow().known()).await?;
+        shared.slow().learn(std::mem::take(&mut report.status.slow));
+        let stored = fs.space_breakdown(&report.status).await?;
+        Ok::<_, Error>((report, stored))
     });
     let asked = asked.await;
     if !matches!(asked, Ok(Ok(_)))
@@ -495,7 +494,7 @@ pub(crate) async fn cluster_status(
         && let Some(status) = fs.local_status(LOCAL_WITHIN).await
     {
         let stored = SpaceBreakdown::new(&status.counts, None);
-        return Ok((status, stored));
+        return Ok((status.into(), stored));
     }
     asked.unwrap_or_else(|_| {
         Err(Error::Unreachable {

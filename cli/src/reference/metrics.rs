@@ -6,11 +6,16 @@
 use super::{markdown, read};
 
 /// Heading, name prefix and source file of each group of metrics.
-const GROUPS: [(&str, &str, &str); 6] = [
+const GROUPS: [(&str, &str, &str); 7] = [
     (
         "Cluster",
         "dfs_ROLE_cluster",
         "gateway/src/cluster_metrics.rs",
+    ),
+    (
+        "Background work",
+        "dfs_ROLE_cluster",
+        "gateway/src/cluster_metrics/background.rs",
     ),
     ("Namenode", "dfs_namenode", "namenode/src/metrics.rs"),
     ("Datanode", "dfs_datanode", "datanode/src/metrics.rs"),

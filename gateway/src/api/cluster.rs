@@ -21,8 +21,11 @@ fn fresh(document: impl Serialize) -> Response {
     responses((status = 200, description = "The leader's current view", body = Status), ClusterProblems))]
 pub(super) async fn status(onlooker: Onlooker) -> Answer<Response> {
     let view = onlooker.shared.lookout().look(&onlooker.shared).await;
+    let background = view.background.clone();
     let (stored, status) = (view.stored, current_status(view)?);
-    Ok(fresh(Status::from(&*status).with_space(stored)))
+    Ok(fresh(
+        Status::new(&status, background.as_ref()).with_space(stored),
+    ))
 }
 
 /// The namenodes.

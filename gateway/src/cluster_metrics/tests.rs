@@ -1,6 +1,6 @@
 //! Tests of what a scrape shows of the cluster.
 
-use cairn_client::SpaceBreakdown;
+use cairn_client::{BackgroundStatus, JobStatus, SpaceBreakdown};
 use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, RefusedDatanode, StatusReply,
@@ -26,7 +26,8 @@ impl Exporter {
 
     fn update(&self, status: &StatusReply) {
         let stored = SpaceBreakdown::new(&status.counts, Some(8));
-        self.metrics.seen(status, &SpaceSample::default(), stored);
+        self.metrics
+            .seen(status, None, &SpaceSample::default(), stored);
     }
 
     fn value(&self, name: &str) -> Option<u64> {
@@ -164,4 +165,28 @@ fn the_parts_of_the_stored_bytes_add_up() {
     let parts = ["file", "trash", "snapshot", "held", "unused", "stored"];
     let values = parts.map(|part| exporter.value(&format!("{part}_bytes")));
     assert_eq!(values, [1, 2, 4, 8, 16, 31].map(Some));
+}
+
+#[test]
+fn misplaced_chunks_degrade_the_health_and_a_stalled_job_has_no_time_left() {
+    let exporter = Exporter::new();
+    exporter.update(&cluster());
+    assert_eq!(exporter.value("safety"), Some(0));
+    for (rate, time_left) in [(10, Some(90)), (0, None)] {
+        let (mut background, mut job) = (BackgroundStatus::default(), JobStatus::default());
+        job.kind = "spread".to_owned();
+        (job.backlog_bytes, job.bytes_per_second) = (900, rate);
+        background.jobs.push(job);
+        background.chunks_misplaced = 3;
+        let (space, stored) = Default::default();
+        exporter
+            .metrics
+            .seen(&cluster(), Some(&background), &space, stored);
+        assert_eq!(exporter.value("safety"), Some(1));
+        assert_eq!(exporter.value("chunks_misplaced"), Some(3));
+        assert_eq!(
+            exporter.value("job_time_left_seconds{kind=\"spread\"}"),
+            time_left
+        );
+    }
 }

@@ -1,0 +1,131 @@
+//! The metrics of the leader's background work.
+
+use cairn_client::{BackgroundStatus, JobStatus};
+use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
+use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
+use cairn_daemon::telemetry::{Label, Metrics as Registry};
+
+use super::optional_gauge::OptionalGauge;
+
+/// Extracts a gauge's value, if it is known.
+type Figure<T> = fn(&T) -> Option<u64>;
+
+#[derive(Debug)]
+pub(super) struct BackgroundMetrics {
+    of_cluster: Vec<(OptionalGauge, Figure<BackgroundStatus>)>,
+    of_jobs: Vec<(Family<Label, Gauge>, Figure<JobStatus>)>,
+}
+
+impl BackgroundMetrics {
+    pub(super) fn new(registry: &Registry) -> Self {
+        let gauge = |noun: &str, unit: &str, help: &str, figure: Figure<BackgroundStatus>| {
+            let name = format!("cluster_{noun}");
+            (
+                registry.register(&name, unit, help, OptionalGauge::default()),
+                figure,
+            )
+        };
+        let gauges = |noun: &str, unit: &str, help: &str, figure: Figure<JobStatus>| {
+            (
+                registry.gauges(&format!("cluster_{noun}"), unit, help),
+                figure,
+            )
+        };
+        let of_cluster = vec![
+            gauge(
+                "chunks_misplaced",
+                "",
+                "Chunks with enough replicas, but in too few racks",
+                |it| Some(it.chunks_misplaced),
+            ),
+            gauge(
+                "chunks_delayed",
+                "",
+                "Chunks whose repair waits for a dead datanode to return",
+                |it| Some(it.chunks_delayed),
+            ),
+            gauge(
+                "reports_pending",
+                "",
+                "Datanodes whose replicas the leader has yet to verify",
+                |it| Some(it.reports_pending),
+            ),
+            gauge(
+                "scanning",
+                "",
+                "1 while the leader has chunks left to scan, so counts may be too low",
+                |it| Some(it.is_scanning.into()),
+            ),
+            gauge(
+                "oldest_unscrubbed",
+                "seconds",
+                "Longest time that a replica has gone without a scrub",
+                |it| it.oldest_unscrubbed_ms.map(|ms| ms / 1000),
+            ),
+        ];
+        let of_jobs = vec![
+            gauges(
+                "job_backlog_chunks",
+                "",
+                "Chunks that need background work, by kind",
+                |it| Some(it.backlog_chunks),
+            ),
+            gauges(
+                "job_backlog",
+                "bytes",
+                "Bytes that background work has yet to write, by kind",
+                |it| Some(it.backlog_bytes),
+            ),
+            gauges(
+                "jobs_running",
+                "",
+                "Background jobs in progress, by kind",
+                |it| Some(it.running),
+            ),
+            gauges(
+                "jobs_failed",
+                "",
+                "Background jobs that failed since the last election, by kind",
+                |it| Some(it.failed),
+            ),
+            gauges(
+                "job_bytes_per_second",
+                "",
+                "Rate of background work over the last minute, by kind",
+                |it| Some(it.bytes_per_second),
+            ),
+            gauges(
+                "job_time_left",
+                "seconds",
+                "Time that the backlog needs at that rate, by kind; absent without either",
+                JobStatus::seconds_left,
+            ),
+        ];
+        Self {
+            of_cluster,
+            of_jobs,
+        }
+    }
+
+    /// `None` if the leader's software does not report background work.
+    pub(super) fn set(&self, status: Option<&BackgroundStatus>) {
+        for (gauge, figure) in &self.of_cluster {
+            gauge.set_optional(status.and_then(figure));
+        }
+        for (family, figure) in &self.of_jobs {
+            let Some(status) = status else {
+                family.clear();
+                continue;
+            };
+            for job in &status.jobs {
+                let label = [("kind", job.kind.clone())];
+                if let Some(value) = figure(job) {
+                    let value = i64::try_from(value).unwrap_or(i64::MAX);
+                    family.get_or_create(&label).set(value);
+                } else {
+                    family.remove(&label);
+                }
+            }
+        }
+    }
+}
