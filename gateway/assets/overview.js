@@ -1,7 +1,9 @@
 // The overview: nodes, traffic, space, work, maintenance, slow requests, recent changes. In the order in which one asks at three in the morning.
 
+import { backgroundSection } from "./background.js";
 import { ask, button, counted, date, duration, el, facts, setText, size, svg, table, time } from "./elements.js";
 import { maintenanceSection } from "./maintenance.js";
+import { racksSection } from "./racks.js";
 import { storedFacts } from "./space.js";
 import { trafficSection } from "./traffic.js";
 
@@ -181,6 +183,8 @@ export function overviewPage(main) {
   const stored = storedFacts();
   const namenodes = table("Namenodes", NAMENODES, (node) => node.id);
   const datanodes = table("Datanodes", DATANODES, (node) => node.id);
+  const racks = racksSection(datanodeState, () => { more.replaceChildren(); showDatanodes(known.status); });
+  const background = backgroundSection();
   const faults = problemList();
   const refused = problemList();
   const traffic = trafficSection();
@@ -199,7 +203,7 @@ export function overviewPage(main) {
 
   function showDatanodes(status) {
     const order = { bad: 0, warned: 1, good: 2 };
-    const sorted = [...status.datanodes].sort((a, b) => order[datanodeState(a)] - order[datanodeState(b)] || a.id - b.id);
+    const sorted = [...racks.show(status.datanodes)].sort((a, b) => order[datanodeState(a)] - order[datanodeState(b)] || a.id - b.id);
     const hidden = all ? 0 : Math.max(0, sorted.length - DATANODES_SHOWN);
     datanodes.show(hidden ? sorted.slice(0, DATANODES_SHOWN) : sorted);
     if (hidden && !more.firstChild) more.append(button(`Show all ${sorted.length}`, () => { all = true; more.replaceChildren(); showDatanodes(known.status); }));
@@ -220,6 +224,7 @@ export function overviewPage(main) {
       faults.show(status.namenodes.filter((node) => node.fault).map((node) => `Namenode ${node.address}: ${node.fault}`));
       showDatanodes(status);
       refused.show(status.refused.map((one) => `Datanode ${one.address} was refused: ${one.reason}`));
+      background.show(status.background);
       maintenance.show(status);
     }
     traffic.show(overview.traffic, overview.time_ms);
@@ -236,7 +241,8 @@ export function overviewPage(main) {
     curve.replaceChildren(trend(samples));
     const jobs = overview.work.map((one) => el("li", {}, one.text,
       one.of ? [" ", el("progress", { max: one.of, value: one.of - one.left, "aria-label": one.text })] : null));
-    work.replaceChildren(...(jobs.length ? jobs : [el("li", { class: "quiet" }, "None in progress.")]));
+    const busy = status?.background?.jobs.some((job) => job.running);
+    work.replaceChildren(...(jobs.length || busy ? jobs : [el("li", { class: "quiet" }, "None in progress.")]));
     slow.show(overview.slow);
     setText(noSlow, overview.user ? `${overview.slow.length ? "Requests" : "No requests"} slower than 1 s that ${overview.user} may see. The superuser sees all.` : "Sign in to see yours.");
   }
@@ -254,10 +260,10 @@ export function overviewPage(main) {
   main.replaceChildren(
     el("h1", {}, "Overview"),
     el("h2", {}, "Namenodes"), namenodes.node, faults.node,
-    el("h2", {}, "Datanodes"), datanodes.node, refused.node, more,
+    el("h2", {}, "Datanodes"), racks.node, datanodes.node, refused.node, more,
     el("h2", {}, "Traffic"), traffic.node,
     el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, stored.node, counts.node,
-    el("h2", {}, "Repairs and other work"), work,
+    el("h2", {}, "Repairs and other work"), work, background.node,
     el("h2", {}, "Backup and maintenance"), maintenance.node,
     el("h2", {}, "Slow requests"), slow.node, noSlow,
     el("h2", {}, "Recent changes"), changes,

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 14] = [
+const ASSETS: [Asset; 16] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -49,6 +49,16 @@ const ASSETS: [Asset; 14] = [
         path: "/console/overview.js",
         kind: JAVASCRIPT,
         text: include_str!("../assets/overview.js"),
+    },
+    Asset {
+        path: "/console/background.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../assets/background.js"),
+    },
+    Asset {
+        path: "/console/racks.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../assets/racks.js"),
     },
     Asset {
         path: "/console/traffic.js",

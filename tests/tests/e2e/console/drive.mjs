@@ -138,7 +138,9 @@ async function troubles() {
   const { status, time_ms } = told;
   status.term = 41;
   status.namenodes.forEach((node, index) => Object.assign(node, { reachable: true, matched_index: index ? 100 : 93 }));
-  status.datanodes = Array.from({ length: 200 }, (_, id) => ({ ...status.datanodes[0], id, alive: true, state: "in service", volumes: [] }));
+  status.datanodes = Array.from({ length: 200 }, (_, id) => ({ ...status.datanodes[0], id, rack: `/<r${id % 5}>`, alive: true, state: "in service", volumes: [] }));
+  const job = { kind: "spread", backlog_chunks: 3, backlog_bytes: 900, running: 1, failed: 0, bytes_per_second: 10, seconds_left: 90 };
+  Object.assign(status.background, { jobs: [job], chunks_misplaced: 3 });
   const volumes = [{ path: "/data/2", failed: true, reason: "I/O error" }];
   Object.assign(status.datanodes[199], { heartbeat_age_ms: 8000, write_streams: 5, copies: 2, volumes });
   const samples = [100, 200, 250].map((used_bytes, index) => ({ time_ms: time_ms + index * 60000, used_bytes }));
@@ -160,6 +162,11 @@ async function troubles() {
   await page.keyboard.press("Escape");
   await page.getByRole("button", { name: "Show all 200" }).click();
   is(await rows(page, "Datanodes").count(), 200, "datanodes");
+  await firstRow(page, "Background jobs", { Job: "spread", Backlog: "900 B", Rate: "10 B/s", "Time left": "1 min 30 s" });
+  is(await fact(page, "Misplaced chunks").textContent(), "3", "misplaced chunks");
+  await firstRow(page, "Racks", { Rack: "/<r4>", Datanodes: "40", State: "1 degraded" });
+  await page.getByRole("button", { name: "/<r2>" }).click();
+  is(await rows(page, "Datanodes").count(), 40, "datanodes of one rack");
   await page.clock.runFor(10000);
   is(asked.join(), "/api/v1/events", "requests for 200 datanodes");
   await page.context().close();
