@@ -12,6 +12,7 @@ pub mod config;
 pub mod disk;
 pub mod durable;
 pub mod identity;
+pub mod open_files;
 pub mod tasks;
 pub mod telemetry;
 pub mod users;

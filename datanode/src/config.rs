@@ -51,6 +51,9 @@ pub struct DatanodeConfig {
     /// Memory for the windows of write streams together; a stream that does not fit is refused. At least 1 MiB, default
     /// 1 GiB.
     pub write_memory: ByteSize,
+    /// Most connections; a quarter is reserved for nodes. 16 to 1,000,000, default 32,768.
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
+    pub connections_max: u32,
     /// Most threads that read from the disks at once; more reads wait. Half are shared out evenly among the volumes, at least one
     /// each. Those that wait for a disk that hangs do not count. 1 to 10,000, default 64.
     #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
@@ -89,6 +92,7 @@ impl Default for DatanodeConfig {
             heartbeat_interval: Duration::from_secs(1),
             write_streams_max: 4096,
             write_memory: ByteSize::gib(1),
+            connections_max: 32_768,
             reads_max: 64,
             copies_max: 2,
             scrub_rate: ByteSize::mib(8),
@@ -129,6 +133,12 @@ impl DatanodeConfig {
             return bad(format!(
                 "`rack` is `{}`: it must start with / and have at most 255 bytes",
                 self.rack
+            ));
+        }
+        if !(16..=1_000_000).contains(&self.connections_max) {
+            let count = self.connections_max;
+            return bad(format!(
+                "`connections_max` is {count}, 16 to 1000000 are allowed"
             ));
         }
         if self.write_memory < ByteSize::mib(1) {

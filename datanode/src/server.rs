@@ -263,6 +263,7 @@ impl Parts {
         });
         let shutdown = tasks.shutdown_token();
         let options = ServerOptions {
+            connections_max: cairn_daemon::open_files::connections_allowed(config.connections_max),
             tls,
             ..ServerOptions::default()
         };

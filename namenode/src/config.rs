@@ -71,6 +71,18 @@ pub struct NamenodeConfig {
     /// namenode leads. Default 10, 1 to 100 (never).
     #[serde(default = "default_balance_threshold")]
     pub balance_threshold: u32,
+    /// Most connections; a quarter is reserved for nodes. Default 32,768, 16 to 1,000,000.
+    #[serde(default = "default_connections_max")]
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
+    pub connections_max: u32,
+    /// Most requests that wait for changes or recalls. Default 32,768, 16 to 1,000,000.
+    #[serde(default = "default_polls_max")]
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
+    pub polls_max: u32,
+    /// Most requests that wait for the return of a delegation. Default 8,192, 16 to 1,000,000.
+    #[serde(default = "default_recall_waiters_max")]
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
+    pub recall_waiters_max: u32,
     /// File for the audit log of changes: a line of JSON for each change that a client asks for, denied ones too, written by the namenode that
     /// leads. At 64 MiB it is renamed; four old ones are kept. Default: none.
     #[serde(default)]
@@ -100,6 +112,18 @@ fn default_http() -> String {
 
 fn default_balance_threshold() -> u32 {
     ControllerOptions::default().balance_threshold
+}
+
+fn default_connections_max() -> u32 {
+    32_768
+}
+
+pub(crate) fn default_polls_max() -> u32 {
+    32_768
+}
+
+pub(crate) fn default_recall_waiters_max() -> u32 {
+    8_192
 }
 
 fn default_reserve() -> ByteSize {
@@ -241,6 +265,9 @@ impl NamenodeConfig {
             cache: default_cache(),
             reserve: default_reserve(),
             balance_threshold: default_balance_threshold(),
+            connections_max: default_connections_max(),
+            polls_max: default_polls_max(),
+            recall_waiters_max: default_recall_waiters_max(),
             audit_log: String::new(),
             raft: RaftSettings::default(),
             gateway: GatewaySettings::default(),
@@ -304,6 +331,18 @@ impl NamenodeConfig {
             (1..=100).contains(&self.balance_threshold),
             self.balance_threshold,
         )?;
+        for (key, count) in [
+            ("connections_max", self.connections_max),
+            ("polls_max", self.polls_max),
+            ("recall_waiters_max", self.recall_waiters_max),
+        ] {
+            in_range(
+                key,
+                "16 to 1000000",
+                (16..=1_000_000).contains(&count),
+                count,
+            )?;
+        }
         let gateway = self.gateway.check().and_then(|()| {
             let uses_tokens = self.security.auth == cairn_protocol::config::Auth::Tokens;
             self.gateway.check_hdfs(uses_tokens)?;

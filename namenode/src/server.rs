@@ -194,9 +194,11 @@ impl Namenode {
                 stopping: tasks.shutdown_token(),
             },
             cluster.clone(),
-        );
+        )
+        .with_limits(&config);
         let shutdown = tasks.shutdown_token();
         let options = ServerOptions {
+            connections_max: cairn_daemon::open_files::connections_allowed(config.connections_max),
             tls: tls.clone(),
             ..ServerOptions::default()
         };

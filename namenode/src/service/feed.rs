@@ -16,8 +16,6 @@ use super::{NamenodeService, internal};
 use crate::consensus::feed::Page;
 use crate::namespace::{Interest, Onlooker};
 
-/// Calls that wait at once; more are refused.
-pub(super) const WAITING_MAX: usize = 4096;
 /// Longest wait.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Inodes of one interest.
@@ -42,11 +40,7 @@ impl NamenodeService {
             );
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
-        let Ok(_waiting) = self.waiting.try_acquire() else {
-            let message =
-                format!("the limit of {WAITING_MAX} clients waiting for changes is reached");
-            return Err(RpcError::new(ErrorCode::Overloaded, message));
-        };
+        let _waiting = self.polls.admit()?;
         // Whoever hears from us knows how the world was when it asked.
         self.group.linearize().await?;
         let mut after = request.after_index;

@@ -13,6 +13,7 @@ mod feed;
 mod grants;
 mod handles;
 mod leases;
+mod limit;
 mod locks;
 mod maintenance;
 mod names;
@@ -42,9 +43,10 @@ use cairn_protocol::net::Proof;
 use cairn_protocol::rpc::{FramedStream, Hello, Peer, Reply, Request, RpcError, Service};
 use cairn_protocol::{ErrorCode, Failure, Method};
 
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::config::{self, NamenodeConfig};
 use crate::consensus::group::Group;
 use crate::controllers::Controllers;
 use crate::founding::Founder;
@@ -54,6 +56,7 @@ use crate::namespace::command::{CommandKind, Outcome};
 use crate::removal::Removed;
 
 pub(crate) use backup::Exports;
+use limit::Limit;
 use principal::Principal;
 
 /// What the service is made of.
@@ -116,8 +119,8 @@ pub(crate) struct NamenodeService {
     counters: ServiceMetrics,
     audit_log: Option<AuditLog>,
     stopping: CancellationToken,
-    /// One permit per call that waits for changes.
-    waiting: Semaphore,
+    polls: Limit,
+    recall_waiters: Limit,
     recalls: recall::Recalls,
     name_service: NameService,
     waiting_changes: slow::Waiting,
@@ -146,12 +149,20 @@ impl NamenodeService {
             counters,
             audit_log: parts.audit_log,
             stopping: parts.stopping,
-            waiting: Semaphore::new(feed::WAITING_MAX),
+            polls: Limit::polls(config::default_polls_max()),
+            recall_waiters: Limit::recall_waiters(config::default_recall_waiters_max()),
             recalls: recall::Recalls::new(),
             name_service: NameService::default(),
             waiting_changes: slow::Waiting::default(),
             slow: Mutex::default(),
         }
+    }
+
+    /// Replaces the default limits with the configured ones.
+    pub fn with_limits(mut self, config: &NamenodeConfig) -> Self {
+        self.polls = Limit::polls(config.polls_max);
+        self.recall_waiters = Limit::recall_waiters(config.recall_waiters_max);
+        self
     }
 
     async fn dispatch(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {

@@ -13,7 +13,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::limits::SHARED_REVOKE_DELAY;
 use cairn_protocol::rpc::RpcError;
-use tokio::sync::Semaphore;
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{NamenodeService, internal, outcome_failure};
@@ -27,8 +27,8 @@ const REMINDER: Duration = Duration::from_millis(500);
 /// Then whoever waits is told to ask again, before it takes us for dead: holders have as long as their session lives.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Requests that wait at once. Less than one connection may have, so that there is always room for a session's other calls.
-const WAITING_MAX: usize = 512;
+/// Waiting requests of one session. Fewer than its connection carries, so that its keep-alives pass.
+const SESSION_WAITERS_MAX: usize = 512;
 
 /// Between two looks at a directory, so that a busy log does not make us look for each entry.
 const REST: Duration = Duration::from_millis(1);
@@ -60,8 +60,8 @@ pub(super) fn patience() -> Instant {
 
 /// The directories that are being asked back.
 pub(super) struct Recalls {
-    /// One permit per request that waits.
-    waiting: Semaphore,
+    /// How many requests of each session wait. Never held across an await.
+    waiters: Mutex<BTreeMap<SessionId, usize>>,
     /// Each lives as long as somebody waits for it. Held for a look-up, never across an await.
     directories: Mutex<BTreeMap<InodeId, Weak<Recall>>>,
     /// These outlive the requests, so that a retry does not restart the delay. Never held across an
@@ -72,13 +72,33 @@ pub(super) struct Recalls {
 /// Held by the one who tells the holder of a directory: when it was last told.
 type Recall = tokio::sync::Mutex<Option<Instant>>;
 
+/// Counts a waiting request until it is dropped.
+pub(super) struct Waiter<'a> {
+    recalls: &'a Recalls,
+    session: SessionId,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut waiters = self.recalls.waiters();
+        if let Some(count @ 2..) = waiters.remove(&self.session) {
+            waiters.insert(self.session, count - 1);
+        }
+    }
+}
+
 impl Recalls {
     pub(super) fn new() -> Self {
         Self {
-            waiting: Semaphore::new(WAITING_MAX),
+            waiters: Mutex::default(),
             directories: Mutex::default(),
             revocations: Mutex::default(),
         }
+    }
+
+    fn waiters(&self) -> MutexGuard<'_, BTreeMap<SessionId, usize>> {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn revocations(&self) -> MutexGuard<'_, BTreeMap<InodeId, Revocation>> {
@@ -142,6 +162,22 @@ impl NamenodeService {
             .await
     }
 
+    pub(super) fn admit_waiter(&self, session: SessionId) -> Result<Waiter<'_>, RpcError> {
+        let permit = self.recall_waiters.admit()?;
+        let mut waiters = self.recalls.waiters();
+        let count = waiters.entry(session).or_default();
+        if session.0 != 0 && *count >= SESSION_WAITERS_MAX {
+            let message = format!("{count} requests of this session already wait for delegations");
+            return Err(RpcError::new(ErrorCode::Unavailable, message));
+        }
+        *count += 1;
+        Ok(Waiter {
+            recalls: &self.recalls,
+            session,
+            _permit: permit,
+        })
+    }
+
     async fn recall_for(
         &self,
         access: Access,
@@ -150,11 +186,7 @@ impl NamenodeService {
         until: Instant,
     ) -> Result<(), RpcError> {
         self.group.require_leader()?;
-        let Ok(_waiting) = self.recalls.waiting.try_acquire() else {
-            let message =
-                format!("the limit of {WAITING_MAX} requests waiting for delegations is reached");
-            return Err(RpcError::new(ErrorCode::Unavailable, message));
-        };
+        let _waiting = self.admit_waiter(session)?;
         let recall = self.recalls.of(directory);
         let given_back = async {
             let mut told_at = recall.lock().await;

@@ -1,5 +1,6 @@
 //! The listening side: accepts connections within limits, shakes hands, and hands each to its service.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -18,11 +19,11 @@ use super::serve_calls::serve_calls;
 use super::standing::{Place, Places, Standing};
 use super::stream::{self, FramedStream};
 use crate::limits::HANDSHAKE_TIMEOUT;
-use crate::net::{Proof, Stream, TcpListener, TcpStream, Tls, accept};
+use crate::net::{Proof, Role, Stream, TcpListener, TcpStream, Tls, accept};
 use crate::{ErrorCode, Failure};
 
-/// Connections beyond the limit are told so, this many at a time; beyond that they are just dropped.
-const REFUSALS_MAX: usize = 64;
+/// A server allows at least this many unfinished handshakes.
+const HANDSHAKES_MIN: usize = 256;
 
 /// How long to wait when the process has no file descriptor left for the next connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -63,7 +64,7 @@ pub trait Service: Send + Sync + 'static {
 /// Limits of a server.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// Most connections at once.
+    /// Most connections at once. A quarter of them is reserved for namenodes and datanodes.
     pub connections_max: usize,
     /// Most requests of one connection that run at once; more wait in its socket.
     pub in_flight_max: usize,
@@ -75,7 +76,7 @@ pub struct ServerOptions {
     pub write_timeout: Duration,
     /// How long running requests and streams get at shutdown.
     pub drain_timeout: Duration,
-    /// Under TLS, this many of the connections, but no more than half, are for those alone that have a certificate.
+    /// Under TLS, this many of the clients' connections need a certificate. Half of all connections never do.
     pub certified_reserve: usize,
     /// Under TLS, most connections of one address that have proved nothing yet: so many in the handshake, and so many after it.
     pub unproved_per_address_max: usize,
@@ -111,33 +112,31 @@ pub async fn serve<S: Service>(
     shutdown: CancellationToken,
 ) -> io::Result<()> {
     let guests = Arc::new(Guests::new(&options));
+    let slots = Slots::new(options.connections_max);
     let options = Arc::new(options);
     // Each task is one connection. They end with their connection, at shutdown, or with this future.
     let mut connections = JoinSet::new();
-    let mut refusals = JoinSet::new();
+    // The handshakes of the latest arrivals. A newcomer displaces the oldest, so that connections
+    // that stay silent cannot keep a node out.
+    let mut handshakes = VecDeque::<CancellationToken>::new();
+    let handshakes_max = (options.connections_max / 4).max(HANDSHAKES_MIN);
     loop {
         tokio::select! {
             biased;
             () = shutdown.cancelled() => break,
             Some(ended) = connections.join_next() => report(ended),
-            Some(ended) = refusals.join_next() => report(ended),
             accepted = accept(&listener) => match accepted {
-                Ok((stream, address)) if connections.len() < options.connections_max => {
+                Ok((stream, address)) => {
                     let Some(arrival) = guests.arrive(address, &options) else {
                         debug!(%address, "connection refused: too many unauthenticated connections from its address");
                         continue;
                     };
-                    let one = connection(stream, arrival, guests.clone(), service.clone(), options.clone(), shutdown.clone());
-                    connections.spawn(one);
-                }
-                Ok((stream, address)) => {
-                    warn!(%address, limit = options.connections_max, "connection refused, too many are open");
-                    // Whoever waits for a TLS handshake would not understand.
-                    if options.tls.is_none() && refusals.len() < REFUSALS_MAX {
-                        let message = format!("this process serves at most {} connections", options.connections_max);
-                        let error = RpcError::new(ErrorCode::Overloaded, message);
-                        refusals.spawn(async move { stream::refuse(stream, &error).await });
+                    handshakes.push_back(arrival.displaced.clone());
+                    if handshakes.len() > handshakes_max && let Some(oldest) = handshakes.pop_front() {
+                        oldest.cancel();
                     }
+                    let one = connection(stream, arrival, guests.clone(), slots.clone(), service.clone(), options.clone(), shutdown.clone());
+                    connections.spawn(one);
                 }
                 Err(error) => {
                     warn!(%error, "accept failed");
@@ -168,6 +167,50 @@ fn report(ended: Result<(), JoinError>) {
     }
 }
 
+/// Counts established connections.
+#[derive(Clone)]
+struct Slots {
+    connections_max: usize,
+    all: Arc<Semaphore>,
+    clients: Arc<Semaphore>,
+}
+
+fn clients_max(connections_max: usize) -> usize {
+    connections_max - connections_max / 4
+}
+
+impl Slots {
+    fn new(connections_max: usize) -> Self {
+        let pool = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        Self {
+            connections_max,
+            all: pool(connections_max),
+            clients: pool(clients_max(connections_max)),
+        }
+    }
+
+    /// Returns the permits that the connection holds while it lasts.
+    fn take(&self, theirs: &Hello, proof: Proof) -> Result<Vec<OwnedSemaphorePermit>, Failure> {
+        let is_node = Role::from_name(&theirs.role).is_some_and(|role| {
+            matches!(role, Role::Namenode | Role::Datanode) && proof.allows(role)
+        });
+        let pools = (!is_node)
+            .then_some(&self.clients)
+            .into_iter()
+            .chain([&self.all]);
+        let permits: Result<_, _> = pools.map(|pool| pool.clone().try_acquire_owned()).collect();
+        permits.map_err(|_| {
+            let (all, clients) = (self.connections_max, clients_max(self.connections_max));
+            let message = format!(
+                "this node serves at most {all} connections, {clients} of them to clients (`connections_max`, \
+                 limited to half of its open files)"
+            );
+            warn!(reason = message, "connection refused");
+            Failure::new(ErrorCode::Overloaded, message)
+        })
+    }
+}
+
 /// Those who come under TLS without a certificate, and those of whom that is not known yet.
 struct Guests {
     arriving: Places,
@@ -179,12 +222,13 @@ struct Guests {
 struct Arrival {
     address: SocketAddr,
     place: Option<Place>,
+    /// Cancelled when too many have arrived since. It ends only an unfinished handshake.
+    displaced: CancellationToken,
 }
 
 impl Guests {
     fn new(options: &ServerOptions) -> Self {
-        let seats = options
-            .connections_max
+        let seats = clients_max(options.connections_max)
             .saturating_sub(options.certified_reserve)
             .max(options.connections_max / 2);
         Self {
@@ -203,7 +247,11 @@ impl Guests {
                 Some(self.arriving.take(address.ip(), max)?)
             }
         };
-        Some(Arrival { address, place })
+        Some(Arrival {
+            address,
+            place,
+            displaced: CancellationToken::new(),
+        })
     }
 
     /// A seat for as long as the connection lasts, and the place that it has until it proves something.
@@ -214,7 +262,9 @@ impl Guests {
     ) -> Result<(OwnedSemaphorePermit, Standing), Failure> {
         let overloaded = |message: &str| Failure::new(ErrorCode::Overloaded, message);
         let seat = self.seats.clone().try_acquire_owned();
-        let seat = seat.map_err(|_| overloaded("too many connections without a certificate"))?;
+        let seat = seat.map_err(|_| {
+            overloaded("too many connections without a certificate (`connections_max`)")
+        })?;
         let max = options.unproved_per_address_max;
         let place = self.unproved.take(address.ip(), max);
         let place = place
@@ -260,6 +310,7 @@ async fn connection<S: Service>(
     stream: TcpStream,
     arrival: Arrival,
     guests: Arc<Guests>,
+    slots: Slots,
     service: Arc<S>,
     options: Arc<ServerOptions>,
     shutdown: CancellationToken,
@@ -275,21 +326,26 @@ async fn connection<S: Service>(
             },
             Proof::Clear | Proof::Certified(_) => (None, Standing::default(), None),
         };
+        let mut permits = Vec::new();
         let answer = |theirs: &Hello| {
             full.map_or(Ok(()), Err)?;
             service.admit(theirs, proof)?;
-            service.hello(theirs)
+            let ours = service.hello(theirs)?;
+            permits = slots.take(theirs, proof)?;
+            Ok(ours)
         };
         let secured = (stream, proof);
         let accepted = FramedStream::accept(secured, address.clone(), standing, answer).await?;
-        Ok((accepted, seat))
+        permits.extend(seat);
+        Ok((accepted, permits))
     };
     let accepted = tokio::select! {
         biased;
         () = shutdown.cancelled() => return,
         accepted = accepting => accepted,
+        () = arrival.displaced.cancelled() => return,
     };
-    let ((stream, kind), _seat) = match accepted {
+    let ((stream, kind), _permits) = match accepted {
         Ok(accepted) => accepted,
         Err(failure) => return refused(&address, &failure),
     };

@@ -217,6 +217,42 @@ async fn too_many_connections_are_told_so() {
 }
 
 #[tokio::test]
+async fn neither_clients_nor_silent_connections_keep_nodes_out() {
+    let options = ServerOptions {
+        connections_max: 8,
+        ..ServerOptions::default()
+    };
+    let server = server_at("127.0.0.1:0", options).await;
+    let open = |role| {
+        Connection::connect(
+            &server.address,
+            Hello::new(role, None, 0),
+            ConnectionOptions::default(),
+        )
+    };
+    let (mut served, mut silent) = (Vec::new(), Vec::new());
+    for _ in 0..6 {
+        served.push(open("client").await.unwrap());
+        silent.push(
+            tokio::net::TcpStream::connect(&server.address)
+                .await
+                .unwrap(),
+        );
+    }
+    let refusal = open("client").await.unwrap_err();
+    assert!(refusal.message.contains("`connections_max`"), "{refusal}");
+    served.push(open("datanode").await.unwrap());
+    served.push(open("namenode").await.unwrap());
+    assert_eq!(
+        open("datanode").await.unwrap_err().code,
+        ErrorCode::Overloaded
+    );
+    for connection in &served {
+        assert_eq!(echo(connection, "x").await.unwrap(), "x");
+    }
+}
+
+#[tokio::test]
 async fn an_idle_connection_is_closed_and_a_busy_one_is_not() {
     let options = ServerOptions {
         idle_timeout: Duration::from_millis(20),
