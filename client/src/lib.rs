@@ -84,6 +84,8 @@ pub use fs::FileSystem;
 pub use fs::acl::{AccessListKind, AccessLists};
 pub use fs::admin::note_answers;
 pub use fs::blocks::{BlockLocation, BlockLocations};
+#[doc(hidden)]
+pub use fs::cache_scope::{CacheScope, ScopedWatch};
 pub use fs::copy::{CopyOptions, StagedCopy};
 pub use fs::founding::{belong_to_no_cluster, found_cluster};
 pub use fs::locks::LockRequest;

@@ -83,6 +83,9 @@ pub struct NamenodeConfig {
     #[serde(default = "default_recall_waiters_max")]
     #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub recall_waiters_max: u32,
+    /// Memory for the record of which mounts cache which inodes. Default 1 GiB.
+    #[serde(default = "default_subscription_memory")]
+    pub subscription_memory: ByteSize,
     /// File for the audit log of changes: a line of JSON for each change that a client asks for, denied ones too, written by the namenode that
     /// leads. At 64 MiB it is renamed; four old ones are kept. Default: none.
     #[serde(default)]
@@ -124,6 +127,10 @@ pub(crate) fn default_polls_max() -> u32 {
 
 pub(crate) fn default_recall_waiters_max() -> u32 {
     8_192
+}
+
+pub(crate) fn default_subscription_memory() -> ByteSize {
+    ByteSize::gib(1)
 }
 
 fn default_reserve() -> ByteSize {
@@ -268,6 +275,7 @@ impl NamenodeConfig {
             connections_max: default_connections_max(),
             polls_max: default_polls_max(),
             recall_waiters_max: default_recall_waiters_max(),
+            subscription_memory: default_subscription_memory(),
             audit_log: String::new(),
             raft: RaftSettings::default(),
             gateway: GatewaySettings::default(),

@@ -196,6 +196,8 @@ impl Namenode {
             cluster.clone(),
         )
         .with_limits(&config);
+        let service = Arc::new(service);
+        tasks.component("subscriptions", |stop| service.clone().route_changes(stop));
         let shutdown = tasks.shutdown_token();
         let options = ServerOptions {
             connections_max: cairn_daemon::open_files::connections_allowed(config.connections_max),
@@ -203,7 +205,7 @@ impl Namenode {
             ..ServerOptions::default()
         };
         tasks.component("rpc", |_stop| async move {
-            rpc::serve(listener, Arc::new(service), options, shutdown).await
+            rpc::serve(listener, service, options, shutdown).await
         });
         let removal = Removal {
             group: group.clone(),

@@ -56,6 +56,8 @@ methods! {
     ListTrash = 100;
     /// A mount has flushed its changes for a snapshot.
     Flushed = 115;
+    /// Waits for changes of the inodes that the client has subscribed to.
+    Subscribe = 210;
 
     // Datanode to namenode.
     /// First contact of a datanode's life.

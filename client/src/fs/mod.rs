@@ -19,6 +19,7 @@
 pub(crate) mod acl;
 pub(crate) mod admin;
 pub(crate) mod blocks;
+pub(crate) mod cache_scope;
 mod compare;
 pub(crate) mod copy;
 mod data;

@@ -13,7 +13,7 @@ use super::FileSystem;
 use crate::error::{Result, Subject};
 
 /// How long one question waits for a change: so often a quiet watch hears that there were none.
-const WAIT: Duration = Duration::from_secs(1);
+pub(super) const WAIT: Duration = Duration::from_secs(1);
 
 /// What a watch hears of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -15,6 +15,7 @@ pub(crate) mod datanodes;
 pub(crate) mod feed_position;
 pub(crate) mod hedging;
 pub(crate) mod inode_handles;
+pub(crate) mod interest;
 pub(crate) mod local_replicas;
 pub(crate) mod namenode;
 pub(crate) mod retry;

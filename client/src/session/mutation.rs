@@ -272,7 +272,19 @@ impl Sessions {
     ) -> std::result::Result<OutcomeKind, CallError> {
         let namenode = &self.namenode;
         let patience = namenode.timeouts().patience;
-        let reply: MutateReply = namenode.call(Method::Mutate, request, patience).await?;
+        // The reply's own index will not do: after a retry it is later than the outcome.
+        let known_index = namenode.feed.applied_index();
+        let mut reply = namenode
+            .call::<MutateReply>(Method::Mutate, request, patience)
+            .await;
+        let outcome = reply
+            .as_mut()
+            .ok()
+            .and_then(|it| it.outcome.as_mut()?.kind.as_mut());
+        namenode
+            .interests
+            .record(request.operation.as_ref(), outcome, known_index);
+        let reply = reply?;
         namenode
             .feed
             .answered(reply.changed_index, reply.applied_index);

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use cairn_client::{Watch, WatchEvent, WatchOptions, WatchScope};
+use cairn_client::{ScopedWatch, WatchEvent};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::feed::{ChangeKind, ChangeSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -48,11 +48,8 @@ impl MountedFs {
             if self.tracker.take_doubt() {
                 doubted_at = Some(Instant::now());
             }
-            let options = WatchOptions {
-                scope: WatchScope::All,
-                others_only: doubted_at.is_none_or(|at| at.elapsed() > DOUBT),
-            };
-            match self.client.watch(options).await {
+            let others_only = doubted_at.is_none_or(|at| at.elapsed() > DOUBT);
+            match self.scope.watch(others_only).await {
                 Ok(watch) => {
                     self.tracker.subscribed(watch.index());
                     // Data that was read from open files since the last full invalidation may have
@@ -151,7 +148,7 @@ impl MountedFs {
     }
 
     /// Applies changes from the feed. Returns when changes were missed, or may have been.
-    pub(super) async fn listen(&self, mut watch: Watch) {
+    pub(super) async fn listen(&self, mut watch: ScopedWatch) {
         let mut again = RepeatQueue::default();
         while let Ok(Ok(WatchEvent::Changes(sets))) = timeout(SILENCE, watch.next()).await {
             let mut forget = again.due(Instant::now());

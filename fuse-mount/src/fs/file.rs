@@ -218,7 +218,14 @@ impl MountedFs {
     /// cluster's last reply. Returns false if the change feed does not catch up.
     pub(super) async fn catch_up(&self) -> bool {
         let index = self.client.changed_index();
-        self.tracker.wait_reached(index, CHANGES_WAIT).await
+        self.scope.hurry(index);
+        let caught_up = async {
+            if self.tracker.is_subscribed() {
+                self.scope.wait_complete(index).await;
+            }
+            self.tracker.wait_reached(index, CHANGES_WAIT).await
+        };
+        timeout(CHANGES_WAIT, caught_up).await.unwrap_or(false)
     }
 
     pub(super) async fn open_newest(&self, inode: InodeId) -> Outcome<(bool, Attributes)> {

@@ -25,8 +25,13 @@ impl MountedFs {
     /// Whether a shared delegation makes the directory's cached listing exactly current. Call this
     /// before reading the cache.
     pub fn is_shared(&self, directory: InodeId) -> bool {
-        let granted = self.shared.held(directory);
-        granted.is_some_and(|index| self.tracker.has_reached(index)) && !self.tracker.is_in_doubt()
+        let Some(index) = self.shared.held(directory) else {
+            return false;
+        };
+        self.scope.hurry(index);
+        self.scope.is_complete(index)
+            && self.tracker.has_reached(index)
+            && !self.tracker.is_in_doubt()
     }
 
     /// Looks a name up in the cache. `None` means that the cluster must be asked.

@@ -41,7 +41,7 @@ use self::admission::WriteBudgets;
 use self::defragment::DefragmentQueue;
 use crate::config::CACHE_BYTES_DEFAULT;
 use crate::locks::local::LocalLocks;
-use cairn_client::SharedDelegations;
+use cairn_client::{CacheScope, SharedDelegations};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -95,6 +95,8 @@ pub struct MountedFs {
     write_budgets: WriteBudgets,
     small_files: SmallFileCache,
     shared: SharedDelegations,
+    /// The inodes whose changes the mount subscribes to.
+    scope: CacheScope,
     local_locks: LocalLocks,
     /// Held while an exclusive delegation is requested and adopted.
     grants: tokio::sync::Mutex<()>,
@@ -130,6 +132,7 @@ impl MountedFs {
         // Each divisor is the size of an entry over that table's share of the memory.
         Self {
             shared: SharedDelegations::new(client.clone()),
+            scope: CacheScope::new(&client),
             client,
             inodes: InodeTable::new(cache_bytes / 2048),
             directories: Directories::default(),

@@ -46,7 +46,7 @@ pub struct Page {
 
 impl Feed {
     /// A feed that begins after an index.
-    pub(super) fn new(floor: u64) -> Self {
+    pub(crate) fn new(floor: u64) -> Self {
         Self::with_bytes_max(floor, BYTES_MAX)
     }
 
@@ -70,7 +70,7 @@ impl Feed {
     }
 
     /// Adds what a few entries change, before it is written.
-    pub(super) fn extend(&self, sets: Vec<ChangeSet>) {
+    pub(crate) fn extend(&self, sets: Vec<ChangeSet>) {
         if sets.is_empty() {
             return;
         }

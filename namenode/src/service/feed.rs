@@ -17,10 +17,10 @@ use crate::consensus::feed::Page;
 use crate::namespace::{Interest, Onlooker};
 
 /// Longest wait.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Inodes of one interest.
 const INODES_MAX: usize = 1024;
-/// Bytes around a set in an answer, at most; and around all of them.
+/// Bytes around a set in an answer, at most; twice as many around all of them.
 const SET_FRAMING: usize = 16;
 /// After changes that the caller does not want to hear of, so that a busy cluster does not wake everybody for each entry.
 const REST: Duration = Duration::from_millis(1);
@@ -89,7 +89,7 @@ impl NamenodeService {
         }
     }
 
-    fn look(
+    pub(super) fn look(
         &self,
         caller: &Caller,
         interest: &Interest,
@@ -123,35 +123,35 @@ fn interest_of(request: &ChangesRequest) -> Interest {
     }
 }
 
+fn reply(upto_index: u64, sets: Vec<ChangeSet>) -> Reply {
+    Reply::new(&fit(upto_index, sets))
+}
+
 /// As many of the changes up to an index as one answer can hold, whole entries. An entry that changed more than that is as if
 /// it had been forgotten.
-fn reply(upto_index: u64, mut sets: Vec<ChangeSet>) -> Reply {
+pub(super) fn fit(upto_index: u64, mut sets: Vec<ChangeSet>) -> ChangesReply {
     let (mut bytes, mut fitting) = (0, 0);
     for (at, set) in sets.iter().enumerate() {
         bytes += set.encoded_len() + SET_FRAMING;
-        if bytes > HEADER_BYTES_MAX - SET_FRAMING {
+        if bytes > HEADER_BYTES_MAX - 2 * SET_FRAMING {
             break;
         }
         if sets.get(at + 1).is_none_or(|next| next.index != set.index) {
             fitting = at + 1;
         }
     }
-    if fitting == sets.len() {
-        return Reply::new(&ChangesReply {
-            upto_index,
-            sets,
-            ..ChangesReply::default()
-        });
+    let mut reply = ChangesReply {
+        upto_index,
+        ..ChangesReply::default()
+    };
+    if fitting < sets.len() {
+        sets.truncate(fitting);
+        match sets.last() {
+            Some(last) => reply.upto_index = last.index,
+            None => (reply.lost, reply.known_from) = (true, upto_index),
+        }
     }
-    sets.truncate(fitting);
-    match sets.last().map(|last| last.index) {
-        Some(upto_index) => Reply::new(&ChangesReply {
-            upto_index,
-            sets,
-            ..ChangesReply::default()
-        }),
-        None => lost(upto_index, upto_index),
-    }
+    ChangesReply { sets, ..reply }
 }
 
 fn lost(upto_index: u64, known_from: u64) -> Reply {

@@ -27,6 +27,7 @@ mod slow;
 mod snapshots;
 mod status;
 mod status_frame;
+mod subscriptions;
 mod tokens;
 mod trash;
 
@@ -122,6 +123,8 @@ pub(crate) struct NamenodeService {
     polls: Limit,
     recall_waiters: Limit,
     recalls: recall::Recalls,
+    /// Taken before the lock of the feed, and never held across an await.
+    subscriptions: Mutex<subscriptions::Router>,
     name_service: NameService,
     waiting_changes: slow::Waiting,
     /// Requests that took long: changes here, and what gateways told.
@@ -131,6 +134,10 @@ pub(crate) struct NamenodeService {
 impl NamenodeService {
     pub fn new(parts: Parts, cluster: ClusterCell) -> Self {
         let counters = ServiceMetrics::new(&parts.metrics);
+        // No other namenode, and no earlier run of this one, may have used the same subscription ids.
+        let first_id = parts.group.id().rotate_left(11) ^ parts.clock.now_ns();
+        let router =
+            subscriptions::Router::new(first_id, config::default_subscription_memory().bytes());
         Self {
             group: parts.group,
             controllers: parts.controllers,
@@ -152,6 +159,7 @@ impl NamenodeService {
             polls: Limit::polls(config::default_polls_max()),
             recall_waiters: Limit::recall_waiters(config::default_recall_waiters_max()),
             recalls: recall::Recalls::new(),
+            subscriptions: Mutex::new(router),
             name_service: NameService::default(),
             waiting_changes: slow::Waiting::default(),
             slow: Mutex::default(),
@@ -162,6 +170,7 @@ impl NamenodeService {
     pub fn with_limits(mut self, config: &NamenodeConfig) -> Self {
         self.polls = Limit::polls(config.polls_max);
         self.recall_waiters = Limit::recall_waiters(config.recall_waiters_max);
+        self.router().bytes_max = config.subscription_memory.bytes();
         self
     }
 
@@ -221,6 +230,7 @@ impl NamenodeService {
             Method::Flushed => self.flushed(principal, request),
             Method::Sync => self.sync(principal, request).await,
             Method::Changes => self.changes(principal, request).await,
+            Method::Subscribe => self.subscribe(principal, request).await,
             Method::ReportReplicas => self.report_replicas(request),
             Method::WaitLock => self.wait_lock(principal, request).await,
             Method::ListTrash => self.list_trash(principal, request).await,
@@ -310,6 +320,7 @@ impl Service for NamenodeService {
             Method::ReplicaReport,
             Method::RaftAppend,
             Method::Changes,
+            Method::Subscribe,
         ]
         .into_iter()
         .any(|heavy| u16::from(heavy) == method)

@@ -288,3 +288,64 @@ async fn a_late_watch_hears_what_was_below_its_directory_at_the_time() {
         assert_eq!(names, ["job", "inside", "job", "in", "after", "top"]);
     }
 }
+
+/// The names in the changes that a scoped watch reports up to a log index.
+async fn scoped_names(
+    scope: &cairn_client::CacheScope,
+    watch: &mut cairn_client::ScopedWatch,
+    index: u64,
+) -> Vec<bytes::Bytes> {
+    let mut names = Vec::new();
+    scope.hurry(index);
+    while watch.index() < index {
+        let WatchEvent::Changes(sets) = watch.next().await.unwrap() else {
+            panic!("changes were lost");
+        };
+        names.extend(
+            sets.into_iter()
+                .flat_map(|set| set.changes)
+                .map(|change| change.name),
+        );
+    }
+    names
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scoped_watch_gets_only_changes_of_what_was_read_also_from_a_new_leader() {
+    let options = ClusterOptions {
+        namenodes: 3,
+        ..ClusterOptions::default()
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let (reader, writer) = (
+        cluster.client().await.unwrap(),
+        cluster.client().await.unwrap(),
+    );
+    let cached = writer.mkdir("/cached", 0o755).await.unwrap().inode;
+    writer.mkdir("/other", 0o755).await.unwrap();
+    let scope = cairn_client::CacheScope::new(&reader);
+    let mut watch = scope.watch(true).await.unwrap();
+    watch.next().await.unwrap();
+    reader
+        .list_page(cairn_client::InodeId(cached), "", 0, true)
+        .await
+        .unwrap();
+    for name in ["added", "subscribed", "elected"] {
+        writer
+            .mkdir(format!("/cached/{name}"), 0o755)
+            .await
+            .unwrap();
+        if name == "elected" {
+            let leader = cluster.leader().await.unwrap();
+            cluster.kill_namenode(leader).await;
+        }
+        writer
+            .mkdir(format!("/other/not-{name}"), 0o755)
+            .await
+            .unwrap();
+        assert_eq!(
+            scoped_names(&scope, &mut watch, writer.applied_index()).await,
+            [name]
+        );
+    }
+}

@@ -54,7 +54,9 @@ impl Namenode {
         let mut members = lock(&self.members);
         let guess = match method {
             Method::ClusterInfo => false,
-            Method::Query | Method::Changes | Method::LookUpNames => members.leader.is_none(),
+            Method::Query | Method::Changes | Method::Subscribe | Method::LookUpNames => {
+                members.leader.is_none()
+            }
             _ => members.leader.as_ref() != Some(&address),
         };
         if guess {

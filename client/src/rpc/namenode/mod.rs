@@ -31,6 +31,7 @@ use self::failover::LeaderReport;
 use self::members::Members;
 use super::feed_position::FeedPosition;
 use super::inode_handles::InodeHandles;
+use super::interest::Interests;
 use super::retry::Randomness;
 use crate::boot_time::Moment;
 use crate::config::{ClusterConfig, Timeouts};
@@ -53,6 +54,7 @@ pub(crate) struct Namenode {
     reported_time: Mutex<Option<(u64, Instant)>>,
     pub(crate) feed: FeedPosition,
     pub(crate) handles: InodeHandles,
+    pub(crate) interests: Interests,
     /// The log entry that the known members come from.
     members_index: AtomicU64,
     /// The start and last failure of the longest-failing request. Never held across an await.
@@ -93,6 +95,7 @@ impl Namenode {
             reported_time: Mutex::new(None),
             feed: FeedPosition::default(),
             handles: InodeHandles::default(),
+            interests: Interests::default(),
             members_index: AtomicU64::new(0),
             failing: Mutex::default(),
             leader_report: tokio::sync::Mutex::default(),
@@ -191,10 +194,15 @@ impl Namenode {
             kind: Some(kind),
         };
         let patience = self.timeouts.patience;
-        let mut reply: QueryReply = self
-            .call(Method::Query, &request, patience)
-            .await
-            .map_err(|error| error.into_error(subject, patience))?;
+        let known_index = self.feed.applied_index();
+        let mut reply = self
+            .call::<QueryReply>(Method::Query, &request, patience)
+            .await;
+        // A failure can be cached too, as a negative lookup.
+        let index = reply.as_ref().map_or(known_index, |it| it.applied_index);
+        let result = reply.as_mut().ok().map(|it| &mut it.result);
+        self.interests.record(request.kind.as_ref(), result, index);
+        let mut reply = reply.map_err(|error| error.into_error(subject, patience))?;
         self.feed.answered(reply.changed_index, reply.applied_index);
         self.handles.learn(&request.caller, &mut reply.result);
         if reply.members_index > self.members_index.load(Ordering::Relaxed) {

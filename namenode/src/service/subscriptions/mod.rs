@@ -1,0 +1,107 @@
+//! Serves `Subscribe`: the change feed, restricted to the inodes that a client caches.
+
+mod router;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cairn_protocol::messages::caching::{SubscribeReply, SubscribeRequest};
+use cairn_protocol::messages::feed::ChangesReply;
+use cairn_protocol::rpc::{Reply, Request, RpcError};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::router::Poll;
+pub(super) use self::router::Router;
+use super::NamenodeService;
+use super::feed::{WAIT_MAX, fit};
+use super::principal::Principal;
+use crate::namespace::Interest;
+
+impl NamenodeService {
+    pub(super) fn router(&self) -> MutexGuard<'_, Router> {
+        self.subscriptions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The router, after it has routed every applied entry.
+    fn current_router(&self) -> MutexGuard<'_, Router> {
+        let mut router = self.router();
+        router.route(self.group.state().feed(), self.applied_index());
+        router
+    }
+
+    /// Wakes the subscribers that each applied entry concerns, and drops abandoned subscriptions.
+    pub(crate) async fn route_changes(
+        self: Arc<Self>,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        let mut applied = self.group.state().watch_applied();
+        let mut sweeps = tokio::time::interval(WAIT_MAX);
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return Ok(()),
+                _ = sweeps.tick() => self.router().expire(Instant::now()),
+                Ok(()) = applied.changed() => drop(self.current_router()),
+            }
+        }
+    }
+
+    pub(super) async fn subscribe(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let request: SubscribeRequest = request.decode()?;
+        let caller = self.caller(principal, request.caller.clone()).await?;
+        let _waiting = self.polls.admit()?;
+        self.group.linearize().await?;
+        let feed = self.group.state().feed();
+        let unknown = || Ok(Reply::new(&SubscribeReply::default()));
+        let poll = self
+            .current_router()
+            .poll(feed, principal.owner(), &request)?;
+        let Some(Poll { id, missed, woken }) = poll else {
+            return unknown();
+        };
+        if request.wait_ms > 0
+            && let Some(woken) = woken
+        {
+            let wait = Duration::from_millis(request.wait_ms.into()).min(WAIT_MAX);
+            tokio::select! {
+                biased;
+                () = self.stopping.cancelled() => {}
+                _ = timeout(wait, woken) => {}
+            }
+        }
+        let router = self.current_router();
+        if !router.knows(id, request.after_index) {
+            return unknown();
+        }
+        let page = missed.and_then(|missed| router.read(feed, id, missed));
+        drop(router);
+        let mut changes = match page {
+            Some(page) => fit(
+                page.reached,
+                self.look(&caller, &Interest::default(), &page)?,
+            ),
+            None => ChangesReply {
+                lost: true,
+                ..ChangesReply::default()
+            },
+        };
+        // Missed changes that do not fit into this reply would never be sent.
+        changes.lost |= changes.upto_index < request.after_index;
+        if changes.lost {
+            self.router().remove(id);
+        }
+        Ok(Reply::new(&SubscribeReply {
+            subscription: id,
+            changes,
+        }))
+    }
+}
