@@ -198,6 +198,7 @@ impl Namenode {
         .with_limits(&config);
         let service = Arc::new(service);
         tasks.component("subscriptions", |stop| service.clone().route_changes(stop));
+        tasks.component("holders", |stop| service.clone().maintain_holders(stop));
         let shutdown = tasks.shutdown_token();
         let options = ServerOptions {
             connections_max: cairn_daemon::open_files::connections_allowed(config.connections_max),

@@ -58,6 +58,10 @@ methods! {
     Flushed = 115;
     /// Waits for changes of the inodes that the client has subscribed to.
     Subscribe = 210;
+    /// Requests and returns shared delegations without a log entry.
+    Share = 211;
+    /// Waits for recalls of those delegations, and renews their lease.
+    Recalls = 212;
 
     // Datanode to namenode.
     /// First contact of a datanode's life.

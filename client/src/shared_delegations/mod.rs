@@ -8,12 +8,14 @@ mod aged_map;
 mod table;
 #[cfg(test)]
 mod tests;
+mod unlogged;
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::feed::{ChangesReply, ChangesRequest};
+use cairn_protocol::messages::feed::ChangesRequest;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, Share, Shared};
 use cairn_protocol::{Method, level};
 use tokio::sync::Notify;
@@ -24,6 +26,7 @@ use self::table::{Poll, Table};
 use crate::error::{Error, Result, Subject};
 use crate::fs::FileSystem;
 use crate::mutex::lock;
+use crate::rpc::namenode::CallError;
 use crate::session::Answer;
 use crate::session::Fence;
 
@@ -49,6 +52,10 @@ pub struct SharedDelegations {
     share_due: Notify,
     /// Wakes `poll_loop`.
     poll_due: Notify,
+    /// The session whose delegations the leader keeps in memory; 0 for none.
+    unlogged_session: AtomicU64,
+    /// Numbers the requests for those.
+    sequence: AtomicU64,
 }
 
 impl SharedDelegations {
@@ -60,6 +67,8 @@ impl SharedDelegations {
             sharing: tokio::sync::Mutex::default(),
             share_due: Notify::new(),
             poll_due: Notify::new(),
+            unlogged_session: AtomicU64::new(0),
+            sequence: AtomicU64::new(0),
         }
     }
 
@@ -140,9 +149,27 @@ impl SharedDelegations {
         }
     }
 
+    /// From level 10 on, only a session's first round starts in the log. That entry tells later
+    /// leaders to wait for the session's lease.
+    async fn share(&self, fence: Fence, share: Share) -> Result<(u64, Shared)> {
+        let mut session = match fence {
+            Fence::Only(session) => session,
+            _ => self.fs.core().sessions.current_id(),
+        };
+        if session == 0 || session != self.unlogged_session.load(Ordering::SeqCst) {
+            let logged = self.share_logged(fence, share.clone()).await?;
+            if !share.give_back_all || self.fs.feature_level() < level::SCALE {
+                return Ok(logged);
+            }
+            session = logged.0;
+            self.unlogged_session.store(session, Ordering::SeqCst);
+        }
+        Ok((session, self.share_unlogged(session, share).await?))
+    }
+
     /// Asks until the outcome is known or the session is over. An abandoned `Share` could take
     /// effect after a later one and return a directory that the table lists as held.
-    async fn share(&self, fence: Fence, share: Share) -> Result<(u64, Shared)> {
+    async fn share_logged(&self, fence: Fence, share: Share) -> Result<(u64, Shared)> {
         let (sessions, subject) = (&self.fs.core().sessions, Subject::Cluster);
         let operation = OperationKind::Share(share);
         let sent = sessions.mutate_or_keep(&subject, operation, self.fs.caller(), fence);
@@ -181,16 +208,23 @@ impl SharedDelegations {
                 continue;
             }
             match self.poll(&poll).await {
-                Some(reply) => {
-                    lock(&self.table).poll_succeeded(&poll, &reply);
-                    self.share_due.notify_one();
+                Ok(()) => self.share_due.notify_one(),
+                Err(error) => {
+                    debug!(error = %error.failure, "cannot poll for recalls");
+                    sleep(RETRY_PAUSE).await;
                 }
-                None => sleep(RETRY_PAUSE).await,
             }
         }
     }
 
-    async fn poll(&self, poll: &Poll) -> Option<ChangesReply> {
+    async fn poll(&self, poll: &Poll) -> std::result::Result<(), CallError> {
+        if poll.session == self.unlogged_session.load(Ordering::SeqCst) {
+            let reply = self
+                .poll_unlogged(poll.session, poll.round, poll.wait)
+                .await?;
+            lock(&self.table).note_recalls(poll, &reply, 0);
+            return Ok(());
+        }
         let namenode = &self.fs.core().namenode;
         let request = ChangesRequest {
             caller: self.fs.caller(),
@@ -202,9 +236,8 @@ impl SharedDelegations {
         let timeouts = namenode.timeouts();
         let limit = poll.wait + timeouts.request;
         let reply = namenode.call_within(Method::Changes, &request, limit, timeouts.patience);
-        let reply = reply.await;
-        reply
-            .inspect_err(|error| debug!(error = %error.failure, "cannot poll for recalls"))
-            .ok()
+        let reply = reply.await?;
+        lock(&self.table).poll_succeeded(poll, &reply);
+        Ok(())
     }
 }

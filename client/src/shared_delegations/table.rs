@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::{SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN, SHARED_LEASE};
+use cairn_protocol::messages::caching::RecallsReply;
 use cairn_protocol::messages::feed::ChangesReply;
 use cairn_protocol::messages::operation::{Share, Shared};
 use tokio::time::Instant;
@@ -74,7 +75,7 @@ pub(super) struct Poll {
     pub(super) session: u64,
     pub(super) after_index: u64,
     pub(super) wait: Duration,
-    round: u64,
+    pub(super) round: u64,
     sent_at: Moment,
 }
 
@@ -263,21 +264,29 @@ impl Table {
     }
 
     pub(super) fn poll_succeeded(&mut self, poll: &Poll, reply: &ChangesReply) {
+        let changes = reply.sets.iter().flat_map(|set| &set.changes);
+        let recalls = RecallsReply {
+            revoked: reply.lost,
+            directories: changes.map(|change| change.inode).collect(),
+        };
+        self.note_recalls(poll, &recalls, reply.upto_index);
+    }
+
+    pub(super) fn note_recalls(&mut self, poll: &Poll, reply: &RecallsReply, upto_index: u64) {
         // A reply with recalls may end before later ones, so only an empty reply renews the lease.
-        let renews = reply.sets.is_empty() && !self.has_returns();
+        let renews = reply.directories.is_empty() && !self.has_returns();
         let is_current = |it: &&mut Round| (it.session, it.number) == (poll.session, poll.round);
         let Some(round) = self.round.as_mut().filter(is_current) else {
             return;
         };
-        if reply.lost {
+        if reply.revoked {
             return self.abandon_round();
         }
-        round.cursor = round.cursor.max(reply.upto_index);
+        round.cursor = round.cursor.max(upto_index);
         if renews {
             round.renewed_at = Some(poll.sent_at);
         }
-        let changes = reply.sets.iter().flat_map(|set| &set.changes);
-        let recalled = changes.map(|change| InodeId(change.inode));
+        let recalled = reply.directories.iter().copied().map(InodeId);
         for directory in recalled.clone() {
             round.held.remove(directory);
             round.returns.insert(directory);

@@ -11,7 +11,7 @@ use super::context::{Context, Stamp};
 use super::error::OpError;
 use super::quota::Enforcement;
 use super::snapshot::history::{self, Writes};
-use super::{internal, ops, pass, retry, retry_cache, shared};
+use super::{clearance, internal, ops, pass, retry, retry_cache, shared};
 use crate::store::{StoreError, Txn};
 
 /// Applies one log entry: a pure function of the state and the batch (I7). One outcome for each command, in
@@ -114,6 +114,7 @@ fn apply_client(
         origins: command.origins.as_slice().into(),
         step_index: 0,
         respects_leases: command.respects_leases,
+        clearance: clearance::of(txn, command),
     };
     if let Some(outcome) = retry_cache::look_up(txn, command)? {
         retry::remember(txn, command, &outcome)?;
@@ -159,6 +160,7 @@ fn apply_operation(
     };
     if !matches!(kind, OperationKind::NoteReads(_)) {
         shared::check_changes(txn, ctx.session)?;
+        clearance::check_changes(txn, ctx)?;
     }
     Ok(Outcome {
         value: Some(value),

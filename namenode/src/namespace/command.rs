@@ -43,6 +43,10 @@ impl From<CommandKind> for Command {
 /// The commands; numbers are part of the log format.
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[expect(missing_docs, reason = "each variant is the message of the same name")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most commands are of the large kind"
+)]
 pub enum CommandKind {
     #[prost(message, tag = "1")]
     Client(ClientCommand),
@@ -197,6 +201,17 @@ pub struct ClientCommand {
     /// As in `MutateRequest`. Level 9.
     #[prost(message, repeated, tag = "140")]
     pub origins: Vec<DeletionOrigin>,
+    /// Set while other sessions may hold shared delegations that only the leader knows. Level 10.
+    #[prost(message, optional, tag = "210")]
+    pub clearance: Option<Clearance>,
+}
+
+/// The directories that a command may change, because no other session holds them.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Clearance {
+    /// Their inode numbers.
+    #[prost(uint64, repeated, tag = "1")]
+    pub directories: Vec<u64>,
 }
 
 /// Where a new chunk goes, or which idle chunk is handed on.

@@ -1,5 +1,6 @@
 //! What an operation knows beside the state and its own message: when, who, and in which session.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_protocol::ids::{InodeId, SessionId};
@@ -58,6 +59,8 @@ pub struct Context {
     pub step_index: usize,
     /// A change of content fails rather than end a lease.
     pub respects_leases: bool,
+    /// The only directories that may change, if the leader has restricted them.
+    pub clearance: Option<Arc<BTreeSet<u64>>>,
 }
 
 impl Context {
@@ -86,6 +89,7 @@ impl Context {
             origins: Arc::default(),
             step_index: 0,
             respects_leases: false,
+            clearance: None,
         }
     }
 }

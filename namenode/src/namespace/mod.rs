@@ -18,6 +18,7 @@
 //! extents    which bytes of a file are where (I3);  chunks: who uses a chunk (I4, I5)
 //! delegation directories whose names are one session's alone for a while
 //! shared     directories that sessions cache, and that change only after a recall
+//! clearance  the same for holders that only the leader knows
 //! locks      advisory locks on ranges (I10)
 //! snapshot   read-only versions of directories (I14)
 //! replication a file's wish for replicas reaches its chunks
@@ -27,6 +28,7 @@
 mod acl;
 mod apply;
 mod chunks;
+mod clearance;
 pub mod command;
 mod context;
 mod delegation;
@@ -72,7 +74,7 @@ pub use reach::check_reach;
 pub use read::{
     Interest, Onlooker, PurgeGain, check_remove_tree, list_trash, query, retain_reachable,
 };
-pub use shared::is_shared_by_others;
+pub use shared::{is_shareable, is_shared_by_others};
 pub(crate) use snapshot::history::owner_of_map;
 pub use snapshot::prune::plan as plan_prune;
 pub use trash::retention_ms as trash_retention_ms;

@@ -113,7 +113,9 @@ impl CommandKind {
             Self::ExpireTrash(_) => level::TRASH,
             Self::SetBackgroundSettings(_) => level::SCALE,
             Self::Client(client) => {
-                let of_options = if !client.origins.is_empty() {
+                let of_options = if client.clearance.is_some() {
+                    level::SCALE
+                } else if !client.origins.is_empty() {
                     level::RESTORES
                 } else if client.skips_trash {
                     level::TRASH

@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::level;
-use cairn_protocol::messages::common::InodeKind;
+use cairn_protocol::messages::common::{Caller, InodeKind};
 
-use super::delegation;
+use super::context::Context;
 use super::error::OpError;
+use super::permission::{self, EXECUTE, READ};
+use super::{clearance, delegation, inode};
 use crate::store::records::{InodeRecord, SharedHolder};
-use crate::store::{self, Read, StoreError, Txn, What};
+use crate::store::{self, Change, Read, StoreError, Txn, What};
 
 /// Most holders of one directory.
 pub(super) const HOLDERS_MAX: usize = 64;
@@ -72,11 +74,33 @@ fn must_recall(txn: &mut Txn, session: SessionId, id: InodeId) -> Result<bool, S
 }
 
 /// Fails with `Delegated` if another session holds the directory.
-pub(super) fn check_directory(txn: &Txn, session: SessionId, id: InodeId) -> Result<(), OpError> {
-    if is_shared_by_others(txn, session, id)? {
+pub(super) fn check_directory(txn: &Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
+    if is_shared_by_others(txn, ctx.session, id)? {
         return Err(OpError::Delegated(id));
     }
-    Ok(())
+    clearance::check_directory(txn, ctx, id)
+}
+
+/// Whether the caller may hold a shared delegation of this inode, apart from recent recalls.
+pub fn is_shareable(
+    read: &impl Read,
+    caller: &Caller,
+    record: &InodeRecord,
+) -> Result<bool, StoreError> {
+    Ok(inode::is_directory(record)
+        && record.nlink > 0
+        && !record.snapshottable
+        && permission::allows(caller, record, READ | EXECUTE)
+        && !delegation::stands(read, record.delegation())?)
+}
+
+/// The directory that a change concerns, with the file that has to be covered for that.
+pub(super) fn concerned(change: &Change) -> (InodeId, Option<InodeId>) {
+    match change.what {
+        What::Named | What::Unnamed => (change.parent, None),
+        _ if change.kind == InodeKind::Directory as i32 => (change.inode, None),
+        _ => (change.parent, Some(change.inode)),
+    }
 }
 
 /// Fails with `Delegated` if a change that the running command has noted concerns a directory that
@@ -88,16 +112,8 @@ pub(super) fn check_changes(txn: &mut Txn, session: SessionId) -> Result<(), OpE
     if txn.cluster().feature_level < level::DELEGATIONS {
         return Ok(());
     }
-    // Each directory with the file that has to be covered for the change to concern it. `None`
-    // sorts first.
-    let mut candidates = BTreeSet::new();
-    for change in txn.changes() {
-        candidates.insert(match change.what {
-            What::Named | What::Unnamed => (change.parent, None),
-            _ if change.kind == InodeKind::Directory as i32 => (change.inode, None),
-            _ => (change.parent, Some(change.inode)),
-        });
-    }
+    // `None` sorts first.
+    let candidates: BTreeSet<_> = txn.changes().iter().map(concerned).collect();
     let mut unshared = None;
     for (directory, file) in candidates {
         if unshared == Some(directory) {

@@ -23,6 +23,7 @@ mod quota;
 mod recall;
 mod rewrite;
 mod s3_keys;
+mod sharing;
 mod slow;
 mod snapshots;
 mod status;
@@ -123,6 +124,7 @@ pub(crate) struct NamenodeService {
     polls: Limit,
     recall_waiters: Limit,
     recalls: recall::Recalls,
+    sharing: sharing::Sharing,
     /// Taken before the lock of the feed, and never held across an await.
     subscriptions: Mutex<subscriptions::Router>,
     name_service: NameService,
@@ -159,6 +161,7 @@ impl NamenodeService {
             polls: Limit::polls(config::default_polls_max()),
             recall_waiters: Limit::recall_waiters(config::default_recall_waiters_max()),
             recalls: recall::Recalls::new(),
+            sharing: sharing::Sharing::new(),
             subscriptions: Mutex::new(router),
             name_service: NameService::default(),
             waiting_changes: slow::Waiting::default(),
@@ -231,6 +234,8 @@ impl NamenodeService {
             Method::Sync => self.sync(principal, request).await,
             Method::Changes => self.changes(principal, request).await,
             Method::Subscribe => self.subscribe(principal, request).await,
+            Method::Share => self.share(principal, request).await,
+            Method::Recalls => self.poll_recalls(principal, request).await,
             Method::ReportReplicas => self.report_replicas(request),
             Method::WaitLock => self.wait_lock(principal, request).await,
             Method::ListTrash => self.list_trash(principal, request).await,

@@ -5,7 +5,7 @@
 //!
 //! A shared holder that ignores the recall is revoked once its lease has certainly expired.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -56,6 +56,13 @@ struct Revocation {
 /// When a request that begins now has waited long enough.
 pub(super) fn patience() -> Instant {
     Instant::now() + PATIENCE
+}
+
+/// Tells a client that has waited long enough to retry.
+pub(super) fn still_delegated(directory: InodeId) -> RpcError {
+    let message =
+        format!("waiting for a mount to return its delegation (directory inode {directory})");
+    RpcError::new(ErrorCode::Unavailable, message)
 }
 
 /// The directories that are being asked back.
@@ -136,17 +143,20 @@ impl NamenodeService {
         command: ClientCommand,
     ) -> Result<Proposed, RpcError> {
         let (session, until) = (SessionId(command.session), patience());
+        let mut needed = BTreeSet::new();
         loop {
-            let proposed = self
-                .group
-                .propose(CommandKind::Client(command.clone()))
-                .await?;
+            let proposed = self.propose_cleared(command.clone(), &needed).await?;
             if proposed.outcome.code != ErrorCode::Delegated as u32 {
                 return Ok(proposed);
             }
             let directory = InodeId(proposed.outcome.id);
-            self.recall_for(Access::Write, directory, session, until)
-                .await?;
+            needed.insert(directory.0);
+            let (cleared, recalled) = futures::future::join(
+                self.clear_directory(directory, session, until),
+                self.recall_for(Access::Write, directory, session, until),
+            )
+            .await;
+            cleared.and(recalled)?;
         }
     }
 
@@ -198,12 +208,7 @@ impl NamenodeService {
             () = self.stopping.cancelled() => {
                 Err(RpcError::new(ErrorCode::Unavailable, "namenode is shutting down"))
             }
-            ended = timeout_at(until, given_back) => ended.unwrap_or_else(|_| {
-                let message = format!(
-                    "waiting for a mount to return its delegation (directory inode {directory})"
-                );
-                Err(RpcError::new(ErrorCode::Unavailable, message))
-            }),
+            ended = timeout_at(until, given_back) => ended.unwrap_or_else(|_| Err(still_delegated(directory))),
         }
     }
 

@@ -125,7 +125,7 @@ fn add_link(txn: &mut Txn, cmd: &Link, ctx: &Context, node: &mut Node) -> Result
     }
     if delegation::is_covered(&node.inode) {
         // The link overwrites `parent`, so the noted changes do not name this directory.
-        shared::check_directory(txn, ctx.session, InodeId(node.inode.parent))?;
+        shared::check_directory(txn, ctx, InodeId(node.inode.parent))?;
     }
     node.inode.nlink += 1;
     inode::touch(&mut node.inode, ctx.stamp);

@@ -61,7 +61,7 @@ fn check_further_name(
     // A second name ends the cover that delegations of the file's directory give it.
     if delegation::is_covered(&node.inode) {
         delegation::check_covered(txn, &ctx.caller, &node.inode)?;
-        shared::check_directory(txn, ctx.session, InodeId(node.inode.parent))?;
+        shared::check_directory(txn, ctx, InodeId(node.inode.parent))?;
     }
     Ok(())
 }

@@ -7,8 +7,7 @@ use cairn_protocol::messages::operation::{OutcomeKind, OutcomeValue, Share, Shar
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::permission::{self, EXECUTE, READ};
-use crate::namespace::{delegation, inode, shared};
+use crate::namespace::shared;
 use crate::store::records::SharedHolder;
 use crate::store::{self, StoreError, Txn};
 
@@ -55,12 +54,9 @@ fn grant(txn: &mut Txn, ctx: &Context, id: InodeId, round: u64) -> Result<bool, 
         return Ok(false);
     };
     let since_recall_ms = ctx.stamp.time_ms().saturating_sub(record.recalled_ms);
-    let is_grantable = inode::is_directory(&record)
-        && record.nlink > 0
-        && !record.snapshottable
-        && permission::allows(&ctx.caller, &record, READ | EXECUTE)
-        && (record.recalled_ms == 0 || u128::from(since_recall_ms) >= SHARED_COOLDOWN.as_millis())
-        && !delegation::stands(txn, record.delegation())?;
+    let is_grantable = (record.recalled_ms == 0
+        || u128::from(since_recall_ms) >= SHARED_COOLDOWN.as_millis())
+        && shared::is_shareable(txn, &ctx.caller, &record)?;
     if !is_grantable {
         return Ok(false);
     }
