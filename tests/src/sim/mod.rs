@@ -12,6 +12,7 @@
 //! image      copies of a namenode's directories
 //! workload   what clients do; model: what they may rely on
 //! held       holders of delegated directories and those who visit them
+//! caching    readers with subscriptions and shared delegations
 //! history    names that all clients change: a linearizable history
 //! checks     invariants of the state of each namenode, as it runs
 //! verify     after healing: everything acknowledged is there, the cluster is whole again
@@ -21,6 +22,7 @@
 //! trace      what happened, and its hash
 //! ```
 
+mod caching;
 mod checks;
 mod cluster;
 mod drills;

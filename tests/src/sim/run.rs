@@ -8,6 +8,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
+use super::caching;
 use super::checks::Checks;
 use super::cluster::{Cluster, connect};
 use super::drills::{Coverage, Drills};
@@ -27,6 +28,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(400);
 
 /// How many seeds there are for one that has holders of delegated directories.
 const SEEDS_PER_HELD: u64 = 4;
+
+/// How many seeds there are for one that has caching readers.
+const SEEDS_PER_CACHING: u64 = 3;
 
 /// How a run ended.
 #[derive(Debug)]
@@ -87,8 +91,18 @@ pub fn run_seed(seed: u64, held: bool) -> Report {
         Ok(mut cluster) => {
             let held = (held || seed.is_multiple_of(SEEDS_PER_HELD))
                 .then(|| StdRng::seed_from_u64(seed ^ 0x401D_E125));
+            let caching = seed
+                .is_multiple_of(SEEDS_PER_CACHING)
+                .then(|| StdRng::seed_from_u64(seed ^ 0xCAC4E));
             more_faults.extend(faults::draw_far_jumps(&mut apart, &cluster, FAULTS_FOR));
-            let result = run(&mut cluster, &mut rng, held, more_faults, &mut drills);
+            let result = run(
+                &mut cluster,
+                &mut rng,
+                held,
+                caching,
+                more_faults,
+                &mut drills,
+            );
             Report {
                 recycled: cluster.recycled.load(Ordering::Relaxed),
                 full_windows: cluster.counted("dfs_datanode_full_windows_total"),
@@ -104,6 +118,7 @@ fn run(
     cluster: &mut Cluster,
     rng: &mut StdRng,
     mut held_rng: Option<StdRng>,
+    caching_rng: Option<StdRng>,
     mut more_faults: Vec<(Duration, Fault)>,
     drills: &mut Drills,
 ) -> anyhow::Result<()> {
@@ -116,6 +131,14 @@ fn run(
     let clients = rng.random_range(2..=3);
     prepare(cluster, &models, clients)?;
     let stop = Rc::new(Cell::new(false));
+    let mut names = client_names(clients);
+    if let Some(mut rng) = caching_rng {
+        let guests = caching::begin(cluster, &mut rng, &stop)?;
+        more_faults.extend(faults::draw_for_holders(
+            &mut rng, cluster, &guests, FAULTS_FOR,
+        ));
+        names.extend(guests);
+    }
     for index in 0..clients {
         let name = format!("client-{index}");
         let worker = Worker {
@@ -138,7 +161,6 @@ fn run(
         );
     }
     let held = Held::default();
-    let mut names = client_names(clients);
     if let Some(rng) = &mut held_rng {
         let guests = begin_held(cluster, (&held, &models), rng, &stop)?;
         more_faults.extend(faults::draw_for_holders(rng, cluster, &guests, FAULTS_FOR));
