@@ -14,6 +14,7 @@ use cairn_protocol::config::{SecuritySettings, TracingSettings, path};
 use cairn_protocol::net::Tls;
 
 use crate::error::DatanodeError;
+use crate::scrubber::ScrubRate;
 
 /// Everything that is configured on a datanode. Settings of the whole cluster come from its namenodes.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -60,9 +61,11 @@ pub struct DatanodeConfig {
     pub reads_max: u32,
     /// Most copies of replicas made at once. 1 to 64, default 2.
     pub copies_max: u32,
-    /// How fast sealed replicas are verified in the background, bytes per second over all volumes; 0 is never.
-    /// Default 8 MiB: 4 TiB in six days.
-    pub scrub_rate: ByteSize,
+    /// Bytes per second that the scrub verifies on each volume; 0 turns it off. Unset: 8 MiB, which
+    /// is 4 TiB in six days.
+    pub scrub_rate_per_volume: Option<ByteSize>,
+    /// The same for all volumes together, instead of `scrub_rate_per_volume`.
+    pub scrub_rate: Option<ByteSize>,
     /// The HTTP gateway.
     #[serde(deserialize_with = "gateway_settings")]
     pub gateway: GatewaySettings,
@@ -95,7 +98,8 @@ impl Default for DatanodeConfig {
             connections_max: 32_768,
             reads_max: 64,
             copies_max: 2,
-            scrub_rate: ByteSize::mib(8),
+            scrub_rate_per_volume: None,
+            scrub_rate: None,
             gateway: GatewaySettings::default(),
             security: SecuritySettings::default(),
             tracing: TracingSettings::default(),
@@ -106,7 +110,17 @@ impl Default for DatanodeConfig {
 /// The chunk store looks at the free space every 16 MiB that it writes, so the reserve must be larger than that.
 const RESERVE_MIN: ByteSize = ByteSize::mib(64);
 
+const SCRUB_RATE_PER_VOLUME: ByteSize = ByteSize::mib(8);
+
 impl DatanodeConfig {
+    pub(crate) fn effective_scrub_rate(&self) -> ScrubRate {
+        let per_volume = self.scrub_rate_per_volume.unwrap_or(SCRUB_RATE_PER_VOLUME);
+        match self.scrub_rate {
+            Some(total) => ScrubRate::Total(total.bytes()),
+            None => ScrubRate::PerVolume(per_volume.bytes()),
+        }
+    }
+
     /// Refuses values that make no sense, naming the key, the limit and the way out.
     pub fn validate(&self) -> Result<(), DatanodeError> {
         let bad = |text: String| Err(DatanodeError::Config(text));
@@ -146,6 +160,11 @@ impl DatanodeConfig {
                 "`write_memory` is {}, at least 1 MiB is needed",
                 self.write_memory
             ));
+        }
+        if self.scrub_rate.is_some() && self.scrub_rate_per_volume.is_some() {
+            return bad(
+                "`scrub_rate` and `scrub_rate_per_volume` are both set: remove one".to_owned(),
+            );
         }
         let interval = self.heartbeat_interval;
         if interval < Duration::from_millis(100) || interval > Duration::from_secs(30) {
@@ -360,7 +379,11 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_named() {
         type Change = fn(&mut DatanodeConfig);
-        let cases: [(&str, Change); 19] = [
+        let cases: [(&str, Change); 20] = [
+            ("both set", |c| {
+                c.scrub_rate = Some(ByteSize::mib(1));
+                c.scrub_rate_per_volume = c.scrub_rate;
+            }),
             ("scheme", |c| c.namenodes = vec!["hdfs://a:1".into()]),
             ("wildcard", |c| c.advertise = "0.0.0.0:1".into()),
             ("port of `listen`", |c| c.http = "127.0.0.1:9866".into()),

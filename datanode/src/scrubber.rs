@@ -1,189 +1,180 @@
-//! Verifies sealed replicas, slowly and forever, so that a bad one is found while good ones exist. What is bad is
-//! reported with the next heartbeat, never repaired: the leader has it replaced.
+//! Verifies sealed replicas, slowly and forever, so that a bad one is found while good ones exist.
+//! The next heartbeat reports a bad replica, and the leader has it replaced.
+//!
+//! Each volume has its own scrub, which resumes from a saved cursor after a restart.
 
-use std::collections::VecDeque;
+mod cursor;
+#[cfg(test)]
+mod tests;
+
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use rand::Rng;
 use rand::rngs::StdRng;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use cairn_daemon::blocking;
+use cairn_daemon::clock::Clock;
 use cairn_protocol::ids::ChunkId;
 
+use self::cursor::Cursor;
+use crate::chunk_store::Volume;
 use crate::error::DatanodeError;
 use crate::metrics::Metrics;
 use crate::replicas::Replicas;
 
 /// Bytes read between two pauses.
 const STEP_BYTES: u64 = 1 << 20;
-
-/// A step counts as so many bytes at least: what a disk could have read while it looked for the replica. Else many small chunks would keep
-/// it busy with nothing else, and an idle cluster's CPUs, too.
+/// A step counts as at least this many bytes, for its seek. Otherwise many small chunks would keep
+/// the disk busy.
 const SEEK_BYTES: u64 = 256 << 10;
-
-/// How long one step waits for the disk, so that one that hangs does not keep those of the others from being verified.
-const STEP_MAX: Duration = Duration::from_secs(60);
-
-/// Replicas taken from the list at once: it is long, and changes.
-const DUE_MAX: usize = 1024;
-
-/// Pause when there is nothing to verify, and the longest one otherwise.
+/// The pause when there is nothing to verify, and the longest one otherwise.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The shortest time between two saves of a cursor.
+const SAVE_INTERVAL: Duration = Duration::from_millis(250);
+/// Where a pass begins.
+const TOP: ChunkId = ChunkId(u64::MAX);
 
-/// Goes round all sealed replicas at `rate_bytes` per second, from a random one on, so that restarts do not always
-/// verify the same ones.
-pub(crate) async fn run(
+/// Bytes per second; 0 turns the scrub off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScrubRate {
+    PerVolume(u64),
+    Total(u64),
+}
+
+/// The scrubs of all volumes.
+pub(crate) struct Scrubber {
     replicas: Replicas,
     metrics: Arc<Metrics>,
-    rate_bytes: u64,
-    mut rng: StdRng,
-    stop: CancellationToken,
-) -> Result<(), DatanodeError> {
-    let mut round = Round {
-        replicas,
-        metrics,
-        rate_bytes,
-        due: VecDeque::new(),
-        after: ChunkId(rng.random()),
-    };
-    let scrub = async {
-        loop {
-            if rate_bytes == 0 || !round.next().await {
-                sleep(PAUSE_MAX).await;
-            }
-        }
-    };
-    // Between two steps nothing is half done.
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => Ok(()),
-        () = scrub => Ok(()),
-    }
+    rate: ScrubRate,
+    clock: Clock,
+    /// Each volume's [`Cursor::oldest_ms`], once its cursor is loaded.
+    oldest_ms: Vec<watch::Sender<Option<u64>>>,
+    /// Held during a pause if the volumes share one rate, so that their pauses add up.
+    pausing: Mutex<()>,
 }
 
-struct Round {
-    replicas: Replicas,
-    metrics: Arc<Metrics>,
-    rate_bytes: u64,
-    /// Next to be verified, in order.
-    due: VecDeque<ChunkId>,
-    /// The last replica that was taken into `due`.
-    after: ChunkId,
-}
-
-impl Round {
-    /// Verifies the next sealed replica, if there is one.
-    async fn next(&mut self) -> bool {
-        if self.due.is_empty() {
-            self.refill().await;
-        }
-        let Some(chunk) = self.due.pop_front() else {
-            return false;
-        };
-        let mut from = Some(0);
-        while let Some(offset) = from {
-            let step = self.replicas.verify_step(chunk, offset, STEP_BYTES);
-            // Deleted since, its volume failed, or its disk does not answer: the next one then.
-            let Ok(Ok(step)) = timeout(STEP_MAX, step).await else {
-                break;
-            };
-            self.metrics.scrubbed(step.checked_bytes);
-            from = step.next;
-            sleep(self.pause(step.checked_bytes)).await;
-        }
-        true
-    }
-
-    /// Takes the next replicas, from the first again after the last.
-    async fn refill(&mut self) {
-        let all = self.replicas.list().await;
-        let healthy = || {
-            all.iter()
-                .filter(|replica| replica.sealed && !replica.bad && !replica.gone)
-        };
-        let ahead = healthy().filter(|replica| replica.chunk > self.after.0);
-        self.due = ahead
-            .take(DUE_MAX)
-            .map(|replica| ChunkId(replica.chunk))
-            .collect();
-        if self.due.is_empty() {
-            self.due = healthy()
-                .take(DUE_MAX)
-                .map(|replica| ChunkId(replica.chunk))
-                .collect();
-        }
-        self.after = self.due.back().copied().unwrap_or(self.after);
-    }
-
-    fn pause(&self, bytes: u64) -> Duration {
-        let seconds = bytes.max(SEEK_BYTES) as f64 / self.rate_bytes as f64;
-        Duration::from_secs_f64(seconds).min(PAUSE_MAX)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::VecDeque;
-    use std::path::Path;
-    use std::sync::Arc;
-
-    use super::Round;
-    use crate::changes::Changes;
-    use crate::chunk_store::{BlockChecksum, ChunkStore, Volume, VolumeOptions};
-    use crate::metrics::Metrics;
-    use crate::replicas::Replicas;
-    use cairn_daemon::disk::sim::SimDisk;
-    use cairn_protocol::checksum::crc32c;
-    use cairn_protocol::ids::{ChunkId, Epoch, Incarnation};
-
-    fn store(disk: &SimDisk) -> Arc<ChunkStore> {
-        let volume = Volume::open(
-            Arc::new(disk.clone()),
-            Path::new("/v"),
-            VolumeOptions::default(),
-        );
-        Arc::new(ChunkStore::new(vec![Arc::new(volume.unwrap())]))
-    }
-
-    fn add_sealed(store: &ChunkStore, chunk: u64) {
-        let bytes = vec![chunk as u8; 5000];
-        let block = BlockChecksum {
-            offset: 0,
-            length: 5000,
-            crc32c: crc32c(&bytes),
-        };
-        let appender = store
-            .create(ChunkId(chunk), Incarnation(1), Epoch(1))
-            .unwrap();
-        appender.append(0, &bytes, &[block]).unwrap();
-        store.seal(ChunkId(chunk), Epoch(1), 5000).unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn every_sealed_replica_is_verified_in_turn_and_the_bad_one_reported() {
-        let disk = SimDisk::new();
-        let store = store(&disk);
-        (1..=3).for_each(|chunk| add_sealed(&store, chunk));
-        store.create(ChunkId(4), Incarnation(1), Epoch(1)).unwrap();
-        let (path, _) = store.volumes()[0].files_of(ChunkId(2));
-        disk.flip_bit(&path, 777).unwrap();
-        let changes = Arc::new(Changes::default());
-        let metrics = Arc::new(Metrics::new());
-        let replicas = Replicas::new(store, Arc::clone(&changes), Arc::clone(&metrics));
-        let mut round = Round {
+impl Scrubber {
+    pub(crate) fn new(
+        replicas: Replicas,
+        metrics: Arc<Metrics>,
+        rate: ScrubRate,
+        clock: Clock,
+    ) -> Self {
+        let volumes = replicas.volumes().iter();
+        Self {
+            oldest_ms: volumes.map(|_| watch::Sender::new(None)).collect(),
             replicas,
             metrics,
-            rate_bytes: 1 << 20,
-            due: VecDeque::new(),
-            after: ChunkId(2),
-        };
-        // The third; then all of them; then those that are still good.
-        for left in [0, 2, 1, 0, 1, 0] {
-            assert!(round.next().await);
-            assert_eq!(round.due.len(), left);
+            rate,
+            clock,
+            pausing: Mutex::new(()),
         }
-        assert_eq!(changes.take(10).chunks, [ChunkId(2)].into());
+    }
+
+    /// The longest time that a sealed replica has gone without a scrub; `None` if there is none.
+    pub(crate) fn oldest_unscrubbed_ms(&self) -> Option<u64> {
+        let volumes = self.replicas.volumes().iter().zip(&self.oldest_ms);
+        let in_use = volumes.filter(|(volume, _)| volume.next_to_scrub(TOP).is_some());
+        let oldest_ms = in_use.filter_map(|(_, time)| *time.borrow()).min()?;
+        Some(self.now_ms().saturating_sub(oldest_ms))
+    }
+
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        mut rng: StdRng,
+        stop: CancellationToken,
+    ) -> Result<(), DatanodeError> {
+        let scrubs =
+            join_all((0..self.oldest_ms.len()).map(|index| self.scrub(index, rng.random())));
+        // A scrub changes nothing but its cursor, so it can stop anywhere.
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => Ok(()),
+            _ = scrubs => Ok(()),
+        }
+    }
+
+    async fn scrub(&self, index: usize, random: u32) {
+        let volume = &self.replicas.volumes()[index];
+        let (opened, now_ms) = (Arc::clone(volume), self.now_ms());
+        let mut cursor = blocking(move || resume(&opened, now_ms, random)).await;
+        let (ScrubRate::PerVolume(rate) | ScrubRate::Total(rate)) = self.rate;
+        let mut save_at = Instant::now();
+        loop {
+            self.oldest_ms[index].send_replace(Some(cursor.oldest_ms()));
+            let next = volume.next_to_scrub(cursor.chunk());
+            let Some(chunk) = next.or_else(|| volume.next_to_scrub(TOP)) else {
+                cursor = Cursor::new(TOP, self.now_ms());
+                sleep(PAUSE_MAX).await;
+                continue;
+            };
+            let mut pause = PAUSE_MAX;
+            if rate > 0 && !volume.is_hanging() {
+                cursor.move_to(chunk, self.now_ms());
+                let bytes = self.step(&mut cursor).await.max(SEEK_BYTES);
+                pause = pause.min(Duration::from_secs_f64(bytes as f64 / rate as f64));
+            }
+            if Instant::now() >= save_at {
+                save_at = Instant::now() + SAVE_INTERVAL;
+                save(Arc::clone(volume), cursor.clone()).await;
+            }
+            let _turn = match self.rate {
+                ScrubRate::Total(1..) if !volume.is_hanging() => Some(self.pausing.lock().await),
+                _ => None,
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Verifies the bytes at the cursor, and returns their number.
+    async fn step(&self, cursor: &mut Cursor) -> u64 {
+        let chunk = cursor.chunk();
+        let step = self.replicas.verify_step(chunk, cursor.offset, STEP_BYTES);
+        // One replica that was deleted or cannot be read must not stop the scrub of the others.
+        let step = step.await.unwrap_or_default();
+        self.metrics.scrubbed(step.checked_bytes);
+        match step.next {
+            Some(offset) => cursor.offset = offset,
+            None => cursor.finish_replica(self.now_ms()),
+        }
+        step.checked_bytes
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.now_ns() / 1_000_000
+    }
+}
+
+/// Loads a volume's cursor. If it cannot be saved, each start picks a random replica instead, so
+/// that restarts do not verify the same ones again and again. Blocks.
+fn resume(volume: &Volume, now_ms: u64, random: u32) -> Cursor {
+    if volume.next_to_scrub(TOP).is_none() {
+        return Cursor::new(TOP, now_ms);
+    }
+    let path = volume.path();
+    let cursor = Cursor::load(volume.disk(), path).unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(volume = %path.display(), %error, "cannot read the scrub cursor; starting a new pass");
+        }
+        Cursor::new(TOP, now_ms)
+    });
+    let Err(error) = cursor.save(volume.disk(), path) else {
+        return cursor;
+    };
+    tracing::warn!(volume = %path.display(), %error, "cannot save the scrub cursor; starting at a random replica");
+    let replicas = volume.list();
+    let first = replicas.get(random as usize % replicas.len().max(1));
+    Cursor::new(first.map_or(TOP, |it| it.chunk), cursor.oldest_ms())
+}
+
+async fn save(volume: Arc<Volume>, cursor: Cursor) {
+    if let Err(error) = blocking(move || cursor.save(volume.disk(), volume.path())).await {
+        tracing::debug!(%error, "cannot save the scrub cursor");
     }
 }

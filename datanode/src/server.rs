@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use cairn_daemon::clock::Clock;
 use cairn_daemon::disk::Disk;
 use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_daemon::{Tasks, blocking};
@@ -34,7 +35,7 @@ use crate::error::DatanodeError;
 use crate::metrics::Metrics;
 use crate::replicas::Replicas;
 use crate::report::{Commands, Introduction, Leader, Reporter};
-use crate::scrubber;
+use crate::scrubber::Scrubber;
 use crate::transfer::{self, Budget, Copies, ReadQueue, Transfer};
 use crate::volumes::Volumes;
 
@@ -108,11 +109,12 @@ impl Datanode {
             ),
             volumes,
             transfer: parts.transfer.clone(),
+            scrubber: Arc::clone(&parts.scrubber),
             known_failed: BTreeSet::new(),
             registered: Arc::clone(&datanode.registered),
             certificates: datanode.certificates.subscribe(),
         };
-        parts.run(&config, listener, reporter, rng, tasks);
+        parts.run(listener, reporter, rng, tasks);
         tracing::info!(address = datanode.address, %bound, volumes = config.volumes.len(), "datanode started");
         Ok(datanode)
     }
@@ -168,6 +170,7 @@ impl Datanode {
 struct Parts {
     transfer: Transfer,
     peers: Peers,
+    scrubber: Arc<Scrubber>,
     tls: Option<Tls>,
     commands: Commands,
     volumes: Arc<Volumes>,
@@ -201,6 +204,12 @@ impl Parts {
             copies_max,
             config.disk_timeout,
         );
+        let scrubber = Scrubber::new(
+            replicas.clone(),
+            Arc::clone(&metrics),
+            config.effective_scrub_rate(),
+            Clock::system(),
+        );
         let reads = ReadQueue::new(replicas.clone(), config.reads_max);
         let transfer = Transfer {
             cluster,
@@ -223,6 +232,7 @@ impl Parts {
         Self {
             transfer,
             peers,
+            scrubber: Arc::new(scrubber),
             tls: options.tls,
             commands,
             volumes: Arc::clone(volumes),
@@ -230,30 +240,20 @@ impl Parts {
     }
 
     /// Starts the components, those that others build on first.
-    fn run(
-        self,
-        config: &DatanodeConfig,
-        listener: TcpListener,
-        reporter: Reporter,
-        rng: StdRng,
-        tasks: &Tasks,
-    ) {
+    fn run(self, listener: TcpListener, reporter: Reporter, rng: StdRng, tasks: &Tasks) {
         let Self {
             transfer,
             commands,
             volumes,
             tls,
+            scrubber,
             peers: _,
         } = self;
         let (replicas, cluster) = (transfer.replicas.clone(), Arc::clone(&transfer.cluster));
         tasks.component("replica sync", |stop| {
             sync_open_replicas(replicas, cluster, stop)
         });
-        let (replicas, metrics) = (transfer.replicas.clone(), Arc::clone(&transfer.metrics));
-        let rate = config.scrub_rate.bytes();
-        tasks.component("scrubber", |stop| {
-            scrubber::run(replicas, metrics, rate, rng, stop)
-        });
+        tasks.component("scrubber", |stop| scrubber.run(rng, stop));
         // Heartbeats invite work, so they end when the shutdown begins. Namenodes of the same process stop answering then, too.
         tasks.component("heartbeat", |_| reporter.run(tasks.shutdown_token()));
         let service = Arc::new(DatanodeService {

@@ -8,7 +8,7 @@ use cairn_protocol::ids::ChunkId;
 
 use super::error::StoreError;
 use super::read::{Source, first_mismatch};
-use super::volume::Volume;
+use super::volume::{Entry, Volume, lock};
 use super::{ALIGNMENT, BlockChecksum, CHECKSUM_BLOCK_MAX};
 
 /// Bytes that one read of a scrub gathers from neighbouring blocks: a pooled buffer, with room for alignment.
@@ -27,6 +27,21 @@ pub struct VerifyStep {
 }
 
 impl Volume {
+    /// The highest chunk up to `last` whose replica is sealed and not known to be bad. Does no I/O.
+    pub(crate) fn next_to_scrub(&self, mut last: ChunkId) -> Option<ChunkId> {
+        while !self.is_failed() {
+            let table = self.read_table();
+            let mut entries = table.range(..=last);
+            let (&chunk, _) = entries.rfind(|(_, entry)| matches!(entry, Entry::Sealed(_)))?;
+            drop(table);
+            if !lock(&self.bad).contains_key(&chunk) {
+                return Some(chunk);
+            }
+            last = ChunkId(chunk.0.checked_sub(1)?);
+        }
+        None
+    }
+
     /// Verifies a replica from `from` on, about `budget_bytes` of it, an open one as far as it is written now. What is bad
     /// is remembered: reported in lists and not served again.
     pub fn verify(

@@ -163,6 +163,11 @@ impl Volume {
         &self.path
     }
 
+    /// The disk that it is on.
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        self.disk.as_ref()
+    }
+
     /// The paths of a replica's `.data` and `.sum`.
     pub fn files_of(&self, chunk: ChunkId) -> (PathBuf, PathBuf) {
         (

@@ -29,6 +29,7 @@ use super::Leader;
 use super::replicas::report_replicas;
 use crate::cluster::Identity;
 use crate::error::DatanodeError;
+use crate::scrubber::Scrubber;
 use crate::transfer::Transfer;
 use crate::volumes::Volumes;
 
@@ -66,6 +67,7 @@ pub(crate) struct Reporter {
     pub(crate) leader: Leader,
     pub(crate) volumes: Arc<Volumes>,
     pub(crate) transfer: Transfer,
+    pub(crate) scrubber: Arc<Scrubber>,
     /// Paths of volumes whose failure the leader has been told of.
     pub(crate) known_failed: BTreeSet<PathBuf>,
     /// Tells who waits for it that this datanode is registered.
@@ -310,7 +312,7 @@ impl Reporter {
             reads: self.transfer.reads.count() as u32,
             certificates: *self.certificates.borrow(),
             traffic: Some(self.transfer.metrics.traffic()),
-            oldest_unscrubbed_ms: None,
+            oldest_unscrubbed_ms: self.scrubber.oldest_unscrubbed_ms(),
         };
         let reply: Result<HeartbeatReply, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;

@@ -311,7 +311,7 @@ impl MiniCluster {
             http: String::new(),
             volumes: vec![self.volume(index)],
             reserve: self.options.reserve,
-            scrub_rate: self.options.scrub_rate,
+            scrub_rate: Some(self.options.scrub_rate),
             host: format!("host-{index}"),
             heartbeat_interval: Duration::from_millis(200),
             ..DatanodeConfig::default()
