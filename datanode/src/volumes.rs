@@ -8,6 +8,7 @@ mod roster;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -75,8 +76,12 @@ impl Volumes {
         common(&dirs, "datanode number", |dir| dir.identity().node)?;
         let uuid = agree_on_uuid(&**disk, &mut dirs, &mut left_out, rng)?;
         let mut volumes = Vec::new();
-        for dir in &dirs {
-            match Volume::open(Arc::clone(disk), dir.path(), options) {
+        let usable = Vec::from_iter(dirs.iter().map(DataDir::path));
+        let scans = in_parallel(&usable, |path| {
+            Volume::open(Arc::clone(disk), path, options)
+        });
+        for (dir, scan) in dirs.iter().zip(scans) {
+            match scan {
                 Ok(volume) => volumes.push(Arc::new(volume)),
                 Err(error) => left_out.push(leave_out(dir.path(), &error)),
             }
@@ -154,6 +159,21 @@ impl Volumes {
         // An identity is changed in memory only after it was written.
         self.dirs.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Runs `work` on one thread for each volume, and returns the results in order. Blocks.
+fn in_parallel<T: Send>(volumes: &[&Path], work: impl Fn(&Path) -> T + Sync) -> Vec<T> {
+    // The simulator is deterministic only on one thread.
+    if cfg!(cairn_sim) {
+        return volumes.iter().copied().map(work).collect();
+    }
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(volumes.iter().map(|path| scope.spawn(|| work(path))));
+        let results = threads.into_iter().map(|thread| thread.join());
+        results
+            .map(|result| result.unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
+    })
 }
 
 /// What all volumes that know it agree on.
@@ -244,4 +264,21 @@ fn read_uuid(
     uuid.map(|uuid| Ok(Some(Uuid(uuid)))).map_err(|_| {
         DatanodeError::Volume(format!("{}: a UUID must have 16 bytes", path.display()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Barrier;
+
+    #[test]
+    fn volumes_are_scanned_together_and_keep_their_order() {
+        let volumes = ["/c", "/a", "/b"].map(Path::new);
+        let all_began = Barrier::new(volumes.len());
+        let scanned = super::in_parallel(&volumes, |path| {
+            all_began.wait();
+            path.to_owned()
+        });
+        assert_eq!(scanned, volumes);
+    }
 }
