@@ -34,7 +34,7 @@ use crate::config::DatanodeConfig;
 use crate::error::DatanodeError;
 use crate::metrics::Metrics;
 use crate::replicas::Replicas;
-use crate::report::{Commands, Introduction, Leader, Reporter};
+use crate::report::{Commands, Introduction, Leader, Reporter, Reports};
 use crate::scrubber::Scrubber;
 use crate::transfer::{self, Budget, Copies, ReadQueue, Transfer};
 use crate::volumes::Volumes;
@@ -110,6 +110,7 @@ impl Datanode {
             volumes,
             transfer: parts.transfer.clone(),
             scrubber: Arc::clone(&parts.scrubber),
+            reports: Reports::default(),
             known_failed: BTreeSet::new(),
             registered: Arc::clone(&datanode.registered),
             certificates: datanode.certificates.subscribe(),

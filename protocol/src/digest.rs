@@ -83,3 +83,109 @@ fn mix(value: u64) -> u64 {
     }
     value ^ (value >> 31)
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn replica(chunk: u64) -> ReplicaState {
+        ReplicaState {
+            chunk,
+            incarnation: 2,
+            epoch: 3,
+            length: 4,
+            sealed: true,
+            ..ReplicaState::default()
+        }
+    }
+
+    fn range(first_chunk: u64, last_chunk: u64, digest: u64) -> RangeDigest {
+        RangeDigest {
+            first_chunk,
+            last_chunk,
+            digest,
+        }
+    }
+
+    #[test]
+    fn digests_have_their_golden_values() {
+        assert_eq!(sealed_replica(1, 2, 3, 4), 0xd55c_cd4a_eb3c_cafb);
+        assert_eq!(
+            of_replicas(&[replica(1), replica(u64::MAX)]),
+            Some(0x5c91_1d63_436a_8d43)
+        );
+        assert_eq!(of_replicas(&[]), Some(0));
+    }
+
+    #[test]
+    fn a_replica_that_differs_in_any_way_is_listed() {
+        let changes: [fn(&mut ReplicaState); 7] = [
+            |it| it.chunk += 1,
+            |it| it.incarnation += 1,
+            |it| it.epoch += 1,
+            |it| it.length += 1,
+            |it| it.sealed = false,
+            |it| it.bad = true,
+            |it| it.gone = true,
+        ];
+        let digests = [range(0, u64::MAX, sealed_replica(1, 2, 3, 4))];
+        assert_eq!(report_pages(&[replica(1)], &digests)[0].matched, digests);
+        for change in changes {
+            let mut replicas = [replica(1)];
+            change(&mut replicas[0]);
+            assert_eq!(report_pages(&replicas, &digests)[0].replicas, replicas);
+        }
+    }
+
+    #[test]
+    fn disordered_digests_are_ignored() {
+        for second in [range(0, 1, 0), range(6, 7, 0), range(9, 8, 0)] {
+            assert_eq!(
+                report_pages(&[], &[range(5, 6, 0), second]),
+                report_pages(&[], &[])
+            );
+        }
+    }
+
+    #[test]
+    fn pages_cover_every_id_once_and_list_what_does_not_match() {
+        for seed in 0..30 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let (mut all, mut listed) = (Vec::new(), Vec::new());
+            let (mut digests, mut matched) = (Vec::new(), Vec::new());
+            for first in (0..seed).map(|index| index * 3000) {
+                let count = rng.random_range(0..=6) * 500;
+                let held = Vec::from_iter((first..first + count).map(replica));
+                let mut digest = range(first, first + 2999, of_replicas(&held).unwrap());
+                all.extend_from_slice(&held);
+                if rng.random() {
+                    matched.push(digest);
+                    digests.push(digest);
+                } else {
+                    listed.extend(held);
+                    digest.digest ^= 1;
+                    digests.extend(rng.random_bool(0.5).then_some(digest));
+                }
+            }
+            let pages = report_pages(&all, &digests);
+            let mut next = Some(0);
+            for page in &pages {
+                assert_eq!(Some(page.first_chunk), next, "seed {seed}");
+                next = page.last_chunk.checked_add(1);
+                assert!(page.replicas.len() <= PAGE_REPLICAS_MAX);
+                let ends = page
+                    .matched
+                    .iter()
+                    .flat_map(|it| [it.first_chunk, it.last_chunk]);
+                let mut ids = ends.chain(page.replicas.iter().map(|it| it.chunk));
+                assert!(ids.all(|id| (page.first_chunk..=page.last_chunk).contains(&id)));
+            }
+            assert_eq!(next, None, "seed {seed}");
+            assert!(pages.iter().flat_map(|it| &it.replicas).eq(&listed));
+            assert!(pages.iter().flat_map(|it| &it.matched).eq(&matched));
+        }
+    }
+}

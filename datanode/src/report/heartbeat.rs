@@ -25,8 +25,7 @@ use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure, Method, level};
 
-use super::Leader;
-use super::replicas::report_replicas;
+use super::{Leader, Reports};
 use crate::cluster::Identity;
 use crate::error::DatanodeError;
 use crate::scrubber::Scrubber;
@@ -67,6 +66,7 @@ pub(crate) struct Reporter {
     pub(crate) leader: Leader,
     pub(crate) volumes: Arc<Volumes>,
     pub(crate) transfer: Transfer,
+    pub(crate) reports: Reports,
     pub(crate) scrubber: Arc<Scrubber>,
     /// Paths of volumes whose failure the leader has been told of.
     pub(crate) known_failed: BTreeSet<PathBuf>,
@@ -90,6 +90,9 @@ impl Reporter {
             let Some(identity) = self.register_until(&stop).await? else {
                 return Ok(());
             };
+            if let Err(failure) = self.continue_report(identity).await {
+                tracing::debug!(error = %failure, "replica report will be retried");
+            }
             self.registered.send_replace(Some(identity.datanode));
             match self.heartbeats(identity, &stop).await {
                 Stop::Unknown => {
@@ -187,9 +190,10 @@ impl Reporter {
             datanode: DatanodeId(reply.datanode),
         };
         self.join(identity, reply.adopted).await?;
+        // The leader asks for a new report after every registration, at once or later.
+        self.reports = Reports::default();
         Ok(self
             .learn(identity, &reply.directions, false)
-            .await
             .map(|()| identity))
     }
 
@@ -225,8 +229,8 @@ impl Reporter {
         reports
     }
 
-    /// Takes in what the leader says, and does what it asks. Reports all replicas if it asks for that, or if `report`.
-    async fn learn(
+    /// Takes in what the leader says. Queues a full report if it asks for one, or if `report`.
+    fn learn(
         &mut self,
         identity: Identity,
         directions: &ClusterDirections,
@@ -242,10 +246,19 @@ impl Reporter {
         self.leader.peers().set_hello(cluster.hello(None));
         self.leader.learn(&directions.namenodes);
         if directions.report_replicas || report {
-            let nonce = &self.introduction.boot_nonce;
-            report_replicas(&mut self.leader, identity, nonce, &self.transfer.replicas).await?;
+            self.reports.request(&directions.digests);
         }
         Ok(())
+    }
+
+    /// Sends pages of a pending report until the next heartbeat is due.
+    async fn continue_report(&mut self, identity: Identity) -> Result<(), Failure> {
+        let (nonce, replicas) = (&self.introduction.boot_nonce, &self.transfer.replicas);
+        let sent = self
+            .reports
+            .send(&mut self.leader, identity, nonce, replicas, self.interval);
+        sent.await
+            .map_err(|it| Failure::new(it.code, format!("replica report: {}", it.message)))
     }
 
     async fn heartbeats(&mut self, identity: Identity, stop: &CancellationToken) -> Stop {
@@ -253,7 +266,11 @@ impl Reporter {
         loop {
             let started = Instant::now();
             let due = started + self.interval;
-            match self.heartbeat(identity).await {
+            let mut result = self.heartbeat(identity).await;
+            if result.is_ok() {
+                result = self.continue_report(identity).await;
+            }
+            match result {
                 Ok(()) => failing_since = None,
                 Err(failure) if is_unknown(failure.code) => return Stop::Unknown,
                 Err(failure) => {
@@ -273,6 +290,9 @@ impl Reporter {
                         self.interval
                     };
                     return sleep(pause.min(self.interval)).await;
+                }
+                if self.reports.is_pending() {
+                    return;
                 }
                 // Many changes can wait for one heartbeat.
                 let changed = self.transfer.replicas.changes().wait();
@@ -324,7 +344,7 @@ impl Reporter {
             }
         };
         let report = taken.everything;
-        if let Err(failure) = self.learn(identity, &reply.directions, report).await {
+        if let Err(failure) = self.learn(identity, &reply.directions, report) {
             // A leader whose term is over heard it; the present one has to.
             self.transfer.replicas.changes().put_back(taken);
             return Err(failure);

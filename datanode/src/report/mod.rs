@@ -11,3 +11,4 @@ mod turns;
 pub(crate) use commands::Commands;
 pub(crate) use heartbeat::{Introduction, Reporter};
 pub(crate) use leader::Leader;
+pub(crate) use replicas::Reports;

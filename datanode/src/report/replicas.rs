@@ -1,84 +1,81 @@
-//! The full report: every replica, in pages that together cover all chunk ids, so that what is missing is known too.
+//! The full report: pages that cover all chunk ids, so that the leader also learns what is missing.
+//!
+//! Heartbeats continue during a long report. After each one the remaining pages are built anew:
+//! an older page could call a replica intact that the heartbeat has just reported as bad.
 
-use cairn_protocol::Failure;
-use cairn_protocol::Method;
-use cairn_protocol::messages::datanode::{ReplicaReportReply, ReplicaReportRequest, ReplicaState};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use cairn_protocol::digest::report_pages;
+use cairn_protocol::messages::datanode::{RangeDigest, ReplicaReportReply};
+use cairn_protocol::{Failure, Method};
+use tokio::time::Instant;
 
 use super::Leader;
 use crate::cluster::Identity;
 use crate::replicas::Replicas;
 
-/// Replicas in one page.
-const PAGE_MAX: usize = 10_000;
+/// The report in progress, and at most one that was requested since.
+#[derive(Default)]
+pub(crate) struct Reports(VecDeque<Report>);
 
-/// Sends all pages. If one fails, the leader asks again.
-pub(super) async fn report_replicas(
-    leader: &mut Leader,
-    identity: Identity,
-    boot_nonce: &[u8],
-    replicas: &Replicas,
-) -> Result<(), Failure> {
-    let all = replicas.list().await;
-    for (first_chunk, last_chunk, page) in pages(&all, PAGE_MAX) {
-        let request = ReplicaReportRequest {
-            datanode: identity.datanode.0,
-            boot_nonce: boot_nonce.to_vec(),
-            first_chunk,
-            last_chunk,
-            replicas: page.to_vec(),
-            matched: Vec::new(),
+struct Report {
+    digests: Vec<RangeDigest>,
+    /// The leader has acknowledged the pages below this id.
+    next_chunk: u64,
+}
+
+impl Reports {
+    /// A report in progress ends first. The leader repeats its request when a report is slow, so
+    /// one that started over each time might never end.
+    pub(super) fn request(&mut self, digests: &[RangeDigest]) {
+        self.0.retain(|report| report.next_chunk > 0);
+        self.0.push_back(Report {
+            digests: digests.to_vec(),
+            next_chunk: 0,
+        });
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Sends pages for about `duration`. The next call continues, or retries the page that failed.
+    pub(super) async fn send(
+        &mut self,
+        leader: &mut Leader,
+        identity: Identity,
+        boot_nonce: &[u8],
+        replicas: &Replicas,
+        duration: Duration,
+    ) -> Result<(), Failure> {
+        let Some(report) = self.0.front_mut() else {
+            return Ok(());
         };
-        let _: ReplicaReportReply = leader
-            .call(Method::ReplicaReport, &request)
-            .await
-            .map_err(|error| error.failure)?;
-    }
-    Ok(())
-}
-
-/// Cuts the list, which is in order of chunks, into pages `(first, last, replicas)` that leave no chunk id out.
-fn pages(all: &[ReplicaState], page_max: usize) -> Vec<(u64, u64, &[ReplicaState])> {
-    let mut pages = Vec::new();
-    let mut first = 0;
-    let mut rest = all;
-    loop {
-        if rest.len() <= page_max {
-            pages.push((first, u64::MAX, rest));
-            return pages;
-        }
-        let (page, later) = rest.split_at(page_max);
-        let last = page[page.len() - 1].chunk;
-        pages.push((first, last, page));
-        first = last + 1;
-        rest = later;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::pages;
-    use cairn_protocol::messages::datanode::ReplicaState;
-    use proptest::prelude::{prop, prop_assert, prop_assert_eq, proptest};
-
-    proptest! {
-        #[test]
-        fn pages_cover_every_chunk_id_once(
-            chunks in prop::collection::btree_set(0u64..1000, 0..40),
-            page_max in 1usize..10,
-        ) {
-            let all: Vec<_> =
-                chunks.iter().map(|chunk| ReplicaState { chunk: *chunk, ..Default::default() }).collect();
-            let pages = pages(&all, page_max);
-            let mut next = 0;
-            for (index, (first, last, page)) in pages.iter().enumerate() {
-                prop_assert_eq!(*first, next);
-                prop_assert!(page.len() <= page_max);
-                prop_assert!(page.iter().all(|replica| (*first..=*last).contains(&replica.chunk)));
-                prop_assert_eq!(*last == u64::MAX, index + 1 == pages.len());
-                next = last.wrapping_add(1);
+        let mut remaining = replicas.list().await;
+        remaining.retain(|it| it.chunk >= report.next_chunk);
+        report
+            .digests
+            .retain(|it| it.first_chunk >= report.next_chunk);
+        let deadline = Instant::now() + duration;
+        for mut page in report_pages(&remaining, &report.digests) {
+            page.datanode = identity.datanode.0;
+            page.boot_nonce = boot_nonce.to_vec();
+            page.first_chunk = report.next_chunk;
+            let sent = leader.call::<ReplicaReportReply>(Method::ReplicaReport, &page);
+            if let Err(error) = sent.await {
+                // The leader has asked again, and may have given up on this report.
+                if self.0.len() > 1 {
+                    self.0.pop_front();
+                }
+                return Err(error.failure);
             }
-            let told: usize = pages.iter().map(|(_, _, page)| page.len()).sum();
-            prop_assert_eq!(told, all.len());
+            report.next_chunk = page.last_chunk.saturating_add(1);
+            if page.last_chunk < u64::MAX && Instant::now() >= deadline {
+                return Ok(());
+            }
         }
+        self.0.pop_front();
+        Ok(())
     }
 }

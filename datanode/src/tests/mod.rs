@@ -6,6 +6,7 @@ mod namenode;
 mod pipeline;
 mod ranges;
 mod reads;
+mod reports;
 mod restart;
 mod throughput;
 mod volumes;

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::datanode::{
-    ClusterDirections, HeartbeatReply, HeartbeatRequest, RegisterDatanodeReply,
+    ClusterDirections, HeartbeatReply, HeartbeatRequest, RangeDigest, RegisterDatanodeReply,
     RegisterDatanodeRequest, ReplicaReportReply, ReplicaReportRequest, ReplicaState,
     TokenKeyMessage, VolumeReport,
 };
@@ -31,6 +31,13 @@ pub(super) struct Heard {
     pub volumes: BTreeMap<u64, Vec<VolumeReport>>,
     /// (chunk, datanode) of replicas that could not be copied.
     pub failed_sources: BTreeSet<(u64, u64)>,
+    pub registrations: usize,
+    /// The accepted pages of reports.
+    pub pages: Vec<ReplicaReportRequest>,
+    /// The next heartbeat is asked for a report, with these digests.
+    pub wanted_report: Option<Vec<RangeDigest>>,
+    /// How many more times the last page of a report is refused.
+    pub refusals: usize,
 }
 
 pub(super) struct Namenode {
@@ -73,6 +80,7 @@ impl Namenode {
             heard.uuids.push(request.uuid.clone());
             heard.uuids.len() - 1
         }) as u64;
+        heard.registrations += 1;
         heard.addresses.insert(datanode, request.address);
         drop(heard);
         let directions = self.directions(true);
@@ -139,12 +147,20 @@ impl Service for Namenode {
                         .extend(failed.map(|failed| (failed.chunk, failed.datanode)));
                 }
                 self.hear(beat.datanode, beat.changed, false);
-                Ok(Reply::new(&HeartbeatReply {
-                    directions: self.directions(false),
-                }))
+                let wanted = self.heard.lock().unwrap().wanted_report.take();
+                let mut directions = self.directions(wanted.is_some());
+                directions.digests = wanted.unwrap_or_default();
+                Ok(Reply::new(&HeartbeatReply { directions }))
             }
             Some(Method::ReplicaReport) => {
                 let report: ReplicaReportRequest = request.decode()?;
+                let mut heard = self.heard.lock().unwrap();
+                if report.last_chunk == u64::MAX && heard.refusals > 0 {
+                    heard.refusals -= 1;
+                    return Err(ErrorCode::Overloaded.into());
+                }
+                heard.pages.push(report.clone());
+                drop(heard);
                 self.hear(report.datanode, report.replicas, true);
                 Ok(Reply::new(&ReplicaReportReply {}))
             }
