@@ -59,7 +59,7 @@ pub struct DatanodeConfig {
     /// each. Those that wait for a disk that hangs do not count. 1 to 10,000, default 64.
     #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub reads_max: u32,
-    /// Most copies of replicas made at once. 1 to 64, default 2.
+    /// Most copies of replicas made at once. 1 to 64, default 16.
     pub copies_max: u32,
     /// Bytes per second that the scrub verifies on each volume; 0 turns it off. Unset: 8 MiB, which
     /// is 4 TiB in six days.
@@ -97,7 +97,7 @@ impl Default for DatanodeConfig {
             write_memory: ByteSize::gib(1),
             connections_max: 32_768,
             reads_max: 64,
-            copies_max: 2,
+            copies_max: 16,
             scrub_rate_per_volume: None,
             scrub_rate: None,
             gateway: GatewaySettings::default(),

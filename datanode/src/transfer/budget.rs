@@ -44,7 +44,7 @@ impl Budget {
         let units = u32::try_from(units).expect("a 32-bit window has fewer units");
         let stream = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
             let text = format!(
-                "{} write streams are open, the limit of this datanode",
+                "{} write streams are open, the limit of this datanode (`write_streams_max`)",
                 self.streams_max
             );
             Failure::new(ErrorCode::Overloaded, text)
@@ -78,12 +78,15 @@ mod tests {
     fn what_does_not_fit_is_refused_at_once_and_ended_streams_make_room() {
         let budget = Budget::new(2, 1 << 20);
         let first = budget.reserve(1 << 20).unwrap();
-        assert_eq!(budget.reserve(1).unwrap_err().code, ErrorCode::Overloaded);
+        let refused = budget.reserve(1).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::Overloaded);
+        assert!(refused.message.contains("`write_memory`"));
         drop(first);
         let _small = [budget.reserve(0).unwrap(), budget.reserve(1).unwrap()];
         assert_eq!(budget.stream_count(), 2);
         let refused = budget.reserve(1).unwrap_err();
         assert_eq!(refused.code, ErrorCode::Overloaded);
         assert!(refused.message.contains("2 write streams"));
+        assert!(refused.message.contains("`write_streams_max`"));
     }
 }

@@ -224,6 +224,8 @@ impl Shared {
         if let Err(failure) = result {
             tracing::debug!(chunk = %order.chunk, incarnation = %order.incarnation, error = %failure, "copy failed");
             state.remember(order.chunk, (order.incarnation, failure.clone()));
+            // A copy that succeeds has done this with its seal.
+            self.replicas.changes().wake();
         }
     }
 
