@@ -235,6 +235,8 @@ pub struct RaftSettings {
     /// A snapshot after so many log entries. Default 50000, at least 100.
     #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub snapshot_every_entries: u64,
+    /// Log kept behind the snapshot for a namenode that was away. Default 512 MiB, at most 64 GiB.
+    pub log_retention: ByteSize,
 }
 
 impl Default for RaftSettings {
@@ -246,6 +248,7 @@ impl Default for RaftSettings {
             election_timeout_max: options.election_timeout_max,
             read_lease: options.read_lease,
             snapshot_every_entries: options.snapshot_every_entries,
+            log_retention: ByteSize::new(options.log_retention_bytes),
         }
     }
 }
@@ -332,6 +335,12 @@ impl NamenodeConfig {
             "at least 100",
             self.raft.snapshot_every_entries >= 100,
             self.raft.snapshot_every_entries,
+        )?;
+        in_range(
+            "raft.log_retention",
+            "at most 64 GiB",
+            self.raft.log_retention <= ByteSize::gib(64),
+            self.raft.log_retention,
         )?;
         in_range(
             "balance_threshold",
@@ -434,6 +443,7 @@ impl NamenodeConfig {
             read_lease: self.raft.read_lease,
             snapshot_every_entries: self.raft.snapshot_every_entries,
             entries_kept: self.raft.snapshot_every_entries / 5,
+            log_retention_bytes: self.raft.log_retention.bytes(),
         }
     }
 

@@ -16,6 +16,7 @@ use cairn_protocol::rpc::{Peer, Peers, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, Method, level};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
+use openraft::storage::RaftLogStorage;
 use openraft::{Raft, SnapshotPolicy};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -31,6 +32,7 @@ use super::log_store::LogStore;
 use super::network::{self, Addresses, Ballot, Network};
 use super::proposer::{Proposed, Proposer, ProposerHandle};
 use super::reader::{Reader, ReaderHandle};
+use super::retention::Retention;
 use super::room::{Room, RoomOptions};
 use super::snapshot::{self, Piece, Receiver};
 use super::state::State;
@@ -67,6 +69,8 @@ pub struct GroupOptions {
     pub snapshot_every_entries: u64,
     /// Entries kept behind the snapshot for members that lag a little.
     pub entries_kept: u64,
+    /// Bytes kept behind the snapshot, if they hold more entries and the disk has space.
+    pub log_retention_bytes: u64,
 }
 
 impl Default for GroupOptions {
@@ -78,6 +82,7 @@ impl Default for GroupOptions {
             read_lease: Duration::ZERO,
             snapshot_every_entries: 50_000,
             entries_kept: 10_000,
+            log_retention_bytes: 512 << 20,
         }
     }
 }
@@ -93,7 +98,8 @@ impl GroupOptions {
             election_timeout_min: millis(self.election_timeout_min),
             election_timeout_max: millis(self.election_timeout_max),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every_entries),
-            max_in_snapshot_log_to_keep: self.entries_kept,
+            // `Retention` purges the log instead.
+            max_in_snapshot_log_to_keep: u64::MAX,
             install_snapshot_timeout: 60_000,
             enable_pre_vote: Some(true),
             // A leader without a quorum falls silent for a while, so that the followers it still reaches may vote for another.
@@ -186,7 +192,7 @@ impl Group {
     pub async fn start(parts: GroupParts, tasks: &Tasks) -> anyhow::Result<Self> {
         let GroupParts {
             id,
-            log,
+            mut log,
             state,
             peers,
             clock,
@@ -214,6 +220,7 @@ impl Group {
         let opened = state.clone();
         blocking(move || snapshot::discard_stale(&opened)).await?;
         let machine = StateMachine::new(state.clone());
+        let log_reader = log.get_log_reader().await;
         let raft = Raft::new(id, config, network, log, machine).await?;
         let clock = ClusterClock::new(clock);
         let (proposer, handle) = Proposer::new(raft.clone(), clock.clone(), room.clone());
@@ -226,6 +233,13 @@ impl Group {
         tasks.component("room", |stop| {
             watched.watch(room_options, move || other_voters(id, &members), stop)
         });
+        let retention = Retention {
+            raft: raft.clone(),
+            log: log_reader,
+            room: room.clone(),
+            options: options.clone(),
+        };
+        tasks.component("log-retention", |stop| retention.run(stop));
         let heartbeat_interval = options.heartbeat_interval;
         let elections = Elections {
             id,

@@ -3,6 +3,7 @@
 //! `log_store` keeps the log, `state` and `state_machine` the replicated state, `snapshot` carries it to members that lag,
 //! `network` carries everything else between members, and `incoming` checks it where it arrives;
 //! `elections` decides when this member stands, `lease` when it must not, `clock` what entries are stamped with.
+//! `retention` decides how much of the log is kept.
 //! `scrubber` and `health` find out whether this member is sound, and `offline` rebuilds a group for recovery.
 //! [`group::Group`] is what the rest of the namenode sees: propose a command,
 //! wait for a linearizable read, watch leadership, change members.
@@ -21,6 +22,7 @@ mod network;
 pub(crate) mod offline;
 mod proposer;
 mod reader;
+mod retention;
 pub mod room;
 mod scrubber;
 mod snapshot;

@@ -106,7 +106,7 @@ pub struct Link {
     target: NodeId,
     addresses: Addresses,
     peers: Peers,
-    room: Arc<Room>,
+    pub(super) room: Arc<Room>,
     pub(super) health: Arc<Health>,
     lease: LeaseGuard,
     lag: Lag,

@@ -34,6 +34,8 @@ pub(super) struct Room {
     /// What the others said last, to the leader that sent them entries.
     others: Mutex<BTreeMap<NodeId, bool>>,
     short: AtomicBool,
+    tight: AtomicBool,
+    log_hold_allowed: AtomicBool,
 }
 
 impl Room {
@@ -42,12 +44,28 @@ impl Room {
             own: AtomicBool::new(false),
             others: Mutex::default(),
             short: AtomicBool::new(false),
+            tight: AtomicBool::new(false),
+            log_hold_allowed: AtomicBool::new(false),
         }
     }
 
     /// Whether less than the reserve is free on this member's disks.
     pub fn is_low(&self) -> bool {
         self.own.load(Ordering::Relaxed)
+    }
+
+    /// Whether less than twice the reserve is free: the log must shrink before writes are refused.
+    pub fn is_tight(&self) -> bool {
+        self.tight.load(Ordering::Relaxed)
+    }
+
+    /// Whether the log may keep growing for a member that is catching up.
+    pub fn is_log_hold_allowed(&self) -> bool {
+        self.log_hold_allowed.load(Ordering::Relaxed)
+    }
+
+    pub fn allow_log_hold(&self, is_allowed: bool) {
+        self.log_hold_allowed.store(is_allowed, Ordering::Relaxed);
     }
 
     /// Another member said so of its own.
@@ -79,10 +97,12 @@ impl Room {
             let look = Arc::clone(&options);
             let was = self.is_low();
             match blocking(move || free_bytes(&look)).await {
-                Ok(free) => self.own.store(
-                    is_below(free, options.reserve_bytes, was),
-                    Ordering::Relaxed,
-                ),
+                Ok(free) => {
+                    let reserve = options.reserve_bytes;
+                    self.own
+                        .store(is_below(free, reserve, was), Ordering::Relaxed);
+                    self.tight.store(free / 2 < reserve, Ordering::Relaxed);
+                }
                 // The log's next write tells what is wrong with the disk.
                 Err(error) => warn!(%error, "free space is not known"),
             }

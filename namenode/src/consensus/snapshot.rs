@@ -23,6 +23,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,15 +51,15 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 const VERIFY_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Longest file name of a checkpoint.
 const NAME_BYTES_MAX: usize = 64;
-/// Builds in a row that give way to sends. Each lets the log grow by `snapshot_every_entries`: a member that is dead or
-/// too slow must not fill the leader's disk.
+/// Builds in a row that give way to sends without progress. Each lets the log grow by
+/// `snapshot_every_entries`: a member that is dead must not fill the leader's disk.
 pub(super) const BUILDS_POSTPONED_MAX: u64 = 16;
 
 /// The sends of the newest checkpoint.
 #[derive(Default)]
 pub(super) struct Sends {
     /// Each has a clone in its handle, which goes however the send ends.
-    hold: Arc<()>,
+    hold: Arc<AtomicBool>,
     /// One ran at the last build: its receiver gets until the next to fetch the log that has piled up.
     was_held: bool,
     builds_postponed: u64,
@@ -93,7 +94,11 @@ pub(super) async fn build(state: &Arc<State>) -> io::Result<Snapshot> {
     let state = state.clone();
     blocking(move || {
         let mut sends = state.snapshots_turn();
-        let is_held = Arc::strong_count(&sends.hold) > 1;
+        let has_progressed = sends.hold.swap(false, Ordering::Relaxed);
+        if has_progressed {
+            sends.builds_postponed = 0;
+        }
+        let is_held = has_progressed || Arc::strong_count(&sends.hold) > 1;
         let was_held = std::mem::replace(&mut sends.was_held, is_held);
         if (is_held || was_held)
             && sends.builds_postponed < BUILDS_POSTPONED_MAX
@@ -142,7 +147,7 @@ pub(super) async fn current(state: &Arc<State>) -> io::Result<Option<Snapshot>> 
     .await
 }
 
-fn newest(state: &State, hold: Option<Arc<()>>) -> io::Result<Option<Snapshot>> {
+fn newest(state: &State, hold: Option<Arc<AtomicBool>>) -> io::Result<Option<Snapshot>> {
     let root = state.directory().join("snapshots");
     let mut newest: Option<u64> = None;
     for entry in std::fs::read_dir(&root)? {
@@ -262,6 +267,7 @@ pub(super) async fn send(
                 check_own(link, snapshot.snapshot.directory.clone()).await;
             }
             reply = sent.map_err(network::streaming_error)?;
+            renew_hold(link, snapshot);
             sequence += 1;
             offset = end;
             if offset >= *len {
@@ -270,6 +276,15 @@ pub(super) async fn send(
         }
     }
     incoming::decode_body(&reply).map_err(network::streaming_error)
+}
+
+/// Records a transfer's progress, which keeps its snapshot and the log behind it.
+fn renew_hold(link: &Link, snapshot: &Snapshot) {
+    if let Some(hold) = &snapshot.snapshot.hold
+        && link.room.is_log_hold_allowed()
+    {
+        hold.store(true, Ordering::Relaxed);
+    }
 }
 
 /// The receiver has found damage, which may be on this namenode's disk.

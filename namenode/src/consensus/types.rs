@@ -112,12 +112,13 @@ impl fmt::Display for Member {
 
 /// A finished snapshot on the local disk, as the Raft library passes it around. The files stay where they are; the
 /// network layer streams them from the directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct SnapshotHandle {
     /// Directory that holds the snapshot's files.
     pub directory: std::path::PathBuf,
     /// In a snapshot to be sent: while this lives, the next checkpoint and its purge of the log are postponed.
-    pub hold: Option<std::sync::Arc<()>>,
+    /// The sender sets the flag whenever it makes progress.
+    pub hold: Option<std::sync::Arc<std::sync::atomic::AtomicBool>>,
 }
 
 #[cfg(test)]

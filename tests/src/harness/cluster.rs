@@ -54,6 +54,8 @@ pub struct ClusterOptions {
     pub read_lease: Duration,
     /// Log entries between snapshots.
     pub snapshot_every_entries: u64,
+    /// Log kept behind a snapshot.
+    pub log_retention: ByteSize,
     /// Space that datanodes leave free.
     pub reserve: ByteSize,
     /// One disk in memory for all datanodes, of a size that a test chooses; else each has its directory.
@@ -96,6 +98,7 @@ impl Default for ClusterOptions {
             sync_on_close: false,
             read_lease: Duration::ZERO,
             snapshot_every_entries: 1_000,
+            log_retention: ByteSize::new(0),
             reserve: ByteSize::mib(64),
             datanode_disk: None,
             namenode_reserve: ByteSize::mib(64),
@@ -290,6 +293,7 @@ impl MiniCluster {
         config.cluster.sync_on_close = self.options.sync_on_close;
         config.raft.read_lease = self.options.read_lease;
         config.raft.snapshot_every_entries = self.options.snapshot_every_entries;
+        config.raft.log_retention = self.options.log_retention;
         config
     }
 

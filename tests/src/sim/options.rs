@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_client::Timeouts;
+use cairn_daemon::config::ByteSize;
 use cairn_datanode::DatanodeConfig;
 use cairn_namenode::config::RaftSettings;
 use rand::Rng;
@@ -64,6 +65,7 @@ impl Options {
             idle_chunk_max: Duration::from_secs(3),
             raft: RaftSettings {
                 snapshot_every_entries: 100,
+                log_retention: ByteSize::new(0),
                 ..RaftSettings::default()
             },
             write_memory: 256 << 20,
@@ -116,6 +118,8 @@ impl Options {
             idle_chunk_max: millis(rng, 300, 4000),
             raft: RaftSettings {
                 snapshot_every_entries: rng.random_range(100..400),
+                // At most 64 entries, so that members still need snapshots.
+                log_retention: ByteSize::new(16 << 10),
                 ..RaftSettings::default()
             },
             spare: rng.random_bool(0.4),

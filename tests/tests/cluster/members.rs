@@ -265,6 +265,25 @@ async fn a_member_that_was_away_too_long_catches_up_from_a_snapshot() {
     assert!(away_and_back(100, 400, true).await > 0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_retained_log_serves_a_member_that_missed_several_snapshots() {
+    let options = ClusterOptions {
+        snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
+        log_retention: cairn_daemon::config::ByteSize::new(128 << 10),
+        ..ClusterOptions::of_namenodes(3)
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let away = (leader + 1) % 3;
+    cluster.kill_namenode(away).await;
+    write_for_snapshots(&fs, 3).await;
+    cluster.start_namenode(away).await.unwrap();
+    cluster.wait_equal_states().await.unwrap();
+    assert_eq!(snapshots_received(&cluster, away), 0);
+    write_until_purged(&cluster, &fs, leader, 1).await;
+}
+
 /// Holds a snapshot up midway: its files arrive by name, the tables before `CURRENT` and the manifest after it.
 struct Gate {
     reached: AtomicBool,

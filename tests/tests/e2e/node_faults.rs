@@ -22,7 +22,8 @@ fn make_directories(nodes: &Nodes, prefix: &str, count: usize) {
 
 fn with_frequent_snapshots() -> Nodes {
     let mut nodes = Nodes::new(3);
-    nodes.settings = "replication = 1\n[raft]\nsnapshot_every_entries = 100".to_owned();
+    nodes.settings =
+        "replication = 1\n[raft]\nsnapshot_every_entries = 100\nlog_retention = 0".to_owned();
     nodes.found(1);
     nodes.wait_serving("n3");
     nodes.make_leader("n1");

@@ -44,11 +44,24 @@ pub(super) enum Fetch {
     Stored(LogId, Location, Source),
 }
 
+/// Retention counts an entry as at least this large, which bounds the memory of the index.
+const WEIGHT_MIN: u64 = 256;
+
 struct Slot {
+    /// The sum of the weights of the entries before this one, from an arbitrary origin.
+    weight_before: u64,
     term: u64,
     payload_bytes: u64,
     location: Option<Location>,
-    entry: Option<Entry>,
+    /// Boxed, because most slots of a long log have none.
+    entry: Option<Box<Entry>>,
+}
+
+/// The `weight_before` of the slot that would follow these.
+fn end_weight(slots: &VecDeque<Slot>) -> u64 {
+    slots.back().map_or(0, |last| {
+        last.weight_before + last.payload_bytes.max(WEIGHT_MIN)
+    })
 }
 
 struct Inner {
@@ -72,15 +85,16 @@ pub(super) struct Memory {
 impl Memory {
     pub(super) fn new(state: State, placed: &[Placed], cache_bytes_max: u64) -> Memory {
         let first_index = placed.first().map_or(0, |first| first.log_id.index);
-        let slots: VecDeque<Slot> = placed
-            .iter()
-            .map(|placed| Slot {
+        let mut slots = VecDeque::with_capacity(placed.len());
+        for placed in placed {
+            slots.push_back(Slot {
+                weight_before: end_weight(&slots),
                 term: placed.log_id.leader_id.term,
                 payload_bytes: placed.location.payload_bytes.into(),
                 location: Some(placed.location),
                 entry: None,
-            })
-            .collect();
+            });
+        }
         let inner = Inner {
             state,
             first_index,
@@ -176,11 +190,13 @@ impl Memory {
         }
         for (entry, &payload_bytes) in entries.iter().zip(payload_bytes) {
             inner.cached_bytes += payload_bytes;
+            let weight_before = end_weight(&inner.slots);
             inner.slots.push_back(Slot {
+                weight_before,
                 term: entry.log_id.leader_id.term,
                 payload_bytes,
                 location: None,
-                entry: Some(entry.clone()),
+                entry: Some(Box::new(entry.clone())),
             });
         }
         inner.state.next_index = expected;
@@ -243,7 +259,7 @@ impl Memory {
                 break;
             }
             plan.push(match (&slot.entry, slot.location) {
-                (Some(entry), _) => Fetch::Cached(entry.clone()),
+                (Some(entry), _) => Fetch::Cached(Entry::clone(entry)),
                 (None, location) => {
                     let location =
                         location.expect("an entry leaves the cache only once it has a place");
@@ -256,6 +272,16 @@ impl Memory {
             });
         }
         plan
+    }
+
+    /// See [`super::LogReader::start_of_last`].
+    pub(super) fn start_of_last(&self, bytes: u64, end: u64) -> u64 {
+        let inner = self.lock();
+        let slots = &inner.slots;
+        let at_end = slots.get(end.saturating_sub(inner.first_index) as usize);
+        let weight = at_end.map_or_else(|| end_weight(slots), |slot| slot.weight_before);
+        let skipped = slots.partition_point(|it| it.weight_before < weight.saturating_sub(bytes));
+        inner.first_index + skipped as u64
     }
 
     /// Index of the first entry that is still there.
@@ -310,5 +336,30 @@ impl Inner {
             self.cached_bytes -= slot.payload_bytes;
             self.cached_from += 1;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Entry, LogId, Memory, State};
+    use crate::consensus::types::Payload;
+
+    #[test]
+    fn the_log_is_measured_in_bytes_across_purges_and_truncations() {
+        let memory = Memory::new(State::default(), &[], 0);
+        let entry = |index| Entry {
+            log_id: LogId::new_term_index(1, index),
+            payload: Payload::Blank,
+        };
+        memory
+            .append(&[0, 1, 2, 3].map(entry), &[1000, 1000, 1, 5000])
+            .unwrap();
+        let starts = |end| [0, 255, 256, 1256, 5000].map(|bytes| memory.start_of_last(bytes, end));
+        assert_eq!(starts(3), [3, 3, 2, 1, 0]);
+        assert_eq!(starts(u64::MAX), [4, 4, 4, 4, 3]);
+        memory.purge(entry(0).log_id).unwrap();
+        memory.truncate(Some(3));
+        memory.append(&[entry(3)], &[1000]).unwrap();
+        assert_eq!(starts(u64::MAX), [4, 4, 4, 2, 1]);
     }
 }

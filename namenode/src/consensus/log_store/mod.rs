@@ -253,6 +253,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogReader {
+    /// The index at which the last `bytes` of the log before index `end` begin. An entry counts as
+    /// at least 256 bytes.
+    pub(super) fn start_of_last(&self, bytes: u64, end: u64) -> u64 {
+        self.memory.start_of_last(bytes, end)
+    }
+
+    /// Whether the log is larger than `bytes`, counted in the same way.
+    pub(super) fn exceeds(&self, bytes: u64) -> bool {
+        self.start_of_last(bytes, u64::MAX) > self.memory.first_index()
+    }
+
     async fn read(&self, start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Entry>> {
         loop {
             let first_index = self.memory.first_index();

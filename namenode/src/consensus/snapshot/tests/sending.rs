@@ -43,3 +43,16 @@ async fn sends_that_never_succeed_postpone_only_so_many_builds() {
     let _next = current(&state).await.unwrap();
     assert_eq!(build_at(&state, bound + 2).await, bound + 1);
 }
+
+#[tokio::test]
+async fn a_send_that_makes_progress_keeps_its_snapshot() {
+    let directory = tempfile::tempdir().unwrap();
+    let state = Arc::new(open(Arc::new(RealDisk), directory.path()));
+    build_at(&state, 5).await;
+    let sent = current(&state).await.unwrap().unwrap();
+    let hold = sent.snapshot.hold.unwrap();
+    for index in 6..8 + BUILDS_POSTPONED_MAX {
+        hold.store(true, std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(build_at(&state, index).await, 5);
+    }
+}
