@@ -156,6 +156,8 @@ methods! {
     RaftTransfer = 94;
     /// A follower asks the leader for a read index.
     ReadIndex = 95;
+    /// One step of a snapshot transfer that resumes by file.
+    RaftSnapshotStep = 200;
 }
 
 impl From<Method> for u16 {

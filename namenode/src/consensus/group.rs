@@ -34,7 +34,7 @@ use super::proposer::{Proposed, Proposer, ProposerHandle};
 use super::reader::{Reader, ReaderHandle};
 use super::retention::Retention;
 use super::room::{Room, RoomOptions};
-use super::snapshot::{self, Piece, Receiver};
+use super::snapshot::{self, Piece, Receiver, Step, StepOutcome};
 use super::state::State;
 use super::state_machine::StateMachine;
 use super::types::{Member, NodeId, TypeConfig, Vote};
@@ -535,6 +535,10 @@ impl Group {
                     }
                 }
             }
+            Method::RaftSnapshotStep => {
+                let step = incoming::decode_message(from, &envelope.body)?;
+                self.take_snapshot_step(step, request.payload).await?
+            }
             other => {
                 return Err(RpcError::new(
                     ErrorCode::Malformed,
@@ -546,6 +550,22 @@ impl Group {
             disk_low: self.room.is_low(),
         };
         Ok(Reply::new(&answer).with_payload(body))
+    }
+
+    async fn take_snapshot_step(&self, step: Step, payload: Bytes) -> Result<Bytes, RpcError> {
+        let vote = step.vote;
+        self.refuse_deposed(&vote)?;
+        self.heard.send_replace(Instant::now());
+        // Held during the installation, whose files a new transfer would change.
+        let mut receiver = self.receiver.lock().await;
+        let snapshot = match receiver.step(&self.state, step, payload).await? {
+            StepOutcome::Reply(body) => return Ok(body),
+            StepOutcome::Install(snapshot) => snapshot,
+        };
+        match self.raft.install_full_snapshot(vote, snapshot).await {
+            Ok(reply) => network::encode_body(&reply),
+            Err(error) => Err(RpcError::new(ErrorCode::Unavailable, error.to_string())),
+        }
     }
 
     /// Whether the leader refuses what needs more room: the disks of too many members are almost full.

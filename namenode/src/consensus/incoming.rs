@@ -13,7 +13,7 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use serde::de::DeserializeOwned;
 
 use super::network::{Ballot, ENCODING};
-use super::snapshot::Piece;
+use super::snapshot::{Piece, Step};
 use super::types::{Entry, LogId, Membership, NodeId, Payload, SnapshotMeta, TypeConfig, Vote};
 
 /// No cluster gets to such a term or index; beyond it the library's sums could overflow.
@@ -126,6 +126,17 @@ impl Message for TransferLeaderRequest<TypeConfig> {
 }
 
 impl Message for Piece {
+    fn vote(&self) -> &Vote {
+        &self.vote
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        check_leads(&self.vote)?;
+        check_meta(&self.meta, &self.vote)
+    }
+}
+
+impl Message for Step {
     fn vote(&self) -> &Vote {
         &self.vote
     }

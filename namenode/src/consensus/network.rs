@@ -156,7 +156,8 @@ impl Link {
     /// Sends one piece of a snapshot; the answer to the last one is the receiver's vote.
     pub(super) async fn send_piece(
         &self,
-        header: &snapshot::Piece,
+        method: Method,
+        header: &impl Serialize,
         data: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, RpcError> {
@@ -171,7 +172,7 @@ impl Link {
             .peers
             .call(
                 &self.addresses.of(self.target),
-                Method::RaftSnapshot.into(),
+                method.into(),
                 &envelope,
                 data,
                 timeout,

@@ -18,6 +18,10 @@
 //! A crash in between leaves the old state, or the new one with an old log; start-up cuts the log and makes a checkpoint if there
 //! is none. So older ones go before the switch: one that is older than the log's beginning would help nobody, and would be sent.
 
+mod sender;
+mod staging;
+mod step;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -31,11 +35,16 @@ use cairn_daemon::blocking::blocking;
 use cairn_daemon::disk::{Caching, Disk, OpenMode};
 use cairn_protocol::checksum::crc32c;
 use cairn_protocol::rpc::RpcError;
-use cairn_protocol::{ErrorCode, Failure};
+use cairn_protocol::{ErrorCode, Failure, Method};
 use openraft::errors::StreamingError;
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 
+pub(super) use self::sender::send;
+use self::staging::Staging;
+pub(super) use self::staging::StepOutcome;
+pub(super) use self::step::Step;
 use super::incoming;
 use super::network::{self, Link};
 use super::state::State;
@@ -233,9 +242,8 @@ pub fn export(state: &State) -> io::Result<BTreeMap<String, File>> {
     Ok(files)
 }
 
-/// Streams a snapshot to a member. One piece is in flight at a time: a lagging member must not take the disk and network
-/// from those that work.
-pub(super) async fn send(
+/// Sends a snapshot to a member of version 0.2.0 or older: one piece at a time, each of them synced.
+async fn send_in_sequence(
     link: &Link,
     vote: Vote,
     snapshot: &Snapshot,
@@ -262,7 +270,9 @@ pub(super) async fn send(
                 last: end >= *len && number + 1 == files.len(),
             };
             let timeout = PIECE_TIMEOUT + verification * u32::from(piece.last);
-            let sent = link.send_piece(&piece, data, timeout).await;
+            let sent = link
+                .send_piece(Method::RaftSnapshot, &piece, data, timeout)
+                .await;
             if matches!(&sent, Err(error) if error.code() == ErrorCode::ChecksumMismatch) {
                 check_own(link, snapshot.snapshot.directory.clone()).await;
             }
@@ -330,6 +340,8 @@ async fn read_piece(path: PathBuf, offset: u64, len: u64) -> io::Result<Bytes> {
 pub(super) struct Receiver {
     /// Sequence that must come next, and whose snapshot it is.
     expected: Option<(Vote, SnapshotMeta, u64)>,
+    /// Locked during disk work, which continues if its request is cancelled.
+    staging: Arc<Mutex<Staging>>,
 }
 
 impl Receiver {
@@ -359,33 +371,53 @@ impl Receiver {
         self.expected = Some((piece.vote, piece.meta.clone(), piece.sequence + 1));
         let written = {
             let (state, piece, incoming) = (state.clone(), piece.clone(), incoming.clone());
-            blocking(move || write_piece(&state, &piece, &data, &incoming)).await
+            let mut staging = self.staging.clone().lock_owned().await;
+            blocking(move || {
+                *staging = Staging::default();
+                write_piece(&state, &piece, &data, &incoming)
+            })
+            .await
         };
         if let Err(error) = written {
             self.expected = None;
-            return Err(RpcError::new(ErrorCode::DiskFailed, error.to_string()));
+            return Err(disk_failed(error));
         }
         if !piece.last {
             return Ok(None);
         }
         self.expected = None;
-        let (meta, received) = (piece.meta.clone(), incoming.clone());
-        let verify = move || {
-            expect_meta(&received, &meta)?;
-            // The checksums of the pieces prove only that the sender's bytes arrived.
-            Store::verify_directory(&received).map_err(io::Error::other)
-        };
-        blocking(verify)
+        blocking(move || verify_received(incoming, piece.meta))
             .await
-            .map_err(|error| RpcError::new(ErrorCode::ChecksumMismatch, error.to_string()))?;
-        Ok(Some(Snapshot {
-            meta: piece.meta,
-            snapshot: SnapshotHandle {
-                directory: incoming,
-                hold: None,
-            },
-        }))
+            .map(Some)
     }
+
+    /// Takes a step of a transfer that resumes by file.
+    pub async fn step(
+        &mut self,
+        state: &Arc<State>,
+        step: Step,
+        payload: Bytes,
+    ) -> Result<StepOutcome, RpcError> {
+        self.expected = None;
+        let (state, mut staging) = (state.clone(), self.staging.clone().lock_owned().await);
+        blocking(move || staging.apply(&state, step, &payload)).await
+    }
+}
+
+/// Reads all of a snapshot: a transfer's checksums prove only that the sender's bytes arrived. Blocks.
+fn verify_received(directory: PathBuf, meta: SnapshotMeta) -> Result<Snapshot, RpcError> {
+    expect_meta(&directory, &meta)
+        .and_then(|()| Store::verify_directory(&directory).map_err(io::Error::other))
+        .map_err(|error| RpcError::new(ErrorCode::ChecksumMismatch, error.to_string()))?;
+    let snapshot = SnapshotHandle {
+        directory,
+        hold: None,
+    };
+    Ok(Snapshot { meta, snapshot })
+}
+
+fn disk_failed(error: io::Error) -> RpcError {
+    RpcError::new(ErrorCode::DiskFailed, error.to_string())
 }
 
 /// Whether a file of a checkpoint can have this name. Such a name cannot lead out of a directory.

@@ -274,6 +274,7 @@ impl NamenodeService {
             Method::RaftAppend
             | Method::RaftVote
             | Method::RaftSnapshot
+            | Method::RaftSnapshotStep
             | Method::RaftTransfer
             | Method::ReadIndex => self.group.handle(peer, method, request).await,
             Method::Hello
@@ -322,6 +323,7 @@ impl Service for NamenodeService {
             Method::StatusPage,
             Method::Background,
             Method::RaftSnapshot,
+            Method::RaftSnapshotStep,
             Method::ReplicaReport,
             Method::RaftAppend,
             Method::Changes,

@@ -78,6 +78,7 @@ fn needed_role(method: Method) -> Option<Role> {
         | Method::RaftAppend
         | Method::RaftVote
         | Method::RaftSnapshot
+        | Method::RaftSnapshotStep
         | Method::RaftTransfer
         | Method::ReadIndex => Some(Role::Namenode),
         Method::FetchS3Key => Some(Role::S3),

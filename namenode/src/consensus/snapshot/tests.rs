@@ -2,6 +2,7 @@
 //! the log begins where it ends.
 
 mod pieces;
+mod resuming;
 mod sending;
 mod stopping;
 mod stopping_disk;
