@@ -91,6 +91,9 @@ pub struct NamenodeConfig {
     #[serde(default)]
     #[serde(deserialize_with = "path::deserialize_string")]
     pub audit_log: String,
+    /// Resources of the metadata store.
+    #[serde(default)]
+    pub store: StoreSettings,
     /// Timing of the Raft group; the same on all namenodes.
     #[serde(default)]
     pub raft: RaftSettings,
@@ -215,6 +218,53 @@ impl FoundingSettings {
     }
 }
 
+/// Resources of the metadata store.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct StoreSettings {
+    /// Threads that flush and compact. Default 2, 1 to 64.
+    pub background_jobs: i32,
+    /// Memory for changes that are not in table files yet. Default 64 MiB, 4 MiB to 16 GiB.
+    pub memtable_memory: ByteSize,
+    /// Table files that are open at once. Default 1,000, 64 to 1,000,000.
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
+    pub open_files_max: i32,
+}
+
+impl Default for StoreSettings {
+    fn default() -> Self {
+        let options = StoreOptions::default();
+        Self {
+            background_jobs: options.background_jobs,
+            memtable_memory: ByteSize::new(options.memtable_bytes as u64),
+            open_files_max: options.open_files_max,
+        }
+    }
+}
+
+impl StoreSettings {
+    fn validate(&self) -> Result<(), BadSetting> {
+        in_range(
+            "store.background_jobs",
+            "1 to 64",
+            (1..=64).contains(&self.background_jobs),
+            self.background_jobs,
+        )?;
+        in_range(
+            "store.memtable_memory",
+            "4 MiB to 16 GiB",
+            (4 << 20..=16 << 30).contains(&self.memtable_memory.bytes()),
+            self.memtable_memory,
+        )?;
+        in_range(
+            "store.open_files_max",
+            "64 to 1000000",
+            (64..=1_000_000).contains(&self.open_files_max),
+            self.open_files_max,
+        )
+    }
+}
+
 /// Timing of the Raft group.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -280,6 +330,7 @@ impl NamenodeConfig {
             recall_waiters_max: default_recall_waiters_max(),
             subscription_memory: default_subscription_memory(),
             audit_log: String::new(),
+            store: StoreSettings::default(),
             raft: RaftSettings::default(),
             gateway: GatewaySettings::default(),
             security: SecuritySettings::default(),
@@ -310,6 +361,7 @@ impl NamenodeConfig {
         if self.directory.as_os_str().is_empty() {
             return Err(bad("directory", "a path", "empty"));
         }
+        self.store.validate()?;
         let cluster = &self.cluster;
         check_cluster_settings(&cluster.to_cluster())?;
         in_range(
@@ -451,7 +503,10 @@ impl NamenodeConfig {
         let cache_bytes = usize::try_from(self.cache.bytes()).unwrap_or(usize::MAX);
         StoreOptions {
             cache_bytes,
-            ..StoreOptions::default()
+            memtable_bytes: usize::try_from(self.store.memtable_memory.bytes())
+                .unwrap_or(usize::MAX),
+            open_files_max: self.store.open_files_max,
+            background_jobs: self.store.background_jobs,
         }
     }
 }
@@ -524,4 +579,41 @@ fn gateway_settings<'de, D: Deserializer<'de>>(from: D) -> Result<GatewaySetting
     let mut settings = GatewaySettings::deserialize(from)?;
     settings.audit_log = path::resolve_string(settings.audit_log)?;
     Ok(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NamenodeConfig, StoreOptions};
+
+    fn parse(settings: &str) -> NamenodeConfig {
+        let text = format!("directory = '/n'\n{settings}");
+        cairn_protocol::config::parse(&text, "n.toml".as_ref()).unwrap()
+    }
+
+    #[test]
+    fn store_settings_reach_the_store() {
+        let config =
+            parse("[store]\nbackground_jobs = 8\nmemtable_memory = '1 GiB'\nopen_files_max = 5000");
+        config.validate().unwrap();
+        let expected = StoreOptions {
+            background_jobs: 8,
+            memtable_bytes: 1 << 30,
+            open_files_max: 5000,
+            ..StoreOptions::default()
+        };
+        assert_eq!(config.store_options(), expected);
+    }
+
+    #[test]
+    fn a_resource_setting_out_of_range_is_named() {
+        for (key, value) in [
+            ("store.background_jobs", "-1"),
+            ("store.memtable_memory", "'1 MiB'"),
+            ("store.open_files_max", "0"),
+            ("raft.log_retention", "'1 TiB'"),
+        ] {
+            let config = parse(&format!("{key} = {value}"));
+            assert_eq!(config.validate().unwrap_err().key, key);
+        }
+    }
 }
