@@ -86,6 +86,10 @@ pub struct NamenodeConfig {
     /// Memory for the record of which mounts cache which inodes. Default 1 GiB.
     #[serde(default = "default_subscription_memory")]
     pub subscription_memory: ByteSize,
+    /// The most entries that a recursive removal checks for permission. Default 10,000,000, at least 1.
+    #[serde(default = "default_recursive_remove_entries_max")]
+    #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
+    pub recursive_remove_entries_max: usize,
     /// File for the audit log of changes: a line of JSON for each change that a client asks for, denied ones too, written by the namenode that
     /// leads. At 64 MiB it is renamed; four old ones are kept. Default: none.
     #[serde(default)]
@@ -134,6 +138,10 @@ pub(crate) fn default_recall_waiters_max() -> u32 {
 
 pub(crate) fn default_subscription_memory() -> ByteSize {
     ByteSize::gib(1)
+}
+
+fn default_recursive_remove_entries_max() -> usize {
+    10_000_000
 }
 
 fn default_reserve() -> ByteSize {
@@ -329,6 +337,7 @@ impl NamenodeConfig {
             polls_max: default_polls_max(),
             recall_waiters_max: default_recall_waiters_max(),
             subscription_memory: default_subscription_memory(),
+            recursive_remove_entries_max: default_recursive_remove_entries_max(),
             audit_log: String::new(),
             store: StoreSettings::default(),
             raft: RaftSettings::default(),
@@ -362,6 +371,12 @@ impl NamenodeConfig {
             return Err(bad("directory", "a path", "empty"));
         }
         self.store.validate()?;
+        in_range(
+            "recursive_remove_entries_max",
+            "at least 1",
+            self.recursive_remove_entries_max > 0,
+            self.recursive_remove_entries_max,
+        )?;
         let cluster = &self.cluster;
         check_cluster_settings(&cluster.to_cluster())?;
         in_range(
@@ -610,6 +625,7 @@ mod tests {
             ("store.background_jobs", "-1"),
             ("store.memtable_memory", "'1 MiB'"),
             ("store.open_files_max", "0"),
+            ("recursive_remove_entries_max", "0"),
             ("raft.log_retention", "'1 TiB'"),
         ] {
             let config = parse(&format!("{key} = {value}"));

@@ -189,6 +189,7 @@ impl Namenode {
                 founder: founder.clone(),
                 removed: removed.clone(),
                 metrics: metrics.clone(),
+                recursive_remove_entries_max: config.recursive_remove_entries_max,
                 audit_log: (!config.audit_log.is_empty())
                     .then(|| AuditLog::start(&config.audit_log, tasks)),
                 stopping: tasks.shutdown_token(),

@@ -81,6 +81,8 @@ pub(crate) struct Parts {
     pub removed: Removed,
     /// Counters of this process.
     pub metrics: Metrics,
+    /// The most entries that a recursive removal checks for permission.
+    pub recursive_remove_entries_max: usize,
     /// Of changes, if the settings name a file.
     pub audit_log: Option<AuditLog>,
     /// Cancelled when the process is about to end: calls that only wait are answered.
@@ -119,6 +121,7 @@ pub(crate) struct NamenodeService {
     cluster: ClusterCell,
     metrics: Metrics,
     counters: ServiceMetrics,
+    recursive_remove_entries_max: usize,
     audit_log: Option<AuditLog>,
     stopping: CancellationToken,
     polls: Limit,
@@ -156,6 +159,7 @@ impl NamenodeService {
             cluster,
             metrics: parts.metrics,
             counters,
+            recursive_remove_entries_max: parts.recursive_remove_entries_max,
             audit_log: parts.audit_log,
             stopping: parts.stopping,
             polls: Limit::polls(config::default_polls_max()),

@@ -99,13 +99,14 @@ impl NamenodeService {
         loop {
             let (store, caller, location) = (store.clone(), caller.clone(), location.clone());
             let unproved = unproved.to_vec();
+            let entries_max = self.recursive_remove_entries_max;
             // Before the snapshot is taken.
             let index = self.applied_index();
             let checked = cairn_daemon::blocking(move || {
                 let snapshot = store.snapshot();
                 // First, for a refusal tells of what is in the tree.
                 namespace::check_reach(&snapshot, &caller, &unproved)?;
-                namespace::check_remove_tree(&snapshot, &caller, &location)
+                namespace::check_remove_tree(&snapshot, &caller, &location, entries_max)
             });
             match checked.await {
                 Err(OpError::Delegated(directory)) => {

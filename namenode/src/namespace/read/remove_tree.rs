@@ -13,9 +13,6 @@ use crate::namespace::{delegation, inode, tree};
 use crate::store::records::DirentRecord;
 use crate::store::{self, Read};
 
-/// Most entries that one call looks at.
-const ENTRIES_MAX: usize = 10_000_000;
-
 /// Entries of one directory that are read at a time.
 const PAGE_ENTRIES: usize = 1_000;
 
@@ -34,6 +31,7 @@ pub fn check_remove_tree(
     read: &impl Read,
     caller: &Caller,
     location: &Location,
+    entries_max: usize,
 ) -> Result<InodeId, OpError> {
     let top = path::resolve(read, caller, location, false)?;
     let checked = top.id;
@@ -42,11 +40,12 @@ pub fn check_remove_tree(
     }
     let mut stack = Vec::new();
     enter(read, caller, location, (&[], top), &mut stack)?;
-    let mut budget = ENTRIES_MAX;
+    let mut budget = entries_max.saturating_add(1);
     while let Some(level) = stack.last_mut() {
         if budget == 0 {
             let message = format!(
-                "{} has more than {ENTRIES_MAX} entries to check: remove parts of it first",
+                "{} has more than {entries_max} entries to check: remove parts of it first, or \
+                 raise `recursive_remove_entries_max` on the namenodes",
                 path::show(location)
             );
             return Err(OpError::new(ErrorCode::TooLarge, message));

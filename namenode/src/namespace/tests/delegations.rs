@@ -943,7 +943,12 @@ fn a_tree_is_removed_after_the_holders_in_it_have_told() {
     delegating.give_back(A, delegating.directory);
     let check = |delegating: &Delegating, session| {
         let caller = delegating.asks(session);
-        check_remove_tree(&delegating.world.store.snapshot(), &caller, &at("/d"))
+        check_remove_tree(
+            &delegating.world.store.snapshot(),
+            &caller,
+            &at("/d"),
+            usize::MAX,
+        )
     };
     match check(&delegating, B) {
         Err(OpError::Delegated(directory)) => assert_eq!(directory.0, sub),

@@ -257,7 +257,7 @@ fn a_tree_is_removed_only_by_who_may_remove_each_part() {
     let mut world = World::new();
     let check = |world: &World, who: u32| {
         let at = Location::path("/d");
-        match check_remove_tree(&world.store.snapshot(), &user(who), &at) {
+        match check_remove_tree(&world.store.snapshot(), &user(who), &at, usize::MAX) {
             Ok(_) => Ok(()),
             Err(OpError::Failure(failure)) => Err((failure.code, failure.message)),
             Err(error) => panic!("{error}"),
@@ -291,7 +291,12 @@ fn a_tree_is_removed_only_by_who_may_remove_each_part() {
     assert_eq!(check(&world, 0), Ok(()));
     world.change(&user(1), mkdir("/e", 0o700)).unwrap();
     world.change(&user(1), mkdir("/e/f", 0o700)).unwrap();
-    let top = check_remove_tree(&world.store.snapshot(), &user(2), &Location::path("/e"));
+    let top = check_remove_tree(
+        &world.store.snapshot(),
+        &user(2),
+        &Location::path("/e"),
+        usize::MAX,
+    );
     let Err(OpError::Failure(failure)) = top else {
         panic!("not refused");
     };
@@ -305,7 +310,13 @@ fn a_tree_that_took_the_name_of_the_checked_one_stays() {
     for (uid, path) in [(1, "/d"), (1, "/d/mine"), (2, "/e"), (2, "/e/theirs")] {
         world.change(&user(uid), mkdir(path, 0o700)).unwrap();
     }
-    let checked = check_remove_tree(&world.store.snapshot(), &me, &Location::path("/d")).unwrap();
+    let checked = check_remove_tree(
+        &world.store.snapshot(),
+        &me,
+        &Location::path("/d"),
+        usize::MAX,
+    )
+    .unwrap();
     world.rename(&me, "/d", "/c", RenameMode::Replace).unwrap();
     world.rename(&me, "/e", "/d", RenameMode::Replace).unwrap();
     for (path, code) in [("/d", ErrorCode::PreconditionFailed as u32), ("/c", 0)] {
@@ -344,7 +355,8 @@ fn a_tree_stays_that_a_directory_was_moved_into_while_it_was_checked() {
             world.change(&user(2), mkdir(path, 0o700)).unwrap();
         }
         let location = Location::path("/d");
-        let checked = check_remove_tree(&world.store.snapshot(), &me, &location).unwrap();
+        let checked =
+            check_remove_tree(&world.store.snapshot(), &me, &location, usize::MAX).unwrap();
         let index = world.index;
         world.rename(&me, source, target, mode).unwrap();
         let mut command = world.next(&me, OperationKind::RemoveTree(RemoveTree { location }));
@@ -413,4 +425,26 @@ fn renames_in_one_entry_do_not_hide_what_they_move_into_a_tree() {
     command.checked_index = index;
     let outcome = world.command(CommandKind::Client(command));
     assert_eq!(outcome.code, ErrorCode::PreconditionFailed as u32);
+}
+
+#[test]
+fn a_tree_above_the_removal_limit_is_refused_with_the_name_of_the_setting() {
+    let mut world = World::new();
+    for path in ["/d", "/d/a", "/d/a/b"] {
+        world.change(&user(1), mkdir(path, 0o700)).unwrap();
+    }
+    let check = |max| {
+        check_remove_tree(
+            &world.store.snapshot(),
+            &user(1),
+            &Location::path("/d"),
+            max,
+        )
+    };
+    check(2).unwrap();
+    let refusal = check(1).unwrap_err().to_string();
+    assert!(
+        refusal.contains("`recursive_remove_entries_max`"),
+        "{refusal}"
+    );
 }
