@@ -154,10 +154,10 @@ impl Ls {
         let mut scope = Scope::literal(session, &self.path)?;
         let filter = self.conditions.filter(session).await?;
         let complete = self.recursive || filter.id.is_some() || self.name.is_some();
-        let mut page = scope.list(session, complete).await?;
+        let mut page = scope.list(session, complete, filter).await?;
         if page.entries.is_empty() {
             for other in Scope::alternatives(session, &self.path).await? {
-                let found = other.list(session, complete).await?;
+                let found = other.list(session, complete, filter).await?;
                 if !found.entries.is_empty() {
                     (scope, page) = (other, found);
                     break;
@@ -182,7 +182,7 @@ impl Ls {
                 .to_lowercase()
                 .contains(&text)
         };
-        entries.retain(|entry| filter.matches(entry) && has_text(&entry.path));
+        entries.retain(|entry| has_text(&entry.path));
         entries.sort_by(|a, b| (a.deleted_ns, &a.path).cmp(&(b.deleted_ns, &b.path)));
         if self.json {
             return print_json(session, &entries);
@@ -234,7 +234,12 @@ fn print_json(session: &mut Session, entries: &[TrashEntry]) -> anyhow::Result<(
 /// A purge cannot be undone, so it only names what a pattern, a link or a mount's path may mean.
 async fn refuse_guess(session: &mut Session, typed: &OsString) -> anyhow::Result<()> {
     for other in Scope::alternatives(session, typed).await? {
-        if let Some(entry) = other.list(session, true).await?.entries.first() {
+        if let Some(entry) = other
+            .list(session, true, TrashFilter::default())
+            .await?
+            .entries
+            .first()
+        {
             session.report(format!(
                 "{}: a purge needs the path as `dfs trash ls` shows it, such as {}",
                 escape(typed.as_encoded_bytes()),
@@ -254,7 +259,13 @@ impl Purge {
             let scope = Scope::literal(session, typed)?;
             let count = session.fs.purge_trash(&scope.path, filter).await?;
             purged += count;
-            if count == 0 && scope.list(session, true).await?.entries.is_empty() {
+            if count == 0
+                && scope
+                    .list(session, true, TrashFilter::default())
+                    .await?
+                    .entries
+                    .is_empty()
+            {
                 refuse_guess(session, typed).await?;
             }
         }

@@ -98,6 +98,9 @@ pub(super) fn record_swept(txn: &mut Txn, parent: &TrashRecord, name: &[u8], nod
 fn add(txn: &mut Txn, mut record: TrashRecord, node: &mut Node) {
     let is_last = inode::is_directory(&node.inode) || node.inode.nlink == 1;
     record.inode = node.id.0;
+    if txn.cluster().feature_level >= level::SCALE {
+        record.recorded_ns = txn.cluster().last_stamp_ns;
+    }
     record.bytes = if is_last { node.inode.allocated } else { 0 };
     if let Some(details) = &mut record.details {
         // `rm -r` on a mount has emptied the directory by now.

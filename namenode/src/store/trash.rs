@@ -44,6 +44,9 @@ pub struct TrashRecord {
     /// Present once the entry was restored or purged. Level 9.
     #[prost(message, optional, tag = "10")]
     pub tombstone: Option<Tombstone>,
+    /// When the entry was added. Unlike `deleted_ns`, it never falls as ids rise. Level 10.
+    #[prost(fixed64, tag = "200")]
+    pub recorded_ns: u64,
 }
 
 /// What a restored or purged entry remembers of its inode.
@@ -149,6 +152,27 @@ pub fn scan(reader: &impl Read, start: u64, visit: &mut VisitEntry<'_>) -> Resul
             visit(entry, record)
         },
     )
+}
+
+/// An id below which all entries were deleted before `since_ns`, found by bisection.
+pub fn first_since(reader: &impl Read, since_ns: u64) -> Result<u64, StoreError> {
+    let (mut first, mut low) = (0, 0);
+    let mut high = reader.cluster_record()?.last_trash_entry + 1;
+    while since_ns > 0 && low < high {
+        let middle = low.midpoint(high);
+        let mut found = None;
+        scan(reader, middle, &mut |id, record| {
+            found = Some((id, record.recorded_ns));
+            Ok(false)
+        })?;
+        match found {
+            // An entry from before level 10 proves nothing about those below it.
+            Some((id, 0)) => low = id + 1,
+            Some((id, time_ns)) if time_ns < since_ns => (first, low) = (id + 1, id + 1),
+            _ => high = middle,
+        }
+    }
+    Ok(first)
 }
 
 /// Visits the entries up to and including `last`, newest first.

@@ -29,6 +29,9 @@ pub struct ListTrashRequest {
     /// deleted directories.
     #[prost(string, tag = "142")]
     pub name: String,
+    /// The namenode may skip entries that were deleted before this time.
+    #[prost(fixed64, tag = "200")]
+    pub since_ns: u64,
 }
 
 /// One page of the trash. It may be empty although more pages follow.

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use cairn_client::{TrashPage, glob, normalise};
+use cairn_client::{TrashFilter, TrashPage, glob, normalise};
 use globset::GlobMatcher;
 
 use crate::paths::{base_name, join, parent};
@@ -97,10 +97,11 @@ impl Scope {
         &self,
         session: &Session,
         complete: bool,
+        filter: TrashFilter,
     ) -> anyhow::Result<TrashPage> {
         let mut page = session
             .fs
-            .list_trash(&self.path, complete || self.has_pattern())
+            .list_trash_matching(&self.path, complete || self.has_pattern(), filter)
             .await?;
         page.entries.retain(|entry| self.contains(&entry.path));
         Ok(page)

@@ -5,7 +5,9 @@ use std::io::Write;
 use std::sync::Arc;
 
 use anyhow::bail;
-use cairn_client::{ErrorCode, Place, TrashRestoreOptions, TrashRestoreReport, counted, normalise};
+use cairn_client::{
+    ErrorCode, Place, TrashFilter, TrashRestoreOptions, TrashRestoreReport, counted, normalise,
+};
 use clap::Args;
 
 use super::Conditions;
@@ -82,7 +84,11 @@ impl Restore {
                 Err(error) => error,
             };
             if error.code() != ErrorCode::NotFound
-                || !scope.list(session, true).await?.entries.is_empty()
+                || !scope
+                    .list(session, true, TrashFilter::default())
+                    .await?
+                    .entries
+                    .is_empty()
             {
                 return Err(error.into());
             }

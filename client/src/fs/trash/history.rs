@@ -33,10 +33,20 @@ impl Record {
         self.entry.deleted_ns.saturating_sub(self.details.delay_ns)
     }
 
+    fn run_begin_ns(&self) -> u64 {
+        match self.details.run_ns {
+            0 => self.entry.deleted_ns,
+            run_ns => run_ns,
+        }
+    }
+
     pub(super) fn lifetime_ns(&self) -> u64 {
         self.end_ns().saturating_sub(self.entry.attributes.btime_ns)
     }
 }
+
+/// A history starts this much earlier than asked, to include the runs that were under way.
+const RUN_MARGIN_NS: u64 = 600 * 1_000_000_000;
 
 #[derive(Default)]
 pub(super) struct History {
@@ -48,10 +58,42 @@ pub(super) struct History {
 impl FileSystem {
     /// The records at and below a path, and those of the directories above it.
     pub(super) async fn trash_history(&self, path: &[u8], flushes_mounts: bool) -> Result<History> {
+        self.read_history(path, flushes_mounts, 0).await
+    }
+
+    /// As much of the history as a restore of the deletions since `since_ns` depends on.
+    pub(super) async fn trash_history_since(
+        &self,
+        path: &[u8],
+        flushes_mounts: bool,
+        since_ns: u64,
+    ) -> Result<History> {
+        let start_ns = since_ns.saturating_sub(RUN_MARGIN_NS);
+        let history = self.read_history(path, flushes_mounts, start_ns).await?;
+        // A run is judged as a whole, and older records explain why nothing matches.
+        let recent = history
+            .records
+            .iter()
+            .filter(|it| it.entry.deleted_ns >= since_ns);
+        let begin_ns = recent.map(Record::run_begin_ns).min().unwrap_or(0);
+        if begin_ns >= start_ns {
+            return Ok(history);
+        }
+        self.read_history(path, false, begin_ns.saturating_sub(RUN_MARGIN_NS))
+            .await
+    }
+
+    async fn read_history(
+        &self,
+        path: &[u8],
+        flushes_mounts: bool,
+        since_ns: u64,
+    ) -> Result<History> {
         let (mut history, mut cursor) = (History::default(), 0);
         loop {
             let request = ListTrashRequest {
                 cursor,
+                since_ns,
                 complete: true,
                 with_tombstones: true,
                 flushes_mounts: flushes_mounts && cursor == 0,

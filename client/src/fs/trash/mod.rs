@@ -113,10 +113,31 @@ impl FileSystem {
 
     /// All pages of [`FileSystem::trash_page`] as one. Takes memory for every entry. Cancel-safe.
     pub async fn list_trash(&self, path: impl AsRef<[u8]>, complete: bool) -> Result<TrashPage> {
-        let (mut entries, mut cursor) = (Vec::new(), 0);
+        self.list_trash_matching(path, complete, TrashFilter::default())
+            .await
+    }
+
+    /// The entries of [`FileSystem::list_trash`] that match a filter. With an id or a time, the
+    /// namenode scans only that part of the trash. Cancel-safe.
+    pub async fn list_trash_matching(
+        &self,
+        path: impl AsRef<[u8]>,
+        complete: bool,
+        filter: TrashFilter,
+    ) -> Result<TrashPage> {
+        let (mut entries, mut cursor) = (Vec::new(), filter.id.unwrap_or(0));
         loop {
-            let mut page = self.trash_page(path.as_ref(), cursor, complete).await?;
-            entries.append(&mut page.entries);
+            let request = ListTrashRequest {
+                cursor,
+                complete,
+                since_ns: filter.since_ns.unwrap_or(0),
+                ..ListTrashRequest::default()
+            };
+            let mut page: TrashPage = self.request_trash(path.as_ref(), request).await?;
+            entries.extend(page.entries.drain(..).filter(|it| filter.matches(it)));
+            if filter.id.is_some() && page.next != filter.id {
+                (page.next, page.is_waiting) = (None, false);
+            }
             let Some(next) = page.next else {
                 return Ok(TrashPage { entries, ..page });
             };

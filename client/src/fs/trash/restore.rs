@@ -110,9 +110,15 @@ impl FileSystem {
         let directory = occupant
             .as_ref()
             .filter(|it| it.kind() == InodeKind::Directory);
+        // A restore under another name may continue an earlier one, of any age.
+        let since_ns = options.filter.since_ns.filter(|_| options.to.is_none());
         // Looking the path up has made a mount flush its deletions there, but not in subdirectories.
         let mut history = self
-            .trash_history(path, directory.is_some_and(|it| it.nlink > 2))
+            .trash_history_since(
+                path,
+                directory.is_some_and(|it| it.nlink > 2),
+                since_ns.unwrap_or(0),
+            )
             .await?;
         if let (Some(to), Some(directory)) = (&options.to, directory) {
             self.add_moved_contents(&mut history, path, to, directory.inode)

@@ -1,7 +1,9 @@
 //! One page of the trash below a path.
 //!
-//! Entries know their directory, not their path, so this scans all entries and works out the path of
-//! each directory once. A caller sees an entry that concerns them if they may search every directory
+//! Entries know their directory, not their path, so this scans all entries since the requested
+//! time, and works out the path of each directory once.
+//!
+//! A caller sees an entry that concerns them if they may search every directory
 //! above it. The name of a directory that the request does not spell out also needs read permission
 //! on its parent, unless the caller owns it.
 
@@ -61,7 +63,11 @@ pub fn list_trash(
         ..ListTrashReply::default()
     };
     let (mut scanned, mut bytes) = (0, 0);
+    let oldest = store::trash::first_since(read, request.since_ns)?;
     let mut visit = |id, record: TrashRecord| {
+        if id < oldest {
+            return Ok(false);
+        }
         if scanned == SCANNED_MAX || bytes >= PAGE_BYTES {
             page.next = Some(id);
             return Ok(false);
@@ -82,7 +88,7 @@ pub fn list_trash(
         Ok(true)
     };
     match (request.complete, request.cursor) {
-        (true, first) => store::trash::scan(read, first, &mut visit)?,
+        (true, first) => store::trash::scan(read, first.max(oldest), &mut visit)?,
         (false, 0) => store::trash::scan_back(read, u64::MAX, &mut visit)?,
         (false, last) => store::trash::scan_back(read, last, &mut visit)?,
     }

@@ -583,3 +583,31 @@ fn a_tombstone_keeps_nothing_and_expires_without_harm_to_the_restored_file() {
     );
     assert_eq!(world.names(&user(1), "/").unwrap(), ["restored"]);
 }
+
+#[test]
+fn a_time_bounds_the_scan_although_a_sweep_adds_older_deletions_later() {
+    for (level, first) in [(level::RESTORES, 1), (level::SCALE, 2)] {
+        let mut world = World::new();
+        enable(&mut world, level);
+        world.mkdir(&user(0), "/old").unwrap();
+        world.mkdir(&user(0), "/new").unwrap();
+        for n in 0..10 {
+            file(&mut world, 0, &format!("/old/{n}"));
+        }
+        world.remove_tree(&user(0), "/old").unwrap();
+        world.now_ns += GRACE_NS;
+        world.remove_tree(&user(0), "/new").unwrap();
+        sweep(&mut world);
+        let since_ns = list(&world, &user(0), "/new", true)[0].deleted_ns;
+        for complete in [true, false] {
+            let request = ListTrashRequest {
+                path: "/".into(),
+                complete,
+                since_ns,
+                ..ListTrashRequest::default()
+            };
+            let page = list_trash(&world.store.snapshot(), &user(0), &request).unwrap();
+            assert_eq!(page.entries.iter().map(|it| it.id).min(), Some(first));
+        }
+    }
+}
