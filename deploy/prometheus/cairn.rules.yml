@@ -74,7 +74,7 @@ groups:
         labels: {severity: warn}
         annotations:
           summary: "A replica has not been scrubbed for {{ $value | humanizeDuration }}"
-          description: "Damage to data that is never read goes unnoticed. Raise scrub_rate on the datanodes."
+          description: "Damage to data that is never read goes unnoticed. Raise scrub_rate_per_volume on the datanodes."
       - alert: CairnNamenodeSilent
         expr: max(dfs_namenode_cluster_namenodes_silent) > 0 and max(dfs_namenode_cluster_answers) == 1
         for: 2m
