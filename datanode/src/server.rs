@@ -115,7 +115,7 @@ impl Datanode {
             registered: Arc::clone(&datanode.registered),
             certificates: datanode.certificates.subscribe(),
         };
-        parts.run(listener, reporter, rng, tasks);
+        parts.run(&config, listener, reporter, rng, tasks);
         tracing::info!(address = datanode.address, %bound, volumes = config.volumes.len(), "datanode started");
         Ok(datanode)
     }
@@ -241,7 +241,14 @@ impl Parts {
     }
 
     /// Starts the components, those that others build on first.
-    fn run(self, listener: TcpListener, reporter: Reporter, rng: StdRng, tasks: &Tasks) {
+    fn run(
+        self,
+        config: &DatanodeConfig,
+        listener: TcpListener,
+        reporter: Reporter,
+        rng: StdRng,
+        tasks: &Tasks,
+    ) {
         let Self {
             transfer,
             commands,
