@@ -10,6 +10,7 @@
 //! removal.rs    how it notices that it does not any more
 //! monitor.rs    the health of the other namenodes
 //! backup.rs     backups on a local disk;  recovery.rs: a new cluster from one, or from a survivor
+//! preload.rs    a new cluster from generated table files, for benchmarks
 //! server.rs     builds and wires all of it
 //! ```
 
@@ -26,6 +27,7 @@ mod metrics;
 mod monitor;
 pub mod namespace;
 mod outages;
+pub mod preload;
 pub mod recovery;
 mod removal;
 pub mod server;

@@ -139,7 +139,7 @@ async fn fill(
     let id = random_id(&mut rand::rng());
     let mut log = LogStore::open(doors.disk, &config.directory.join("log"), doors.log)?;
     let change = |txn: &mut Txn, index| succeed(txn, (index, now_ns), begin);
-    offline::restart_group(&mut log, &state, (id, address), change).await?;
+    offline::restart_group(&mut log, &state, id, &[(id, address)], change).await?;
     let cluster = state.store().snapshot().cluster_record()?.cluster_id;
     let cluster = Uuid(cluster.as_slice().try_into()?);
     directory.join_node(id)?;

@@ -29,21 +29,24 @@ pub(crate) async fn replay(log: &mut LogStore, state: &Arc<State>) -> io::Result
     StateMachine::new(state.clone()).apply(entries).await
 }
 
-/// Commits what `change` writes as the next entry of the state, and makes `id` the only member. The empty `log` continues from there.
+/// Commits what `change` writes as the next entry of the state, with `voters` as the group.
+/// The empty `log` of member `id` continues from there.
 pub(crate) async fn restart_group(
     log: &mut LogStore,
     state: &State,
-    (id, address): (NodeId, String),
+    id: NodeId,
+    voters: &[(NodeId, String)],
     change: impl FnOnce(&mut Txn, u64) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let applied = state.applied_log_id();
     let term = applied.map_or(0, |it| it.leader_id.term) + 1;
     let log_id = LogId::new_term_index(term, applied.map_or(0, |it| it.index) + 1);
-    let member = Member {
-        address,
+    let member = |address: &str| Member {
+        address: address.to_owned(),
         ..Member::default()
     };
-    let members = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]))?;
+    let nodes = BTreeMap::from_iter(voters.iter().map(|(id, address)| (*id, member(address))));
+    let members = Membership::new(vec![BTreeSet::from_iter(nodes.keys().copied())], nodes)?;
     let members = StoredMembership::new(Some(log_id), members);
     let store = state.store();
     {

@@ -111,7 +111,8 @@ pub fn decode_pair(key: &[u8], value: &[u8]) -> Result<(ChunkId, ChunkUse), Stor
     ))
 }
 
-fn encode_length(length: u64) -> Vec<u8> {
+/// The value of a use: its length, little-endian, without trailing zeros.
+pub fn encode_length(length: u64) -> Vec<u8> {
     let used = 8 - length.leading_zeros() as usize / 8;
     length.to_le_bytes()[..used].to_vec()
 }

@@ -64,7 +64,7 @@ pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<DB, StoreError>
     Ok(db)
 }
 
-fn database_options(options: &StoreOptions) -> Result<Options, rocksdb::Error> {
+pub(super) fn database_options(options: &StoreOptions) -> Result<Options, rocksdb::Error> {
     // A clean end loses what was not flushed, exactly as a crash does: there is one way to start, and it is the one
     // that tests exercise. The binding has no call for this option, only the string form.
     let mut settings =
