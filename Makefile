@@ -10,7 +10,8 @@ TEST_PROFILE ?= short
 OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
-	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery
+	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
+	bench-scale
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -115,6 +116,11 @@ bench-http: build ## Measures WebHDFS; writes bench-results/http.json.
 
 bench-recovery: build ## Measures backup, recovery and repair; prints a table.
 	@scripts/bench-recovery
+
+# Selecting cairn-cli too gives dependencies the same features as in `make build`, so nothing compiles twice.
+bench-scale: build ## Measures namenodes under 100 and 1,000 fake datanodes: make bench-scale ARGS=--help
+	@$(ENV) cargo build --release -p cairn-cli -p cairn-bench-scale && \
+		DFS=$${DFS:-$(RELEASE_DFS)} "$$CARGO_TARGET_DIR/release/bench-scale" --dir "$$CAIRN_CACHE/bench-scale" $(ARGS)
 
 bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS, HDFS and Garage; needs root.
 	@$(ENV) DFS=$(RELEASE_DFS) bench/run

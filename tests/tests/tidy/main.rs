@@ -18,6 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("gateway", &["client", "daemon", "protocol"]),
     ("cli", ALL),
     ("tests", ALL),
+    ("bench/scale", &["protocol", "daemon", "namenode"]),
 ];
 
 const ALL: &[&str] = &[
