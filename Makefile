@@ -11,7 +11,7 @@ OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
 	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
-	bench-scale
+	bench-scale bench-movement
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -121,6 +121,9 @@ bench-recovery: build ## Measures backup, recovery and repair; prints a table.
 bench-scale: build ## Measures namenodes under 100 and 1,000 fake datanodes: make bench-scale ARGS=--help
 	@$(ENV) cargo build --release -p cairn-cli -p cairn-bench-scale && \
 		DFS=$${DFS:-$(RELEASE_DFS)} "$$CARGO_TARGET_DIR/release/bench-scale" --dir "$$CAIRN_CACHE/bench-scale" $(ARGS)
+
+bench-movement: build ## Measures repair, balancing and compaction beside a reader; needs root.
+	@$(ENV) unshare --mount python3 -B bench/movement.py --dfs $(RELEASE_DFS) $(ARGS)
 
 bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS, HDFS and Garage; needs root.
 	@$(ENV) DFS=$(RELEASE_DFS) bench/run
