@@ -221,6 +221,7 @@ impl Cluster {
             volumes: vec![PathBuf::from("/volume-0"), PathBuf::from("/volume-1")],
             reserve: ByteSize::mib(64),
             host: name.clone(),
+            rack: format!("/rack-{}", self.options.racks.get(index).unwrap_or(&0)),
             heartbeat_interval: self.options.heartbeat_interval,
             write_memory: ByteSize::new(self.options.write_memory),
             ..DatanodeConfig::default()

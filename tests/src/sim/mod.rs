@@ -16,6 +16,7 @@
 //! history    names that all clients change: a linearizable history
 //! checks     invariants of the state of each namenode, as it runs
 //! verify     after healing: everything acknowledged is there, the cluster is whole again
+//! spread     after healing: replicas are in as many racks as possible
 //! run        one seed from founding to verdict
 //! scenarios  named histories that random seeds may take long to find
 //! recycling  counts log segments that live again
@@ -35,6 +36,7 @@ mod options;
 mod recycling;
 mod run;
 mod scenarios;
+mod spread;
 mod trace;
 mod verify;
 mod workload;

@@ -14,6 +14,8 @@ use rand::rngs::StdRng;
 pub(crate) struct Options {
     pub(crate) namenodes: usize,
     pub(crate) datanodes: usize,
+    /// The rack of each datanode. Those beyond the end of the list are in rack 0.
+    pub(crate) racks: Vec<usize>,
     pub(crate) chunk_size: u64,
     pub(crate) latency_min: Duration,
     pub(crate) latency_max: Duration,
@@ -54,6 +56,7 @@ impl Options {
         Self {
             namenodes: 3,
             datanodes: 4,
+            racks: Vec::new(),
             chunk_size: 1 << 20,
             latency_min: Duration::from_millis(1),
             latency_max: Duration::from_millis(3),
@@ -132,6 +135,13 @@ impl Options {
     /// Draws what came later, apart: the rest of a seed stays what it was. Segments so small that they are recycled while it runs.
     pub(crate) fn draw_more(&mut self, rng: &mut StdRng) {
         self.segment_bytes = rng.random_range(5..=16) * 4096;
+    }
+
+    /// Up to three racks, usually of unequal sizes.
+    pub(crate) fn draw_racks(&mut self, rng: &mut StdRng) {
+        self.racks = (0..self.datanodes)
+            .map(|_| rng.random_range(0..3_usize))
+            .collect();
     }
 
     /// No trash, one whose entries expire while faults happen, or one that outlasts the run.

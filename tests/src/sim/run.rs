@@ -17,6 +17,7 @@ use super::held::{self, Held, Holder, Visitor};
 use super::model::{ClientModel, Models};
 use super::options::Options;
 use super::scenarios::keep_lying;
+use super::spread;
 use super::trace::Trace;
 use super::verify::Verifier;
 use super::workload::{RECORDS, Worker};
@@ -83,6 +84,7 @@ pub fn run_seed(seed: u64, held: bool) -> Report {
     options.draw_more(&mut apart);
     options.draw_hardships(&mut StdRng::seed_from_u64(seed ^ 0x11A2));
     options.draw_trash(&mut StdRng::seed_from_u64(seed ^ 0x7_2A54));
+    options.draw_racks(&mut StdRng::seed_from_u64(seed ^ 0x2AC5));
     let mut operations = StdRng::seed_from_u64(seed ^ 0xD211_1500);
     let mut more_faults = faults::draw_slow_links(&mut operations, FAULTS_FOR);
     let mut drills = Drills::draw(&mut operations, &mut options, FAULTS_FOR);
@@ -180,6 +182,7 @@ fn run(
     if held_rng.is_some() {
         verify_held(cluster, &held, &models)?;
     }
+    spread::wait_until_restored(cluster)?;
     drills.verify(cluster)?;
     agree(cluster, &mut checks)
 }

@@ -10,9 +10,11 @@ mod leaders;
 mod lease;
 mod liar;
 mod outages;
+mod racks;
 mod readers;
 mod removed;
 mod replicas;
+mod scheduler;
 mod sealing;
 mod stage;
 mod write_leases;
@@ -138,6 +140,16 @@ const SCENARIOS: &[Scenario] = &[
         story: consensus::leader_dies_in_a_change,
     },
     plain("state-ahead-of-the-log", consensus::state_ahead_of_the_log),
+    Scenario {
+        name: "rack-spread",
+        options: racks::options,
+        story: racks::rack_spread,
+    },
+    Scenario {
+        name: "parallel-compaction",
+        options: scheduler::options,
+        story: scheduler::parallel_compaction,
+    },
 ];
 
 /// The seed of what a scenario leaves open, unless another one is asked for.
