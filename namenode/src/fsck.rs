@@ -8,13 +8,14 @@ mod names;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
-use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
+use cairn_protocol::messages::admin::{DatanodeAdminState, FsckProblem, FsckReply};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure};
 
 use self::budget::Budget;
 pub(crate) use self::files::files_page;
 use crate::namespace::invariants;
+use crate::redundancy::{Condition, Place, Redundancy, Standing};
 use crate::store::records::{ChunkRecord, ChunkState};
 use crate::store::{Read, StoreError};
 
@@ -27,6 +28,7 @@ const PASS_INVARIANTS: u8 = 1;
 const PASS_REPLICAS: u8 = 2;
 
 /// What the leader knows of datanodes and replicas besides the committed state.
+#[derive(Default)]
 pub(crate) struct Evidence {
     pub alive: BTreeSet<DatanodeId>,
     /// Replicas that are known bad, short or gone.
@@ -35,6 +37,31 @@ pub(crate) struct Evidence {
     pub missing: BTreeMap<Incarnation, bool>,
     /// Damaged chunks out of which what can be read is still being moved.
     pub rescued: BTreeSet<ChunkId>,
+    pub places: BTreeMap<DatanodeId, (DatanodeAdminState, Place)>,
+    /// The number of racks that can take replicas.
+    pub rack_count: usize,
+}
+
+impl Evidence {
+    fn redundancy(&self, record: &ChunkRecord) -> Redundancy {
+        let conditions = record.replicas.iter().map(|replica| {
+            let id = DatanodeId(replica.datanode);
+            let standing = if self.failed.contains(&Incarnation(replica.incarnation)) {
+                Standing::Failed
+            } else if self.alive.contains(&id) {
+                Standing::Unconfirmed
+            } else {
+                Standing::Away
+            };
+            let (admin, place) = self.places.get(&id).copied().unwrap_or_default();
+            Condition {
+                standing,
+                admin,
+                place,
+            }
+        });
+        Redundancy::of(record, conditions)
+    }
 }
 
 /// What is asked for.
@@ -116,20 +143,17 @@ fn loss(id: ChunkId, record: &ChunkRecord) -> Option<FsckProblem> {
 }
 
 fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Option<FsckProblem> {
+    let redundancy = evidence.redundancy(record);
     // What is being written is sealed when it loses a replica; here it counts if it began with too few.
-    if record.state() == ChunkState::Open
-        && (record.length == 0 || record.replicas.len() >= record.replication as usize)
-    {
+    if record.state() == ChunkState::Open && (record.length == 0 || !redundancy.lists_too_few()) {
         return None;
     }
     let on_live_datanodes = record
         .replicas
         .iter()
         .filter(|replica| evidence.alive.contains(&DatanodeId(replica.datanode)));
-    let reachable = on_live_datanodes.clone().count();
-    let live = on_live_datanodes
-        .filter(|replica| !evidence.failed.contains(&Incarnation(replica.incarnation)))
-        .count();
+    let reachable = on_live_datanodes.count();
+    let live = redundancy.live();
     let asked = record.replication as usize;
     let missing = || {
         let replicas = record.replicas.iter();
@@ -162,10 +186,15 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
             true,
             "no datanode that holds it is alive: start one",
         ),
-        live if live < asked => (
+        _ if redundancy.deficit() > 0 => (
             "under-replicated",
             false,
             "it will be re-replicated when a datanode is available",
+        ),
+        _ if redundancy.is_misplaced(evidence.rack_count) => (
+            "misplaced",
+            false,
+            "they are in too few racks, and one will move when another rack has space",
         ),
         _ => return None,
     };
@@ -207,8 +236,8 @@ mod tests {
             let evidence = Evidence {
                 alive: BTreeSet::from([DatanodeId(1)]),
                 failed: BTreeSet::from([Incarnation(10)]),
-                missing: Default::default(),
                 rescued,
+                ..Evidence::default()
             };
             replica_problem(ChunkId(7), &record, &evidence).unwrap()
         };

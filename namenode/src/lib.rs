@@ -6,6 +6,7 @@
 //! namespace/    operations: a pure function of (state, command); queries
 //! controllers/  the leader's loops: liveness, placement, sealing, replication, reclaim
 //! service/      what the process answers: authorise, stamp, translate, call
+//! redundancy.rs whether a chunk has enough replicas, in enough racks
 //! founding.rs   how a namenode comes to belong to a cluster
 //! removal.rs    how it notices that it does not any more
 //! monitor.rs    the health of the other namenodes
@@ -29,6 +30,7 @@ pub mod namespace;
 mod outages;
 pub mod preload;
 pub mod recovery;
+mod redundancy;
 mod removal;
 pub mod server;
 mod service;

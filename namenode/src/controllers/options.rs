@@ -11,26 +11,18 @@ pub struct ControllerOptions {
     pub stall: Duration,
     /// An idle chunk that nobody took for this long is sealed.
     pub idle_chunk_max: Duration,
-    /// Copies with one datanode as their destination, and the same again with it as their source.
-    pub copies_per_datanode: usize,
-    /// Copies in the whole cluster.
-    pub copies_max: usize,
     /// Replicas move while the fullest datanode is this many percentage points fuller than the emptiest one.
     pub balance_threshold: u32,
-    /// Moves of one batch.
-    pub balance_moves_max: usize,
-    /// Between two batches: datanodes delete what has moved, and tell their space.
+    /// The time after a move by which heartbeats show its effect on both datanodes.
     pub balance_rest: Duration,
     /// A copy that is not there after this long is given up.
     pub copy_timeout: Duration,
     /// How often a running copy is asked for.
     pub copy_poll: Duration,
-    /// How often compaction looks for chunks of which little is used.
+    /// The pause of compaction after a round that left no work waiting.
     pub compaction_interval: Duration,
-    /// Such a chunk is left in peace until it has been sealed for this long.
+    /// A sparse chunk is not compacted until it has been sealed for this long.
     pub compaction_rest: Duration,
-    /// How often a running compaction is asked for.
-    pub compaction_poll: Duration,
     /// What failed is tried again after this long.
     pub retry_after: Duration,
     /// A chunk for whose copy there is no datanode is looked at again after this long.
@@ -57,16 +49,12 @@ impl Default for ControllerOptions {
             interval: Duration::from_millis(500),
             stall: Duration::from_secs(3),
             idle_chunk_max: Duration::from_secs(300),
-            copies_per_datanode: 4,
-            copies_max: 256,
             balance_threshold: 10,
-            balance_moves_max: 16,
             balance_rest: Duration::from_secs(20),
             copy_timeout: Duration::from_secs(600),
             copy_poll: Duration::from_secs(5),
             compaction_interval: Duration::from_secs(10),
             compaction_rest: Duration::from_secs(60),
-            compaction_poll: Duration::from_millis(200),
             retry_after: Duration::from_secs(5),
             no_target_after: Duration::from_secs(15),
             instruct_timeout: Duration::from_secs(30),

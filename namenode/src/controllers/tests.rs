@@ -1,6 +1,8 @@
 //! One namenode with its log and state, datanodes that answer like real ones without storing a byte, and the loops at work
 //! between them.
 
+mod racks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -36,6 +38,7 @@ use cairn_protocol::{ErrorCode, Failure, Method, net};
 use prost::Message;
 use tokio_util::sync::CancellationToken;
 
+use super::datanodes::ReplicaId;
 use super::{ControllerOptions, Controllers};
 use crate::consensus::group::{Group, GroupOptions, GroupParts};
 use crate::consensus::log_store::{LogOptions, LogStore};
@@ -47,7 +50,8 @@ use crate::fsck::{self, Evidence, Wish};
 use crate::keys::key_ring;
 use crate::namespace::command::{
     ClientCommand, CommandKind, ExpireSession, ForgetDatanode, FoundCluster, OpenSession, Outcome,
-    RaiseLevel, RegisterDatanode, SealOpenChunk, SetDatanodeState, SetPaused,
+    RaiseLevel, RegisterDatanode, SealOpenChunk, SetBackgroundSettings, SetDatanodeState,
+    SetPaused,
 };
 use crate::removal::Removed;
 use crate::service::principal::Principal;
@@ -190,15 +194,6 @@ impl World {
     }
 
     async fn with_session_ttl(datanodes: usize, session_ttl_ms: u64) -> Self {
-        let options = ControllerOptions::default();
-        Self::with_options(datanodes, session_ttl_ms, options).await
-    }
-
-    async fn with_options(
-        datanodes: usize,
-        session_ttl_ms: u64,
-        options: ControllerOptions,
-    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(RealDisk);
         let log = LogStore::open(disk.clone(), &dir.path().join("log"), LogOptions::new(1));
@@ -229,8 +224,7 @@ impl World {
             retry_after: Duration::from_millis(50),
             no_target_after: Duration::from_millis(50),
             balance_rest: Duration::from_millis(50),
-            balance_moves_max: 3,
-            ..options
+            ..ControllerOptions::default()
         };
         let controllers = Controllers::new(group.clone(), peers, clock.clone(), options, 7);
         controllers.start(&tasks);
@@ -300,12 +294,28 @@ impl World {
             removed: Removed::default(),
             metrics: Metrics::new("namenode"),
             audit_log: None,
+            recursive_remove_entries_max: usize::MAX,
             stopping: CancellationToken::new(),
         };
         NamenodeService::new(parts, ClusterCell::default())
     }
 
+    async fn limit_copies(&self, count: u32) {
+        let level = cairn_protocol::level::SCALE;
+        self.command(CommandKind::RaiseLevel(RaiseLevel { level }))
+            .await;
+        let mut command = SetBackgroundSettings::default();
+        command.change.copies_per_datanode = Some(count);
+        self.command(CommandKind::SetBackgroundSettings(command))
+            .await;
+    }
+
     async fn add_datanode(&mut self) -> u64 {
+        self.add_datanode_at("/r", &format!("h{}", self.datanodes.len() + 1))
+            .await
+    }
+
+    async fn add_datanode_at(&mut self, rack: &str, host: &str) -> u64 {
         let number = self.datanodes.len() as u8 + 1;
         let fake = FakeDatanode::default();
         let listener = net::listen("127.0.0.1:0").await.unwrap();
@@ -320,8 +330,8 @@ impl World {
         let register = RegisterDatanode {
             uuid: vec![number; 16],
             address,
-            host: format!("h{number}"),
-            rack: "/r".to_owned(),
+            host: host.to_owned(),
+            rack: rack.to_owned(),
             ..RegisterDatanode::default()
         };
         let id = self
@@ -334,7 +344,9 @@ impl World {
             volumes: volumes(),
             ..RegisterDatanodeRequest::default()
         };
-        self.controllers.registered(DatanodeId(id), &request);
+        self.controllers
+            .registered(DatanodeId(id), &request)
+            .unwrap();
         self.report(id);
         id
     }
@@ -516,12 +528,9 @@ impl World {
 
     /// What fsck finds while these datanodes are alive.
     fn problems(&self, wish: Wish, alive: BTreeSet<DatanodeId>) -> Vec<FsckProblem> {
-        let failed = self.controllers.failed_replicas();
         let evidence = Evidence {
             alive,
-            failed,
-            missing: self.controllers.missing_replicas(),
-            rescued: self.controllers.rescued_chunks(),
+            ..self.controllers.fsck_evidence().unwrap()
         };
         let store = self.group.state().store();
         let (mut problems, mut cursor) = (Vec::new(), Vec::new());
@@ -674,7 +683,10 @@ async fn what_the_longest_of_all_short_replicas_holds_is_replicated_again() {
     assert_eq!(lost.code(), ErrorCode::DataLost);
     let held = [(ChunkId(grant.chunk), 900)];
     world.controllers.sync_chunks(&held).await.unwrap();
-    let problems = world.problems(Wish::default(), world.controllers.alive_datanodes());
+    let problems = world.problems(
+        Wish::default(),
+        world.controllers.fsck_evidence().unwrap().alive,
+    );
     assert_eq!(problems.len(), 1, "{problems:?}");
     let problem = (
         &problems[0].kind[..],
@@ -759,7 +771,10 @@ async fn the_status_shows_what_a_datanode_was_told_to_be_at_once() {
 
 #[tokio::test]
 async fn datanodes_that_share_a_disk_share_its_space() {
-    let world = World::new(3).await;
+    let mut world = World::new(0).await;
+    for host in ["shared", "shared", "other"] {
+        world.add_datanode_at("/r", host).await;
+    }
     assert_eq!(world.controllers.space().unwrap().capacity_bytes, 3 << 40);
     for id in [1, 2] {
         let mut volumes = volumes();
@@ -771,10 +786,6 @@ async fn datanodes_that_share_a_disk_share_its_space() {
             ..HeartbeatRequest::default()
         };
         world.controllers.heartbeat(&request).unwrap();
-        let mut soft = world.controllers.soft().unwrap();
-        let known = soft.datanodes.get_mut(DatanodeId(id)).unwrap();
-        known.record.host = "shared".to_owned();
-        drop(soft);
     }
     assert_eq!(world.controllers.space().unwrap().capacity_bytes, 2 << 40);
     world.stop().await;
@@ -962,11 +973,8 @@ async fn what_keeps_a_datanode_from_leaving_is_counted_until_there_is_another_on
 
 #[tokio::test]
 async fn no_datanode_takes_more_copies_at_once_than_it_may() {
-    let options = ControllerOptions {
-        copies_per_datanode: 2,
-        ..ControllerOptions::default()
-    };
-    let mut world = World::with_options(3, 600_000, options).await;
+    let mut world = World::new(3).await;
+    world.limit_copies(2).await;
     for number in 0..12 {
         let grant = world.write_file(&format!("/f{number}")).await;
         let seal = SealOpenChunk {
@@ -995,13 +1003,10 @@ async fn no_datanode_takes_more_copies_at_once_than_it_may() {
 
 #[tokio::test]
 async fn chunks_with_one_replica_are_copied_before_those_with_two() {
-    let options = ControllerOptions {
-        copies_max: 1,
-        ..ControllerOptions::default()
-    };
-    let mut world = World::with_options(3, 600_000, options).await;
+    let mut world = World::new(3).await;
+    world.limit_copies(1).await;
     let mut chunks = Vec::new();
-    for number in 0..7 {
+    for number in 0..12 {
         let ChunkGrant { chunk, epoch, .. } = world.write_file(&format!("/f{number}")).await;
         world
             .command(CommandKind::SealOpenChunk(SealOpenChunk { chunk, epoch }))
@@ -1020,7 +1025,7 @@ async fn chunks_with_one_replica_are_copied_before_those_with_two() {
         }
     };
     // The urgent ones are neither the oldest nor the youngest.
-    let urgent = &chunks[3..5];
+    let urgent = &chunks[7..9];
     lose(1, &chunks);
     lose(2, urgent);
     world
@@ -1031,7 +1036,7 @@ async fn chunks_with_one_replica_are_copied_before_those_with_two() {
             chunks.iter().all(is_whole)
         })
         .await;
-    // Incarnations are given in the order in which copies begin: seven first ones, and two second ones.
+    // Incarnations are given in the order in which copies begin: twelve first ones, and two second ones.
     let made = chunks
         .iter()
         .map(|chunk| (1, *chunk))
@@ -1041,9 +1046,9 @@ async fn chunks_with_one_replica_are_copied_before_those_with_two() {
         .collect();
     made.sort_by_key(|replica| replica.incarnation);
     let order: Vec<u64> = made.iter().map(|replica| replica.chunk).collect();
-    // One copy may have begun before the other losses were looked at.
+    // Other copies use the datanodes that the urgent ones leave idle.
     assert!(
-        urgent.iter().all(|chunk| order[..3].contains(chunk)),
+        urgent.iter().all(|chunk| order[..6].contains(chunk)),
         "{urgent:?} in {order:?}"
     );
     world.stop().await;
@@ -1115,11 +1120,12 @@ async fn replicas_move_to_an_empty_datanode_and_no_chunk_ever_has_fewer_than_it_
             let counts = world.controllers.counts();
             moves_seen = moves_seen.max(counts.moves_running);
             let spread = counts.fill_max_permille - counts.fill_min_permille;
-            let settled = counts.copies_running + counts.chunks_over_replicated == 0;
+            let settled = counts.copies_running + counts.chunks_over_replicated == 0
+                && chunks.iter().all(|chunk| world.holders(*chunk).len() == 3);
             spread <= 100 && settled && counts.fill_max_permille > 0
         })
         .await;
-    assert!((1..=3).contains(&moves_seen), "{moves_seen}");
+    assert!((1..=4).contains(&moves_seen), "{moves_seen}");
     let moved = world.datanodes[&new]
         .replicas
         .lock()
@@ -1190,23 +1196,24 @@ async fn readers_are_sent_to_replicas_that_work() {
         level: cairn_protocol::level::BACKUP,
     });
     for command in [raise, CommandKind::SetPaused(SetPaused { paused: true })] {
-        world.controllers.group.propose(command).await.unwrap();
+        world.group.propose(command).await.unwrap();
     }
-    assert_eq!(world.controllers.term_unless_halted().unwrap(), None);
+    let leader = world.controllers.leader().unwrap();
+    assert!(leader.datanodes.is_halted().unwrap());
     {
         // They are as bad as the leader believes: it goes on asking them.
         let replicas = |target| world.datanodes[&id(target)].replicas.lock().unwrap();
         replicas(bad).by_chunk.clear();
         replicas(hanging).hanging = true;
-        let mut soft = world.controllers.soft().unwrap();
-        let of = |target: &ReplicaTarget| {
-            let (chunk, life) = (ChunkId(grant.chunk), Incarnation(target.incarnation));
-            (DatanodeId(id(target)), chunk, life)
+        let of = |target: &ReplicaTarget| ReplicaId {
+            chunk: ChunkId(grant.chunk),
+            datanode: DatanodeId(id(target)),
+            incarnation: Incarnation(target.incarnation),
         };
-        let (datanode, chunk, life) = of(bad);
-        soft.mark_failed(datanode, chunk, life, ErrorCode::ChecksumMismatch);
-        let (datanode, chunk, life) = of(hanging);
-        soft.mark_hanging(datanode, chunk, life);
+        leader.chunks.with(|inventory, registry| {
+            inventory.mark_failed(registry, of(bad), ErrorCode::ChecksumMismatch, None);
+            inventory.mark_hanging(registry, of(hanging));
+        });
     }
     for _ in 0..20 {
         assert_eq!(order().await, [id(good), id(hanging), id(bad)]);

@@ -273,12 +273,7 @@ impl NamenodeService {
         self.group.require_leader()?;
         self.group.linearize().await?;
         let store = self.group.state().store();
-        let evidence = fsck::Evidence {
-            alive: self.controllers.alive_datanodes(),
-            failed: self.controllers.failed_replicas(),
-            missing: self.controllers.missing_replicas(),
-            rescued: self.controllers.rescued_chunks(),
-        };
+        let evidence = self.controllers.fsck_evidence()?;
         cairn_daemon::blocking(move || check(&store, &evidence)).await
     }
 }

@@ -33,7 +33,7 @@ impl NamenodeService {
         check_registration(&request)?;
         check_certificate(peer, &request.address)?;
         let cluster = self.founded_cluster()?;
-        let admitted = self.admit_datanode(term, &cluster, &request).await;
+        let admitted = self.admit_datanode(&cluster, &request).await;
         let refusal = admitted
             .as_ref()
             .err()
@@ -55,8 +55,8 @@ impl NamenodeService {
             false => CommandKind::RegisterDatanode(register),
         };
         let datanode = DatanodeId(self.commit(command).await?.id);
-        self.controllers.registered(datanode, &request);
-        let directions = self.directions(term, true)?;
+        self.controllers.registered(datanode, &request)?;
+        let directions = self.directions(term, datanode)?;
         Ok(Reply::new(&RegisterDatanodeReply {
             datanode: datanode.0,
             cluster_id: cluster.cluster_id,
@@ -68,7 +68,6 @@ impl NamenodeService {
     /// Fails if the process may not register. True if its volumes are to be adopted from a predecessor of this cluster.
     async fn admit_datanode(
         &self,
-        term: u64,
         cluster: &ClusterRecord,
         request: &RegisterDatanodeRequest,
     ) -> Result<bool, RpcError> {
@@ -92,7 +91,7 @@ impl NamenodeService {
             );
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         }
-        self.controllers.check_identity(term, request).await?;
+        self.controllers.check_identity(request).await?;
         Ok(adopted)
     }
 
@@ -106,12 +105,12 @@ impl NamenodeService {
             );
             return Err(RpcError::new(ErrorCode::TooLarge, message));
         }
-        let report_replicas = self.controllers.heartbeat(&request)?;
-        let directions = self.directions(term, report_replicas)?;
+        self.controllers.heartbeat(&request)?;
+        let directions = self.directions(term, DatanodeId(request.datanode))?;
         Ok(Reply::new(&HeartbeatReply { directions }))
     }
 
-    pub(super) fn replica_report(&self, request: Request) -> Result<Reply, RpcError> {
+    pub(super) async fn replica_report(&self, request: Request) -> Result<Reply, RpcError> {
         let request: ReplicaReportRequest = request.decode()?;
         self.group.require_leader()?;
         if request.replicas.len() > REPORT_PAGE_MAX {
@@ -121,7 +120,8 @@ impl NamenodeService {
             );
             return Err(RpcError::new(ErrorCode::TooLarge, message));
         }
-        self.controllers.replica_report(&request)?;
+        let controllers = self.controllers.clone();
+        cairn_daemon::blocking(move || controllers.replica_report(&request)).await?;
         Ok(Reply::new(&ReplicaReportReply {}))
     }
 
@@ -137,7 +137,7 @@ impl NamenodeService {
         Ok(cluster)
     }
 
-    fn directions(&self, term: u64, report_replicas: bool) -> Result<ClusterDirections, RpcError> {
+    fn directions(&self, term: u64, datanode: DatanodeId) -> Result<ClusterDirections, RpcError> {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
@@ -147,7 +147,8 @@ impl NamenodeService {
             .into_iter()
             .map(|member| member.address)
             .collect();
-        grants::directions(&cluster, term, time_ms, namenodes, report_replicas)
+        let report = self.controllers.admit_report(datanode);
+        grants::directions(&cluster, term, time_ms, namenodes, report)
     }
 }
 

@@ -6,7 +6,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch};
 use cairn_protocol::limits::HEADER_BYTES_MAX;
 use cairn_protocol::messages::common::DatanodeAddress;
-use cairn_protocol::messages::datanode::{ClusterDirections, TokenKeyMessage};
+use cairn_protocol::messages::datanode::{ClusterDirections, RangeDigest, TokenKeyMessage};
 use cairn_protocol::messages::operation::ChunkGrant;
 use cairn_protocol::messages::query::{LocatedExtents, LocatedFiles};
 use cairn_protocol::rpc::RpcError;
@@ -36,7 +36,7 @@ pub(super) fn directions(
     term: u64,
     time_ms: u64,
     namenodes: Vec<String>,
-    report_replicas: bool,
+    report: Option<Vec<RangeDigest>>,
 ) -> Result<ClusterDirections, RpcError> {
     let Some(settings) = cluster.settings.clone() else {
         return Err(RpcError::new(
@@ -53,12 +53,12 @@ pub(super) fn directions(
         })
         .collect();
     Ok(ClusterDirections {
-        digests: Vec::new(),
         term,
         time_ms,
         keys,
         settings,
-        report_replicas,
+        report_replicas: report.is_some(),
+        digests: report.unwrap_or_default(),
         namenodes,
     })
 }

@@ -247,7 +247,7 @@ impl NamenodeService {
             Method::RegisterNames => self.register_names(principal, request).await,
             Method::RegisterDatanode => self.register_datanode(peer, request).await,
             Method::Heartbeat => self.heartbeat(request),
-            Method::ReplicaReport => self.replica_report(request),
+            Method::ReplicaReport => self.replica_report(request).await,
             Method::FoundCluster => self.found_cluster(principal, request).await,
             Method::AddNamenode => self.add_namenode(principal, request).await,
             Method::RemoveNamenode => self.remove_namenode(principal, request).await,

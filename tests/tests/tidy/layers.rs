@@ -11,6 +11,8 @@ use crate::root;
 /// The structure of one crate.
 struct Crate {
     folder: &'static str,
+    /// The module whose children are checked; empty for the crate's root.
+    parent: &'static str,
     /// Every top-level module, highest layer first. A module may use its own and lower layers.
     layers: &'static [&'static [&'static str]],
     /// The type that callers hold, and the only module that may have `impl` blocks of it.
@@ -20,6 +22,7 @@ struct Crate {
 const CRATES: &[Crate] = &[
     Crate {
         folder: "client",
+        parent: "",
         layers: &[
             &["shared_delegations"],
             &["glob", "walk"],
@@ -45,6 +48,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         folder: "fuse-mount",
+        parent: "",
         layers: &[
             &["mount"],
             &["fuse"],
@@ -57,6 +61,23 @@ const CRATES: &[Crate] = &[
             &["config", "errno"],
         ],
         facade: ("MountedFs", "fs"),
+    },
+    Crate {
+        folder: "namenode",
+        parent: "controllers",
+        layers: &[
+            &["facade"],
+            &["status"],
+            &["leader"],
+            &["namespace"],
+            &["jobs"],
+            &["chunks"],
+            &["sessions"],
+            &["datanodes"],
+            &["term"],
+            &["options"],
+        ],
+        facade: ("Controllers", "facade"),
     },
 ];
 
@@ -87,11 +108,15 @@ impl Source {
         self.path.split(['/', '.']).next().unwrap_or_default()
     }
 
-    /// The first segment of every path that starts at the crate's root.
-    fn imports(&self) -> BTreeSet<&str> {
+    /// The first segment of every path that starts at `parent`.
+    fn imports(&self, parent: &str) -> BTreeSet<&str> {
         let depth = self.path.trim_end_matches("/mod.rs").split('/').count();
         let mut imports = BTreeSet::new();
-        for prefix in ["crate::", &"super::".repeat(depth)] {
+        let absolute = match parent {
+            "" => "crate::".to_owned(),
+            parent => format!("crate::{parent}::"),
+        };
+        for prefix in [&absolute, &"super::".repeat(depth)] {
             for (start, _) in self.code.match_indices(prefix) {
                 if !self.code[..start].ends_with(is_identifier) {
                     imports.extend(first_segments(&self.code[start + prefix.len()..]));
@@ -139,7 +164,7 @@ fn sources(directory: &Path, prefix: &str) -> Vec<Source> {
         let entry = entry.expect("an entry");
         let name = entry.file_name().into_string().expect("a name");
         let path = format!("{prefix}{name}");
-        if name == "tests" || name == "tests.rs" || path == "lib.rs" {
+        if name == "tests" || name == "tests.rs" || path == "lib.rs" || path == "mod.rs" {
             continue;
         }
         if entry.path().is_dir() {
@@ -170,7 +195,7 @@ impl Crate {
                 continue;
             };
             // A name in no layer is a re-export of the root, which is above all modules.
-            for import in source.imports() {
+            for import in source.imports(self.parent) {
                 if self.layer(import).is_none_or(|layer| layer < own) {
                     found.push(format!("{path}: crate::{import} points up"));
                 }
@@ -188,7 +213,10 @@ impl Crate {
 #[test]
 fn modules_import_only_downwards_and_the_facade_stays_in_its_module() {
     for krate in CRATES {
-        let violations = krate.violations(&sources(&root().join(krate.folder).join("src"), ""));
+        let violations = krate.violations(&sources(
+            &root().join(krate.folder).join("src").join(krate.parent),
+            "",
+        ));
         assert!(violations.is_empty(), "{}: {violations:#?}", krate.folder);
     }
 }
@@ -197,6 +225,7 @@ fn modules_import_only_downwards_and_the_facade_stays_in_its_module() {
 fn each_kind_of_violation_is_found() {
     let krate = Crate {
         folder: "example",
+        parent: "",
         layers: &[&["top"], &["low"]],
         facade: ("Api", "top"),
     };
@@ -227,6 +256,18 @@ fn each_kind_of_violation_is_found() {
     assert_eq!(
         check("new.rs", ""),
         ["new.rs: new is in no layer", "low does not exist"]
+    );
+    let nested = Crate {
+        parent: "inner",
+        ..krate
+    };
+    let low = Source::new(
+        "low/a.rs",
+        "use crate::store::A;\nuse crate::inner::top::B;",
+    );
+    assert_eq!(
+        nested.violations(&[Source::new("top.rs", ""), low]),
+        ["low/a.rs: crate::top points up"]
     );
     let allowed = "/// [`crate::Api`]\nuse super::top;\nimpl From<Api> for A {\n}\n\
                    #[cfg(test)]\nmod tests {\n    use crate::top::A;\n}";

@@ -1,0 +1,454 @@
+//! Works through the agenda, and acts on what [`decide`] says about each chunk.
+//!
+//! This loop alone removes replicas from records and decides deletions. It awaits its proposals
+//! before it reads again, so it never counts a replica that it has removed.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use cairn_daemon::blocking;
+use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch, SessionId};
+use cairn_protocol::messages::datanode::{InstructionKind, SealReplica, VerifyReplica};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::agenda::{Assignment, Trigger};
+use super::decide::{Action, Circumstances, Decision, Health, decide, is_sparse};
+use super::proposal::{Proposal, replica_pairs};
+use super::tracker::{CopyStage, Entry};
+use super::view::{ReplicaView, count_targets, redundancy, staying_places, views};
+use super::{Chunks, Inventory};
+use crate::controllers::datanodes::ReplicaId;
+use crate::controllers::datanodes::registry::Registry;
+use crate::controllers::datanodes::space::usable_bytes;
+use crate::controllers::options::ControllerOptions;
+use crate::controllers::term::Term;
+use crate::namespace::command::DeclareLost;
+use crate::redundancy::Standing;
+use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
+use crate::store::{Read, StoreError, chunk, replica};
+
+/// Scans pause while this many instructions wait. Deletions pause at half of it.
+const OUTBOX_MAX: usize = 50_000;
+
+/// The inputs that all decisions of one step share.
+pub(crate) struct Context<'a> {
+    pub cluster: &'a ClusterRecord,
+    pub options: &'a ControllerOptions,
+    pub now: Instant,
+    /// The cluster's time.
+    pub now_ns: u64,
+}
+
+impl<'a> Context<'a> {
+    pub fn new(term: &'a Term, cluster: &'a ClusterRecord) -> Self {
+        Self {
+            cluster,
+            options: &term.options,
+            now: Instant::now(),
+            now_ns: term.now_ns(cluster),
+        }
+    }
+
+    /// The time since the chunk was sealed, or lost its last live byte.
+    pub fn age(&self, record: &ChunkRecord) -> Duration {
+        Duration::from_nanos(self.now_ns.saturating_sub(record.settled_ns))
+    }
+}
+
+/// The records of one step, from one snapshot.
+pub(super) struct Records {
+    pub cluster: ClusterRecord,
+    chunks: Vec<(ChunkId, Option<ChunkRecord>)>,
+    deletions: Vec<(ReplicaId, Option<ChunkRecord>)>,
+    rest_of_scan: Option<(DatanodeId, ChunkId)>,
+}
+
+impl Records {
+    /// Blocks.
+    pub fn read(
+        reader: &impl Read,
+        mut work: Assignment,
+        deletions: Vec<ReplicaId>,
+        limit: usize,
+    ) -> Result<Self, StoreError> {
+        let (mut rest_of_scan, mut count) = (None, 0);
+        if let Some((datanode, start)) = work.scan {
+            replica::scan(reader, datanode, start, &mut |id| {
+                if count == limit {
+                    rest_of_scan = Some((datanode, id));
+                    return Ok(false);
+                }
+                count += 1;
+                work.chunks.insert(id);
+                Ok(true)
+            })?;
+        }
+        let chunks = work
+            .chunks
+            .into_iter()
+            .map(|id| Ok((id, chunk::get(reader, id)?)));
+        let deletions = deletions
+            .into_iter()
+            .map(|it| Ok((it, chunk::get(reader, it.chunk)?)));
+        Ok(Self {
+            cluster: reader.cluster_record()?,
+            chunks: chunks.collect::<Result<_, StoreError>>()?,
+            deletions: deletions.collect::<Result<_, StoreError>>()?,
+            rest_of_scan,
+        })
+    }
+}
+
+pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
+    loop {
+        if step(chunks).await? {
+            tokio::task::yield_now().await;
+            continue;
+        }
+        tokio::select! {
+            biased;
+            () = chunks.examinations.notified() => {}
+            () = chunks.datanodes.wait_events() => {}
+            () = chunks.term.group.state().wait_touched() => {}
+            () = tokio::time::sleep(chunks.term.options.interval) => {}
+        }
+    }
+}
+
+/// Returns whether there was anything to do.
+async fn step(chunks: &Chunks) -> Result<bool, StoreError> {
+    let term = &chunks.term;
+    let mut touched = term.group.state().take_touched();
+    touched.extend(chunks.sessions.take_abandoned_chunks());
+    let cluster = term.cluster()?;
+    let context = Context::new(term, &cluster);
+    let (work, deletions) = chunks.with(|inventory, registry| {
+        touched
+            .into_iter()
+            .for_each(|id| inventory.agenda.touch(id));
+        inventory.begin_step(registry, &context)
+    });
+    if work.chunks.is_empty() && work.scan.is_none() && deletions.is_empty() {
+        return Ok(false);
+    }
+    let (store, limit) = (term.store(), term.options.examine_step);
+    let records =
+        blocking(move || Records::read(&store.snapshot(), work, deletions, limit)).await?;
+    let writers = records
+        .chunks
+        .iter()
+        .filter_map(|it| Some(SessionId(it.1.as_ref()?.writer)));
+    let unresponsive = chunks.sessions.spared_among(writers);
+    let context = Context::new(term, &records.cluster);
+    let proposals = chunks.with(|inventory, registry| {
+        inventory.finish_step(registry, &context, &records, &unresponsive)
+    });
+    join_all(proposals.into_iter().map(|it| it.commit(chunks))).await;
+    Ok(true)
+}
+
+/// The bytes that rewriting the chunk would write, on all replicas together.
+pub(crate) fn rewrite_bytes(record: &ChunkRecord) -> u32 {
+    let bytes = record.live_bytes.saturating_mul(record.replication.into());
+    bytes.try_into().unwrap_or(u32::MAX)
+}
+
+impl Inventory {
+    /// Takes the chunks and the deletions that are due.
+    pub(super) fn begin_step(
+        &mut self,
+        registry: &mut Registry,
+        context: &Context<'_>,
+    ) -> (Assignment, Vec<ReplicaId>) {
+        let Context {
+            cluster,
+            options,
+            now,
+            ..
+        } = *context;
+        for event in registry.take_events() {
+            self.agenda.handle(event);
+        }
+        let is_halted = registry.is_halted(cluster);
+        let has_recovered = !cluster.is_recovering() && self.adoption.end(&mut self.agenda);
+        if has_recovered || !is_halted {
+            self.agenda.fire(Trigger::Resumption);
+        }
+        self.agenda.set_holds(&cluster.holds);
+        self.agenda.retry_targets(now, options.no_target_after);
+        let waiting = registry.outbox().count();
+        let deletions = match is_halted || waiting >= OUTBOX_MAX / 2 {
+            true => Vec::new(),
+            false => self.deletions.take(now, options.examine_step),
+        };
+        (
+            self.agenda
+                .take(now, options.examine_step, waiting < OUTBOX_MAX),
+            deletions,
+        )
+    }
+
+    /// Decides on the records. Changes of soft state happen at once, and the others are returned.
+    pub(super) fn finish_step(
+        &mut self,
+        registry: &mut Registry,
+        context: &Context<'_>,
+        records: &Records,
+        unresponsive: &BTreeSet<SessionId>,
+    ) -> Vec<Proposal> {
+        self.agenda.set_holds(&context.cluster.holds);
+        let mut proposals = Vec::new();
+        for &(id, ref record) in &records.chunks {
+            let Some(record) = record else {
+                self.tracker.update(id, |entry| *entry = Entry::default());
+                self.unsealed.remove(id);
+                self.transfers.clear_origin(id);
+                continue;
+            };
+            if let Some(adopt) = self.next_adoption(registry, id, record, context.cluster) {
+                proposals.push(Proposal::Adopt(adopt));
+            } else if record.state() == ChunkState::Open
+                && self.transfers.may_be_filling(id, record)
+            {
+                self.agenda
+                    .touch_at(context.now + context.options.retry_after, id);
+            } else {
+                let is_abandoned = unresponsive.contains(&SessionId(record.writer));
+                proposals.extend(self.examine(registry, context, (id, record), is_abandoned));
+            }
+        }
+        for (replica, record) in &records.deletions {
+            proposals.extend(self.consider_deletion(registry, context, *replica, record.as_ref()));
+        }
+        self.agenda.complete(records.rest_of_scan);
+        proposals
+    }
+
+    /// What the chunk needs, unless it is due to be sealed.
+    pub fn assess(
+        &self,
+        registry: &Registry,
+        context: &Context<'_>,
+        (id, record): (ChunkId, &ChunkRecord),
+        views: &[ReplicaView],
+    ) -> Decision {
+        // A datanode that went silent before the seal may return with a short replica.
+        let away = views.iter().filter(|view| view.is(Standing::Away));
+        let awaited = away
+            .filter_map(|view| registry.get(view.datanode))
+            .filter(|it| it.is_awaited() && it.silence(context.now) < context.age(record));
+        let has_failed = views.iter().any(|view| view.is(Standing::Failed));
+        let circumstances = Circumstances {
+            is_seal_due: false,
+            no_target: has_failed && count_targets(registry, record, 1) == 0,
+            is_uncopyable: self.tracker.get(id).is_uncopyable,
+            held: record.is_held(id, &context.cluster.holds),
+            rack_count: registry.topology().rack_count,
+            awaited: awaited.count(),
+            origin: self.transfers.origin(id),
+        };
+        decide(record, views, circumstances)
+    }
+
+    fn examine(
+        &mut self,
+        registry: &mut Registry,
+        context: &Context<'_>,
+        chunk: (ChunkId, &ChunkRecord),
+        is_abandoned: bool,
+    ) -> Vec<Proposal> {
+        let (id, record) = chunk;
+        self.agenda.note_replication(record.replication);
+        let views = views(registry, record);
+        let mut decision = if record.state() == ChunkState::Sealed {
+            self.unsealed.remove(id);
+            self.assess(registry, context, chunk, &views)
+        } else {
+            self.assess_unsealed(registry, context, chunk, &views, is_abandoned)
+        };
+        if registry.is_halted(context.cluster) && !decision.actions.is_empty() {
+            decision
+                .actions
+                .retain(|it| self.is_allowed_while_halted(registry, id, *it));
+            self.agenda.wait_for(Trigger::Resumption, id);
+        }
+        if matches!(decision.health, Health::Held | Health::HeldUnavailable) {
+            self.agenda.wait_for(Trigger::Holds, id);
+        }
+        let has_failed = views.iter().any(|view| view.is(Standing::Failed));
+        if decision.is_misplaced || (has_failed && decision.health == Health::Unavailable) {
+            self.agenda.wait_for_target(id);
+        }
+        for view in &views {
+            if !view.askable && !view.is(Standing::Away) {
+                self.agenda.wait_for(Trigger::Report(view.datanode), id);
+            }
+            // A proof ages, so it lasts only as long as the failure that called for it.
+            if view.proven && !has_failed {
+                registry.update_evidence(view.datanode, |it| it.clear_proof(view.incarnation));
+            }
+        }
+        self.track(chunk, &views, &decision);
+        decision
+            .actions
+            .iter()
+            .filter_map(|it| perform(registry, chunk, *it))
+            .collect()
+    }
+
+    fn assess_unsealed(
+        &mut self,
+        registry: &Registry,
+        context: &Context<'_>,
+        (id, record): (ChunkId, &ChunkRecord),
+        views: &[ReplicaView],
+        is_abandoned: bool,
+    ) -> Decision {
+        let Context { options, now, .. } = *context;
+        let redundancy = redundancy(record, views);
+        let is_short = redundancy.lists_too_few();
+        let is_misplaced = redundancy.is_misplaced(registry.topology().rack_count);
+        let can_improve = match is_short {
+            true => count_targets(registry, record, 1) > 0,
+            false => is_misplaced && has_other_rack(registry, record, views),
+        };
+        self.tracker
+            .update(id, |entry| entry.is_unplaceable = is_short && !can_improve);
+        if is_short && !can_improve {
+            self.agenda.wait_for_target(id);
+        }
+        let deadline = self.unsealed.deadline(
+            (id, record),
+            &redundancy,
+            can_improve,
+            options.idle_chunk_max,
+            now,
+        );
+        if let Some(deadline) = deadline.filter(|it| *it > now) {
+            // Apply does not report that an idle chunk lost live bytes, so it is polled.
+            self.agenda
+                .touch_at(deadline.min(now + options.compaction_interval), id);
+        }
+        let circumstances = Circumstances {
+            is_seal_due: is_abandoned || deadline.is_some_and(|it| it <= now),
+            ..Circumstances::default()
+        };
+        Decision {
+            is_misplaced,
+            ..decide(record, views, circumstances)
+        }
+    }
+
+    /// Sealing continues during a pause, because writers depend on it. It truncates replicas, so it
+    /// waits if the metadata may be older than they are. A copy only joins a queue.
+    fn is_allowed_while_halted(&self, registry: &Registry, id: ChunkId, action: Action) -> bool {
+        let is_stale = registry.topology().ahead.is_some();
+        match action {
+            Action::Seal => !is_stale,
+            Action::Confirm(datanode, _) => {
+                !is_stale && !self.adoption.would_truncate(id, datanode)
+            }
+            Action::Verify(..) | Action::Copy(_) | Action::Delay => true,
+            Action::Remove(..) | Action::Rewrite | Action::DeclareLost(_) => false,
+        }
+    }
+
+    fn track(
+        &mut self,
+        (id, record): (ChunkId, &ChunkRecord),
+        views: &[ReplicaView],
+        decision: &Decision,
+    ) {
+        let (before, redundancy) = (self.tracker.get(id), redundancy(record, views));
+        match (before.health, decision.health) {
+            (Health::Unavailable, Health::Unavailable) => {}
+            (_, Health::Unavailable) => tracing::warn!(chunk = %id, "chunk has no live replica"),
+            (Health::Unavailable, _) => {
+                tracing::info!(chunk = %id, "chunk has a live replica again")
+            }
+            _ => {}
+        }
+        if before.stage != CopyStage::Running && !redundancy.lists_too_many() {
+            self.transfers.clear_origin(id);
+        }
+        let copy = decision.actions.iter().find_map(|action| match action {
+            Action::Copy(urgency) => Some(*urgency),
+            _ => None,
+        });
+        let after = Entry {
+            health: decision.health,
+            length: record.length.try_into().unwrap_or(u32::MAX),
+            rewrite_bytes: rewrite_bytes(record),
+            copy,
+            stage: match (before.stage, copy) {
+                (CopyStage::Running, _) => CopyStage::Running,
+                (_, Some(_)) => CopyStage::Queued,
+                (_, None) => CopyStage::Idle,
+            },
+            is_unplaceable: before.is_unplaceable
+                && (copy.is_some() || record.state() != ChunkState::Sealed),
+            blocks_decommission: before.blocks_decommission && copy.is_some(),
+            is_misplaced: decision.is_misplaced,
+            is_delayed: decision.actions.contains(&Action::Delay),
+            has_unconfirmed: views.iter().any(|view| view.is(Standing::Unconfirmed)),
+            is_sparse: is_sparse(record),
+            is_uncopyable: before.is_uncopyable && !redundancy.is_readable(),
+            needs_salvage: decision.actions.contains(&Action::Rewrite),
+            is_salvaged: before.is_salvaged && !redundancy.is_readable(),
+        };
+        self.tracker.update(id, |entry| *entry = after);
+    }
+}
+
+/// Whether a writer's next chunk could use a rack that this one lacks.
+fn has_other_rack(registry: &Registry, record: &ChunkRecord, views: &[ReplicaView]) -> bool {
+    let places = staying_places(views);
+    let mut others = registry
+        .targets()
+        .filter(|it| it.place().crowding(&places).0 == 0);
+    others.any(|it| usable_bytes(&it.space().total(), record.capacity) > 0)
+}
+
+/// Queues the instruction for an action, or returns its proposal. Jobs find theirs in the tracker.
+fn perform(
+    registry: &mut Registry,
+    (chunk, record): (ChunkId, &ChunkRecord),
+    action: Action,
+) -> Option<Proposal> {
+    let replica = |datanode, incarnation| ReplicaId {
+        chunk,
+        datanode,
+        incarnation,
+    };
+    match action {
+        Action::Seal => Some(Proposal::Seal(chunk, Epoch(record.epoch))),
+        Action::Remove(datanode, incarnation) => Some(Proposal::Remove(
+            replica(datanode, incarnation),
+            replica_pairs(record),
+        )),
+        Action::DeclareLost(held_length) => Some(Proposal::DeclareLost(DeclareLost {
+            chunk: chunk.0,
+            epoch: record.epoch,
+            held_length,
+            decided_on: replica_pairs(record),
+        })),
+        Action::Verify(datanode, incarnation) => {
+            let verify = InstructionKind::Verify(VerifyReplica {});
+            registry
+                .outbox()
+                .push(replica(datanode, incarnation), verify);
+            None
+        }
+        Action::Confirm(datanode, incarnation) => {
+            let seal = InstructionKind::Seal(SealReplica {
+                epoch: record.epoch,
+                length: record.held_length(),
+            });
+            registry.outbox().push(replica(datanode, incarnation), seal);
+            None
+        }
+        Action::Copy(_) | Action::Delay | Action::Rewrite => None,
+    }
+}

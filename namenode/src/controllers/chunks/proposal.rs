@@ -1,0 +1,87 @@
+//! The changes of chunk records that an examination asks for, and what follows each of them.
+
+use cairn_protocol::ids::{ChunkId, Epoch};
+use tokio::time::Instant;
+
+use super::Chunks;
+use crate::controllers::datanodes::ReplicaId;
+use crate::namespace::command::{
+    AddReplica, AdoptReplica, CommandKind, DeclareLost, RemoveReplica, SealOpenChunk,
+};
+use crate::store::records::ChunkRecord;
+
+/// A change of one chunk's record.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Proposal {
+    Seal(ChunkId, Epoch),
+    /// Removes a replica, if the record still lists exactly these [pairs](replica_pairs).
+    Remove(ReplicaId, Vec<u64>),
+    /// Lists a removed replica again, because it turned out to be needed.
+    Readopt(AddReplica),
+    DeclareLost(DeclareLost),
+    /// Makes a restored record agree with a replica.
+    Adopt(AdoptReplica),
+}
+
+/// The listed replicas as commands name them: pairs of datanode and incarnation.
+pub(crate) fn replica_pairs(record: &ChunkRecord) -> Vec<u64> {
+    record
+        .replicas
+        .iter()
+        .flat_map(|it| [it.datanode, it.incarnation])
+        .collect()
+}
+
+impl Proposal {
+    fn command(&self) -> (ChunkId, CommandKind) {
+        match self.clone() {
+            Self::Seal(chunk, epoch) => {
+                let seal = SealOpenChunk {
+                    chunk: chunk.0,
+                    epoch: epoch.0,
+                };
+                (chunk, CommandKind::SealOpenChunk(seal))
+            }
+            Self::Remove(replica, decided_on) => {
+                let remove = RemoveReplica {
+                    chunk: replica.chunk.0,
+                    datanode: replica.datanode.0,
+                    incarnation: replica.incarnation.0,
+                    decided_on,
+                };
+                (replica.chunk, CommandKind::RemoveReplica(remove))
+            }
+            Self::Readopt(add) => (ChunkId(add.chunk), CommandKind::AddReplica(add)),
+            Self::Adopt(adopt) => (ChunkId(adopt.chunk), CommandKind::AdoptReplica(adopt)),
+            Self::DeclareLost(lost) => (ChunkId(lost.chunk), CommandKind::DeclareLost(lost)),
+        }
+    }
+
+    pub async fn commit(self, chunks: &Chunks) {
+        let (chunk, command) = self.command();
+        if let Self::DeclareLost(lost) = &self {
+            tracing::error!(%chunk, held_length = lost.held_length, "no replica holds the end of a chunk: it is lost");
+        }
+        let has_succeeded = chunks.term.try_commit(command).await;
+        tracing::debug!(%chunk, proposal = ?self, has_succeeded, "proposed");
+        chunks.with(|inventory, registry| {
+            if !has_succeeded {
+                let retry = Instant::now() + chunks.term.options.retry_after;
+                return inventory.agenda.touch_at(retry, chunk);
+            }
+            match self {
+                Self::Remove(replica, _) => inventory.deletions.push(replica),
+                // Replicas that were too short may be long enough now, so they are asked again.
+                Self::DeclareLost(lost) => {
+                    for &[datanode, incarnation] in lost.decided_on.as_chunks::<2>().0 {
+                        registry.update_evidence(datanode.into(), |it| {
+                            it.clear_fault(incarnation.into())
+                        });
+                    }
+                }
+                Self::Seal(..) | Self::Readopt(_) | Self::Adopt(_) => {}
+            }
+            inventory.agenda.touch(chunk);
+        });
+    }
+}

@@ -1,0 +1,91 @@
+//! Keeps the registry in step with the datanodes' records and timeouts, and ends decommissions.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use cairn_protocol::ids::DatanodeId;
+use cairn_protocol::messages::admin::DatanodeAdminState;
+use cairn_protocol::messages::datanode::RegisterDatanodeRequest;
+use tokio::time::{Instant, sleep};
+
+use super::Datanodes;
+use crate::controllers::term::{Pulse, lock};
+use crate::namespace::command::{CommandKind, SetDatanodeState};
+use crate::store::{Read, StoreError, datanode};
+
+/// Declares silent datanodes dead.
+pub(crate) async fn run(datanodes: &Datanodes) -> Result<Infallible, StoreError> {
+    let options = &datanodes.term.options;
+    let mut pulse = Pulse::new(Instant::now(), options.interval, options.stall);
+    loop {
+        sleep(options.interval).await;
+        refresh(datanodes)?;
+        let cluster = datanodes.term.cluster()?;
+        let dead_after_ms = cluster.settings.unwrap_or_default().datanode_dead_after_ms;
+        let delay_max_ms = cluster.background.unwrap_or_default().repair_delay_max_ms();
+        datanodes.with(|registry| {
+            let now = Instant::now();
+            if pulse.beat(now) {
+                tracing::warn!("this process was paused; resetting all datanode timeouts");
+                registry.renew_all(now);
+            }
+            registry.expire(now, Duration::from_millis(dead_after_ms), delay_max_ms);
+        });
+    }
+}
+
+/// Reads the records of all datanodes into the registry.
+pub(crate) fn refresh(datanodes: &Datanodes) -> Result<(), StoreError> {
+    let _refreshing = lock(&datanodes.refreshing);
+    let (store, mut records) = (datanodes.term.store(), BTreeMap::new());
+    datanode::scan(&store.snapshot(), DatanodeId(0), &mut |id, record| {
+        records.insert(id, record);
+        Ok(true)
+    })?;
+    datanodes.with(|registry| registry.refresh(records, Instant::now()));
+    Ok(())
+}
+
+/// Admits a process whose registration is committed.
+pub(crate) fn register(
+    datanodes: &Datanodes,
+    id: DatanodeId,
+    request: &RegisterDatanodeRequest,
+) -> Result<(), StoreError> {
+    let _refreshing = lock(&datanodes.refreshing);
+    let store = datanodes.term.store();
+    let snapshot = store.snapshot();
+    // If it was forgotten meanwhile, its next heartbeat fails.
+    let Some(record) = datanode::get(&snapshot, id)? else {
+        return Ok(());
+    };
+    let is_ahead = request.highest_chunk >= snapshot.cluster_record()?.next_chunk;
+    if is_ahead {
+        tracing::error!(datanode = %id, chunk = request.highest_chunk, "datanode holds a chunk that is newer than the metadata");
+    }
+    datanodes.with(|registry| registry.register((id, record), request, is_ahead, Instant::now()));
+    Ok(())
+}
+
+/// Marks the leaving datanodes that hold no replica as decommissioned.
+pub(crate) async fn end_decommissions(datanodes: &Datanodes) {
+    let empty: Vec<DatanodeId> = datanodes.with(|registry| {
+        let leaving = registry
+            .iter()
+            .filter(|it| it.admin_state() == DatanodeAdminState::Decommissioning);
+        leaving
+            .filter(|it| it.record.replica_count == 0)
+            .map(|it| it.id)
+            .collect()
+    });
+    for id in empty {
+        let command = CommandKind::SetDatanodeState(SetDatanodeState {
+            datanode: id.0,
+            state: DatanodeAdminState::Decommissioned.into(),
+        });
+        if datanodes.term.try_commit(command).await {
+            tracing::info!(datanode = %id, "datanode is decommissioned");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! How much of a datanode's space writers, copies and compaction may use.
+
+use cairn_protocol::messages::datanode::{VolumeReport, VolumeSpace};
+
+/// The smallest grant to a writer: more than a packet, and enough to be worth a pipeline.
+pub(crate) const GRANT_BYTES_MIN: u64 = 4 << 20;
+/// The space that a copy leaves free.
+const MARGIN_BYTES: u64 = 1 << 20;
+/// Writers leave this part of the capacity free, so that a full cluster can compact and repair.
+const RESERVE_DIVISOR: u64 = 50;
+/// A datanode with less than this part of its capacity available is nearly full.
+const NEARLY_FULL_DIVISOR: u64 = 8;
+
+/// The space of one datanode, summed once per heartbeat.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Space {
+    total: VolumeSpace,
+    /// The largest copy that one volume would accept, using its reserve.
+    copy_bytes: u64,
+    have_all_disks_failed: bool,
+    /// Granted to writers since the heartbeat.
+    promised_bytes: u64,
+}
+
+impl Space {
+    pub(super) fn of(volumes: &[VolumeReport]) -> Self {
+        let working = volumes.iter().filter(|it| !it.failed);
+        let copy_bytes = working.map(|it| it.copy_bytes).max();
+        Self {
+            total: VolumeSpace::of(volumes.iter().map(|volume| ("", volume))),
+            copy_bytes: copy_bytes.unwrap_or(0),
+            have_all_disks_failed: copy_bytes.is_none() && !volumes.is_empty(),
+            promised_bytes: 0,
+        }
+    }
+
+    pub fn total(&self) -> VolumeSpace {
+        self.total
+    }
+
+    pub(super) fn have_all_disks_failed(&self) -> bool {
+        self.have_all_disks_failed
+    }
+
+    pub(super) fn promised_bytes(&self) -> u64 {
+        self.promised_bytes
+    }
+
+    pub(super) fn promise(&mut self, bytes: u64) {
+        self.promised_bytes = self.promised_bytes.saturating_add(bytes);
+    }
+
+    pub fn is_nearly_full(&self) -> bool {
+        self.total.available_bytes < self.total.capacity_bytes / NEARLY_FULL_DIVISOR
+    }
+
+    /// How full it would be with `used_bytes` of replicas, in thousandths of what replicas may use.
+    pub fn permille_at(&self, used_bytes: u64) -> u64 {
+        let all = u128::from(self.total.used_bytes) + u128::from(self.total.available_bytes);
+        let permille = (u128::from(used_bytes) * 1000).checked_div(all);
+        permille.map_or(1000, |it| it.min(1000) as u64)
+    }
+
+    /// How full it is; `None` without a volume that works.
+    pub fn permille(&self) -> Option<u64> {
+        let VolumeSpace {
+            used_bytes,
+            available_bytes,
+            ..
+        } = self.total;
+        (used_bytes > 0 || available_bytes > 0).then(|| self.permille_at(used_bytes))
+    }
+
+    pub fn free_for_copy(&self) -> u64 {
+        let free = self.total.available_bytes.saturating_sub(MARGIN_BYTES);
+        free.saturating_sub(self.promised_bytes)
+    }
+
+    /// Compaction may use part of the reserve, because it frees more than it writes.
+    pub fn free_for_compaction(&self) -> u64 {
+        self.free_for_copy()
+            .max(self.copy_bytes.saturating_sub(MARGIN_BYTES))
+    }
+
+    /// Promises shrink later grants but never refuse one: few writers use all of theirs, and the
+    /// datanode stops a writer that overfills it.
+    pub fn free_for_writer(&self, chunk_size: u64) -> u64 {
+        let free = unreserved_bytes(&self.total, chunk_size);
+        free.saturating_sub(self.promised_bytes)
+            .max(free.min(GRANT_BYTES_MIN))
+    }
+}
+
+/// What writers leave free: one chunk, and up to 16 on large datanodes.
+pub(crate) fn reserve_bytes(capacity: u64, chunk_size: u64) -> u64 {
+    (capacity / RESERVE_DIVISOR).clamp(chunk_size, chunk_size.saturating_mul(16))
+}
+
+pub(crate) fn unreserved_bytes(space: &VolumeSpace, chunk_size: u64) -> u64 {
+    let reserve = reserve_bytes(space.capacity_bytes, chunk_size);
+    space.available_bytes.saturating_sub(reserve)
+}
+
+/// The bytes that writers can use on a datanode; 0 if placement would refuse it.
+pub(crate) fn usable_bytes(space: &VolumeSpace, chunk_size: u64) -> u64 {
+    let free = unreserved_bytes(space, chunk_size);
+    if free < GRANT_BYTES_MIN.min(chunk_size) {
+        0
+    } else {
+        free
+    }
+}
+
+/// The most bytes that fit if each goes to `replicas` different datanodes. `free` is in descending
+/// order. The `n` emptiest datanodes take at most `n` replicas, so the rest must fit on the others.
+pub(super) fn placeable_bytes(free: &[u64], replicas: usize) -> u64 {
+    let bound = |n: usize| {
+        let rest = free.iter().skip(n);
+        rest.fold(0_u64, |sum, bytes| sum.saturating_add(*bytes)) / (replicas - n) as u64
+    };
+    (0..replicas).map(bound).min().unwrap_or(0)
+}

@@ -1,0 +1,296 @@
+//! What the service asks of the controllers. On a follower, a call that can fail returns
+//! `NotLeader`, and the others return what the committed state alone says.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, SessionId};
+use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, RefusedDatanode, SpaceReply};
+use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::datanode::{
+    HeartbeatRequest, RangeDigest, RegisterDatanodeRequest, ReplicaReportRequest, VolumeSpace,
+};
+use cairn_protocol::messages::lock::WaitLockReply;
+use cairn_protocol::messages::maintenance::RecoveryStatus;
+use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
+use cairn_protocol::messages::session::FailedReplica;
+use cairn_protocol::messages::snapshot::FlushedRequest;
+use cairn_protocol::rpc::RpcError;
+use tokio::time::Instant;
+
+use super::Controllers;
+use crate::controllers::chunks::{allocate, reports, sync};
+use crate::controllers::datanodes::liveness;
+use crate::controllers::namespace::{keys, trash, usage};
+use crate::controllers::sessions::{expiry, lock_waits};
+use crate::controllers::status::{self, ReplicaOrder};
+use crate::controllers::term::internal;
+use crate::fsck::Evidence;
+use crate::namespace::command::Placement;
+use crate::namespace::locks::Wish;
+use crate::store::records::ClusterRecord;
+use crate::store::{Read, StoreError, chunk};
+
+/// Datanodes.
+impl Controllers {
+    /// Fails with `AlreadyExists` if another process is serving under the same identity.
+    pub async fn check_identity(&self, request: &RegisterDatanodeRequest) -> Result<(), RpcError> {
+        self.leader()?.datanodes.check_identity(request).await
+    }
+
+    /// Records why the process at `address` was refused, or with `None` that it was admitted.
+    pub fn note_refusal(&self, address: &str, reason: Option<&str>) {
+        if let Ok(leader) = self.leader() {
+            leader.datanodes.note_refusal(address, reason);
+        }
+    }
+
+    /// Admits a process whose registration is committed.
+    pub fn registered(
+        &self,
+        id: DatanodeId,
+        request: &RegisterDatanodeRequest,
+    ) -> Result<(), RpcError> {
+        liveness::register(&self.leader()?.datanodes, id, request).map_err(internal)
+    }
+
+    /// Fails with `NotFound` if the process must register.
+    pub fn heartbeat(&self, request: &HeartbeatRequest) -> Result<(), RpcError> {
+        reports::heartbeat(&self.leader()?.chunks, request)
+    }
+
+    /// The digests to send with a request for a full report, if the datanode should report now.
+    pub fn admit_report(&self, id: DatanodeId) -> Option<Vec<RangeDigest>> {
+        self.leader()
+            .ok()?
+            .datanodes
+            .with(|registry| registry.admit_report(id, Instant::now()))
+    }
+
+    /// Processes one page of a full report. Blocks.
+    pub fn replica_report(&self, request: &ReplicaReportRequest) -> Result<(), RpcError> {
+        reports::report_page(&self.leader()?.chunks, request)
+    }
+
+    /// Makes a committed change of a datanode's state take effect at once.
+    pub fn datanode_states_changed(&self) -> Result<(), StoreError> {
+        self.leader()
+            .map_or(Ok(()), |it| liveness::refresh(&it.datanodes))
+    }
+}
+
+/// Writers and readers.
+impl Controllers {
+    /// The datanodes for a new chunk, and an idle chunk to use instead if there is one. Fails with
+    /// `NotEnoughDatanodes`, or with `NoSpace` if there are enough but they are full.
+    pub fn place(&self, request: &AllocateChunk) -> Result<Placement, RpcError> {
+        let leader = self.leader()?;
+        allocate::place(&leader.chunks, request)
+            .map_err(|error| trash::defer_refusal(&leader.housekeeping, request, error))
+            .map_err(|error| status::explain_refusal(&leader, error))
+    }
+
+    /// Limits a grant to the writer's share of its datanodes' free space.
+    pub fn limit_grant(&self, grant: &mut ChunkGrant) {
+        if let Ok(leader) = self.leader() {
+            leader
+                .datanodes
+                .with(|registry| allocate::limit_grant(registry, grant));
+        }
+    }
+
+    /// Makes each chunk durable through the given length, on all replicas that can be reached.
+    pub async fn sync_chunks(&self, chunks: &[(ChunkId, u64)]) -> Result<(), RpcError> {
+        sync::sync_chunks(&self.leader()?.chunks, chunks).await
+    }
+
+    /// Has the replicas verified that a client could not use.
+    pub fn report_failed(&self, failed: &[FailedReplica]) {
+        if let Ok(leader) = self.leader() {
+            reports::check_complaints(&leader.chunks, failed);
+        }
+    }
+
+    /// The order in which a client should try a chunk's replicas; `None` on a follower.
+    pub fn order_replicas(
+        &self,
+        reader: &impl Read,
+        id: ChunkId,
+    ) -> Result<Option<ReplicaOrder>, StoreError> {
+        let Ok(leader) = self.leader() else {
+            return Ok(None);
+        };
+        let record = chunk::get(reader, id)?.unwrap_or_default();
+        Ok(Some(status::order_replicas(&leader, &record.replicas)))
+    }
+}
+
+/// Sessions, leases and locks.
+impl Controllers {
+    /// Fails with `Overloaded` if the host has too many sessions. Blocks.
+    pub fn admit_session(&self, host: &str) -> Result<(), RpcError> {
+        self.leader()?.sessions.admit(host)
+    }
+
+    /// Starts the timeout of a session that was just committed.
+    pub fn opened_session(&self, session: SessionId) {
+        self.keep_alive(session);
+    }
+
+    /// Renews a session. Returns false if it has ended, or its end has been proposed.
+    pub fn keep_alive(&self, session: SessionId) -> bool {
+        self.leader()
+            .is_ok_and(|it| expiry::keep_alive(&it.sessions, session))
+    }
+
+    /// Renews all write leases of a holder.
+    pub fn renew_leases(&self, holder: u64) {
+        if let Ok(leader) = self.leader() {
+            leader.sessions.renew_leases(holder);
+        }
+    }
+
+    /// How long this leader has not heard from a holder of write leases.
+    pub fn lease_silence(&self, holder: u64) -> Duration {
+        self.leader()
+            .map_or(Duration::ZERO, |it| it.sessions.lease_silence(holder))
+    }
+
+    /// Ends the unresponsive sessions whose locks conflict, waiting at most `until`. Cancel-safe.
+    pub async fn clear_locks(&self, wish: &Wish, until: Instant) -> Result<(), StoreError> {
+        let Ok(leader) = self.leader() else {
+            return Ok(());
+        };
+        lock_waits::clear(&leader.sessions, wish, until).await
+    }
+
+    /// Waits until a lock could be granted, at most for `wait`. Fails with `Deadlock` in a cycle.
+    pub async fn wait_lock(
+        &self,
+        wish: Wish,
+        place: u64,
+        wait: Duration,
+    ) -> Result<WaitLockReply, RpcError> {
+        lock_waits::wait(&self.leader()?.sessions, wish, place, wait).await
+    }
+}
+
+/// The namespace.
+impl Controllers {
+    /// Asks all mounts to flush, and waits for those that are not known to be unresponsive.
+    pub async fn flush_mounts(&self, directory: InodeId) -> Result<(), RpcError> {
+        self.leader()?.housekeeping.flush_mounts(directory).await
+    }
+
+    /// A mount has flushed.
+    pub fn note_flushed(&self, confirmation: FlushedRequest) {
+        if let Ok(leader) = self.leader() {
+            leader.housekeeping.note_flushed(confirmation);
+        }
+    }
+
+    /// Makes all committed bytes durable, except those that are lost or out of reach.
+    pub async fn sync_all(&self) -> Result<(), RpcError> {
+        self.leader()?.housekeeping.sync_all().await
+    }
+
+    /// Returns when the totals include every change that was applied before the call. A follower
+    /// succeeds only if they already do.
+    pub async fn settle_usage(&self) -> Result<(), RpcError> {
+        if self
+            .store()
+            .snapshot()
+            .cluster_record()
+            .map_err(internal)?
+            .pending_usage_count
+            == 0
+        {
+            return Ok(());
+        }
+        usage::settle(&self.leader()?.term).await
+    }
+
+    /// Unguessable bytes; `None` if the system has none, and on a follower.
+    pub fn new_secret(&self) -> Option<[u8; 32]> {
+        keys::new_secret(&mut *self.leader().ok()?.term.rng())
+    }
+}
+
+/// The status.
+impl Controllers {
+    /// What is stored, and what is at risk. Blocks.
+    pub fn counts(&self) -> ClusterCounts {
+        status::counts(self.leader().ok().as_deref(), &self.store().snapshot())
+    }
+
+    /// The progress of background work.
+    pub fn background_status(&self) -> Result<BackgroundStatus, RpcError> {
+        status::background(&*self.leader()?).map_err(internal)
+    }
+
+    /// All datanodes, with their volumes.
+    pub fn datanode_statuses(&self) -> Result<Vec<DatanodeStatus>, StoreError> {
+        self.datanode_page(DatanodeId(0), usize::MAX, true)
+    }
+
+    /// At most `limit` datanodes, from `start` on.
+    pub fn datanode_page(
+        &self,
+        start: DatanodeId,
+        limit: usize,
+        with_volumes: bool,
+    ) -> Result<Vec<DatanodeStatus>, StoreError> {
+        let (leader, store) = (self.leader().ok(), self.store());
+        status::datanode_page(
+            leader.as_deref(),
+            &store.snapshot(),
+            start,
+            limit,
+            with_volumes,
+        )
+    }
+
+    /// The processes that were refused within the last minutes.
+    pub fn refused_datanodes(&self) -> Vec<RefusedDatanode> {
+        self.leader()
+            .map(|it| it.datanodes.refused())
+            .unwrap_or_default()
+    }
+
+    /// The progress of the recovery; `None` if the cluster is not in recovery.
+    pub fn recovery_status(&self, cluster: &ClusterRecord) -> Option<RecoveryStatus> {
+        let recovery = cluster.recovery.as_ref().filter(|it| it.in_progress)?;
+        let progress = self.leader().map(|it| it.chunks.recovery_status());
+        Some(RecoveryStatus {
+            metadata_time_ms: recovery.metadata_time_ms,
+            ..progress.unwrap_or_default()
+        })
+    }
+
+    pub(crate) fn fsck_evidence(&self) -> Result<Evidence, RpcError> {
+        Ok(status::fsck_evidence(&*self.leader()?))
+    }
+
+    /// The space that backups hold, and the space that is left for files.
+    pub fn space_report(&self) -> Result<SpaceReply, RpcError> {
+        status::space_report(&*self.leader()?).map_err(internal)
+    }
+
+    /// The space of the live datanodes. Fails until they have had time to register.
+    pub fn space(&self) -> Result<VolumeSpace, RpcError> {
+        let datanodes = &self.leader()?.datanodes;
+        datanodes
+            .with(|it| it.await_registrations(&BTreeSet::new(), it.topology().alive_count > 0))?;
+        Ok(datanodes.space().map_err(internal)?.total)
+    }
+
+    /// A lower bound of the bytes that can still be placed, for each replication from 1 up.
+    pub fn writable_bytes(&self) -> Result<Vec<u64>, RpcError> {
+        Ok(self
+            .leader()?
+            .datanodes
+            .space()
+            .map_err(internal)?
+            .writable_by_replication)
+    }
+}

@@ -1,0 +1,130 @@
+//! Counts the jobs of each kind, and measures their rate.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use cairn_protocol::messages::background::JobStatus;
+use tokio::time::Instant;
+
+use crate::controllers::chunks::tracker::Amount;
+
+const WINDOW: Duration = Duration::from_secs(60);
+const BUCKET: Duration = Duration::from_secs(1);
+
+/// The kinds of job, in order of priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum JobKind {
+    Repair,
+    Salvage,
+    Spread,
+    Compaction,
+    Balance,
+}
+
+impl JobKind {
+    pub const ALL: [Self; 5] = [
+        Self::Repair,
+        Self::Salvage,
+        Self::Spread,
+        Self::Compaction,
+        Self::Balance,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Repair => "repair",
+            Self::Salvage => "salvage",
+            Self::Spread => "spread",
+            Self::Compaction => "compaction",
+            Self::Balance => "balance",
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    status: JobStatus,
+    /// The bytes completed in each second of the window in which a job started or ended.
+    buckets: VecDeque<(Instant, u64)>,
+}
+
+impl Counters {
+    fn add(&mut self, bytes: u64, now: Instant) {
+        match self.buckets.back_mut() {
+            Some((start, sum)) if now < *start + BUCKET => *sum += bytes,
+            _ => {
+                self.buckets.retain(|(start, _)| now < *start + WINDOW);
+                self.buckets.push_back((now, bytes));
+            }
+        }
+    }
+}
+
+/// The counters of all kinds.
+#[derive(Debug, Default)]
+pub(super) struct Progress(BTreeMap<JobKind, Counters>);
+
+impl Progress {
+    pub fn start(&mut self, kind: JobKind, now: Instant) {
+        let counters = self.0.entry(kind).or_default();
+        counters.status.running += 1;
+        counters.add(0, now);
+    }
+
+    /// `done` is `None` if the job failed.
+    pub fn finish(&mut self, kind: JobKind, done: Option<Amount>, now: Instant) {
+        let counters = self.0.entry(kind).or_default();
+        counters.status.running -= 1;
+        counters.status.failed += u64::from(done.is_none());
+        let done = done.unwrap_or_default();
+        counters.status.completed_chunks += done.chunks;
+        counters.status.completed_bytes += done.bytes;
+        counters.add(done.bytes, now);
+    }
+
+    /// For a kind whose backlog the tracker does not count.
+    pub fn set_backlog(&mut self, kind: JobKind, backlog: Amount) {
+        let status = &mut self.0.entry(kind).or_default().status;
+        (status.backlog_chunks, status.backlog_bytes) = (backlog.chunks, backlog.bytes);
+    }
+
+    /// The rate of work that began within the window counts from its beginning.
+    pub fn status(&mut self, kind: JobKind, now: Instant) -> JobStatus {
+        let Counters { status, buckets } = self.0.entry(kind).or_default();
+        buckets.retain(|(start, _)| now < *start + WINDOW);
+        let span = buckets
+            .front()
+            .map_or(WINDOW, |it| (now - it.0).max(BUCKET));
+        let bytes: u64 = buckets.iter().map(|it| it.1).sum();
+        status.bytes_per_second = (bytes as f64 / span.as_secs_f64()) as u64;
+        status.kind = kind.name().to_owned();
+        status.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Amount, BUCKET, Instant, JobKind, Progress};
+
+    #[test]
+    fn the_rate_counts_from_the_first_job_and_ends_a_minute_after_the_last() {
+        let (mut progress, start, kind) = (Progress::default(), Instant::now(), JobKind::Repair);
+        (0..3).for_each(|_| progress.start(kind, start));
+        progress.finish(
+            kind,
+            Some(Amount {
+                chunks: 1,
+                bytes: 400,
+            }),
+            start + 2 * BUCKET,
+        );
+        progress.finish(kind, None, start + 3 * BUCKET);
+        let status = progress.status(kind, start + 4 * BUCKET);
+        assert_eq!(
+            (status.running, status.failed, status.bytes_per_second),
+            (1, 1, 100)
+        );
+        let status = progress.status(kind, start + 63 * BUCKET);
+        assert_eq!((status.completed_bytes, status.bytes_per_second), (400, 0));
+    }
+}

@@ -1,0 +1,202 @@
+//! Rescues the intact bytes of a chunk whose replicas are all damaged, when no copy can help.
+//!
+//! A datanode holds at most one replica of a chunk, so the bytes move into new chunks. If no
+//! replica has some of them, the rest is found by bisection. The affected files stay behind.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use cairn_daemon::blocking;
+use cairn_protocol::ids::ChunkId;
+use tokio::time::Instant;
+
+use super::pass::{MISSES_MAX, Pass};
+use super::rewrite::{
+    Claims, PIECES_MAX, Piece, RETRY_DELAY, Rewrite, Source, USES_MAX, copy_piece, live_pieces,
+};
+use super::{JobError, Jobs};
+use crate::controllers::chunks::tracker::{Amount, Queue};
+use crate::controllers::chunks::view::views;
+use crate::controllers::datanodes::datanode::Datanode;
+use crate::controllers::datanodes::placement::{Refusal, Requirements, choose};
+use crate::controllers::datanodes::registry::Registry;
+use crate::store::records::ChunkRecord;
+use crate::store::{Read, StoreError, chunk, chunk_use};
+
+/// The rewrites of one job: enough for dozens of gaps among thousands of files.
+const ATTEMPTS_MAX: usize = 512;
+/// How long a chunk is left alone once nothing more can be read. Lost bytes rarely return.
+const EXHAUSTED_DELAY: Duration = Duration::from_secs(6 * 3600);
+
+/// Plans salvages.
+#[derive(Debug, Default)]
+pub(super) struct Salvager {
+    cursor: ChunkId,
+    claims: Claims,
+}
+
+impl Salvager {
+    pub fn plan(&mut self, pass: &mut Pass<'_>) -> Result<Vec<Rewrite>, StoreError> {
+        self.claims.expire(pass.context.now);
+        let (mut jobs, mut misses) = (Vec::new(), 0);
+        for id in pass.rotated(Queue::Salvage, self.cursor) {
+            self.cursor = ChunkId(id.0 + 1);
+            if self.claims.contains(id) {
+                continue;
+            }
+            let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+            match pass
+                .chunks
+                .datanodes
+                .with(|registry| plan_one(pass, registry, id, record))
+            {
+                Ok(rewrite) => {
+                    pass.reserve(&rewrite.reservation());
+                    self.claims.claim(id);
+                    jobs.push(rewrite);
+                }
+                Err(refusal) => {
+                    pass.is_blocked |= refusal == Refusal::Busy;
+                    misses += 1;
+                }
+            }
+            if misses == MISSES_MAX {
+                break;
+            }
+        }
+        Ok(jobs)
+    }
+
+    pub fn finish(&mut self, rewrite: &Rewrite, done: Option<Amount>, now: Instant) {
+        let delay = match done {
+            None => Some(RETRY_DELAY),
+            Some(done) => (done.chunks > 0).then_some(EXHAUSTED_DELAY),
+        };
+        self.claims
+            .release(rewrite.sources[0].chunk, delay.map(|it| now + it));
+    }
+}
+
+fn plan_one(
+    pass: &Pass<'_>,
+    registry: &Registry,
+    chunk: ChunkId,
+    record: ChunkRecord,
+) -> Result<Rewrite, Refusal> {
+    let views = views(registry, &record);
+    let replicas = pass.sources(
+        registry,
+        views.iter().filter(|it| it.askable && it.is_salvageable()),
+    )?;
+    let ChunkRecord {
+        replication,
+        live_bytes,
+        ..
+    } = record;
+    let free = |it: &Datanode| it.space().free_for_compaction();
+    let requirements = Requirements {
+        free_bytes: &|it| Some(free(it)).filter(|free| *free >= live_bytes),
+        is_busy: &|it| pass.is_target_busy(it.id(), live_bytes, free(it)),
+    };
+    // Fewer intact replicas are better than damaged ones, but a single one is not.
+    let wanted = replication as usize;
+    let eligible = registry
+        .targets()
+        .filter_map(requirements.free_bytes)
+        .take(wanted);
+    let count = eligible.count().max(wanted.min(2));
+    let targets = choose(
+        registry,
+        count,
+        "",
+        &requirements,
+        &mut pass.chunks.term.rng(),
+    )?;
+    Ok(Rewrite {
+        replication,
+        targets,
+        sources: vec![Source {
+            chunk,
+            record,
+            replicas,
+        }],
+    })
+}
+
+/// Counts the chunk as done unless it has pieces left that were not tried.
+pub(super) async fn perform(jobs: &Jobs, rewrite: &Rewrite) -> Result<Amount, JobError> {
+    let Source {
+        chunk, ref record, ..
+    } = rewrite.sources[0];
+    let store = jobs.chunks.term.store();
+    let pieces = blocking(move || live_pieces(&store.snapshot(), chunk, PIECES_MAX)).await?;
+    // The largest parts come first. What is declared lost stays behind.
+    let mut parts = VecDeque::from([clip(&pieces, 0..record.held_length())]);
+    let (mut bytes, mut attempts) = (0, 0);
+    while let Some(part) = parts.pop_front().filter(|part| !part.is_empty()) {
+        attempts += 1;
+        let wire = Vec::from_iter(part.iter().map(|it| copy_piece(0, it)));
+        match rewrite.perform(jobs, &wire).await {
+            Ok(written) => bytes += written,
+            Err(JobError::Unreadable(_)) if attempts < ATTEMPTS_MAX => {
+                let store = jobs.chunks.term.store();
+                parts.extend(blocking(move || split(&store.snapshot(), chunk, &part)).await?);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let is_done = pieces.len() < PIECES_MAX || bytes == 0;
+    jobs.chunks.with(|inventory, _| {
+        inventory
+            .tracker
+            .update(chunk, |it| it.is_salvaged = is_done && it.needs_salvage)
+    });
+    Ok(Amount {
+        chunks: is_done.into(),
+        bytes,
+    })
+}
+
+fn clip(pieces: &[Piece], range: Range<u64>) -> Vec<Piece> {
+    let clipped = pieces
+        .iter()
+        .map(|it| it.start.max(range.start)..it.end.min(range.end));
+    clipped.filter(|it| !it.is_empty()).collect()
+}
+
+/// Halves the pieces at an offset that cuts no use. Without such an offset, each use is a part of
+/// its own. A single use has no parts. Blocks.
+fn split(
+    reader: &impl Read,
+    chunk: ChunkId,
+    pieces: &[Piece],
+) -> Result<Vec<Vec<Piece>>, StoreError> {
+    let (mut uses, mut cuts, mut reach) = (Vec::new(), Vec::new(), 0);
+    for piece in pieces {
+        chunk_use::scan(reader, chunk, piece.start, &mut |chunk_use| {
+            let range = chunk_use.offset_in_chunk..chunk_use.end();
+            if range.start >= piece.end || uses.len() == USES_MAX {
+                return Ok(false);
+            }
+            if range.end <= piece.end && uses.last() != Some(&range) {
+                cuts.extend((!uses.is_empty() && range.start >= reach).then_some(range.start));
+                reach = reach.max(range.end);
+                uses.push(range);
+            }
+            Ok(true)
+        })?;
+    }
+    if let Some(&middle) = cuts.get(cuts.len() / 2) {
+        return Ok(vec![
+            clip(pieces, 0..middle),
+            clip(pieces, middle..u64::MAX),
+        ]);
+    }
+    // A use that spans all the others cannot move, but those within it may.
+    Ok(uses
+        .into_iter()
+        .map(|it| vec![it])
+        .filter(|part| part != pieces)
+        .collect())
+}

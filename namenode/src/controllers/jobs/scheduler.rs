@@ -1,0 +1,178 @@
+//! Runs the planners in order of priority, and the jobs that they start.
+//!
+//! Planning and jobs share one task, so no job ends between a planner's read and its decision.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep_until};
+
+use super::balance::{Balancer, Move};
+use super::compact::Compactor;
+use super::pass::Pass;
+use super::replicate::{CopyOrder, Replicator};
+use super::rewrite::Rewrite;
+use super::salvage::Salvager;
+use super::slots::{Admission, Reservation, Slots};
+use super::{JobError, JobKind, Jobs, compact, salvage};
+use crate::controllers::chunks::decide::Urgency;
+use crate::controllers::chunks::examine::Context;
+use crate::controllers::chunks::tracker::Amount;
+use crate::controllers::term::lock;
+use crate::store::{Read, StoreError};
+
+/// The shortest pause between passes, in which finished jobs accumulate.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The pause is at least this many times as long as the pass, which bounds its share of a core.
+const PAUSE_FACTOR: u32 = 4;
+/// The longest pause while work waits for bandwidth.
+const PAUSE_WHILE_BLOCKED: Duration = Duration::from_millis(100);
+
+enum Job {
+    Repair(CopyOrder),
+    Salvage(Rewrite),
+    Spread(CopyOrder),
+    Compaction(Rewrite),
+    Balance(Move),
+}
+
+impl Job {
+    fn kind(&self) -> JobKind {
+        match self {
+            Self::Repair(_) => JobKind::Repair,
+            Self::Salvage(_) => JobKind::Salvage,
+            Self::Spread(_) => JobKind::Spread,
+            Self::Compaction(_) => JobKind::Compaction,
+            Self::Balance(_) => JobKind::Balance,
+        }
+    }
+
+    fn reservation(&self) -> Reservation {
+        match self {
+            Self::Repair(copy) | Self::Spread(copy) | Self::Balance(Move { copy, .. }) => {
+                copy.reservation()
+            }
+            Self::Salvage(rewrite) | Self::Compaction(rewrite) => rewrite.reservation(),
+        }
+    }
+
+    async fn perform(self, jobs: &Jobs) -> (Self, Result<Amount, JobError>) {
+        let result = match &self {
+            Self::Repair(copy) | Self::Spread(copy) | Self::Balance(Move { copy, .. }) => {
+                copy.perform(jobs).await
+            }
+            Self::Salvage(rewrite) => salvage::perform(jobs, rewrite).await,
+            Self::Compaction(rewrite) => compact::perform(jobs, rewrite).await,
+        };
+        (self, result)
+    }
+}
+
+#[derive(Default)]
+struct Scheduler {
+    slots: Slots,
+    replicator: Replicator,
+    salvager: Salvager,
+    compactor: Compactor,
+    balancer: Balancer,
+}
+
+pub(crate) async fn run(jobs: &Jobs) -> Result<Infallible, StoreError> {
+    let (mut scheduler, mut running) = (Scheduler::default(), FuturesUnordered::new());
+    loop {
+        let start = Instant::now();
+        let (planned, pause) = scheduler.plan(jobs)?;
+        running.extend(planned.into_iter().map(|job| job.perform(jobs)));
+        let earliest = Instant::now()
+            + (start.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, Duration::from_secs(1));
+        let mut due = earliest.max(start + pause);
+        loop {
+            tokio::select! {
+                biased;
+                Some((job, result)) = running.next() => scheduler.finish(jobs, &job, result)?,
+                () = sleep_until(due) => break,
+                () = jobs.chunks.wait_queued(), if due > earliest => {}
+            }
+            due = earliest;
+        }
+    }
+}
+
+impl Scheduler {
+    /// Returns the new jobs, and the longest pause before the next pass.
+    fn plan(&mut self, jobs: &Jobs) -> Result<(Vec<Job>, Duration), StoreError> {
+        let (chunks, store) = (&*jobs.chunks, jobs.chunks.term.store());
+        let snapshot = store.snapshot();
+        let cluster = snapshot.cluster_record()?;
+        let context = Context::new(&chunks.term, &cluster);
+        let (now, interval) = (context.now, context.options.interval);
+        self.slots
+            .advance(cluster.background.unwrap_or_default(), now);
+        let mut planned = Vec::new();
+        if chunks
+            .datanodes
+            .with(|registry| registry.is_halted(&cluster))
+        {
+            return Ok((planned, interval));
+        }
+        let pass = &mut Pass {
+            chunks,
+            reader: &snapshot,
+            context,
+            slots: &mut self.slots,
+            admission: Admission::Urgent,
+            is_blocked: false,
+            has_more: false,
+        };
+        for urgency in [Urgency::LastReplica, Urgency::Degraded, Urgency::Leaving] {
+            let repairs = self.replicator.plan(pass, urgency)?;
+            planned.extend(repairs.into_iter().map(Job::Repair));
+            pass.next_turn();
+        }
+        let salvages = self.salvager.plan(pass)?;
+        planned.extend(salvages.into_iter().map(Job::Salvage));
+        let spreads = self.replicator.plan(pass.next_turn(), Urgency::Spread)?;
+        planned.extend(spreads.into_iter().map(Job::Spread));
+        let compactions = self.compactor.plan(pass.next_turn())?;
+        planned.extend(compactions.into_iter().map(Job::Compaction));
+        let moves = self.balancer.plan(pass.next_turn())?;
+        planned.extend(moves.into_iter().map(Job::Balance));
+
+        let mut progress = lock(&jobs.progress);
+        progress.set_backlog(JobKind::Balance, self.balancer.backlog());
+        planned
+            .iter()
+            .for_each(|job| progress.start(job.kind(), now));
+        let pause = match (pass.has_more, pass.is_blocked) {
+            (true, _) => Duration::ZERO,
+            (false, true) => interval.min(PAUSE_WHILE_BLOCKED),
+            (false, false) => interval,
+        };
+        Ok((planned, pause))
+    }
+
+    fn finish(
+        &mut self,
+        jobs: &Jobs,
+        job: &Job,
+        result: Result<Amount, JobError>,
+    ) -> Result<(), StoreError> {
+        let done = match result {
+            Err(JobError::Store(error)) => return Err(error),
+            result => result.ok(),
+        };
+        let now = Instant::now();
+        // A failed job keeps its charge, or a datanode that fails quickly would attract all jobs.
+        self.slots
+            .release(job.reservation(), done.map_or(u64::MAX, |it| it.bytes), now);
+        lock(&jobs.progress).finish(job.kind(), done, now);
+        match job {
+            Job::Repair(_) | Job::Spread(_) => {}
+            Job::Salvage(rewrite) => self.salvager.finish(rewrite, done, now),
+            Job::Compaction(rewrite) => self.compactor.finish(rewrite, done, now),
+            Job::Balance(finished) => self.balancer.finish(finished, now),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,288 @@
+//! Takes back what nobody uses: sweeps of detached trees, orphans and dead maps while there are any, sealed chunks without
+//! live bytes whose grace is over, bytes that were counted as live in doubt, and replicas that no file asks for any more. The replicas of a chunk are deleted after it is gone from the
+//! committed state.
+
+use std::convert::Infallible;
+
+use cairn_daemon::blocking;
+use cairn_protocol::ids::{ChunkId, InodeId, MapId};
+use futures::future::join_all;
+
+use crate::controllers::chunks::Chunks;
+use crate::controllers::datanodes::ReplicaId;
+use crate::controllers::term::{NS_PER_MS, settings};
+use crate::namespace;
+use crate::namespace::command::{CommandKind, DropChunk, SettleReplication, Sweep};
+use crate::store::records::ChunkRecord;
+use crate::store::{
+    Read, StoreError, chunk, dead_chunk, dead_map, detached, generous_chunk, orphan,
+    overcounted_chunk,
+};
+
+/// Orphans and dead chunks that one look goes through: the next look goes on behind them.
+const LOOK_MAX: usize = 1000;
+
+/// So long nobody has changed the files of a generous or an overcounted chunk: after the next one all would have to be looked at again.
+const QUIET_NS: u64 = 2_000 * NS_PER_MS;
+
+/// Sweeps between two looks.
+const SWEEPS_IN_A_ROW: usize = 16;
+
+/// Where the walks are.
+#[derive(Debug, Default)]
+struct Walks {
+    orphan: InodeId,
+    chunk: ChunkId,
+    overcounted: ChunkId,
+}
+
+/// Reclaims while the term lasts.
+pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
+    let mut walks = Walks::default();
+    loop {
+        if !step(chunks, &mut walks).await? {
+            tokio::time::sleep(chunks.term.options.interval).await;
+        }
+    }
+}
+
+/// One bounded step. True if there is more to do at once.
+async fn step(chunks: &Chunks, walks: &mut Walks) -> Result<bool, StoreError> {
+    if chunks.datanodes.is_halted()? {
+        return Ok(false);
+    }
+    let store = chunks.term.store();
+    let (sweeps, dead, generous) = {
+        let snapshot = store.snapshot();
+        let now_ns = chunks.term.now_ns(&snapshot.cluster_record()?);
+        let sweeps = needs_sweep(&snapshot, now_ns, &mut walks.orphan)?;
+        let limit = chunks.term.options.drop_limit;
+        let dead = settled(&snapshot, now_ns, limit, &mut walks.chunk)?;
+        (sweeps, dead, generous(&snapshot, now_ns)?)
+    };
+    let is_full = dead.len() == chunks.term.options.drop_limit;
+    let drops = dead
+        .into_iter()
+        .map(|(id, record)| drop_chunk(chunks, id, record));
+    // If every proposal fails, as when Raft has stopped, the next step must not follow at once.
+    let dropped_any = join_all(drops).await.contains(&true);
+    if let Some(chunk) = generous {
+        // One at a time: it takes as long as hundreds of other changes.
+        let command = CommandKind::SettleReplication(SettleReplication { chunk: chunk.0 });
+        if let Err(error) = chunks.term.propose(command).await {
+            tracing::debug!(%chunk, %error, "cannot settle a chunk's replication now");
+        }
+    }
+    let more = sweeps && sweep(chunks).await;
+    let recounted = recount(chunks, &mut walks.overcounted).await?;
+    Ok(more || (is_full && dropped_any) || recounted)
+}
+
+/// Counts the live bytes of the next overcounted chunk that is quiet. False at the end of their list.
+async fn recount(chunks: &Chunks, walk: &mut ChunkId) -> Result<bool, StoreError> {
+    let store = chunks.term.store();
+    let (mut found, mut looks) = (None, 0);
+    {
+        let snapshot = store.snapshot();
+        let now_ns = chunks.term.now_ns(&snapshot.cluster_record()?);
+        overcounted_chunk::scan(&snapshot, *walk, &mut |id, doubt| {
+            looks += 1;
+            *walk = ChunkId(id.0.saturating_add(1));
+            found = (doubt.time_ns.saturating_add(QUIET_NS) <= now_ns).then_some(id);
+            Ok(found.is_none() && looks < LOOK_MAX)
+        })?;
+    }
+    let Some(chunk) = found else {
+        if looks < LOOK_MAX {
+            *walk = ChunkId(0);
+        }
+        return Ok(false);
+    };
+    let counted = blocking(move || namespace::recount(&store.snapshot(), chunk)).await?;
+    // Refused if it has changed meanwhile: the next walk counts again.
+    if let Some(command) = counted.map(CommandKind::Recount)
+        && let Err(error) = chunks.term.propose(command).await
+    {
+        tracing::debug!(%chunk, %error, "cannot correct a chunk's live bytes now");
+    }
+    Ok(true)
+}
+
+/// A chunk that may do with fewer replicas, if nobody changes that just now.
+fn generous(reader: &impl Read, now_ns: u64) -> Result<Option<ChunkId>, StoreError> {
+    let (mut found, mut looks) = (None, 0);
+    generous_chunk::scan(reader, &mut |id, since_ns| {
+        looks += 1;
+        found = (since_ns.saturating_add(QUIET_NS) <= now_ns).then_some(id);
+        Ok(found.is_none() && looks < LOOK_MAX)
+    })?;
+    Ok(found)
+}
+
+/// True if more is left to sweep. A few sweeps in a row, because looking whether one is needed steps over what the last ones
+/// deleted.
+async fn sweep(chunks: &Chunks) -> bool {
+    let limit = chunks.term.options.sweep_limit;
+    for _ in 0..SWEEPS_IN_A_ROW {
+        let command = CommandKind::Sweep(Sweep { limit });
+        match chunks.term.propose(command).await {
+            Ok(proposed) if proposed.outcome.code == 0 && proposed.outcome.more => {}
+            Ok(_) => return false,
+            Err(error) => {
+                tracing::debug!(%error, "cannot sweep now");
+                return false;
+            }
+        }
+    }
+    true
+}
+
+/// Whether a sweep would find anything.
+fn needs_sweep(reader: &impl Read, now_ns: u64, walk: &mut InodeId) -> Result<bool, StoreError> {
+    let mut found = false;
+    let cluster = reader.cluster_record()?;
+    // Where the sweeps go on there is something, if there is anything; a scan from the first id steps over what they have deleted.
+    for start in [cluster.sweep_detached_cursor, 0] {
+        if !found {
+            detached::scan(reader, InodeId(start), &mut |_| {
+                found = true;
+                Ok(false)
+            })?;
+        }
+    }
+    for start in [cluster.sweep_dead_map_cursor, 0] {
+        if !found {
+            dead_map::scan(reader, MapId(start), &mut |_, _| {
+                found = true;
+                Ok(false)
+            })?;
+        }
+    }
+    let mut looks = 0;
+    let mut next = InodeId(0);
+    orphan::scan(reader, *walk, &mut |id, record| {
+        looks += 1;
+        next = InodeId(id.0.saturating_add(1));
+        found |= record.claims.is_empty() && record.keep_until_ns <= now_ns;
+        Ok(looks < LOOK_MAX)
+    })?;
+    *walk = if looks < LOOK_MAX { InodeId(0) } else { next };
+    Ok(found)
+}
+
+/// Dead chunks whose grace is over, and that no backup holds.
+fn settled(
+    reader: &impl Read,
+    now_ns: u64,
+    limit: usize,
+    walk: &mut ChunkId,
+) -> Result<Vec<(ChunkId, ChunkRecord)>, StoreError> {
+    let grace_ns = settings(reader)?.reclaim_grace_ms.saturating_mul(NS_PER_MS);
+    let holds = reader.cluster_record()?.holds;
+    let mut settled = Vec::new();
+    let mut looks = 0;
+    let mut next = ChunkId(0);
+    dead_chunk::scan(reader, *walk, &mut |id| {
+        looks += 1;
+        next = ChunkId(id.0.saturating_add(1));
+        if let Some(record) = chunk::get(reader, id)?
+            && record.settled_ns.saturating_add(grace_ns) <= now_ns
+            && !record.is_held(id, &holds)
+        {
+            settled.push((id, record));
+        }
+        Ok(looks < LOOK_MAX && settled.len() < limit)
+    })?;
+    let ended = looks < LOOK_MAX && settled.len() < limit;
+    *walk = if ended { ChunkId(0) } else { next };
+    Ok(settled)
+}
+
+/// True if the chunk was dropped.
+async fn drop_chunk(chunks: &Chunks, id: ChunkId, record: ChunkRecord) -> bool {
+    let command = CommandKind::DropChunk(DropChunk { chunk: id.0 });
+    let answer = chunks.term.propose(command).await;
+    let dropped = matches!(&answer, Ok(proposed) if proposed.outcome.code == 0);
+    if !dropped {
+        // Used again, gone already, or not now: the next walk sees.
+        return false;
+    }
+    chunks.with(|inventory, _| {
+        for replica in &record.replicas {
+            inventory.deletions.push(ReplicaId::listed(id, replica));
+        }
+    });
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_protocol::ids::{ChunkId, InodeId};
+    use cairn_protocol::messages::common::ClusterSettings;
+
+    use super::{needs_sweep, settled};
+    use crate::store::records::{ChunkRecord, ChunkState, OrphanRecord};
+    use crate::store::{AppliedState, Store, StoreOptions, chunk, dead_chunk, detached, orphan};
+
+    fn store(dir: &std::path::Path) -> Store {
+        Store::open(&dir.join("state"), StoreOptions::default()).unwrap()
+    }
+
+    #[test]
+    fn dead_chunks_are_dropped_when_their_grace_is_over() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store(dir.path());
+        let mut txn = store.begin();
+        txn.cluster_mut().settings = Some(ClusterSettings {
+            reclaim_grace_ms: 1,
+            ..ClusterSettings::default()
+        });
+        for (id, settled_ns) in [(1, 0), (2, 5_000_000), (3, 0)] {
+            let record = ChunkRecord {
+                state: ChunkState::Sealed.into(),
+                settled_ns,
+                ..ChunkRecord::default()
+            };
+            chunk::put(&mut txn, ChunkId(id), &record);
+            dead_chunk::put(&mut txn, ChunkId(id));
+        }
+        txn.commit(AppliedState::default()).unwrap();
+        let at = |now_ns, limit, walk: &mut ChunkId| -> Vec<u64> {
+            let found = settled(&store.snapshot(), now_ns, limit, walk).unwrap();
+            found.iter().map(|(id, _)| id.0).collect()
+        };
+        let mut walk = ChunkId(0);
+        assert!(at(999_999, 9, &mut walk).is_empty());
+        assert_eq!(at(1_000_000, 9, &mut walk), [1, 3]);
+        assert_eq!(at(6_000_000, 2, &mut walk), [1, 2]);
+        assert_eq!(at(6_000_000, 2, &mut walk), [3], "goes on behind them");
+        assert_eq!(walk, ChunkId(0));
+    }
+
+    #[test]
+    fn a_sweep_is_proposed_only_if_it_finds_something() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store(dir.path());
+        let mut walk = InodeId(0);
+        let mut needs = |now_ns| needs_sweep(&store.snapshot(), now_ns, &mut walk).unwrap();
+        assert!(!needs(0));
+        let mut txn = store.begin();
+        let waiting = OrphanRecord {
+            keep_until_ns: 10,
+            claims: vec![],
+        };
+        let claimed = OrphanRecord {
+            keep_until_ns: 1,
+            claims: vec![7],
+        };
+        orphan::put(&mut txn, InodeId(5), &waiting);
+        orphan::put(&mut txn, InodeId(6), &claimed);
+        txn.commit(AppliedState::default()).unwrap();
+        assert!(!needs(9));
+        assert!(needs(10));
+        let mut txn = store.begin();
+        detached::put(&mut txn, InodeId(9));
+        txn.commit(AppliedState::default()).unwrap();
+        assert!(needs(0));
+    }
+}

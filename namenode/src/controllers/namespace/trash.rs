@@ -1,0 +1,331 @@
+//! Expires trash entries, and purges the oldest files early when datanodes run short of space.
+//!
+//! Purged bytes take `reclaim_grace` to leave the disks. Purging therefore starts at a low-water
+//! mark, and a writer that finds no space meanwhile is told to retry. A file whose purge would free
+//! nothing stays.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::operation::AllocateChunk;
+use cairn_protocol::rpc::RpcError;
+use cairn_protocol::{ErrorCode, level};
+use tokio::time::{Instant, sleep};
+
+use super::Housekeeping;
+use crate::controllers::datanodes::registry::Registry;
+use crate::controllers::datanodes::space::{GRANT_BYTES_MIN, reserve_bytes};
+use crate::controllers::term::{NS_PER_MS, lock};
+use crate::namespace::command::{CommandKind, ExpireTrash};
+use crate::namespace::{PurgeGain, trash_retention_ms};
+use crate::store::records::ClusterRecord;
+use crate::store::{Read, StoreError, detached, trash};
+
+/// Entries that one command purges.
+const STEP_ENTRIES: usize = 256;
+/// Entries that one step examines for files to purge early.
+const SCANNED_MAX: usize = 4096;
+/// The low-water mark of a datanode is this part of the space that it can use, up to the maximum.
+const MARK_DIVISOR: u64 = 10;
+const MARK_BYTES_MAX: u64 = 32 << 30;
+/// The time for the sweep to release what was purged, before the shortage is judged again.
+const SWEEP_DELAY: Duration = Duration::from_secs(2);
+/// Allows for sealing, compaction and heartbeats, on top of the grace.
+const RETURN_DELAY: Duration = Duration::from_secs(20);
+/// The pause before files that freed nothing are examined again, and its growth with each entry.
+const RESCAN_DELAY: Duration = Duration::from_secs(5);
+const RESCAN_MICROS_PER_ENTRY: u64 = 500;
+
+/// The soft state of this controller.
+#[derive(Debug, Default)]
+pub(super) struct TrashProgress {
+    /// No entry has a lower id. A scan from 0 would step over all that were deleted.
+    oldest: u64,
+    /// Where the search for files to purge early continues.
+    oldest_file: u64,
+    /// When that search starts again from the oldest entry.
+    rescan_at: Option<Instant>,
+    /// The highest replication that was refused for lack of space since the last early purge.
+    refused_replication: u32,
+    last_purge: Option<EarlyPurge>,
+}
+
+/// Early purges whose space may not have reached the datanodes yet.
+#[derive(Clone, Copy, Debug)]
+struct EarlyPurge {
+    ended: Instant,
+    /// [`garbage_bytes`] before the first of them.
+    garbage_before: u64,
+    /// Its largest growth since. Files that share their data with others free nothing.
+    freed_bytes: u64,
+}
+
+impl TrashProgress {
+    /// A hold, a snapshot or a copy may have gone, and a file that was deleted while open may have grown.
+    fn rewind_if_due(&mut self) {
+        if self.rescan_at.take_if(|at| *at <= Instant::now()).is_some() {
+            self.oldest_file = 0;
+        }
+    }
+
+    fn note_purge(&mut self, cluster: &ClusterRecord) {
+        let ended = Instant::now();
+        let first = EarlyPurge {
+            ended,
+            garbage_before: garbage_bytes(cluster),
+            freed_bytes: 0,
+        };
+        self.last_purge.get_or_insert(first).ended = ended;
+        self.refused_replication = 0;
+    }
+
+    fn recent_purge(&mut self, cluster: &ClusterRecord) -> Option<EarlyPurge> {
+        let grace_ms = cluster
+            .settings
+            .as_ref()
+            .map_or(0, |it| it.reclaim_grace_ms);
+        let window = Duration::from_millis(grace_ms) + RETURN_DELAY;
+        self.last_purge
+            .take_if(|purge| purge.ended.elapsed() > window);
+        let purge = self.last_purge.as_mut()?;
+        let freed_bytes = garbage_bytes(cluster).saturating_sub(purge.garbage_before);
+        purge.freed_bytes = purge.freed_bytes.max(freed_bytes);
+        Some(*purge)
+    }
+}
+
+/// Bytes in chunks that no file uses.
+fn garbage_bytes(cluster: &ClusterRecord) -> u64 {
+    cluster.chunk_bytes.saturating_sub(cluster.live_bytes)
+}
+
+/// Runs while the term lasts.
+pub(crate) async fn run(chores: &Housekeeping) -> Result<Infallible, StoreError> {
+    loop {
+        let mut has_more = false;
+        if !chores.chunks.datanodes.is_halted()? {
+            has_more = expire(chores).await?;
+            relieve(chores).await?;
+        }
+        if !has_more {
+            sleep(chores.term.options.interval).await;
+        }
+    }
+}
+
+/// Purges the oldest entries if they are due, or if the namenodes' own disks are almost full.
+/// Returns whether more are due.
+async fn expire(chores: &Housekeeping) -> Result<bool, StoreError> {
+    let start = lock(&chores.trash).oldest;
+    let is_full = chores.term.group.is_short_of_room();
+    let (mut entries, mut oldest) = (Vec::new(), start);
+    {
+        let store = chores.term.store();
+        let snapshot = store.snapshot();
+        let cluster = snapshot.cluster_record()?;
+        let retention_ns = trash_retention_ms(&cluster).saturating_mul(NS_PER_MS);
+        let due_ns = chores.term.now_ns(&cluster).saturating_sub(retention_ns);
+        trash::scan(&snapshot, start, &mut |id, record| {
+            let is_due = is_full || record.deleted_ns <= due_ns;
+            if entries.is_empty() {
+                oldest = id;
+            }
+            entries.extend(is_due.then_some(id));
+            Ok(is_due && entries.len() < STEP_ENTRIES)
+        })?;
+    }
+    lock(&chores.trash).oldest = oldest;
+    let has_more = entries.len() == STEP_ENTRIES && !is_full;
+    Ok(purge(
+        chores,
+        ExpireTrash {
+            entries,
+            is_early: false,
+        },
+    )
+    .await
+        && has_more)
+}
+
+/// Purges the oldest files until their bytes cover the shortage. Directories stay, because purging
+/// one would take all entries below it.
+async fn relieve(chores: &Housekeeping) -> Result<(), StoreError> {
+    let store = chores.term.store();
+    let cluster = store.snapshot().cluster_record()?;
+    let (mut needed, mut cursor) = {
+        let mut progress = lock(&chores.trash);
+        progress.rewind_if_due();
+        let recent = progress.recent_purge(&cluster);
+        if cluster.trash_bytes == 0 || recent.is_some_and(|it| it.ended.elapsed() < SWEEP_DELAY) {
+            return Ok(());
+        }
+        let returning = recent.map_or(0, |purge| purge.freed_bytes);
+        let needed = chores
+            .chunks
+            .datanodes
+            .with(|it| progress.shortage_bytes(it, &cluster))
+            .saturating_sub(returning);
+        (needed, progress.oldest.max(progress.oldest_file))
+    };
+    while needed > 0 && cursor <= cluster.last_trash_entry {
+        let store = store.clone();
+        let step =
+            cairn_daemon::blocking(move || choose(&store.snapshot(), cursor, needed)).await?;
+        (cursor, needed) = (step.next, needed.saturating_sub(step.bytes));
+        if !step.entries.is_empty() {
+            let (files, bytes) = (step.entries.len(), step.bytes);
+            tracing::warn!(
+                files,
+                bytes,
+                "space is short, purging the oldest files in the trash"
+            );
+            // Before the purge is applied, so that writers keep waiting once the trash is empty.
+            lock(&chores.trash).note_purge(&cluster);
+        }
+        let command = ExpireTrash {
+            entries: step.entries,
+            is_early: cluster.feature_level >= level::RESTORES,
+        };
+        if !purge(chores, command).await {
+            break;
+        }
+        let mut progress = lock(&chores.trash);
+        progress.oldest_file = cursor;
+        let delay =
+            RESCAN_DELAY + Duration::from_micros(cluster.trash_entries * RESCAN_MICROS_PER_ENTRY);
+        progress.rescan_at.get_or_insert(Instant::now() + delay);
+    }
+    Ok(())
+}
+
+/// The files of one early purge.
+struct PurgeStep {
+    entries: Vec<u64>,
+    /// The bytes that they are expected to free.
+    bytes: u64,
+    /// The first entry that was not examined.
+    next: u64,
+}
+
+/// Chooses files from `start` on that free up to `needed` bytes. Blocks.
+fn choose(read: &impl Read, start: u64, needed: u64) -> Result<PurgeStep, StoreError> {
+    let gain = PurgeGain::new(read)?;
+    let mut step = PurgeStep {
+        entries: Vec::new(),
+        bytes: 0,
+        next: read.cluster_record()?.last_trash_entry + 1,
+    };
+    let mut scanned = 0;
+    trash::scan(read, start, &mut |id, record| {
+        if step.bytes >= needed || step.entries.len() == STEP_ENTRIES || scanned == SCANNED_MAX {
+            step.next = id;
+            return Ok(false);
+        }
+        scanned += 1;
+        if record.bytes > 0 {
+            let bytes = gain.of(InodeId(record.inode))?;
+            step.entries.extend((bytes > 0).then_some(id));
+            step.bytes += bytes;
+        }
+        Ok(true)
+    })?;
+    Ok(step)
+}
+
+/// Returns whether the entries are gone.
+async fn purge(chores: &Housekeeping, command: ExpireTrash) -> bool {
+    if command.entries.is_empty() {
+        return true;
+    }
+    let command = CommandKind::ExpireTrash(command);
+    match chores.term.propose(command).await {
+        Ok(proposed) => proposed.outcome.code == 0,
+        Err(error) => {
+            tracing::debug!(%error, "cannot purge the trash now");
+            false
+        }
+    }
+}
+
+impl TrashProgress {
+    /// The bytes to free, before replication, so that enough datanodes for a new chunk are above
+    /// their low-water mark.
+    fn shortage_bytes(&self, registry: &Registry, cluster: &ClusterRecord) -> u64 {
+        let settings = cluster.settings.clone().unwrap_or_default();
+        let spaces = registry.targets().map(|it| it.space().total());
+        let mut shortages: Vec<u64> = spaces
+            .filter(|space| space.capacity_bytes > 0)
+            .map(|space| {
+                let reserve = reserve_bytes(space.capacity_bytes, settings.chunk_size);
+                let usable = space.used_bytes.saturating_add(space.available_bytes);
+                let mark = (usable / MARK_DIVISOR).clamp(2 * GRANT_BYTES_MIN, MARK_BYTES_MAX);
+                (reserve + mark).saturating_sub(space.available_bytes)
+            })
+            .collect();
+        shortages.sort_unstable();
+        let replication = settings.replication.max(self.refused_replication) as usize;
+        let count = shortages.len();
+        // A leader that has not heard enough datanodes cannot tell.
+        if count < replication.min(registry.topology().member_count)
+            && self.refused_replication == 0
+        {
+            return 0;
+        }
+        let replicas = replication.min(count);
+        match replicas.checked_sub(1) {
+            Some(last) => shortages[last].saturating_mul(count as u64) / replicas as u64,
+            None => 0,
+        }
+    }
+}
+
+/// Makes a refusal for lack of space retryable while the trash can still give space back.
+pub(crate) fn defer_refusal(
+    chores: &Housekeeping,
+    request: &AllocateChunk,
+    error: RpcError,
+) -> RpcError {
+    if error.code() != ErrorCode::NoSpace || !will_free_space(chores, request).unwrap_or(false) {
+        return error;
+    }
+    RpcError::new(
+        ErrorCode::Unavailable,
+        "the cluster is full, and the trash is being purged",
+    )
+}
+
+fn will_free_space(chores: &Housekeeping, request: &AllocateChunk) -> Result<bool, StoreError> {
+    let store = chores.term.store();
+    let snapshot = store.snapshot();
+    let cluster = snapshot.cluster_record()?;
+    // The files of a removed tree count only once they are swept.
+    let mut is_sweeping = false;
+    if cluster.trash_entries > 0 {
+        detached::scan(&snapshot, InodeId(0), &mut |_| {
+            is_sweeping = true;
+            Ok(false)
+        })?;
+    }
+    if chores.chunks.datanodes.is_halted()? {
+        return Ok(false);
+    }
+    let mut progress = lock(&chores.trash);
+    let default = cluster.settings.as_ref().map_or(0, |it| it.replication);
+    let replication = if request.replication == 0 {
+        default
+    } else {
+        request.replication
+    };
+    progress.refused_replication = progress.refused_replication.max(replication);
+    let has_unexamined =
+        cluster.trash_bytes > 0 && progress.oldest_file <= cluster.last_trash_entry;
+    // Without a shortage, nothing would be purged: the writer has excluded the datanodes with space.
+    let will_purge = (has_unexamined || is_sweeping)
+        && chores
+            .chunks
+            .datanodes
+            .with(|it| progress.shortage_bytes(it, &cluster))
+            > 0;
+    Ok(will_purge || progress.recent_purge(&cluster).is_some())
+}

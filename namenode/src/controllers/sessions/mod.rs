@@ -1,0 +1,65 @@
+//! The timeouts of sessions and write leases, and the clients that wait for locks.
+
+pub(super) mod expiry;
+mod hosts;
+pub(super) mod leases;
+pub(super) mod lock_waits;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cairn_protocol::ids::{ChunkId, SessionId};
+use cairn_protocol::rpc::RpcError;
+use tokio::time::Instant;
+
+use super::term::{Term, internal, lock};
+
+/// The sessions of one term. Only the lock of `lock_waits` is taken inside one of the others.
+pub(crate) struct Sessions {
+    term: Arc<Term>,
+    deadlines: Mutex<expiry::Deadlines>,
+    lease_holders: Mutex<leases::LeaseHolders>,
+    hosts: Mutex<hosts::Hosts>,
+    /// The open chunks of sessions that became unresponsive.
+    abandoned_chunks: Mutex<Vec<ChunkId>>,
+    lock_waits: Arc<lock_waits::LockWaits>,
+}
+
+impl Sessions {
+    pub fn new(term: Arc<Term>, lock_waits: Arc<lock_waits::LockWaits>) -> Self {
+        Self {
+            term,
+            deadlines: Mutex::default(),
+            lease_holders: Mutex::default(),
+            hosts: Mutex::default(),
+            abandoned_chunks: Mutex::default(),
+            lock_waits,
+        }
+    }
+
+    /// Fails with `Overloaded` if the host has too many sessions. Blocks.
+    pub fn admit(&self, host: &str) -> Result<(), RpcError> {
+        lock(&self.hosts)
+            .admit(&self.term.store().snapshot(), host, Instant::now())
+            .map_err(internal)?
+    }
+
+    /// The sessions among these that are unresponsive, and kept only until a lock conflicts.
+    pub fn spared_among(&self, sessions: impl Iterator<Item = SessionId>) -> BTreeSet<SessionId> {
+        let deadlines = lock(&self.deadlines);
+        sessions.filter(|id| deadlines.is_spared(*id)).collect()
+    }
+
+    pub fn take_abandoned_chunks(&self) -> Vec<ChunkId> {
+        std::mem::take(&mut lock(&self.abandoned_chunks))
+    }
+
+    pub fn renew_leases(&self, holder: u64) {
+        lock(&self.lease_holders).renew(holder, Instant::now());
+    }
+
+    pub fn lease_silence(&self, holder: u64) -> Duration {
+        lock(&self.lease_holders).silence(holder, Instant::now())
+    }
+}

@@ -1,0 +1,246 @@
+//! What the leader knows, for readers, the status and fsck. Nothing here walks the tracked chunks.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, MapId};
+use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, SpaceReply};
+use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::rpc::RpcError;
+use cairn_protocol::space::SpaceBreakdown;
+use rand::Rng;
+
+use super::chunks::decide::Health;
+use super::chunks::tracker::{Queue, Tally};
+use super::datanodes::datanode::address;
+use super::jobs::JobKind;
+use super::leader::Leader;
+use super::namespace::trash_overcount::trash_overcount;
+use super::term::settings;
+use crate::fsck::Evidence;
+use crate::redundancy::Standing;
+use crate::store::records::{ClusterRecord, ReplicaRecord};
+use crate::store::{Read, StoreError, datanode, dead_map, detached, orphan};
+
+/// The rank of failed replicas, after all others.
+const FAILED: u8 = 3;
+/// What waits to be swept is counted up to this; a display needs no more.
+const SWEEPING_MAX: u64 = 10_000;
+
+/// The replicas of a chunk in the order in which readers should try them.
+#[derive(Debug)]
+pub struct ReplicaOrder {
+    /// Best first, and shuffled among equals for clients that do not choose by themselves.
+    pub datanodes: Vec<DatanodeId>,
+    /// So many at the start are equally good.
+    pub preferred_count: usize,
+    /// All after so many are known to be bad.
+    pub usable_count: usize,
+}
+
+pub(super) fn order_replicas(leader: &Leader, replicas: &[ReplicaRecord]) -> ReplicaOrder {
+    let mut ranked: Vec<(u8, u32, DatanodeId)> = leader.datanodes.with(|registry| {
+        let mut rng = leader.term.rng();
+        let rank = |replica: &ReplicaRecord| {
+            let id = DatanodeId(replica.datanode);
+            let rank = match registry.condition(replica).standing {
+                Standing::Failed => FAILED,
+                Standing::Away => 2,
+                Standing::Unconfirmed => {
+                    u8::from(!registry.get(id).is_some_and(|it| it.is_alive()))
+                }
+                Standing::Good => 0,
+            };
+            (rank, rng.random(), id)
+        };
+        replicas.iter().map(rank).collect()
+    });
+    ranked.sort_unstable();
+    let best = ranked.first().map(|it| it.0);
+    ReplicaOrder {
+        preferred_count: ranked.partition_point(|it| Some(it.0) == best),
+        usable_count: ranked.partition_point(|it| it.0 != FAILED),
+        datanodes: ranked.into_iter().map(|it| it.2).collect(),
+    }
+}
+
+pub(super) fn fsck_evidence(leader: &Leader) -> Evidence {
+    leader.chunks.with(|inventory, registry| {
+        let mut evidence = Evidence {
+            rescued: inventory
+                .tracker
+                .queued(Queue::Rescue, ChunkId(0))
+                .collect(),
+            rack_count: registry.topology().rack_count,
+            ..Evidence::default()
+        };
+        for datanode in registry.iter() {
+            evidence
+                .alive
+                .extend(datanode.is_alive().then_some(datanode.id()));
+            evidence
+                .places
+                .insert(datanode.id(), (datanode.admin_state(), datanode.place()));
+            let lacks_volume = datanode.volumes().any(|(_, volume)| volume.failed);
+            for (incarnation, fault) in datanode.evidence().faults() {
+                evidence.failed.insert(*incarnation);
+                if matches!(fault.code, ErrorCode::NoReplica | ErrorCode::DiskFailed) {
+                    evidence.missing.insert(*incarnation, lacks_volume);
+                }
+            }
+        }
+        evidence
+    })
+}
+
+/// The records say which datanodes exist and in which state, so an operator sees a change at once.
+pub(super) fn datanode_page(
+    leader: Option<&Leader>,
+    reader: &impl Read,
+    start: DatanodeId,
+    limit: usize,
+    with_volumes: bool,
+) -> Result<Vec<DatanodeStatus>, StoreError> {
+    let (chunk_size, mut page) = (settings(reader)?.chunk_size, Vec::new());
+    datanode::scan(reader, start, &mut |id, record| {
+        if page.len() == limit {
+            return Ok(false);
+        }
+        let mut status = DatanodeStatus {
+            address: address(id, &record),
+            state: record.state,
+            heartbeat_age_ms: u64::MAX,
+            replica_count: record.replica_count,
+            version: record.version,
+            ..DatanodeStatus::default()
+        };
+        if let Some(leader) = leader {
+            leader.datanodes.with(|registry| {
+                registry
+                    .get(id)
+                    .map(|it| it.describe(&mut status, chunk_size, with_volumes))
+            });
+        }
+        page.push(status);
+        Ok(true)
+    })?;
+    Ok(page)
+}
+
+/// Blocks.
+pub(super) fn counts(leader: Option<&Leader>, reader: &impl Read) -> ClusterCounts {
+    let (mut counts, overcount) = committed_counts(reader).unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot count what is stored");
+        Default::default()
+    });
+    let Some(leader) = leader else { return counts };
+    leader.housekeeping.set_trash_overcount(overcount);
+    let running = |kind| leader.jobs.status(kind).running;
+    counts.moves_running = running(JobKind::Balance);
+    counts.copies_running =
+        counts.moves_running + running(JobKind::Repair) + running(JobKind::Spread);
+    leader.chunks.with(|inventory, registry| {
+        let fills = || registry.targets().filter_map(|it| it.space().permille());
+        let tally = |tally| inventory.tracker.total(tally).chunks;
+        let health = |health| tally(Tally::Health(health));
+        ClusterCounts {
+            fill_min_permille: fills().min().unwrap_or(0) as u32,
+            fill_max_permille: fills().max().unwrap_or(0) as u32,
+            chunks_staying: tally(Tally::BlocksDecommission),
+            chunks_unplaceable: tally(Tally::Unplaceable),
+            chunks_held: health(Health::Held) + health(Health::HeldUnavailable),
+            chunks_held_unavailable: health(Health::HeldUnavailable),
+            chunks_open: health(Health::Open),
+            chunks_dead: health(Health::Dead),
+            chunks_under_replicated: health(Health::Under),
+            chunks_unavailable: health(Health::Unavailable),
+            chunks_lossy: health(Health::Lossy),
+            chunks_over_replicated: health(Health::Over),
+            ..counts
+        }
+    })
+}
+
+pub(super) fn background(leader: &Leader) -> Result<BackgroundStatus, StoreError> {
+    let mut status = BackgroundStatus::default();
+    status.settings = leader.term.cluster()?.background.unwrap_or_default();
+    status.jobs = JobKind::ALL.map(|kind| leader.jobs.status(kind)).into();
+    leader.chunks.with(|inventory, registry| {
+        status.chunks_misplaced = inventory.tracker.total(Tally::Misplaced).chunks;
+        status.chunks_delayed = inventory.tracker.total(Tally::Delayed).chunks;
+        status.is_scanning = inventory.agenda.is_scanning() || registry.has_events();
+        for datanode in registry.iter().filter(|it| !it.is_dead()) {
+            status.reports_pending += u64::from(!datanode.report().is_complete());
+            status.oldest_unscrubbed_ms = status
+                .oldest_unscrubbed_ms
+                .max(datanode.oldest_unscrubbed_ms());
+        }
+    });
+    Ok(status)
+}
+
+fn held_bytes(leader: &Leader) -> u64 {
+    let tallies = [Health::Held, Health::HeldUnavailable].map(Tally::Health);
+    leader.chunks.with(|inventory, _| {
+        tallies
+            .iter()
+            .map(|it| inventory.tracker.total(*it).bytes)
+            .sum()
+    })
+}
+
+pub(super) fn space_report(leader: &Leader) -> Result<SpaceReply, StoreError> {
+    Ok(SpaceReply {
+        held_bytes: held_bytes(leader),
+        writable_bytes: leader.datanodes.space()?.writable_bytes,
+    })
+}
+
+/// Adds what occupies the space to a refusal for lack of it.
+pub(super) fn explain_refusal(leader: &Leader, mut error: RpcError) -> RpcError {
+    if error.code() == ErrorCode::NoSpace
+        && let Ok(cluster) = leader.term.cluster()
+    {
+        let counts = stored_counts(&cluster, leader.housekeeping.trash_overcount());
+        let advice = SpaceBreakdown::new(&counts, Some(held_bytes(leader))).advice();
+        error.failure.message = format!("{}. {advice}", error.failure.message);
+    }
+    error
+}
+
+/// Also returns the trash's overcount, which the counts leave out.
+fn committed_counts(reader: &impl Read) -> Result<(ClusterCounts, u64), StoreError> {
+    let cluster = reader.cluster_record()?;
+    let overcount = trash_overcount(reader, &cluster)?;
+    let mut counts = stored_counts(&cluster, overcount);
+    counts.sweeping = sweeping(reader)?;
+    Ok((counts, overcount))
+}
+
+/// The counts that the cluster record keeps.
+fn stored_counts(cluster: &ClusterRecord, trash_overcount: u64) -> ClusterCounts {
+    let snapshots = cluster.snapshots.unwrap_or_default();
+    ClusterCounts {
+        files: cluster.file_count,
+        directories: cluster.directory_count,
+        inodes: cluster.inode_count,
+        chunks: cluster.chunk_count,
+        live_bytes: cluster.live_bytes,
+        chunk_bytes: cluster.chunk_bytes,
+        trash_entries: cluster.trash_entries,
+        trash_bytes: cluster.trash_bytes.saturating_sub(trash_overcount),
+        snapshots: snapshots.count.into(),
+        snapshot_bytes: snapshots.bytes,
+        ..ClusterCounts::default()
+    }
+}
+
+fn sweeping(reader: &impl Read) -> Result<u64, StoreError> {
+    let mut count = 0;
+    let mut one_more = || {
+        count += 1;
+        Ok(count < SWEEPING_MAX)
+    };
+    orphan::scan(reader, InodeId(0), &mut |_, _| one_more())?;
+    detached::scan(reader, InodeId(0), &mut |_| one_more())?;
+    dead_map::scan(reader, MapId(0), &mut |_, _| one_more())?;
+    Ok(count)
+}
