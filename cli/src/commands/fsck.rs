@@ -83,6 +83,15 @@ async fn wait_for_datanodes(fs: &FileSystem) -> Result<(), Error> {
         }
         sleep(LOOK_AGAIN).await;
     }
+    // Until then, a missing replica would count as healthy.
+    let mut looks = 0;
+    while has_pending_reports(fs).await? {
+        looks += 1;
+        if looks == LOOKS_MAX {
+            complain("waiting for datanodes to report their replicas");
+        }
+        sleep(LOOK_AGAIN * if looks < LOOKS_MAX { 1 } else { 10 }).await;
+    }
     // Until then, a replica that has moved would be reported as lost.
     while let Some(recovery) = fs.status_summary().await?.recovery {
         if !recovery.is_matching {
@@ -92,6 +101,24 @@ async fn wait_for_datanodes(fs: &FileSystem) -> Result<(), Error> {
         sleep(LOOK_AGAIN).await;
     }
     Ok(())
+}
+
+/// Whether a datanode that is heard has yet to report. A leader of version 0.2.0 cannot say.
+async fn has_pending_reports(fs: &FileSystem) -> Result<bool, Error> {
+    let pending = match fs.background_status().await {
+        Err(error) if error.code() == ErrorCode::NotSupported => 0,
+        result => result?.reports_pending,
+    };
+    if pending == 0 {
+        return Ok(false);
+    }
+    let status = fs.status_without_volumes().await?;
+    let dead_after_ms = status.settings.unwrap_or_default().datanode_dead_after_ms;
+    // The leader also counts those that are silent, but not dead yet.
+    let silent = status.datanodes.iter().filter(|it| {
+        (!it.alive || it.late) && it.replica_count > 0 && it.silent_ms <= dead_after_ms
+    });
+    Ok(pending > silent.count() as u64)
 }
 
 impl Fsck {

@@ -115,6 +115,11 @@ fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> 
             all_replicas: true,
             text: format!("All data can be read; {misplaced}{}", warnings(status)),
         },
+        (None, None) if background.is_some_and(|it| it.reports_pending > 0) => {
+            let text =
+                "No replica is known to be missing, but some datanodes have yet to report theirs.";
+            judged(Safety::Warned, format!("{text}{}", warnings(status)))
+        }
         (None, None) => complete(status),
     };
     if let Some(text) = cannot_write(status) {

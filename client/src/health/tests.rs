@@ -267,3 +267,13 @@ fn a_full_cluster_names_what_holds_the_space_largest_first() {
                 100 B or less held for backups (dfs admin holds). Free";
     says(&status, Safety::Bad, text);
 }
+
+#[test]
+fn data_is_not_called_safe_before_the_datanodes_have_reported() {
+    let mut background = crate::BackgroundStatus::default();
+    for (pending, expected) in [(1, (Safety::Warned, false)), (0, (Safety::Safe, true))] {
+        background.reports_pending = pending;
+        let verdict = super::verdict_with_background(&status(), Some(&background));
+        assert_eq!((verdict.safety, verdict.all_replicas), expected);
+    }
+}

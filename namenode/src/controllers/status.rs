@@ -168,7 +168,8 @@ pub(super) fn background(leader: &Leader) -> Result<BackgroundStatus, StoreError
         status.chunks_delayed = inventory.tracker.total(Tally::Delayed).chunks;
         status.is_scanning = inventory.agenda.is_scanning() || registry.has_events();
         for datanode in registry.iter().filter(|it| !it.is_dead()) {
-            status.reports_pending += u64::from(!datanode.report().is_complete());
+            status.reports_pending +=
+                u64::from(datanode.record().replica_count > 0 && !datanode.report().is_complete());
             status.oldest_unscrubbed_ms = status
                 .oldest_unscrubbed_ms
                 .max(datanode.oldest_unscrubbed_ms());

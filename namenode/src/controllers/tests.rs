@@ -342,6 +342,7 @@ impl World {
         let request = RegisterDatanodeRequest {
             boot_nonce: vec![number; 16],
             volumes: volumes(),
+            level: cairn_protocol::level::SUPPORTED,
             ..RegisterDatanodeRequest::default()
         };
         self.controllers

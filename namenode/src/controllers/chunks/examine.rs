@@ -264,7 +264,11 @@ impl Inventory {
         let views = views(registry, record);
         let mut decision = if record.state() == ChunkState::Sealed {
             self.unsealed.remove(id);
-            self.assess(registry, context, chunk, &views)
+            let mut decision = self.assess(registry, context, chunk, &views);
+            decision
+                .actions
+                .extend(confirm_early(registry, context, record, &views));
+            decision
         } else {
             self.assess_unsealed(registry, context, chunk, &views, is_abandoned)
         };
@@ -400,6 +404,23 @@ impl Inventory {
         };
         self.tracker.update(id, |entry| *entry = after);
     }
+}
+
+/// The repair of a last replica does not wait for the census and its datanode's report. In a
+/// recovery it does, because only the report shows whether a seal would truncate the replica.
+fn confirm_early(
+    registry: &Registry,
+    context: &Context<'_>,
+    record: &ChunkRecord,
+    views: &[ReplicaView],
+) -> Option<Action> {
+    let last = views
+        .iter()
+        .find(|it| it.is(Standing::Unconfirmed) && !it.askable)?;
+    let redundancy = redundancy(record, views);
+    let is_urgent = record.live_bytes > 0 && redundancy.live() == 1 && redundancy.deficit() > 0;
+    (is_urgent && !context.cluster.is_recovering() && registry.get(last.datanode)?.is_alive())
+        .then_some(Action::Confirm(last.datanode, last.incarnation))
 }
 
 /// Whether a writer's next chunk could use a rack that this one lacks.

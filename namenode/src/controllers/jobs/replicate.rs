@@ -137,12 +137,20 @@ fn route(
             pass.is_target_busy(it.id(), record.held_length(), it.space().free_for_copy())
         },
     };
-    let target = choose_next(
-        registry,
-        &places,
-        &requirements,
-        &mut pass.chunks.term.rng(),
-    )?;
+    let rng = &mut pass.chunks.term.rng();
+    let target = match choose_next(registry, &places, &requirements, rng) {
+        // A second replica in any rack is better than a wait. A later job restores the spread.
+        Err(Refusal::Busy) if urgency == Urgency::LastReplica => {
+            let idle = Requirements {
+                free_bytes: &|it| {
+                    space_for_copy(it, record).filter(|_| !(requirements.is_busy)(it))
+                },
+                ..requirements
+            };
+            choose_next(registry, &places, &idle, rng).or(Err(Refusal::Busy))?
+        }
+        chosen => chosen?,
+    };
     Ok((sources, target.id()))
 }
 

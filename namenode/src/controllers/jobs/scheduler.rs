@@ -125,13 +125,15 @@ impl Scheduler {
             is_blocked: false,
             has_more: false,
         };
-        for urgency in [Urgency::LastReplica, Urgency::Degraded, Urgency::Leaving] {
-            let repairs = self.replicator.plan(pass, urgency)?;
-            planned.extend(repairs.into_iter().map(Job::Repair));
-            pass.next_turn();
-        }
+        let urgent = self.replicator.plan(pass, Urgency::LastReplica)?;
+        planned.extend(urgent.into_iter().map(Job::Repair));
+        // A chunk without any intact replica must not wait behind those that have several.
         let salvages = self.salvager.plan(pass)?;
         planned.extend(salvages.into_iter().map(Job::Salvage));
+        for urgency in [Urgency::Degraded, Urgency::Leaving] {
+            let repairs = self.replicator.plan(pass.next_turn(), urgency)?;
+            planned.extend(repairs.into_iter().map(Job::Repair));
+        }
         let spreads = self.replicator.plan(pass.next_turn(), Urgency::Spread)?;
         planned.extend(spreads.into_iter().map(Job::Spread));
         let compactions = self.compactor.plan(pass.next_turn())?;

@@ -142,3 +142,12 @@ fn a_new_rack_makes_a_census_find_the_chunks_that_could_use_it() {
     assert_eq!(world.inventory.tracker.total(Tally::Misplaced).chunks, 1);
     assert_eq!(world.queued(), [CHUNK]);
 }
+
+#[test]
+fn only_a_last_replica_is_confirmed_before_its_datanode_has_reported() {
+    for (holders, asked) in [(vec![1], 1), (vec![1, 2], 0)] {
+        let (mut world, _) = World::elected(ChunkState::Sealed, &holders);
+        world.step();
+        assert_eq!(world.orders().len(), asked);
+    }
+}

@@ -137,6 +137,11 @@ fn the_logs_of_level_9_replay_to_the_recorded_states() {
     replay(9);
 }
 
+#[test]
+fn the_logs_of_level_10_replay_to_the_recorded_states() {
+    replay(10);
+}
+
 fn replay(level: u32) {
     for log in recording(level).logs {
         let mut world = World::unfounded();
