@@ -1,11 +1,13 @@
 //! The commands of feature level 10.
 
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::background::BackgroundSettings;
-use cairn_protocol::messages::common::ClusterSettings;
+use cairn_protocol::messages::common::{ClusterSettings, InodeKind, Location};
+use cairn_protocol::messages::operation::{Create, OperationKind};
 use cairn_protocol::{ErrorCode, level};
 
-use super::world::{World, settings};
-use crate::namespace::command::{CommandKind, RaiseLevel, SetBackgroundSettings};
+use super::world::{World, settings, user};
+use crate::namespace::command::{Clearance, CommandKind, RaiseLevel, SetBackgroundSettings};
 use crate::store::Read;
 
 fn world_at(level: u32) -> World {
@@ -90,5 +92,31 @@ fn one_setting_out_of_range_refuses_the_whole_change() {
         let refused = set(&mut world, change, Some(replication));
         assert_eq!(refused, Err(ErrorCode::InvalidArgument), "{change:?}");
         assert_eq!(stored(&world), before);
+    }
+}
+
+#[test]
+fn a_command_changes_only_the_directories_of_its_clearance() {
+    let mut world = world_at(level::SCALE);
+    let create = Create {
+        location: Location::path("/f"),
+        kind: InodeKind::File.into(),
+        mode: 0o644,
+        ..Create::default()
+    };
+    let mut command = world.next(&user(0), OperationKind::Create(create));
+    for (directories, code, files) in [
+        (vec![], ErrorCode::Delegated as u32, 0),
+        (vec![InodeId::ROOT.0], 0, 1),
+    ] {
+        command.clearance = Some(Clearance { directories });
+        assert_eq!(
+            world.command(CommandKind::Client(command.clone())).code,
+            code
+        );
+        assert_eq!(
+            world.store.snapshot().cluster_record().unwrap().file_count,
+            files
+        );
     }
 }
