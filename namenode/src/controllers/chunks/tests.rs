@@ -653,3 +653,19 @@ fn an_idle_chunk_is_offered_once_at_each_epoch() {
     world.kill(3);
     assert!(!offer(&mut world, 4, 0));
 }
+
+#[test]
+fn a_confirmation_that_arrives_after_a_failure_is_checked_again() {
+    let mut world = World::new(3);
+    world.put(ChunkState::Sealed, &[1, 2, 3]);
+    world.says(
+        1,
+        ReplicaState {
+            gone: true,
+            ..sealed(1)
+        },
+    );
+    (1..=3).for_each(|id| world.says(id, sealed(id)));
+    assert_eq!(world.step(), []);
+    assert_eq!(world.orders(), BTreeMap::from([(1, vec!["seal"])]));
+}

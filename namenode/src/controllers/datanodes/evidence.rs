@@ -90,10 +90,10 @@ impl ReplicaEvidence {
         }
     }
 
-    /// Returns whether the replica was not verified before.
+    /// Returns whether its standing changed. A failed replica becomes only unconfirmed, and is asked
+    /// again: the confirmation may be older than the failure.
     pub fn verify(&mut self, replica: Incarnation) -> bool {
-        self.clear_fault(replica);
-        self.verified.insert(replica.0)
+        self.failed.remove(&replica).is_some() || self.verified.insert(replica.0)
     }
 
     /// Verifies those that have not failed: a failure may be newer than the digest that matched.
