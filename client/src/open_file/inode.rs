@@ -63,6 +63,10 @@ impl Follower for OpenInode {
         lock(&self.state).written_ms()
     }
 
+    fn failed_version(&self) -> u64 {
+        lock(&self.state).failed_version()
+    }
+
     fn mtime_ns(&self) -> u64 {
         lock(&self.state).mtime.promised_ns().unwrap_or(0)
     }

@@ -128,6 +128,8 @@ pub(super) struct State {
     /// The cluster's time when the first of what is gathered was written.
     gathered_since_ms: u64,
     written_at: Instant,
+    /// The version at which the dirty bytes first failed to be written.
+    failed_version: Option<u64>,
     retry_at: Option<Instant>,
     retry_pause: Duration,
     /// The engine looks again when so many bytes are gathered.
@@ -180,6 +182,7 @@ impl State {
             dirty_since: None,
             gathered_since_ms: 0,
             written_at: Instant::now(),
+            failed_version: None,
             retry_at: None,
             retry_pause: RETRY_PAUSE_MIN,
             wake_at: STREAM_BYTES_MIN,
@@ -331,6 +334,9 @@ impl State {
 
     /// What is written next is the first that is gathered; by the cluster's time, the client was heard then.
     pub(super) fn begin(&mut self, heard_ms: u64) {
+        if !self.is_dirty() {
+            self.failed_version = None;
+        }
         // A size that waits is older.
         if !self.is_growing() {
             self.gathered_since_ms = heard_ms;
@@ -501,6 +507,7 @@ impl State {
 
     /// All that was taken has been committed; more may have been gathered since `now`.
     pub(super) fn succeeded(&mut self, now: Instant) {
+        self.failed_version = None;
         self.retry_at = None;
         self.retry_pause = RETRY_PAUSE_MIN;
         self.dirty_since = (!self.overlay.is_empty() || self.is_growing()).then_some(now);
@@ -520,6 +527,20 @@ impl State {
         self.failed(error, None, now);
         self.dirty_since = None;
         self.lost(error);
+    }
+
+    /// From now on, another client's write to the file wins over the dirty bytes. Returns whether
+    /// this is their first failure.
+    pub(super) fn yield_to_later_writes(&mut self) -> bool {
+        let is_first = self.is_dirty() && self.failed_version.is_none();
+        if is_first {
+            self.failed_version = Some(self.version.max(1));
+        }
+        is_first
+    }
+
+    pub(super) fn failed_version(&self) -> u64 {
+        self.failed_version.unwrap_or(0)
     }
 
     /// Units from `first` on will not be committed.

@@ -232,6 +232,14 @@ impl Writeback {
             Ok(()) => {}
             Err(error) => {
                 self.failed(&error, now);
+                // A caller that was told of the failure does not expect the bytes to arrive later,
+                // and a lack of space can last for days.
+                if (self.misplaced || !work.flushes.is_empty())
+                    && lock(&file.state).yield_to_later_writes()
+                    && self.misplaced
+                {
+                    tracing::warn!(inode = %file.inode, %error, "cannot write a file's data yet, retrying");
+                }
                 answer(work.flushes, &Err(error.clone()));
                 if self.doubt.is_some() {
                     // Something is still on its way.
@@ -406,7 +414,7 @@ impl Writeback {
                 written_ms: file.written_ms(),
                 mtime_ns: file.mtime_ns(),
                 size_at_least,
-                if_version: 0,
+                if_version: file.failed_version(),
                 lease: 0,
             };
             file.send_commit(commit, last)

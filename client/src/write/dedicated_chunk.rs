@@ -58,6 +58,11 @@ pub(crate) trait Follower: Send + Sync {
     /// When the first byte of the next commit was written: as [`Commit::written_ms`].
     fn written_ms(&self) -> u64;
 
+    /// The version at which these bytes failed to be written before, or 0: as [`Commit::if_version`].
+    fn failed_version(&self) -> u64 {
+        0
+    }
+
     /// The modification time that the next commit is to leave: as [`Commit::mtime_ns`].
     fn mtime_ns(&self) -> u64;
 
@@ -435,6 +440,7 @@ impl Stream {
             lease: self.target.lease,
             written_ms: self.follower.as_ref().map_or(0, |told| told.written_ms()),
             mtime_ns: self.follower.as_ref().map_or(0, |told| told.mtime_ns()),
+            if_version: self.follower.as_ref().map_or(0, |it| it.failed_version()),
             ..Commit::default()
         };
         let sessions = self.core.sessions.clone();

@@ -326,6 +326,9 @@ pub struct Commit {
     #[prost(uint64, tag = "6")]
     pub written_ms: u64,
     /// For [`CommitPlace::Rewrite`]: the version that the file must still have.
+    ///
+    /// Otherwise, with `written_ms`, it marks the retry of a write that failed at this version. From
+    /// level 10 that fails with `PreconditionFailed` if another session has written to the file since.
     #[prost(uint64, tag = "7")]
     pub if_version: u64,
     /// The number of the file's lease, or 0. Under a lease the place is `At`, the extents continue

@@ -598,3 +598,52 @@ async fn what_was_opened_before_a_compaction_reads_when_the_old_chunk_is_gone() 
     cluster.wait_files_match().await.unwrap();
     assert!(reader.read_at(0, bytes.len()).await.unwrap() == bytes);
 }
+
+#[tokio::test]
+async fn the_retry_of_a_failed_write_does_not_overwrite_a_later_change_by_another_client() {
+    let mut cluster = MiniCluster::start(ClusterOptions::of_namenodes(1))
+        .await
+        .unwrap();
+    let other = cluster.client().await.unwrap();
+    let replication = |count| AttributeChange {
+        replication: Some(count),
+        ..AttributeChange::default()
+    };
+    // Small writes share a chunk, and large ones stream.
+    for (length, is_overtaken) in [(100, true), (5 << 20, true), (101, false)] {
+        // A client that has written before would settle for fewer replicas.
+        let fs = cluster.client().await.unwrap();
+        let path = &*format!("/{length}");
+        other
+            .write_file(path, Bytes::new(), &WriteOptions::default())
+            .await
+            .unwrap();
+        other.truncate(path, 1).await.unwrap();
+        let inode = other
+            .set_attributes(path, replication(9))
+            .await
+            .unwrap()
+            .inode;
+        let file = fs.open_file(inode.into()).await.unwrap();
+        file.write(0, vec![7; length].into()).await.unwrap();
+        assert_eq!(
+            file.flush().await.unwrap_err().code(),
+            ErrorCode::NotEnoughDatanodes
+        );
+        if is_overtaken {
+            other.truncate(path, 5).await.unwrap();
+        }
+        other.set_attributes(path, replication(3)).await.unwrap();
+        let refusal = file.flush().await.err().map(|error| error.code());
+        assert_eq!(
+            refusal,
+            is_overtaken.then_some(ErrorCode::PreconditionFailed)
+        );
+        let expected = if is_overtaken {
+            vec![0; 5]
+        } else {
+            vec![7; length]
+        };
+        assert!(other.read_file(path).await.unwrap() == expected);
+    }
+}

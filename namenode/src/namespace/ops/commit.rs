@@ -40,6 +40,9 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<Outcom
     };
     let mut node = path::resolve_file(txn, &ctx.caller, &cmd.location)?;
     delegation::check_late_bytes(txn, ctx, cmd.written_ms, (node.id, &node.inode))?;
+    if txn.cluster().feature_level >= level::SCALE {
+        check_retry(cmd, ctx, &node)?;
+    }
     let version_before = node.inode.version;
     inode::check_write_and_clear_suid(ctx, &cmd.location, &mut node.inode)?;
     if cmd.size_at_least > FILE_BYTES_MAX {
@@ -59,6 +62,22 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<Outcom
     outcome.offset_in_file = attached.offset_in_file;
     outcome.synced_since = attached.synced.then_some(version_before);
     Ok(OutcomeKind::Inode(outcome).into())
+}
+
+/// The retry of a failed write must not overwrite what another session has written since.
+fn check_retry(cmd: &Commit, ctx: &Context, node: &path::Node) -> Result<(), OpError> {
+    let file = &node.inode;
+    if ![0, ctx.session.0].contains(&file.changed_by)
+        && (1..file.version).contains(&cmd.if_version)
+        && (1..=inode::changed_ms(file)).contains(&cmd.written_ms)
+    {
+        let message = format!(
+            "another client has written to inode {} since this write failed",
+            node.id
+        );
+        return Err(OpError::new(ErrorCode::PreconditionFailed, message));
+    }
+    Ok(())
 }
 
 /// What came of attaching pieces.
