@@ -194,7 +194,7 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
         _ if redundancy.is_misplaced(evidence.rack_count) => (
             "misplaced",
             false,
-            "they are in too few racks, and one will move when another rack has space",
+            "they are in too few racks, and the cluster moves one if another rack has space",
         ),
         _ => return None,
     };

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use cairn_client::status;
-use cairn_client::{cannot_leave, datanodes_in_service};
+use cairn_client::{cannot_leave, datanodes_in_service, is_awaited};
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::DatanodeAdminState;
 use clap::{Args, Subcommand};
@@ -139,7 +139,8 @@ async fn warn(session: &Session, leaving: &str) {
         of_new_files => of_new_files,
     };
     let able = datanodes_in_service(&status);
-    if able >= wanted as usize {
+    // A new leader may not have heard the others yet.
+    if able >= wanted as usize || status.datanodes.iter().any(is_awaited) {
         return;
     }
     let fewer = match able {

@@ -82,6 +82,12 @@ impl Progress {
         counters.add(done.bytes, now);
     }
 
+    /// No job waits for a slot. A kind with none running has then stopped, and has no rate.
+    pub fn note_drained(&mut self) {
+        let stopped = self.0.values_mut().filter(|it| it.status.running == 0);
+        stopped.for_each(|it| it.buckets.clear());
+    }
+
     /// For a kind whose backlog the tracker does not count.
     pub fn set_backlog(&mut self, kind: JobKind, backlog: Amount) {
         let status = &mut self.0.entry(kind).or_default().status;
@@ -126,5 +132,18 @@ mod tests {
         );
         let status = progress.status(kind, start + 63 * BUCKET);
         assert_eq!((status.completed_bytes, status.bytes_per_second), (400, 0));
+        progress.finish(
+            kind,
+            Some(Amount {
+                chunks: 1,
+                bytes: 400,
+            }),
+            start + 64 * BUCKET,
+        );
+        progress.note_drained();
+        assert_eq!(
+            progress.status(kind, start + 64 * BUCKET).bytes_per_second,
+            0
+        );
     }
 }

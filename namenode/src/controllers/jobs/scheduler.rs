@@ -114,6 +114,7 @@ impl Scheduler {
             .datanodes
             .with(|registry| registry.is_halted(&cluster))
         {
+            lock(&jobs.progress).note_drained();
             return Ok((planned, interval));
         }
         let pass = &mut Pass {
@@ -149,7 +150,10 @@ impl Scheduler {
         let pause = match (pass.has_more, pass.is_blocked) {
             (true, _) => Duration::ZERO,
             (false, true) => interval.min(PAUSE_WHILE_BLOCKED),
-            (false, false) => interval,
+            (false, false) => {
+                progress.note_drained();
+                interval
+            }
         };
         Ok((planned, pause))
     }
