@@ -50,8 +50,13 @@ impl Size {
         lists
     }
 
+    /// Consecutive, as in a cluster that has allocated nothing else.
     pub fn incarnation(self, chunk: u64, datanode: u64) -> u64 {
-        (chunk - 1) * self.datanodes + datanode
+        let earlier = self
+            .holders(chunk)
+            .into_iter()
+            .take_while(|it| *it != datanode);
+        (chunk - 1) * u64::from(REPLICATION) + 1 + earlier.count() as u64
     }
 
     pub fn first_file(self, chunk: u64) -> u64 {

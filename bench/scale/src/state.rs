@@ -83,7 +83,7 @@ impl InitialState<'_> {
         let (size, cluster) = (self.size, txn.cluster_mut());
         cluster.next_inode = size.file_inode(size.files).0;
         cluster.next_chunk = size.chunks + 1;
-        cluster.next_incarnation = size.incarnation(size.chunks, size.datanodes) + 1;
+        cluster.next_incarnation = size.chunks * u64::from(crate::layout::REPLICATION) + 1;
         cluster.next_datanode = size.datanodes + 1;
         cluster.file_count = size.files;
         cluster.directory_count += size.directories();
