@@ -53,6 +53,10 @@ impl MountedFs {
             let subject = Subject::Cluster;
             first = first.and(Err(Error::Refused { subject, failure }));
         }
-        first.and(self.client.clone().close().await)
+        match self.client.clone().close().await {
+            // Only the session could not be closed, and it expires by itself.
+            Err(error) if error.code() == ErrorCode::Unauthenticated => first,
+            closed => first.and(closed),
+        }
     }
 }
