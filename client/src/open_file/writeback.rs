@@ -234,10 +234,9 @@ impl Writeback {
                 self.failed(&error, now);
                 // A caller that was told of the failure does not expect the bytes to arrive later,
                 // and a lack of space can last for days.
-                if (self.misplaced || !work.flushes.is_empty())
-                    && lock(&file.state).yield_to_later_writes()
-                    && self.misplaced
-                {
+                let has_yielded = (self.misplaced || !work.flushes.is_empty())
+                    && lock(&file.state).yield_to_later_writes();
+                if has_yielded && self.misplaced {
                     tracing::warn!(inode = %file.inode, %error, "cannot write a file's data yet, retrying");
                 }
                 answer(work.flushes, &Err(error.clone()));
