@@ -31,7 +31,7 @@ use super::lease::LeaseGuard;
 use super::log_store::LogStore;
 use super::network::{self, Addresses, Ballot, Network};
 use super::proposer::{Proposed, Proposer, ProposerHandle};
-use super::reader::{Reader, ReaderHandle};
+use super::reader::{ReadMark, Reader, ReaderHandle};
 use super::retention::Retention;
 use super::room::{Room, RoomOptions};
 use super::snapshot::{self, Piece, Receiver, Step, StepOutcome};
@@ -432,6 +432,20 @@ impl Group {
                 ErrorCode::Unavailable,
                 "no quorum of namenodes answers",
             )),
+        }
+    }
+
+    /// The present moment, for [`Self::linearize_since`].
+    pub fn read_mark(&self) -> ReadMark {
+        self.reader.mark()
+    }
+
+    /// Waits until this member has applied everything that was acknowledged before `mark`. On the
+    /// leader, any round since then serves, so long polls rarely need their own. Cancel-safe.
+    pub async fn linearize_since(&self, mark: ReadMark) -> Result<(), RpcError> {
+        match (self.reader.index_since(mark), self.state.applied_log_id()) {
+            (Some(index), Some(applied)) if applied.index >= index => Ok(()),
+            _ => self.linearize().await,
         }
     }
 

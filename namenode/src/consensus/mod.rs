@@ -32,4 +32,5 @@ pub mod types;
 
 pub(crate) use lease::CLOCK_DRIFT_MAX;
 pub(crate) use proposer::Proposed;
+pub use reader::ReadMark;
 pub(crate) use snapshot::{export, is_plain_name};

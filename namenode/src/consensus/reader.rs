@@ -2,6 +2,7 @@
 //! whether this member still leads; who arrives while it runs waits for the next one, because only a round that began after a read
 //! was asked for proves anything to it. Under a lease (see `lease`) a recent answer of a quorum stands for a new one.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
@@ -22,13 +23,50 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Answer = oneshot::Sender<Result<u64, RpcError>>;
 
+/// A moment, expressed as the number of rounds that had begun by then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReadMark(u64);
+
+#[derive(Default)]
+struct Rounds {
+    begun: ReadMark,
+    /// The moment before the last successful round began, and that round's read index.
+    confirmed: Option<(ReadMark, u64)>,
+}
+
+impl Rounds {
+    fn begin(&mut self) -> ReadMark {
+        let before = self.begun;
+        self.begun.0 += 1;
+        before
+    }
+
+    fn index_since(&self, mark: ReadMark) -> Option<u64> {
+        self.confirmed.filter(|it| it.0 >= mark).map(|it| it.1)
+    }
+}
+
+fn lock(rounds: &Mutex<Rounds>) -> MutexGuard<'_, Rounds> {
+    rounds.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Asks for read indexes. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct ReaderHandle {
     queue: mpsc::Sender<Answer>,
+    rounds: Arc<Mutex<Rounds>>,
 }
 
 impl ReaderHandle {
+    pub fn mark(&self) -> ReadMark {
+        lock(&self.rounds).begun
+    }
+
+    /// The read index of a round that began after `mark`, if one has succeeded.
+    pub fn index_since(&self, mark: ReadMark) -> Option<u64> {
+        lock(&self.rounds).index_since(mark)
+    }
+
     /// An index that a read must have applied to reflect all that was acknowledged before the call. Cancel-safe.
     pub async fn read_index(&self) -> Result<u64, RpcError> {
         let gone = || RpcError::new(ErrorCode::Unavailable, "namenode is shutting down");
@@ -43,12 +81,26 @@ pub(super) struct Reader {
     raft: RaftHandle,
     lease: Duration,
     queue: mpsc::Receiver<Answer>,
+    rounds: Arc<Mutex<Rounds>>,
 }
 
 impl Reader {
     pub fn new(raft: RaftHandle, lease: Duration) -> (Self, ReaderHandle) {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
-        (Self { raft, lease, queue }, ReaderHandle { queue: sender })
+        let handle = ReaderHandle {
+            queue: sender,
+            rounds: Arc::default(),
+        };
+        let rounds = handle.rounds.clone();
+        (
+            Self {
+                raft,
+                lease,
+                queue,
+                rounds,
+            },
+            handle,
+        )
     }
 
     /// Runs until `stop` is cancelled.
@@ -62,11 +114,15 @@ impl Reader {
                     return Ok(());
                 },
             }
+            let mark = lock(&self.rounds).begin();
             let index = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
                 index = round(&self.raft, self.lease) => index,
             };
+            if let Ok(index) = index {
+                lock(&self.rounds).confirmed = Some((mark, index));
+            }
             for answer in waiting.drain(..) {
                 // Who does not wait any more does not mind.
                 let _ = answer.send(index.clone());
@@ -88,5 +144,22 @@ async fn round(raft: &RaftHandle, lease: Duration) -> Result<u64, RpcError> {
         }
         Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(no_quorum()),
         Err(error) => Err(RpcError::new(ErrorCode::Unavailable, error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Rounds;
+
+    #[test]
+    fn a_round_confirms_only_marks_from_before_it_began() {
+        let mut rounds = Rounds::default();
+        let before = rounds.begun;
+        let round = rounds.begin();
+        let during = rounds.begun;
+        assert_eq!(rounds.index_since(before), None);
+        rounds.confirmed = Some((round, 7));
+        assert_eq!(rounds.index_since(before), Some(7));
+        assert_eq!(rounds.index_since(during), None);
     }
 }

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use self::holders::Holders;
 use super::principal::Principal;
 use super::{NamenodeService, internal, recall};
-use crate::consensus::Proposed;
+use crate::consensus::{Proposed, ReadMark};
 use crate::namespace::command::{Clearance, ClientCommand, CommandKind};
 use crate::namespace::{check_reach, is_shareable, require_level};
 use crate::store::{Read, inode, session};
@@ -109,9 +109,9 @@ impl NamenodeService {
         Ok(holders)
     }
 
-    /// Fails unless this namenode still leads in `term`, as a quorum confirms.
-    async fn confirm_term(&self, term: u64) -> Result<(), RpcError> {
-        self.group.linearize().await?;
+    /// Fails unless this namenode still leads in `term`, as a quorum confirms after `mark`.
+    async fn confirm_term(&self, term: u64, mark: ReadMark) -> Result<(), RpcError> {
+        self.group.linearize_since(mark).await?;
         // A deposed leader can also linearize, through its successor.
         if self.group.require_leader()? != term {
             return Err(RpcError::not_leader(None));
@@ -221,7 +221,7 @@ impl NamenodeService {
         };
         if !shared.granted.is_empty() {
             self.sharing.wait_for_earlier_proposals().await;
-            self.confirm_term(term).await?;
+            self.confirm_term(term, self.group.read_mark()).await?;
             // One of those commands may have removed a directory or delegated it exclusively.
             shared.granted = self.shareable(&caller, &shared.granted)?;
         }
@@ -280,8 +280,7 @@ impl NamenodeService {
         let term = self.group.require_leader()?;
         self.check_session(principal, poll.session)?;
         let _waiting = self.polls.admit()?;
-        // Any later leader then starts its grace period after the client sent this poll.
-        self.confirm_term(term).await?;
+        let arrival = self.group.read_mark();
         let woken = match self.holders()?.renew(&poll) {
             Ok(woken) => woken,
             Err(reply) => return Ok(Reply::new(&reply)),
@@ -296,6 +295,8 @@ impl NamenodeService {
                 _ = timeout(wait, woken) => {}
             }
         }
+        // Any later leader then starts its grace period after the client sent this poll.
+        self.confirm_term(term, arrival).await?;
         Ok(Reply::new(&self.holders()?.recalls_of(&poll)))
     }
 }

@@ -59,7 +59,14 @@ impl NamenodeService {
         let request: SubscribeRequest = request.decode()?;
         let caller = self.caller(principal, request.caller.clone()).await?;
         let _waiting = self.polls.admit()?;
-        self.group.linearize().await?;
+        // A poll that waits at the leader shares a later round with other requests.
+        let can_defer = request.wait_ms > 0
+            && request.after_index <= self.applied_index()
+            && self.group.require_leader().is_ok();
+        let arrival = self.group.read_mark();
+        if !can_defer {
+            self.group.linearize().await?;
+        }
         let feed = self.group.state().feed();
         let unknown = || Ok(Reply::new(&SubscribeReply::default()));
         let poll = self
@@ -77,6 +84,9 @@ impl NamenodeService {
                 () = self.stopping.cancelled() => {}
                 _ = timeout(wait, woken) => {}
             }
+        }
+        if can_defer {
+            self.group.linearize_since(arrival).await?;
         }
         let router = self.current_router();
         if !router.knows(id, request.after_index) {
