@@ -1,5 +1,5 @@
 //! Fake mounts. Each caches one directory that all share and one other, and polls for changes and
-//! recalls as often as an idle real mount.
+//! recalls as often as a real mount.
 
 use std::time::Duration;
 
@@ -23,8 +23,9 @@ use crate::session::Session;
 
 const CHANGES_WAIT_MS: u32 = 1000;
 const RECALLS_WAIT_MS: u32 = 500;
-/// One mount in this many asks for the free space, as a writing mount does.
-const MOUNTS_PER_WRITER: u64 = 10;
+const DORMANT_WAIT_MS: u32 = 20_000;
+/// One mount in this many is in use: it keeps its lease, and asks for the free space.
+const MOUNTS_PER_ACTIVE: u64 = 10;
 const STATFS_INTERVAL: Duration = Duration::from_secs(2);
 /// Stays below the length of a listener's queue.
 const CONNECTING_MAX: usize = 100;
@@ -53,8 +54,13 @@ impl Mounts {
         }
         mounts.extend(connecting.join_all().await);
         let (mut tasks, stop) = (JoinSet::new(), CancellationToken::new());
-        for mount in mounts {
-            tasks.spawn(mount.context("start a mount")?.run(stop.child_token()));
+        for (number, mount) in (0_u64..).zip(mounts) {
+            let is_active = number.is_multiple_of(MOUNTS_PER_ACTIVE);
+            tasks.spawn(
+                mount
+                    .context("start a mount")?
+                    .run(is_active, stop.child_token()),
+            );
         }
         if count > 0 {
             // Each starts to poll at a random moment of the first interval.
@@ -77,7 +83,8 @@ struct Mount {
 }
 
 impl Mount {
-    async fn connect(link: Link, directories: Vec<u64>) -> Result<Self> {
+    async fn connect(mut link: Link, directories: Vec<u64>) -> Result<Self> {
+        link.timeout += Duration::from_millis(DORMANT_WAIT_MS.into());
         let mut session = Session::open(link).await?;
         let announce = Share {
             give_back_all: true,
@@ -90,17 +97,21 @@ impl Mount {
         })
     }
 
-    async fn run(self, stop: CancellationToken) -> Result<()> {
+    async fn run(self, is_active: bool, stop: CancellationToken) -> Result<()> {
         sleep(Duration::from_millis(
             rand::random_range(0..CHANGES_WAIT_MS).into(),
         ))
         .await;
-        let is_writer = self.session.id.is_multiple_of(MOUNTS_PER_WRITER);
+        let recalls_wait_ms = if is_active {
+            RECALLS_WAIT_MS
+        } else {
+            DORMANT_WAIT_MS
+        };
         tokio::select! {
             () = stop.cancelled() => {}
             result = self.poll_changes() => result?,
-            result = self.poll_recalls() => result?,
-            result = self.poll_space(), if is_writer => result?,
+            result = self.poll_recalls(recalls_wait_ms) => result?,
+            result = self.poll_space(), if is_active => result?,
         }
         self.session.close().await;
         Ok(())
@@ -138,7 +149,7 @@ impl Mount {
         }
     }
 
-    async fn poll_recalls(&self) -> Result<()> {
+    async fn poll_recalls(&self, wait_ms: u32) -> Result<()> {
         let (link, session) = (&self.session.link, self.session.id);
         let mut request = ShareRequest {
             session,
@@ -152,7 +163,7 @@ impl Mount {
             let poll = RecallsRequest {
                 session,
                 round: reply.shared.round,
-                wait_ms: RECALLS_WAIT_MS,
+                wait_ms,
             };
             loop {
                 let reply: RecallsReply = link.call(Method::Recalls, &poll).await?.decode()?;

@@ -10,8 +10,8 @@ mod table;
 mod tests;
 mod unlogged;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
@@ -33,6 +33,9 @@ use crate::session::Fence;
 /// Pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// How long a poll waits while no delegation is in use. The leader forgets a holder after 60 s.
+const DORMANT_WAIT: Duration = Duration::from_secs(20);
+
 /// How often the client asks a cluster below level 3 whether it has been upgraded.
 const LEVEL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -52,6 +55,8 @@ pub struct SharedDelegations {
     share_due: Notify,
     /// Wakes `poll_loop`.
     poll_due: Notify,
+    /// Ends a dormant poll.
+    resumed: Notify,
     /// The session whose delegations the leader keeps in memory; 0 for none.
     unlogged_session: AtomicU64,
     /// Numbers the requests for those.
@@ -67,6 +72,7 @@ impl SharedDelegations {
             sharing: tokio::sync::Mutex::default(),
             share_due: Notify::new(),
             poll_due: Notify::new(),
+            resumed: Notify::new(),
             unlogged_session: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
         }
@@ -91,7 +97,7 @@ impl SharedDelegations {
     /// Queues a request for the directory, unless it is held or queued, was refused or recalled in
     /// the last 30 s, or the cluster is below level 3. Does not block.
     pub fn request(&self, directory: InodeId) {
-        if self.fs.feature_level() >= level::DELEGATIONS && lock(&self.table).request(directory) {
+        if self.fs.feature_level() >= level::DELEGATIONS && self.active_table().request(directory) {
             self.share_due.notify_one();
         }
     }
@@ -100,8 +106,16 @@ impl SharedDelegations {
     /// files, if none can do so before a recall. A cache that follows the change feed is current
     /// for the directory once it has processed that index.
     pub fn held(&self, directory: InodeId) -> Option<u64> {
-        let (session, index) = lock(&self.table).held(directory)?;
+        let (session, index) = self.active_table().held(directory)?;
         self.fs.core().sessions.is_alive(session).then_some(index)
+    }
+
+    fn active_table(&self) -> MutexGuard<'_, Table> {
+        let mut table = lock(&self.table);
+        if table.resume() {
+            self.resumed.notify_one();
+        }
+        table
     }
 
     /// Returns all delegations and ignores further requests. For shutdown; gives up after 3 s.
@@ -219,9 +233,13 @@ impl SharedDelegations {
 
     async fn poll(&self, poll: &Poll) -> std::result::Result<(), CallError> {
         if poll.session == self.unlogged_session.load(Ordering::SeqCst) {
-            let reply = self
-                .poll_unlogged(poll.session, poll.round, poll.wait)
-                .await?;
+            let is_dormant = lock(&self.table).is_dormant();
+            let wait = if is_dormant { DORMANT_WAIT } else { poll.wait };
+            let reply = tokio::select! {
+                biased;
+                () = self.resumed.notified(), if is_dormant => return Ok(()),
+                reply = self.poll_unlogged(poll.session, poll.round, wait) => reply?,
+            };
             lock(&self.table).note_recalls(poll, &reply, 0);
             return Ok(());
         }

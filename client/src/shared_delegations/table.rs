@@ -27,6 +27,9 @@ const POLL_WAIT: Duration = Duration::from_millis(500);
 /// A lease of this age is renewed by a poll that does not wait.
 const RENEW_AT_ONCE: Duration = Duration::from_millis(750);
 
+/// The lease may lapse when no delegation was used or requested for this long.
+const DORMANT_AFTER: Duration = Duration::from_secs(30);
+
 /// All delegations are returned when none was used or requested for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -91,6 +94,20 @@ impl Round {
 }
 
 impl Table {
+    pub(super) fn is_dormant(&self) -> bool {
+        self.last_used
+            .is_some_and(|at| at.elapsed() >= DORMANT_AFTER)
+    }
+
+    /// Ends dormancy, and returns whether the table was dormant.
+    pub(super) fn resume(&mut self) -> bool {
+        let was_dormant = self.is_dormant();
+        if was_dormant {
+            self.last_used = Some(Instant::now());
+        }
+        was_dormant
+    }
+
     /// Returns whether the request was queued by this call.
     pub(super) fn request(&mut self, directory: InodeId) -> bool {
         let now = Instant::now();

@@ -153,3 +153,15 @@ async fn the_oldest_directories_are_returned_beyond_the_limit() {
     assert_eq!(returned, [2]);
     assert!(!holds(&mut table, 2) && holds(&mut table, 3));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dormant_table_keeps_its_directories_but_needs_a_new_lease() {
+    let mut table = holding();
+    assert!(!table.resume());
+    advance(Duration::from_secs(30)).await;
+    assert!(table.is_dormant() && table.resume() && !table.is_dormant());
+    assert!(!holds(&mut table, 2));
+    assert_eq!(table.next_poll().unwrap().wait, Duration::ZERO);
+    poll(&mut table, &recalls(&[]));
+    assert!(holds(&mut table, 2));
+}

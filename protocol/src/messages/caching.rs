@@ -111,7 +111,7 @@ pub struct RecallsRequest {
     /// The only round whose grants the holder uses.
     #[prost(uint64, tag = "2")]
     pub round: u64,
-    /// How long to wait for a recall, at most 1,500.
+    /// How long to wait for a recall, at most 30,000. A later poll ends the wait.
     #[prost(uint32, tag = "3")]
     pub wait_ms: u32,
 }

@@ -11,9 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cairn_protocol::ids::{InodeId, SessionId};
-use cairn_protocol::limits::{
-    SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN, SHARED_LEASE, SHARED_REVOKE_DELAY,
-};
+use cairn_protocol::limits::{SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN, SHARED_REVOKE_DELAY};
 use cairn_protocol::messages::caching::{RecallsRequest, ShareReply, ShareRequest};
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::operation::OperationKind;
@@ -24,6 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use self::holders::Holders;
+use super::feed::WAIT_MAX;
 use super::principal::Principal;
 use super::{NamenodeService, internal, recall};
 use crate::consensus::{Proposed, ReadMark};
@@ -286,7 +285,7 @@ impl NamenodeService {
             Err(reply) => return Ok(Reply::new(&reply)),
         };
         if poll.wait_ms > 0 {
-            let wait = Duration::from_millis(poll.wait_ms.into()).min(SHARED_LEASE);
+            let wait = Duration::from_millis(poll.wait_ms.into()).min(WAIT_MAX);
             let mut leadership = self.group.leadership();
             tokio::select! {
                 biased;
