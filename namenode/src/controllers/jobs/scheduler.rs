@@ -57,6 +57,16 @@ impl Job {
         }
     }
 
+    /// Compaction runs on all datanodes at once and in normal operation, so it gets only a quarter
+    /// of their bandwidth.
+    fn weight(&self) -> u64 {
+        if matches!(self, Self::Compaction(_)) {
+            4
+        } else {
+            1
+        }
+    }
+
     async fn perform(self, jobs: &Jobs) -> (Self, Result<Amount, JobError>) {
         let result = match &self {
             Self::Repair(copy) | Self::Spread(copy) | Self::Balance(Move { copy, .. }) => {
@@ -170,8 +180,12 @@ impl Scheduler {
         };
         let now = Instant::now();
         // A failed job keeps its charge, or a datanode that fails quickly would attract all jobs.
-        self.slots
-            .release(job.reservation(), done.map_or(u64::MAX, |it| it.bytes), now);
+        self.slots.release(
+            job.reservation(),
+            done.map_or(u64::MAX, |it| it.bytes),
+            job.weight(),
+            now,
+        );
         lock(&jobs.progress).finish(job.kind(), done, now);
         match job {
             Job::Repair(_) | Job::Spread(_) => {}

@@ -107,14 +107,23 @@ impl Slots {
     }
 
     /// Ends a job that wrote `written_bytes` to its targets, and refunds the rest of its charge.
-    pub fn release(&mut self, reservation: Reservation, written_bytes: u64, now: Instant) {
+    /// The bytes that it moved count `weight` times against the bandwidth.
+    pub fn release(
+        &mut self,
+        reservation: Reservation,
+        written_bytes: u64,
+        weight: u64,
+        now: Instant,
+    ) {
         let targets = reservation.iter().filter(|it| matches!(it.0, Link::To(_)));
         let expected = targets.map(|it| it.1).sum::<u64>().max(1);
         let unused = expected.saturating_sub(written_bytes) as f64 / expected as f64;
         for (link, bytes) in &reservation {
             let usage = self.links.entry(*link).or_default();
             usage.jobs -= 1;
-            usage.debt = usage.debt.saturating_sub((*bytes as f64 * unused) as u64);
+            let refund = (*bytes as f64 * unused) as u64;
+            usage.debt =
+                (usage.debt + bytes.saturating_sub(refund) * (weight - 1)).saturating_sub(refund);
         }
         self.finished
             .push_back((now + SPACE_REPORT_DELAY, reservation));
@@ -133,11 +142,12 @@ mod tests {
     fn a_link_carries_the_bandwidth_in_force_except_for_urgent_jobs() {
         let (mut slots, mut now) = (Slots::default(), Instant::now());
         let mut settings = BackgroundSettings::default();
-        for (bandwidth, admission, expected) in [
-            (1000, Admission::Normal, 100),
-            (4000, Admission::Normal, 400),
-            (1000, Admission::Urgent, 1000),
-            (1000, Admission::Normal, 100),
+        for (bandwidth, admission, weight, expected) in [
+            (1000, Admission::Normal, 1, 100),
+            (4000, Admission::Normal, 1, 400),
+            (4000, Admission::Normal, 4, 100),
+            (1000, Admission::Urgent, 1, 1000),
+            (1000, Admission::Normal, 1, 100),
         ] {
             settings.bandwidth = Some(bandwidth);
             let mut jobs = 0_u32;
@@ -147,7 +157,7 @@ mod tests {
                 if !slots.is_busy(LINK, admission) {
                     let reservation = Reservation::from([(LINK, 1000)]);
                     slots.reserve(&reservation, admission);
-                    slots.release(reservation, 1000, now);
+                    slots.release(reservation, 1000, weight, now);
                     jobs += 1;
                 }
             }
