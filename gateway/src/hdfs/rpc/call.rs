@@ -9,10 +9,9 @@ use cairn_client::normalise;
 use cairn_daemon::config::GatewayFollower;
 use cairn_protocol::ErrorCode;
 use md5::{Digest, Md5};
-use prost::Message;
 use tokio::time::Instant;
 
-use super::{cluster, metadata, names, query, snapshots, write};
+use super::methods::{Kind, METHODS, dispatch};
 use crate::hadoop::{Exception, Refusal, Result, User, shown};
 use crate::hdfs::connection::decode;
 use crate::hdfs::locations::Gateways;
@@ -20,15 +19,6 @@ use crate::hdfs::messages::rpc::{MethodHeader, RpcRequestHeader};
 use crate::record::Entry;
 use crate::server::Shared;
 use crate::who::{self, Who};
-
-const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
-
-/// Whether a method's successes go to the audit log. Denials always do.
-#[derive(Clone, Copy, PartialEq)]
-enum Kind {
-    Change,
-    Query,
-}
 
 /// A call as it arrived.
 pub(super) struct Request {
@@ -192,99 +182,4 @@ impl Request {
             details: None,
         })
     }
-}
-
-/// Declares `METHODS` and `dispatch` from one table.
-macro_rules! methods {
-    ($($name:literal $kind:ident $function:path,)*) => {
-        const METHODS: &[(&str, Kind)] = &[$(($name, Kind::$kind)),*];
-
-        async fn dispatch(method: &MethodHeader, call: &mut Call, mut message: Bytes) -> Result<Vec<u8>> {
-            let malformed = |error: io::Error| Refusal::new(Exception::Io, format!("malformed request: {error}"));
-            match method.method.as_str() {
-                $($name if method.protocol == PROTOCOL => {
-                    let request = decode(&mut message).map_err(malformed)?;
-                    // Boxed, so that a call takes the memory of its own method only.
-                    Ok(Box::pin($function(call, request)).await?.encode_length_delimited_to_vec())
-                })*
-                other => {
-                    let message = format!("Unknown method {other:.100} called on {:.200} protocol: Cairn does not serve it", method.protocol);
-                    Err(Refusal::new(Exception::NoSuchMethod, message))
-                }
-            }
-        }
-    };
-}
-
-methods! {
-    "getFileInfo" Query query::file_info,
-    "getFileLinkInfo" Query query::file_link_info,
-    "getLocatedFileInfo" Query query::located_file_info,
-    "getListing" Query query::listing,
-    "getBlockLocations" Query query::block_locations,
-    "getLinkTarget" Query query::link_target,
-    "getContentSummary" Query query::content_summary,
-    "getQuotaUsage" Query query::quota_usage,
-    "getPreferredBlockSize" Query query::block_size,
-    "isFileClosed" Query query::is_file_closed,
-    "checkAccess" Query query::check_access,
-    "create" Change write::create,
-    "append" Change write::append,
-    "addBlock" Query write::add_block,
-    "abandonBlock" Query write::abandon_block,
-    "getAdditionalDatanode" Query write::additional_datanode,
-    "updateBlockForPipeline" Query write::update_block,
-    "updatePipeline" Query write::update_pipeline,
-    "fsync" Query write::fsync,
-    "complete" Change write::complete,
-    "renewLease" Query write::renew_lease,
-    "recoverLease" Change write::recover_lease,
-    "mkdirs" Change names::mkdirs,
-    "rename" Change names::rename,
-    "rename2" Change names::rename2,
-    "delete" Change names::delete,
-    "createSymlink" Change names::create_symlink,
-    "concat" Change names::concat,
-    "truncate" Change names::truncate,
-    "setPermission" Change metadata::set_permission,
-    "setOwner" Change metadata::set_owner,
-    "setQuota" Change metadata::set_quota,
-    "setTimes" Change metadata::set_times,
-    "setReplication" Change metadata::set_replication,
-    "getAclStatus" Query metadata::acl_status,
-    "setAcl" Change metadata::set_acl,
-    "modifyAclEntries" Change metadata::modify_acl,
-    "removeAclEntries" Change metadata::remove_acl_entries,
-    "removeDefaultAcl" Change metadata::remove_default_acl,
-    "removeAcl" Change metadata::remove_acl,
-    "getXAttrs" Query metadata::get_xattrs,
-    "listXAttrs" Query metadata::list_xattrs,
-    "setXAttr" Change metadata::set_xattr,
-    "removeXAttr" Change metadata::remove_xattr,
-    "getServerDefaults" Query cluster::server_defaults,
-    "getFsStats" Query cluster::fs_stats,
-    "getDatanodeReport" Query cluster::datanode_report,
-    "setSafeMode" Query cluster::safe_mode,
-    "getHAServiceState" Query cluster::service_state,
-    "getStoragePolicies" Query cluster::storage_policies,
-    "getStoragePolicy" Query cluster::storage_policy,
-    "setStoragePolicy" Query cluster::set_storage_policy,
-    "unsetStoragePolicy" Query cluster::exists,
-    "getErasureCodingPolicy" Query cluster::exists,
-    "listEncryptionZones" Query cluster::encryption_zones,
-    "getEZForPath" Query cluster::nothing,
-    "getErasureCodingPolicies" Query cluster::nothing,
-    "allowSnapshot" Change snapshots::allow,
-    "disallowSnapshot" Change snapshots::disallow,
-    "createSnapshot" Change snapshots::create,
-    "renameSnapshot" Change snapshots::rename,
-    "deleteSnapshot" Change snapshots::delete,
-    "getSnapshottableDirListing" Query snapshots::directories,
-    "getSnapshotListing" Query snapshots::list,
-    "getSnapshotDiffReport" Query snapshots::diff,
-    "getSnapshotDiffReportListing" Query snapshots::diff_listing,
-    "getDelegationToken" Query cluster::nothing,
-    "getDataEncryptionKey" Query cluster::nothing,
-    "reportBadBlocks" Query cluster::nothing,
-    "msync" Query cluster::nothing,
 }

@@ -9,6 +9,7 @@
 mod call;
 mod cluster;
 mod metadata;
+mod methods;
 mod names;
 mod query;
 mod snapshots;
