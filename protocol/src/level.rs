@@ -30,8 +30,11 @@ pub const RESTORES: u32 = 9;
 /// Adds the settings of background work.
 pub const SCALE: u32 = 10;
 
+/// Adds the rules of HDFS for times, attributes and checksum types, and the retiring of names.
+pub const HADOOP: u32 = 11;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = SCALE;
+pub const SUPPORTED: u32 = HADOOP;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {
