@@ -93,6 +93,7 @@ pub use fs::objects::{Object, Versioned};
 pub use fs::query::Directory;
 #[doc(hidden)]
 pub use fs::small_files::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
+pub use fs::snapshot_changes::{ChangedEntry, ModifiedInode, SnapshotChanges};
 pub use fs::snapshot_diff::{Difference, DifferenceKind};
 pub use fs::snapshot_restore::{
     SnapshotRestoreAction, SnapshotRestoreEntry, SnapshotRestoreLog, SnapshotRestoreOptions,

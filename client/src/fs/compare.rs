@@ -45,7 +45,7 @@ impl FileSystem {
     }
 
     /// Chunks are append-only, so equal extents prove equal bytes.
-    async fn have_same_extents(&self, a: InodeId, b: InodeId) -> Result<bool> {
+    pub(super) async fn have_same_extents(&self, a: InodeId, b: InodeId) -> Result<bool> {
         let mut offset = 0;
         loop {
             let page = self.extent_page(a, offset).await?;

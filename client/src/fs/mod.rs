@@ -12,7 +12,7 @@
 //! | `quota` | stored totals of directories, and limits on them |
 //! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
-//! | `snapshots`, `snapshot_diff`, `snapshot_restore`, `compare` | snapshots of directories |
+//! | `snapshots`, `snapshot_pairing`, `snapshot_diff`, `snapshot_changes`, `snapshot_restore`, `compare` | snapshots of directories |
 //! | `status`, `fsck`, `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
 
@@ -36,7 +36,9 @@ pub(crate) mod objects;
 pub(crate) mod query;
 mod quota;
 pub(crate) mod small_files;
+pub(crate) mod snapshot_changes;
 pub(crate) mod snapshot_diff;
+mod snapshot_pairing;
 pub(crate) mod snapshot_restore;
 mod snapshots;
 mod space;

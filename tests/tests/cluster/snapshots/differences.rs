@@ -81,7 +81,7 @@ fn check(report: &[Difference], first: &Tree, second: &Tree) {
 }
 
 /// One random change in `/d` or `/out`, which may be refused.
-pub(super) async fn change(fs: &FileSystem, random: &mut StdRng) {
+pub(crate) async fn change(fs: &FileSystem, random: &mut StdRng) {
     let mut all = Vec::new();
     let mut directories = vec!["/d".to_owned(), "/out".to_owned()];
     let mut listed = 0;
@@ -203,4 +203,32 @@ async fn a_renamed_file_is_modified_only_if_more_than_its_name_changed() {
         modified.map(|it| text(&it.path)).collect::<Vec<_>>(),
         ["", "bytes", "xattr"]
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_entries_of_an_unreadable_directory_are_not_taken_for_new() {
+    let (mut cluster, fs) = start(ClusterOptions::default()).await;
+    fs.mkdir("/d/private", 0o700).await.unwrap();
+    put(&fs, "/d/private/f", 1, 10).await;
+    fs.create_snapshot("/d", "s").await.unwrap();
+    fs.mkdir("/d/new", 0o755).await.unwrap();
+    fs.rename("/d/private", "/d/new/public", RenameMode::Replace)
+        .await
+        .unwrap();
+    let public = AttributeChange {
+        mode: Some(0o755),
+        ..AttributeChange::default()
+    };
+    fs.set_attributes("/d/new/public", public).await.unwrap();
+    let caller = Caller {
+        uid: 1000,
+        gid: 1000,
+        ..Caller::default()
+    };
+    let user = cluster.client_as(caller).await.unwrap();
+    let refusal = user
+        .snapshot_diff("/d", Some(b"s"), None)
+        .await
+        .unwrap_err();
+    assert_eq!(refusal.code(), ErrorCode::PermissionDenied);
 }
