@@ -9,7 +9,7 @@
 //! | `content` | create, append, truncate and concat, with their leases |
 //! | `quota` | limits on names and space |
 //! | `attributes`, `acl`, `xattrs` | metadata of one file |
-//! | `snapshots` | snapshots and their differences |
+//! | `snapshots`, `snapshot_diff` | snapshots and their differences |
 
 mod acl;
 mod attributes;
@@ -18,6 +18,7 @@ mod content;
 mod exception;
 mod names;
 mod quota;
+pub(crate) mod snapshot_diff;
 pub(crate) mod snapshots;
 mod status;
 pub(crate) mod token;

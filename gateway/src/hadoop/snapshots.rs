@@ -1,10 +1,6 @@
 //! Snapshots, with Hadoop's answers and exceptions.
 
-use std::collections::BTreeSet;
-
-use cairn_client::{
-    Difference, DifferenceKind, Error, InodeId, SnapshotPeriod, Subject, join, normalise,
-};
+use cairn_client::{Attributes, Error, SnapshotPeriod, Subject, join, normalise};
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::snapshot::{DIRECTORY_NAME, SNAPSHOTS_PER_DIRECTORY_MAX};
 use cairn_protocol::{ErrorCode, level};
@@ -29,29 +25,11 @@ pub(crate) struct SnapshotStatus {
     pub(crate) id: u32,
 }
 
-/// An entry of a [`DiffListing`].
-pub(crate) struct ListedDifference {
-    pub(crate) path: Vec<u8>,
-    pub(crate) target: Option<Vec<u8>>,
-    pub(crate) directory: u64,
-    pub(crate) file: u64,
-    pub(crate) is_reference: bool,
-}
-
-/// The form from which Java clients build the report. They show a created or deleted entry only below a modified directory that is
-/// marked as a reference, and take a deleted reference for a rename.
-#[derive(Default)]
-pub(crate) struct DiffListing {
-    pub(crate) modified: Vec<ListedDifference>,
-    pub(crate) created: Vec<ListedDifference>,
-    pub(crate) deleted: Vec<ListedDifference>,
-}
-
-fn refusal(message: String) -> Refusal {
+pub(super) fn refusal(message: String) -> Refusal {
     Refusal::new(Exception::Snapshot, message)
 }
 
-fn normal(path: &[u8]) -> Vec<u8> {
+pub(super) fn normal(path: &[u8]) -> Vec<u8> {
     normalise(path).unwrap_or_else(|_| path.to_vec())
 }
 
@@ -75,14 +53,14 @@ pub(super) fn as_read_only(error: &Error) -> Option<Refusal> {
 
 pub(super) fn undeletable(path: &[u8]) -> Refusal {
     refusal(format!(
-        "The directory {} cannot be deleted since it or a directory below it is snapshottable and already has snapshots",
+        "The directory {0} cannot be deleted since {0} is snapshottable and already has snapshots, or contains such a directory",
         shown(path)
     ))
 }
 
 impl User {
     /// The exception for a failed call. `specific` words the failures that depend on the call.
-    async fn snapshot_failure(
+    pub(super) async fn snapshot_failure(
         &self,
         path: &[u8],
         error: Error,
@@ -238,17 +216,24 @@ impl User {
         Err(self.snapshot_failure(path, error, specific).await)
     }
 
-    pub(crate) async fn snapshottable_directories(&self) -> Result<Vec<SnapshottableStatus>> {
+    /// The user's snapshottable directories; `None` if the cluster has none at all.
+    pub(crate) async fn snapshottable_directories(
+        &self,
+    ) -> Result<Option<Vec<SnapshottableStatus>>> {
         let found = match self.fs.snapshottable_directories().await {
             // Namenodes of an earlier version do not know the query.
             Err(error)
                 if error.code() == ErrorCode::NotSupported
                     && self.fs.feature_level() < level::SNAPSHOTS =>
             {
-                Vec::new()
+                return Ok(None);
             }
             found => found.map_err(|error| self.fail(error))?,
         };
+        if found.is_empty() {
+            let all = self.gateway_fs.snapshottable_directories().await;
+            return Ok((!all.map_err(|error| self.fail(error))?.is_empty()).then(Vec::new));
+        }
         let mut statuses = Vec::new();
         for directory in found {
             let Some(slash) = directory.path.iter().rposition(|&byte| byte == b'/') else {
@@ -263,12 +248,13 @@ impl User {
                 },
                 status: FileStatus {
                     name,
-                    ..self.status(&directory.attributes).await?
+                    ..self.status_without_flags(&directory.attributes).await?
                 },
                 snapshots: directory.snapshots,
             });
         }
-        Ok(statuses)
+        statuses.sort_by(|a, b| (&a.parent, &a.status.name).cmp(&(&b.parent, &b.status.name)));
+        Ok(Some(statuses))
     }
 
     pub(crate) async fn snapshots(&self, path: &[u8]) -> Result<Vec<SnapshotStatus>> {
@@ -280,34 +266,25 @@ impl User {
         for snapshot in listing.snapshots {
             let status = FileStatus {
                 name: snapshot.name,
+                // HDFS counts the entries of the live directory here.
+                children: listing.directory.size,
                 modification_time: snapshot.created_ms.cast_signed(),
-                ..self.status(&snapshot.root).await?
+                ..self.status_without_flags(&snapshot.root).await?
             };
             let id = (snapshot.id % (1 << 31)) as u32;
             statuses.push(SnapshotStatus { status, id });
         }
+        statuses.sort_by(|a, b| a.status.name.cmp(&b.status.name));
         Ok(statuses)
     }
 
-    /// An empty name stands for the live tree.
-    pub(crate) async fn snapshot_diff(
-        &self,
-        path: &[u8],
-        from: &[u8],
-        to: &[u8],
-    ) -> Result<Vec<Difference>> {
-        let [first, second] = [from, to].map(|name| Some(name).filter(|name| !name.is_empty()));
-        let error = match self.fs.snapshot_diff(path, first, second).await {
-            Ok(differences) => return Ok(differences),
-            Err(error) => error,
-        };
-        let has_first = self.fs.stat(snapshot_path(path, from)).await.is_ok();
-        let specific = |code, path: &str| {
-            let name = shown(if has_first { to } else { from });
-            (code == ErrorCode::NotFound)
-                .then(|| format!("Cannot find the snapshot of directory {path} with name {name}"))
-        };
-        Err(self.snapshot_failure(path, error, specific).await)
+    /// HDFS sets no flags in its listings of snapshots and of their directories.
+    async fn status_without_flags(&self, attributes: &Attributes) -> Result<FileStatus> {
+        Ok(FileStatus {
+            has_acl: false,
+            snapshottable: false,
+            ..self.status(attributes).await?
+        })
     }
 }
 
@@ -318,40 +295,4 @@ fn check_name(name: &[u8]) -> Result<()> {
         _ => return Ok(()),
     };
     Err(Refusal::new(Exception::HadoopIllegalArgument, message))
-}
-
-impl From<Vec<Difference>> for DiffListing {
-    fn from(differences: Vec<Difference>) -> Self {
-        let is_modified_directory =
-            |it: &&Difference| it.kind == DifferenceKind::Modified && it.is_directory;
-        let modified: BTreeSet<InodeId> = differences
-            .iter()
-            .filter(is_modified_directory)
-            .map(|it| it.inode)
-            .collect();
-        // For an entry whose own directory is not listed, such as one that was moved out of a deleted directory.
-        let fallback = modified.first().copied().unwrap_or_default();
-        let mut listing = Self::default();
-        for it in differences {
-            let parent = if modified.contains(&it.parent) {
-                it.parent
-            } else {
-                fallback
-            };
-            let (list, directory, is_reference) = match it.kind {
-                DifferenceKind::Modified => (&mut listing.modified, it.inode, it.is_directory),
-                DifferenceKind::Created => (&mut listing.created, parent, false),
-                DifferenceKind::Deleted => (&mut listing.deleted, parent, false),
-                DifferenceKind::Renamed => (&mut listing.deleted, parent, true),
-            };
-            list.push(ListedDifference {
-                path: it.path,
-                target: it.target,
-                directory: directory.0,
-                file: it.inode.0,
-                is_reference,
-            });
-        }
-        listing
-    }
 }

@@ -9,6 +9,7 @@ messages! {
         1 required string path: String,
         2 optional string name: Option<String>,
         3 optional string second_name: Option<String>,
+        4 optional message cursor: Option<DiffCursor>,
     }
     SnapshottableStatus {
         1 required message status: FileStatus,

@@ -1,11 +1,12 @@
 //! Calls for snapshots and their differences.
 
-use cairn_client::{Difference, DifferenceKind};
+use cairn_client::DifferenceKind;
 
 use super::call::Call;
 use super::query::encode_status;
 use crate::hadoop::Result;
-use crate::hadoop::snapshots::{self, ListedDifference, QUOTA};
+use crate::hadoop::snapshot_diff::{Cursor, ListingEntry, ReportEntry, SnapshotDiff};
+use crate::hadoop::snapshots::QUOTA;
 use crate::hdfs::messages::namenode::PathRequest;
 use crate::hdfs::messages::snapshots::{
     DiffCursor, DiffEntry, DiffListing, DiffListingEntry, DiffListingReply, DiffReport,
@@ -54,8 +55,11 @@ pub(super) async fn delete(call: &mut Call, request: SnapshotRequest) -> Result<
 }
 
 pub(super) async fn directories(call: &mut Call, (): ()) -> Result<SnapshottableListingReply> {
-    let found = call.user.snapshottable_directories().await?.into_iter();
-    let directories: Vec<_> = found
+    let Some(found) = call.user.snapshottable_directories().await? else {
+        return Ok(SnapshottableListingReply { listing: None });
+    };
+    let directories = found
+        .into_iter()
         .map(|it| SnapshottableStatus {
             status: encode_status(it.status),
             quota: QUOTA,
@@ -63,7 +67,7 @@ pub(super) async fn directories(call: &mut Call, (): ()) -> Result<Snapshottable
             parent: it.parent,
         })
         .collect();
-    let listing = (!directories.is_empty()).then_some(SnapshottableListing { directories });
+    let listing = Some(SnapshottableListing { directories });
     Ok(SnapshottableListingReply { listing })
 }
 
@@ -82,7 +86,7 @@ pub(super) async fn list(call: &mut Call, request: PathRequest) -> Result<Snapsh
     Ok(SnapshotListingReply { listing })
 }
 
-async fn differences(call: &mut Call, request: &SnapshotRequest) -> Result<Vec<Difference>> {
+async fn differences(call: &mut Call, request: &SnapshotRequest) -> Result<SnapshotDiff> {
     let (path, from, to) = (
         call.path(&request.path)?,
         request.name(),
@@ -94,7 +98,7 @@ async fn differences(call: &mut Call, request: &SnapshotRequest) -> Result<Vec<D
 }
 
 pub(super) async fn diff(call: &mut Call, request: SnapshotRequest) -> Result<DiffReportReply> {
-    let entry = |it: Difference| DiffEntry {
+    let entry = |it: ReportEntry| DiffEntry {
         path: it.path,
         label: match it.kind {
             DifferenceKind::Created => "+",
@@ -105,25 +109,21 @@ pub(super) async fn diff(call: &mut Call, request: SnapshotRequest) -> Result<Di
         .to_owned(),
         target: it.target,
     };
+    let diff = differences(call, &request).await?;
     let report = DiffReport {
-        entries: differences(call, &request)
-            .await?
-            .into_iter()
-            .map(entry)
-            .collect(),
+        entries: diff.report().map(entry).collect(),
         from: request.name().to_owned(),
         to: request.second_name().to_owned(),
-        root: request.path,
+        root: String::from_utf8_lossy(&diff.root).into_owned(),
     };
     Ok(DiffReportReply { report })
 }
 
-/// The whole listing in one page.
 pub(super) async fn diff_listing(
     call: &mut Call,
     request: SnapshotRequest,
 ) -> Result<DiffListingReply> {
-    let entry = |it: ListedDifference| DiffListingEntry {
+    let entry = |it: ListingEntry| DiffListingEntry {
         path: it.path,
         directory: it.directory,
         is_reference: it.is_reference,
@@ -131,15 +131,20 @@ pub(super) async fn diff_listing(
         file: Some(it.file),
     };
     let entries = |list: Vec<_>| list.into_iter().map(entry).collect();
-    let found = snapshots::DiffListing::from(differences(call, &request).await?);
+    let diff = differences(call, &request).await?;
+    let start = request.cursor.map(|it| Cursor {
+        path: it.path,
+        index: usize::try_from(it.index).ok(),
+    });
+    let found = diff.page(&start.unwrap_or_default());
     let listing = DiffListing {
         modified: entries(found.modified),
         created: entries(found.created),
         deleted: entries(found.deleted),
-        is_from_earlier: true,
+        is_from_earlier: diff.is_from_earlier(),
         cursor: Some(DiffCursor {
-            path: Vec::new(),
-            index: -1,
+            index: found.next.signed_index(),
+            path: found.next.path,
         }),
     };
     Ok(DiffListingReply { listing })

@@ -1,6 +1,6 @@
 //! Snapshots through the client library, with datanodes and a leader that prunes.
 
-mod differences;
+pub(crate) mod differences;
 mod restore;
 
 use std::collections::BTreeMap;
@@ -52,6 +52,13 @@ impl Copied {
         let numbers = (it.kind, it.mode, it.uid, it.gid, it.nlink, it.mtime_ns);
         (numbers, &it.symlink_target, &self.bytes, &self.xattrs)
     }
+}
+
+/// The content of everything at and below a path, by relative path; `None` for a directory.
+pub(crate) async fn contents(fs: &FileSystem, top: &str) -> BTreeMap<String, Option<Bytes>> {
+    let content = |it: Copied| (it.attributes.kind() != InodeKind::Directory).then_some(it.bytes);
+    let all = full_copy(fs, top).await.into_iter();
+    all.map(|(path, it)| (path, content(it))).collect()
 }
 
 /// Everything at and below a path, by relative path.

@@ -4,6 +4,7 @@ mod names;
 mod quotas;
 mod redirects;
 mod refusals;
+mod snapshot_diffs;
 mod snapshots;
 mod transfers;
 mod users;

@@ -136,8 +136,8 @@ async fn what_cairn_has_not_is_never_a_success() {
         json!({ "Token": null })
     );
     assert_eq!(
-        web.get("/?op=GETSNAPSHOTTABLEDIRECTORYLIST").await["SnapshottableDirectoryList"],
-        json!([])
+        web.get("/?op=GETSNAPSHOTTABLEDIRECTORYLIST").await,
+        json!({ "SnapshottableDirectoryList": null })
     );
     assert_eq!(
         web.get("/?op=GETECPOLICIES").await["ErasureCodingPolicies"]["ErasureCodingPolicy"],

@@ -20,7 +20,7 @@ async fn start() -> (MiniCluster, Web) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_are_taken_listed_compared_renamed_and_deleted() {
-    let (_cluster, web) = start().await;
+    let (cluster, web) = start().await;
     web.delete("/d/f?op=DELETE").await;
     web.put("/d/g?op=RENAME&destination=/d/h").await;
     web.create("/d/new", "third").await;
@@ -39,16 +39,16 @@ async fn snapshots_are_taken_listed_compared_renamed_and_deleted() {
         report["SnapshotDiffReport"]["diffList"],
         json!([
             { "sourcePath": "", "type": "MODIFY" },
+            { "sourcePath": "new", "type": "CREATE" },
             { "sourcePath": "f", "type": "DELETE" },
             { "sourcePath": "g", "targetPath": "h", "type": "RENAME" },
-            { "sourcePath": "new", "type": "CREATE" },
         ])
     );
     let listing = web
         .get("/d?op=GETSNAPSHOTDIFFLISTING&oldsnapshotname=one&snapshotname=")
         .await;
     assert_eq!(
-        listing["SnapshotDiffReportListing"]["createList"][0]["sourcePath"],
+        listing["SnapshotDiffReportListing"]["createList"][1]["sourcePath"],
         "new"
     );
 
@@ -59,7 +59,7 @@ async fn snapshots_are_taken_listed_compared_renamed_and_deleted() {
     let snapshots = &web.get("/d?op=GETSNAPSHOTLIST").await["SnapshotList"];
     assert_eq!(
         [&snapshots[0]["fullPath"], &snapshots[1]["fullPath"]],
-        ["/d/.snapshot/two", unnamed]
+        [unnamed, "/d/.snapshot/two"]
     );
     let directories = web.get("/?op=GETSNAPSHOTTABLEDIRECTORYLIST").await;
     let directory = &directories["SnapshottableDirectoryList"][0];
@@ -71,6 +71,12 @@ async fn snapshots_are_taken_listed_compared_renamed_and_deleted() {
         ["/", "d"]
     );
     assert_eq!(directory["snapshotNumber"], 2);
+    assert!(directory["dirStatus"]["snapshotEnabled"].is_null());
+    let stranger = Web::new(&cluster).user("nobody");
+    assert_eq!(
+        stranger.get("/?op=GETSNAPSHOTTABLEDIRECTORYLIST").await,
+        json!({ "SnapshottableDirectoryList": [] })
+    );
 
     for name in ["two", unnamed.strip_prefix("/d/.snapshot/").unwrap()] {
         web.delete(&format!("/d?op=DELETESNAPSHOT&snapshotname={name}"))
@@ -100,6 +106,18 @@ async fn refusals_have_the_exceptions_of_hdfs() {
             "/?op=CREATESNAPSHOT&snapshotname=s",
             SNAPSHOT,
             "not a snapshottable directory",
+        ),
+        (
+            Method::GET,
+            "/?op=GETSNAPSHOTDIFF&oldsnapshotname=one",
+            SNAPSHOT,
+            "neither snapshottable nor under",
+        ),
+        (
+            Method::GET,
+            "/d/f?op=GETSNAPSHOTDIFF&oldsnapshotname=one",
+            "PathIsNotDirectoryException",
+            "Is not a directory",
         ),
         (Method::PUT, "/?op=ALLOWSNAPSHOT", SNAPSHOT, "Nested"),
         (
