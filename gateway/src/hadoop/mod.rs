@@ -29,7 +29,7 @@ pub(crate) use acl::AclChange;
 pub(crate) use attributes::check_replication;
 pub(crate) use content::{already_exists, exists_as_directory, lease_holder};
 pub(crate) use exception::{Exception, Refusal};
-pub(crate) use quota::{QUOTA_UNCHANGED, signed_limit};
+pub(crate) use quota::QUOTA_UNCHANGED;
 pub(crate) use status::{FileStatus, FileType, PAGE_ENTRIES, from_java_name, to_java_name};
 pub(crate) use user::{User, shown};
 

@@ -1,6 +1,6 @@
 //! Quotas as Hadoop sets and reports them.
 
-use cairn_client::{Attributes, InodeId, LimitChange};
+use cairn_client::{Attributes, ContentSummary, InodeId, InodeKind, LimitChange};
 use cairn_protocol::ErrorCode;
 
 use super::{Exception, Refusal, Result, User, shown};
@@ -10,11 +10,56 @@ pub(crate) const QUOTA_UNCHANGED: i64 = i64::MAX;
 /// `HdfsConstants.QUOTA_RESET`, and the limit of a directory that has none.
 const NO_QUOTA: i64 = -1;
 
-pub(crate) fn signed_limit(limit: Option<u64>) -> i64 {
-    limit.map_or(NO_QUOTA, u64::cast_signed)
+/// The totals and limits of a file or tree, without what only snapshots hold.
+pub(crate) struct Summary {
+    pub(crate) totals: ContentSummary,
+    pub(crate) name_quota: i64,
+    pub(crate) space_quota: i64,
+    pub(crate) erasure_coding_policy: &'static str,
 }
 
 impl User {
+    pub(crate) async fn summary(&self, path: &[u8]) -> Result<Summary> {
+        let top = self.stat(path).await?;
+        let is_directory = top.kind() == InodeKind::Directory;
+        let usage = match is_directory {
+            true => self.fs.usage(path, false).await,
+            false => Ok(None),
+        };
+        let (totals, quota) = match usage.map_err(|error| self.fail(error))? {
+            Some(usage) => {
+                // HDFS counts symbolic links as files, and so the sum is what the quota limits.
+                let files = (usage.totals.names - usage.totals.directories)
+                    .max(0)
+                    .cast_unsigned();
+                (
+                    ContentSummary {
+                        files,
+                        ..usage.totals.into()
+                    },
+                    usage.quota,
+                )
+            }
+            None => self
+                .fs
+                .summary_and_quota(path)
+                .await
+                .map_err(|error| self.fail(error))?,
+        };
+        // The root of HDFS always has a quota of names.
+        let unlimited = if top.inode == InodeId::ROOT.0 {
+            i64::MAX
+        } else {
+            NO_QUOTA
+        };
+        Ok(Summary {
+            totals,
+            name_quota: quota.names.map_or(unlimited, u64::cast_signed),
+            space_quota: quota.space.map_or(NO_QUOTA, u64::cast_signed),
+            erasure_coding_policy: if is_directory { "" } else { "Replicated" },
+        })
+    }
+
     pub(crate) async fn set_quota(&self, path: &[u8], names: i64, space: i64) -> Result<()> {
         if names < NO_QUOTA || names == 0 || space < NO_QUOTA {
             let message = format!("Invalid values for quota: {names} and {space}");
@@ -27,8 +72,19 @@ impl User {
         let set = self.fs.set_quota(path, change(names), change(space)).await;
         set.map_err(|error| match error.code() {
             ErrorCode::NotADirectory => {
-                let message = format!("Cannot set quota on a file: {}", shown(path));
+                let message = format!("`{}': Is not a directory", shown(path));
+                Refusal::new(Exception::NotDirectory, message)
+            }
+            ErrorCode::NotFound => {
+                let message = format!("Directory does not exist: {}", shown(path));
                 Refusal::new(Exception::FileNotFound, message)
+            }
+            ErrorCode::NotPermitted if self.caller.uid != 0 => {
+                let message = format!(
+                    "Access denied for user {}. Superuser privilege is required",
+                    self.name
+                );
+                Refusal::new(Exception::AccessControl, message)
             }
             _ => self.fail(error),
         })

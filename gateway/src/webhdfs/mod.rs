@@ -2,7 +2,7 @@
 //!
 //! | file | operations |
 //! |---|---|
-//! | `stat` | status of files and directories, listings, sums |
+//! | `stat`, `summary` | status of files and directories, listings, sums |
 //! | `names` | making, moving and removing names; home and trash |
 //! | `attributes` | owner, permission, times, replication, access |
 //! | `xattrs` | extended attributes |
@@ -35,6 +35,7 @@ mod redirect;
 mod refusal;
 mod snapshots;
 mod stat;
+mod summary;
 mod tokens;
 mod upload;
 mod xattrs;
@@ -185,9 +186,9 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         Operation::GetFileLinkStatus => stat::link_status(call).await,
         Operation::ListStatus => stat::list(call).await,
         Operation::ListStatusBatch => stat::list_batch(call).await,
-        Operation::GetContentSummary => stat::content_summary(call).await,
+        Operation::GetContentSummary => summary::content_summary(call).await,
         Operation::SetQuota => attributes::set_quota(call).await,
-        Operation::GetQuotaUsage => stat::quota_usage(call).await,
+        Operation::GetQuotaUsage => summary::quota_usage(call).await,
         Operation::Mkdirs => names::mkdirs(call).await,
         Operation::Rename => names::rename(call).await,
         Operation::Delete => names::delete(call).await,

@@ -1,9 +1,9 @@
-//! Status of files and directories: one, a directory's, and sums over a tree.
+//! Status of files and directories: one, or a directory's.
 
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::IntoResponse;
-use cairn_client::{ContentSummary, Error, Quota};
+use cairn_client::Error;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::query::ListingEntry;
@@ -13,9 +13,7 @@ use serde_json::json;
 
 use super::call::json_answer;
 use super::{Answer, Call, Exception, Refusal, is_java};
-use crate::hadoop::{
-    FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, signed_limit, to_java_name,
-};
+use crate::hadoop::{FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, to_java_name};
 
 /// What HDFS tells of a file.
 #[derive(Debug, Serialize)]
@@ -198,42 +196,6 @@ fn end_at_text(entries: &mut Vec<ListingEntry>) -> bool {
     let last = entries.iter().rposition(is_text);
     entries.truncate(last.map_or(0, |last| last + 1));
     last.is_some()
-}
-
-async fn sums(call: &Call) -> Result<(ContentSummary, Quota), Refusal> {
-    call.fs
-        .summary_and_quota(call.place())
-        .await
-        .map_err(|error| call.fail(error))
-}
-
-pub(super) async fn content_summary(call: &Call) -> Answer {
-    let (sums, quota) = sums(call).await?;
-    Ok(json_answer(json!({ "ContentSummary": {
-        "directoryCount": sums.directories,
-        "ecPolicy": "",
-        "fileCount": sums.files,
-        "length": sums.length,
-        "quota": signed_limit(quota.names),
-        "spaceConsumed": sums.space,
-        "spaceQuota": signed_limit(quota.space),
-        "typeQuota": {},
-        "snapshotDirectoryCount": 0,
-        "snapshotFileCount": 0,
-        "snapshotLength": 0,
-        "snapshotSpaceConsumed": 0,
-    }})))
-}
-
-pub(super) async fn quota_usage(call: &Call) -> Answer {
-    let (sums, quota) = sums(call).await?;
-    Ok(json_answer(json!({ "QuotaUsage": {
-        "fileAndDirectoryCount": sums.files + sums.directories,
-        "quota": signed_limit(quota.names),
-        "spaceConsumed": sums.space,
-        "spaceQuota": signed_limit(quota.space),
-        "typeQuota": {},
-    }})))
 }
 
 #[cfg(test)]

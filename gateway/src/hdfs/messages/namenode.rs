@@ -224,6 +224,7 @@ messages! {
         4 required uint64 quota: u64,
         5 required uint64 space: u64,
         6 required uint64 space_quota: u64,
+        12 optional string erasure_coding_policy: Option<String>,
     }
     ContentSummaryReply {
         1 required message summary: ContentSummary,

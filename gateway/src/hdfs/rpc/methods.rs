@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::call::Call;
-use super::{cluster, metadata, names, query, snapshots, write};
+use super::{cluster, metadata, names, query, snapshots, summary, write};
 use crate::hadoop::{Exception, Refusal, Result};
 use crate::hdfs::connection::decode;
 use crate::hdfs::messages::rpc::MethodHeader;
@@ -49,8 +49,8 @@ methods! {
     "getListing" Query query::listing,
     "getBlockLocations" Query query::block_locations,
     "getLinkTarget" Query query::link_target,
-    "getContentSummary" Query query::content_summary,
-    "getQuotaUsage" Query query::quota_usage,
+    "getContentSummary" Query summary::content_summary,
+    "getQuotaUsage" Query summary::quota_usage,
     "getPreferredBlockSize" Query query::block_size,
     "isFileClosed" Query query::is_file_closed,
     "checkAccess" Query query::check_access,

@@ -13,6 +13,7 @@ mod methods;
 mod names;
 mod query;
 mod snapshots;
+mod summary;
 mod write;
 
 use std::io;

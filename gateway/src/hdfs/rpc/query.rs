@@ -1,4 +1,4 @@
-//! Statuses, listings, block locations and sums.
+//! Statuses, listings and block locations.
 
 use cairn_client::{BlockLocations, Error};
 use cairn_protocol::ErrorCode;
@@ -13,9 +13,9 @@ use crate::hadoop::{
 use crate::hdfs::block::{Block, READ_STAMP};
 use crate::hdfs::messages::common::BlockGrant;
 use crate::hdfs::messages::namenode::{
-    BlockLocationsReply, BlockLocationsRequest, BooleanReply, ContentSummary, ContentSummaryReply,
-    FileStatus, Listing, ListingReply, ListingRequest, LocatedBlocks, NumberMessage,
-    PathNumberRequest, PathRequest, Permission, QuotaUsage, QuotaUsageReply, StatusReply,
+    BlockLocationsReply, BlockLocationsRequest, BooleanReply, FileStatus, Listing, ListingReply,
+    ListingRequest, LocatedBlocks, NumberMessage, PathNumberRequest, PathRequest, Permission,
+    StatusReply,
 };
 
 /// Entries per page of a listing with locations, each of which takes a query.
@@ -240,39 +240,6 @@ pub(super) async fn link_target(call: &mut Call, request: PathRequest) -> Result
     Ok(PathRequest {
         path: call.user.link_target(path).await?,
     })
-}
-
-pub(super) async fn content_summary(
-    call: &mut Call,
-    request: PathRequest,
-) -> Result<ContentSummaryReply> {
-    let path = call.path(&request.path)?;
-    let (sums, quota) = call
-        .user
-        .fs
-        .summary_and_quota(path)
-        .await
-        .map_err(|error| call.user.fail(error))?;
-    let summary = ContentSummary {
-        length: sums.length,
-        files: sums.files,
-        directories: sums.directories,
-        quota: hadoop::signed_limit(quota.names).cast_unsigned(),
-        space: sums.space,
-        space_quota: hadoop::signed_limit(quota.space).cast_unsigned(),
-    };
-    Ok(ContentSummaryReply { summary })
-}
-
-pub(super) async fn quota_usage(call: &mut Call, request: PathRequest) -> Result<QuotaUsageReply> {
-    let sums = content_summary(call, request).await?.summary;
-    let usage = QuotaUsage {
-        names: sums.files + sums.directories,
-        quota: sums.quota,
-        space: sums.space,
-        space_quota: sums.space_quota,
-    };
-    Ok(QuotaUsageReply { usage })
 }
 
 async fn file(call: &mut Call, request: &PathRequest) -> Result<Attributes> {

@@ -186,7 +186,7 @@ async fn directories_are_listed_whole_and_in_pages() {
         ("fileCount", 1),
         ("length", 1),
         ("spaceConsumed", 3),
-        ("quota", -1),
+        ("quota", i64::MAX),
     ] {
         assert_eq!(summary[key], expected, "{key}");
     }

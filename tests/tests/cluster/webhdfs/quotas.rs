@@ -53,6 +53,11 @@ async fn quotas_are_set_reported_enforced_and_cleared() {
         ),
         (
             "/q/f?op=SETQUOTA&namespacequota=1",
+            403,
+            "PathIsNotDirectoryException",
+        ),
+        (
+            "/none?op=SETQUOTA&namespacequota=1",
             404,
             "FileNotFoundException",
         ),
@@ -68,4 +73,17 @@ async fn quotas_are_set_reported_enforced_and_cleared() {
             "AccessControlException",
         )
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_summary_counts_links_as_files_and_calls_a_file_replicated() {
+    let cluster = MiniCluster::start(options()).await.unwrap();
+    let web = Web::new(&cluster);
+    web.create("/q/f", "12345").await;
+    web.put("/q/link?op=CREATESYMLINK&destination=/q/f").await;
+    for (path, files, policy) in [("/q", 2, ""), ("/q/f", 1, "Replicated")] {
+        let summary = &web.get(&format!("{path}?op=GETCONTENTSUMMARY")).await["ContentSummary"];
+        assert_eq!(summary["fileCount"], files);
+        assert_eq!(summary["ecPolicy"], policy);
+    }
 }
