@@ -80,13 +80,14 @@ impl Accounts {
         Err(refused(ErrorCode::Unauthenticated, message))
     }
 
-    /// The identity of a user who is about to create something. Registers the name if needed.
+    /// The identity of a user who is about to create something. An unknown name gets a provisional entry.
     pub async fn creator(&self, fs: &FileSystem, name: &str) -> Result<Caller, Error> {
         let known = self.caller(fs, name).await?;
         if known.uid != UNREGISTERED_ID {
             return Ok(known);
         }
-        let uid = self.resolve(fs, &[name], &[], true).await?.uid(name);
+        fs.register_provisional_user(name).await?;
+        let uid = self.resolve(fs, &[name], &[], false).await?.uid(name);
         let uid = uid.map_err(|error| refused(ErrorCode::Internal, error.to_string()))?;
         Ok(caller(UserIds::private(uid)))
     }
@@ -285,7 +286,7 @@ fn unavailable(error: NameServiceError) -> Error {
     refused(ErrorCode::Unavailable, error.to_string())
 }
 
-fn refused(code: ErrorCode, message: String) -> Error {
+pub(crate) fn refused(code: ErrorCode, message: String) -> Error {
     Error::Refused {
         subject: Subject::Cluster,
         failure: Failure::new(code, message),

@@ -15,7 +15,7 @@ use cairn_protocol::user_token::UserToken;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::accounts::Accounts;
+use crate::accounts::{Accounts, refused};
 use crate::params::Params;
 use crate::server::Shared;
 use crate::webhdfs::{Exception, Refusal, parse_token};
@@ -56,6 +56,13 @@ impl Who {
     /// Gives the user an id, if it has none. A user's own token fixes its id, so that is left alone.
     pub(crate) async fn register(&mut self, shared: &Shared) -> Result<(), Error> {
         if self.caller.uid == UNREGISTERED_ID && (self.by_proxy || !shared.wants_tokens()) {
+            if !shared.settings().register_users {
+                let message = format!(
+                    "user `{}` has no account on the gateway's machine, and gateway.register_users is off",
+                    self.name.escape_debug()
+                );
+                return Err(refused(ErrorCode::PermissionDenied, message));
+            }
             let fs = shared.fs().await?;
             let creator = shared.accounts().creator(fs, &self.name).await?;
             let token = std::mem::take(&mut self.caller.token);

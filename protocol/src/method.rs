@@ -50,6 +50,8 @@ methods! {
     LookUpNames = 19;
     /// Adds user and group names to that table.
     RegisterNames = 20;
+    /// Removes an entry from that table.
+    RetireName = 270;
     /// Renews the write leases of a holder, or asks how long it has been silent.
     LeaseHolder = 21;
     /// One page of the trash.

@@ -1,7 +1,8 @@
-//! `dfs admin`: upgrades, settings, pauses, backup holds, the end of a recovery, and certificates.
+//! `dfs admin`: upgrades, settings, pauses, backup holds, names, the end of a recovery, and certificates.
 
 mod ca;
 mod holds;
+mod retire_name;
 mod settings;
 
 use std::io::Write;
@@ -48,6 +49,7 @@ enum OnlineCommand {
     /// Restart deletion, repair, compaction and balancing.
     Resume,
     Holds(holds::Holds),
+    RetireName(retire_name::RetireName),
     /// Make a recovered cluster writable, and let it delete the data that no file uses.
     ///
     /// First start every datanode with --adopt, and run `dfs fsck`.
@@ -79,6 +81,7 @@ impl OnlineCommand {
         let done = match self {
             Self::Settings(settings) => return settings.run(session).await,
             Self::Holds(holds) => return holds.run(session).await,
+            Self::RetireName(retire) => retire.run(fs).await?,
             Self::Upgrade => {
                 let raised = fs.raise_level(level::SUPPORTED).await;
                 let is_refusal = |error: &cairn_client::Error| {

@@ -16,7 +16,7 @@ pub(crate) struct Chown {
     /// Change directories recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Add unknown names to the cluster's name table, permanently.
+    /// Add unknown names to the cluster's name table.
     #[arg(long)]
     add_names: bool,
     /// USER, USER:GROUP, USER: (the user's primary group) or :GROUP, as names or numeric IDs.
@@ -32,7 +32,7 @@ pub(crate) struct Chgrp {
     /// Change directories recursively.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Add unknown names to the cluster's name table, permanently.
+    /// Add unknown names to the cluster's name table.
     #[arg(long)]
     add_names: bool,
     /// A group name or a numeric ID.

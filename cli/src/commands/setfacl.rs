@@ -50,7 +50,7 @@ pub(crate) struct Setfacl {
     /// Remove a directory's default entries.
     #[arg(short = 'k', long, group = "change")]
     remove_default: bool,
-    /// Add unknown names to the cluster's name table, permanently.
+    /// Add unknown names to the cluster's name table.
     #[arg(long)]
     add_names: bool,
     /// Files and directories to change.

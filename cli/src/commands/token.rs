@@ -165,7 +165,8 @@ async fn bearer_named(session: &Session, name: &str) -> anyhow::Result<Caller> {
     if known.uid != UNREGISTERED_ID || !session.is_authenticated {
         return Ok(known);
     }
-    let added = session.accounts.creator(&session.fs, name).await?;
+    session.fs.register_names(&[name], &[]).await?;
+    let added = session.accounts.caller(&session.fs, name).await?;
     complain(format_args!(
         "note: user `{name}` was unknown; added it to the cluster's name table with id {}",
         added.uid

@@ -4,7 +4,7 @@ use cairn_protocol::Method;
 use cairn_protocol::limits::NAMES_PER_REQUEST_MAX;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::names::{
-    LookUpNamesReply, LookUpNamesRequest, NameEntry, RegisterNamesRequest,
+    LookUpNamesReply, LookUpNamesRequest, NameEntry, RegisterNamesRequest, RetireNameRequest,
 };
 
 use crate::error::Result;
@@ -41,10 +41,35 @@ impl FileSystem {
     /// an account on the leader's machine. `NotPermitted` under `auth = "tokens"` for a user other
     /// than the superuser. `QuotaExceeded` if the table is full.
     pub async fn register_names(&self, users: &[&str], groups: &[&str]) -> Result<()> {
+        self.add_names(users, groups, false).await
+    }
+
+    /// Like [`FileSystem::register_names`], for a user who may only seem to lack an account. From
+    /// feature level 11, a namenode that has an account of that name ignores the new entry.
+    pub async fn register_provisional_user(&self, name: &str) -> Result<()> {
+        self.add_names(&[name], &[], true).await
+    }
+
+    /// Removes the entry with this id. Files keep the id, which is never reused. Idempotent.
+    ///
+    /// # Errors
+    /// `NotSupported` below feature level 11. `NotPermitted` for a user other than the superuser.
+    /// `InvalidArgument` for an id that the table never assigned.
+    pub async fn retire_name(&self, id: u32) -> Result<()> {
+        let request = RetireNameRequest {
+            caller: self.asker(),
+            id,
+        };
+        let AdminReply {} = self.ask(Method::RetireName, &request).await?;
+        Ok(())
+    }
+
+    async fn add_names(&self, users: &[&str], groups: &[&str], is_provisional: bool) -> Result<()> {
         let request = RegisterNamesRequest {
             caller: self.asker(),
             users: owned(users),
             groups: owned(groups),
+            is_provisional,
         };
         let AdminReply {} = self.ask(Method::RegisterNames, &request).await?;
         Ok(())

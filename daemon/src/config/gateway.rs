@@ -36,6 +36,8 @@ pub struct GatewaySettings {
     pub auth: GatewayAuth,
     /// With `simple`: who asks if a request does not say. A name that this machine does not know is nobody. Default `dr.who`.
     pub default_user: String,
+    /// Whether a user without an account is added to the name table when it first creates something. Default true.
+    pub register_users: bool,
     /// Most connections at once, 1 to 100,000; more are told so and closed. Default 4,096.
     #[serde(deserialize_with = "super::count::deserialize")]
     pub connections_max: u32,
@@ -82,6 +84,7 @@ impl Default for GatewaySettings {
         Self {
             auth: GatewayAuth::Token,
             default_user: "dr.who".to_owned(),
+            register_users: true,
             hosts: Vec::new(),
             connections_max: 4096,
             connections_per_address_max: 512,

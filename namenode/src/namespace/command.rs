@@ -29,7 +29,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -120,6 +120,8 @@ pub enum CommandKind {
     ExpireLease(ExpireLease),
     #[prost(message, tag = "36")]
     RegisterNames(RegisterNames),
+    #[prost(message, tag = "270")]
+    RetireName(RetireName),
     #[prost(message, tag = "40")]
     ExpireTrash(ExpireTrash),
     #[prost(message, tag = "41")]
@@ -748,6 +750,17 @@ pub struct RegisterNames {
     /// Group names.
     #[prost(string, repeated, tag = "2")]
     pub groups: Vec<String>,
+    /// The new entries yield to accounts of the namenodes. Level 11.
+    #[prost(bool, tag = "270")]
+    pub is_provisional: bool,
+}
+
+/// Removes an entry from the name table.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RetireName {
+    /// The entry's id.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
 }
 
 /// Purges trash entries whose retention is over, or whose space is needed.

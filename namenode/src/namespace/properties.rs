@@ -107,6 +107,8 @@ impl CommandKind {
             Self::Prune(_) | Self::TakeScheduledSnapshot(_) | Self::RequestFlush(_) => {
                 level::SNAPSHOTS
             }
+            Self::RegisterNames(it) if it.is_provisional => level::HADOOP,
+            Self::RetireName(_) => level::HADOOP,
             Self::RegisterNames(_) | Self::ExpireLease(_) => level::HDFS,
             Self::IssueUserToken(token) if token.is_s3_key => level::S3,
             Self::ExpireTrash(it) if it.is_early => level::RESTORES,

@@ -245,6 +245,7 @@ impl NamenodeService {
             Method::ListTrash => self.list_trash(principal, request).await,
             Method::LookUpNames => self.look_up_names(request).await,
             Method::RegisterNames => self.register_names(principal, request).await,
+            Method::RetireName => self.retire_name(principal, request).await,
             Method::RegisterDatanode => self.register_datanode(peer, request).await,
             Method::Heartbeat => self.heartbeat(request),
             Method::ReplicaReport => self.replica_report(request).await,

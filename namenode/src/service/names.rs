@@ -1,25 +1,68 @@
-//! Reads and extends the table of user and group names.
+//! Reads and changes the table of user and group names.
+//!
+//! A name service that is down can answer "no such user", and that user's next file then registers
+//! the name. Such an entry is provisional: lookups skip it while this machine has the account.
 
+use std::time::Duration;
+
+use cairn_daemon::users::NameServiceError;
 use cairn_protocol::limits::NAMES_PER_REQUEST_MAX;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::names::{
     LookUpNamesReply, LookUpNamesRequest, NameEntry, NameKind, RegisterNamesRequest,
+    RetireNameRequest,
 };
 use cairn_protocol::names::check_name;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
+use tokio::time::{Instant, timeout_at};
 
 use super::principal::Principal;
 use super::{NamenodeService, internal};
-use crate::namespace::command::{CommandKind, RegisterNames};
+use crate::namespace::command::{CommandKind, RegisterNames, RetireName};
 use crate::namespace::require_level;
 use crate::store::{self, Read, id_of_name};
+
+/// How long one lookup waits for the name service. Users of the table must not depend on it.
+const ACCOUNTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NamenodeService {
     pub(super) async fn look_up_names(&self, request: Request) -> Result<Reply, RpcError> {
         let LookUpNamesRequest { names, ids } = request.decode()?;
         check_count(names.len().max(ids.len()))?;
         self.group.linearize().await?;
+        let deadline = Instant::now() + ACCOUNTS_TIMEOUT;
+        let mut entries = Vec::new();
+        for entry in self.stored_names(names, ids)? {
+            if self.is_provisional(entry.id)?
+                && Instant::now() < deadline
+                && let Ok(Ok(Some(_))) =
+                    timeout_at(deadline, self.account_id(entry.kind(), &entry.name)).await
+            {
+                continue;
+            }
+            entries.push(entry);
+        }
+        Ok(Reply::new(&LookUpNamesReply { entries }))
+    }
+
+    fn is_provisional(&self, id: u32) -> Result<bool, RpcError> {
+        store::name::is_provisional(&self.group.state().store().snapshot(), id).map_err(internal)
+    }
+
+    async fn account_id(
+        &self,
+        kind: NameKind,
+        name: &str,
+    ) -> Result<Option<u32>, NameServiceError> {
+        if kind == NameKind::User {
+            Ok(self.name_service.user(name).await?.map(|ids| ids.uid))
+        } else {
+            self.name_service.group(name).await
+        }
+    }
+
+    fn stored_names(&self, names: Vec<String>, ids: Vec<u32>) -> Result<Vec<NameEntry>, RpcError> {
         let store = self.group.state().store();
         let snapshot = store.snapshot();
         require_level(&snapshot.cluster_record().map_err(internal)?, level::HDFS)?;
@@ -35,7 +78,7 @@ impl NamenodeService {
         for id in ids {
             entries.extend(store::name::get(&snapshot, id).map_err(internal)?);
         }
-        Ok(Reply::new(&LookUpNamesReply { entries }))
+        Ok(entries)
     }
 
     pub(super) async fn register_names(
@@ -47,6 +90,7 @@ impl NamenodeService {
             caller,
             users,
             groups,
+            is_provisional,
         } = request.decode()?;
         // Without authentication any client could claim to be the superuser. A node's gateway
         // checks the request's user itself.
@@ -55,23 +99,49 @@ impl NamenodeService {
                 .await?;
         }
         check_count(users.len().max(groups.len()))?;
-        self.group.require_leader()?;
-        self.group.linearize().await?;
-        if self.group.state().store().is_recovering() {
-            let message = "the cluster is read-only until `dfs admin end-recovery`";
-            return Err(RpcError::new(ErrorCode::NotPermitted, message));
-        }
+        self.require_writable_names().await?;
         for user in &users {
             self.check_new_name(NameKind::User, user).await?;
         }
         for group in &groups {
             self.check_new_name(NameKind::Group, group).await?;
         }
-        let command = RegisterNames { users, groups };
+        let current = self.group.state().store().snapshot().feature_level();
+        let is_provisional = is_provisional && current.map_err(internal)? >= level::HADOOP;
+        let command = RegisterNames {
+            users,
+            groups,
+            is_provisional,
+        };
         self.commit(CommandKind::RegisterNames(command.clone()))
             .await?;
         tracing::info!(users = ?command.users, groups = ?command.groups, "names registered");
         Ok(Reply::new(&AdminReply {}))
+    }
+
+    pub(super) async fn retire_name(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let RetireNameRequest { caller, id } = request.decode()?;
+        self.require_superuser(principal, caller, "retire a user or group name")
+            .await?;
+        self.require_writable_names().await?;
+        self.commit(CommandKind::RetireName(RetireName { id }))
+            .await?;
+        tracing::info!(id, "name retired");
+        Ok(Reply::new(&AdminReply {}))
+    }
+
+    async fn require_writable_names(&self) -> Result<(), RpcError> {
+        self.group.require_leader()?;
+        self.group.linearize().await?;
+        if self.group.state().store().is_recovering() {
+            let message = "the cluster is read-only until `dfs admin end-recovery`";
+            return Err(RpcError::new(ErrorCode::NotPermitted, message));
+        }
+        Ok(())
     }
 
     /// Refuses a new name that has an account here. The table takes precedence on every machine, so
@@ -79,16 +149,17 @@ impl NamenodeService {
     async fn check_new_name(&self, kind: NameKind, name: &str) -> Result<(), RpcError> {
         check_name(name)?;
         let existing = id_of_name::get(&self.group.state().store().snapshot(), kind, name);
-        if existing.map_err(internal)?.is_some() {
+        if let Some(id) = existing.map_err(internal)?
+            && !self.is_provisional(id)?
+        {
             return Ok(());
         }
-        let (noun, account) = if kind == NameKind::User {
-            let user = self.name_service.user(name).await;
-            ("user", user.map(|ids| ids.map(|ids| ids.uid)))
+        let noun = if kind == NameKind::User {
+            "user"
         } else {
-            ("group", self.name_service.group(name).await)
+            "group"
         };
-        match account {
+        match self.account_id(kind, name).await {
             Ok(None) => Ok(()),
             Ok(Some(id)) => {
                 let message = format!(

@@ -294,6 +294,7 @@ impl NamenodeService {
                 | Method::IssueS3Key
                 | Method::ChangeToken
                 | Method::RegisterNames
+                | Method::RetireName
         );
         if !denied && !is_change {
             return;

@@ -36,6 +36,11 @@ pub fn put(txn: &mut Txn<'_>, entry: &NameEntry) {
     txn.put(key, entry.id.to_be_bytes().to_vec());
 }
 
+/// Removes an entry from the index.
+pub fn delete(txn: &mut Txn<'_>, entry: &NameEntry) {
+    txn.delete(encode(entry.kind(), &entry.name));
+}
+
 #[cfg(test)]
 mod tests {
     use cairn_protocol::messages::names::NameKind;

@@ -8,6 +8,13 @@ use super::key::{self, Key, KeyKind, KeyReader};
 use super::read::Read;
 use super::txn::Txn;
 
+/// The fields that a record has after those of its [`NameEntry`]. Level 11.
+#[derive(Clone, PartialEq, Message)]
+struct Flags {
+    #[prost(bool, tag = "270")]
+    is_provisional: bool,
+}
+
 /// `0x72, id: u32`
 pub fn encode(id: u32) -> Vec<u8> {
     Key::new(KeyKind::Name).u32(id).finish()
@@ -29,6 +36,28 @@ pub fn get(reader: &(impl Read + ?Sized), id: u32) -> Result<Option<NameEntry>, 
 /// Writes an entry.
 pub fn put(txn: &mut Txn<'_>, entry: &NameEntry) {
     txn.put(encode(entry.id), entry.encode_to_vec());
+}
+
+/// Writes an entry that yields to an account of the same name.
+pub fn put_provisional(txn: &mut Txn<'_>, entry: &NameEntry) {
+    let flags = Flags {
+        is_provisional: true,
+    };
+    txn.put(
+        encode(entry.id),
+        [entry.encode_to_vec(), flags.encode_to_vec()].concat(),
+    );
+}
+
+/// Whether the entry exists and yields to an account of the same name.
+pub fn is_provisional(reader: &impl Read, id: u32) -> Result<bool, StoreError> {
+    let flags: Option<Flags> = key::get_record(reader, &encode(id), || format!("name of id {id}"))?;
+    Ok(flags.is_some_and(|flags| flags.is_provisional))
+}
+
+/// Removes an entry.
+pub fn delete(txn: &mut Txn<'_>, id: u32) {
+    txn.delete(encode(id));
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ pub enum NameKind {
     Group = 2,
 }
 
-/// One entry of the table. It never changes and is never removed.
+/// One entry of the table. It never changes, and its id is never reused.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NameEntry {
     /// The uid or gid. No two entries share one.
@@ -59,4 +59,18 @@ pub struct RegisterNamesRequest {
     /// Group names. One that names a user of the table is that user's private group: it gets no entry.
     #[prost(string, repeated, tag = "3")]
     pub groups: Vec<String>,
+    /// The new entries yield to accounts that the namenodes get later. Ignored below feature level 11.
+    #[prost(bool, tag = "270")]
+    pub is_provisional: bool,
+}
+
+/// Removes an entry. Idempotent. Needs feature level 11. The reply is an `AdminReply`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RetireNameRequest {
+    /// The caller (superuser only).
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    /// The entry's id.
+    #[prost(uint32, tag = "2")]
+    pub id: u32,
 }

@@ -1,11 +1,12 @@
 //! Users and groups without an account, on the command line.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use tempfile::tempdir;
 
-use super::program::{Cluster, Finished, binary, finish};
+use super::program::{Cluster, Finished, Running, eventually, finish};
 
 fn run(cluster: &Cluster, line: &str) -> Finished {
     cluster.run_with(line.split(' '), b"content")
@@ -40,6 +41,12 @@ fn names_are_added_on_request_and_shown_everywhere() {
     for line in ["# group: hive_x\n", "user:spark_x:r--", "group:etl_x:r--"] {
         assert!(acl.contains(line), "{acl}");
     }
+
+    run("--user 7 admin retire-name hive_x").fails(1, "only the superuser");
+    run("admin retire-name supergroup").fails(1, "no user `supergroup`");
+    run("admin retire-name --group supergroup").ok();
+    run("admin retire-name hive_x").ok();
+    assert_eq!(run("stat -c %U,%G /f").text(), "2100000001,2100000002\n");
     run("--user 0 fsck").ok();
 }
 
@@ -67,11 +74,69 @@ fn a_user_is_added_by_its_first_permitted_creation() {
     }
 }
 
+fn can_replace_accounts() -> bool {
+    let probe = Command::new("unshare").args(["--mount", "true"]).output();
+    let works = probe.is_ok_and(|probe| probe.status.success());
+    if !works {
+        eprintln!("not tested: mount namespaces need root and unshare");
+    }
+    works
+}
+
+/// The command in a mount namespace whose accounts are those of the file `passwd` in `directory`.
+fn with_accounts(directory: &Path, inner: &Command) -> Command {
+    let script = r#"
+        mount --bind passwd /etc/passwd
+        if [ -d /var/run/nscd ]; then mount -t tmpfs none /var/run/nscd; fi
+        exec "$@"
+    "#;
+    let mut command = Command::new("unshare");
+    command
+        .args(["--mount", "sh", "-ec", script, "sh"])
+        .arg(inner.get_program())
+        .args(inner.get_args())
+        .current_dir(directory);
+    for (name, value) in inner.get_envs() {
+        match value {
+            Some(value) => command.env(name, value),
+            None => command.env_remove(name),
+        };
+    }
+    command
+}
+
+#[test]
+fn a_user_who_was_added_during_an_outage_gets_the_account_back() {
+    if !can_replace_accounts() {
+        return;
+    }
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &["--processes", "--namenodes", "1"]);
+    run(&cluster, "mkdir -m 777 /open").ok();
+    run(&cluster, "--user ada_x mkdir /open/d").ok();
+    run(&cluster, "chown --add-names hive_x /open").ok();
+    let passwd = "root:x:0:0::/:/\nhive_x:x:4321:4321::/:/\nada_x:x:4322:50::/:/\n";
+    fs::write(work.path().join("passwd"), passwd).unwrap();
+    let [mut ada, mut hive] = ["ada_x", "hive_x"].map(|user| {
+        with_accounts(
+            work.path(),
+            &cluster.command(["--user", user, "token", "whoami"]),
+        )
+    });
+    assert!(finish(&mut ada, b"").text().contains("uid 2100000001"));
+
+    let mut namenode = with_accounts(work.path(), &cluster.role("namenode-1"));
+    cluster.kill_all();
+    let _namenode = Running::start(&mut namenode);
+    eventually("the name means the account", || {
+        finish(&mut ada, b"").out == b"ada_x (uid 4322, gid 50)\n"
+    });
+    assert!(finish(&mut hive, b"").text().contains("uid 2100000002"));
+}
+
 #[test]
 fn a_name_keeps_its_id_on_a_machine_that_has_an_account_for_it() {
-    let probe = Command::new("unshare").args(["--mount", "true"]).output();
-    if !probe.is_ok_and(|probe| probe.status.success()) {
-        eprintln!("not tested: mount namespaces need root and unshare");
+    if !can_replace_accounts() {
         return;
     }
     let work = tempdir().unwrap();
@@ -81,19 +146,8 @@ fn a_name_keeps_its_id_on_a_machine_that_has_an_account_for_it() {
     let passwd = "root:x:0:0::/:/\nhive_x:x:4321:4321::/:/\nada_x:x:4322:50::/:/\n";
     fs::write(work.path().join("passwd"), passwd).unwrap();
     let whoami = |user| {
-        let script = r#"
-            mount --bind passwd /etc/passwd
-            if [ -d /var/run/nscd ]; then mount -t tmpfs none /var/run/nscd; fi
-            exec "$@"
-        "#;
-        let mut command = Command::new("unshare");
-        command
-            .args(["--mount", "sh", "-ec", script, "sh"])
-            .arg(binary())
-            .args(["--cluster", &cluster.address, "--user", user])
-            .args(["token", "whoami"])
-            .current_dir(work.path());
-        finish(&mut command, b"").text()
+        let command = cluster.command(["--user", user, "token", "whoami"]);
+        finish(&mut with_accounts(work.path(), &command), b"").text()
     };
     assert_eq!(whoami("ada_x"), "ada_x (uid 4322, gid 50)\n");
     assert_eq!(

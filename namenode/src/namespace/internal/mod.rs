@@ -34,6 +34,7 @@ mod register_datanode;
 pub(super) mod register_names;
 mod remove_replica;
 mod repoint;
+mod retire_name;
 mod revoke_shared;
 mod rotate_keys;
 mod seal_open_chunk;
@@ -92,6 +93,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::IssueUserToken(cmd) => issue_user_token::apply(txn, cmd, ctx),
         CommandKind::ChangeUserToken(cmd) => change_user_token::apply(txn, cmd, ctx),
         CommandKind::RegisterNames(cmd) => register_names::apply(txn, cmd),
+        CommandKind::RetireName(cmd) => retire_name::apply(txn, cmd),
         CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd, ctx),
         CommandKind::ExpireLease(cmd) => expire_lease::apply(txn, *cmd),
         CommandKind::ExpireTrash(cmd) => expire_trash::apply(txn, cmd),

@@ -1,4 +1,4 @@
-//! Gives ids to user and group names, in sequence. An entry never changes and is never removed.
+//! Gives ids to user and group names, in sequence. An entry never changes.
 
 use cairn_protocol::limits::TABLE_NAMES_MAX;
 use cairn_protocol::messages::names::{NameEntry, NameKind};
@@ -13,18 +13,23 @@ use crate::store::{self, Txn, id_of_name};
 
 pub(super) fn apply(txn: &mut Txn, cmd: &RegisterNames) -> Result<Outcome, OpError> {
     for user in &cmd.users {
-        register(txn, NameKind::User, user)?;
+        register(txn, NameKind::User, user, cmd.is_provisional)?;
     }
     for group in &cmd.groups {
         // The private group of a user needs no entry.
         if id_of_name::get(txn, NameKind::User, group)?.is_none() {
-            register(txn, NameKind::Group, group)?;
+            register(txn, NameKind::Group, group, cmd.is_provisional)?;
         }
     }
     Ok(done(0, false))
 }
 
-fn register(txn: &mut Txn, kind: NameKind, name: &str) -> Result<(), OpError> {
+fn register(
+    txn: &mut Txn,
+    kind: NameKind,
+    name: &str,
+    is_provisional: bool,
+) -> Result<(), OpError> {
     check_name(name)?;
     if id_of_name::get(txn, kind, name)?.is_some() {
         return Ok(());
@@ -39,7 +44,11 @@ fn register(txn: &mut Txn, kind: NameKind, name: &str) -> Result<(), OpError> {
         kind: kind as i32,
         name: name.to_owned(),
     };
-    store::name::put(txn, &entry);
+    if is_provisional {
+        store::name::put_provisional(txn, &entry);
+    } else {
+        store::name::put(txn, &entry);
+    }
     id_of_name::put(txn, &entry);
     Ok(())
 }

@@ -11,7 +11,7 @@ use cairn_protocol::names::UNREGISTERED_ID;
 use prost::Message;
 
 use super::world::{World, user};
-use crate::namespace::command::{Command, CommandKind, RaiseLevel, RegisterNames};
+use crate::namespace::command::{Command, CommandKind, RaiseLevel, RegisterNames, RetireName};
 use crate::namespace::invariants::check_all;
 use crate::store::{self, AppliedState, Txn, id_of_name};
 
@@ -29,6 +29,7 @@ fn command(users: &[&str], groups: &[&str]) -> CommandKind {
     CommandKind::RegisterNames(RegisterNames {
         users: owned(users),
         groups: owned(groups),
+        is_provisional: false,
     })
 }
 
@@ -154,4 +155,41 @@ fn the_command_and_the_record_have_these_bytes() {
         name: "g".to_owned(),
     };
     assert_eq!(entry.encode_to_vec(), b"\x08\x05\x10\x02\x1a\x01g");
+}
+
+#[test]
+fn a_retired_id_is_never_assigned_again() {
+    let mut world = world_at(level::HADOOP);
+    let retire = |id| CommandKind::RetireName(RetireName { id });
+    assert_eq!(retire(FIRST).level(), level::HADOOP);
+    register(&mut world, &["hive"], &[]).unwrap();
+    for _first_then_repeated in 0..2 {
+        assert_eq!(world.command(retire(FIRST)).code, 0);
+        register(&mut world, &["hive"], &[]).unwrap();
+        assert_eq!(id(&world, User, "hive"), Some(FIRST + 1));
+    }
+    for unassigned in [0, UNREGISTERED_ID, FIRST + 2] {
+        let code = world.command(retire(unassigned)).code;
+        assert_eq!(
+            ErrorCode::from_number(code),
+            Some(ErrorCode::InvalidArgument)
+        );
+    }
+}
+
+#[test]
+fn only_a_new_entry_becomes_provisional() {
+    let mut world = world_at(level::HADOOP);
+    register(&mut world, &["hive"], &[]).unwrap();
+    let command = CommandKind::RegisterNames(RegisterNames {
+        users: vec!["hive".to_owned(), "ada".to_owned()],
+        groups: Vec::new(),
+        is_provisional: true,
+    });
+    assert_eq!(command.level(), level::HADOOP);
+    assert_eq!(world.command(command).code, 0);
+    let read = world.store.snapshot();
+    assert_eq!(check_all(&read).unwrap(), []);
+    let flags = [FIRST, FIRST + 1].map(|id| store::name::is_provisional(&read, id).unwrap());
+    assert_eq!(flags, [false, true]);
 }

@@ -164,3 +164,15 @@ async fn below_level_4_an_unknown_name_is_refused() {
     fs.raise_level(level::HDFS).await.unwrap();
     web.put("/tmp/new?op=MKDIRS").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_can_be_set_to_register_no_user() {
+    let mut options = options();
+    options.http.as_mut().unwrap().register_users = false;
+    let (cluster, fs) = start(options).await;
+    let web = Web::new(&cluster).user("jovyan_x");
+    denied(&web, Method::PUT, "/tmp/d?op=MKDIRS").await;
+    assert!(!is_registered(&fs, "jovyan_x").await);
+    fs.register_names(&["jovyan_x"], &[]).await.unwrap();
+    web.put("/tmp/d?op=MKDIRS").await;
+}
