@@ -3,17 +3,19 @@
 mod budget;
 mod chunks;
 mod files;
+mod leased_files;
 mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
-use cairn_protocol::messages::admin::{DatanodeAdminState, FsckProblem, FsckReply};
+use cairn_protocol::messages::admin::{DatanodeAdminState, FsckProblem, FsckReply, FsckRequest};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure};
 
 use self::budget::Budget;
 pub(crate) use self::files::files_page;
+pub(crate) use self::leased_files::leased_files_page;
 use crate::namespace::invariants;
 use crate::redundancy::{Condition, Place, Redundancy, Standing};
 use crate::store::records::{ChunkRecord, ChunkState};
@@ -25,7 +27,7 @@ const LIMIT_MAX: u32 = 100_000;
 
 /// Which pass a cursor belongs to: its first byte.
 const PASS_INVARIANTS: u8 = 1;
-const PASS_REPLICAS: u8 = 2;
+const PASS_REPLICAS: u8 = FsckRequest::PASS_REPLICAS;
 
 /// What the leader knows of datanodes and replicas besides the committed state.
 #[derive(Default)]

@@ -112,6 +112,8 @@ methods! {
     Fsck = 75;
     /// One page of consistency checks of given files.
     FsckFiles = 193;
+    /// One page of the files that have a write lease.
+    ListLeasedFiles = 271;
     /// Counters and gauges of this process as Prometheus text.
     Metrics = 76;
     /// Founds a cluster with the namenode that is asked and those that its settings name.

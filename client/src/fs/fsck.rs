@@ -7,6 +7,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::admin::{
     FileProblem, FsckFilesReply, FsckFilesRequest, FsckReply, FsckRequest,
 };
+use cairn_protocol::messages::leased_files::{LeasedFilesPage, ListLeasedFilesRequest};
 use prost::Message;
 
 use super::FileSystem;
@@ -60,6 +61,18 @@ impl FileSystem {
                 _ => return Err(Error::unexpected(&Subject::Cluster)),
             }
         }
+    }
+
+    /// One page of the files that have a write lease. `after` is 0, or `next` of the last page.
+    ///
+    /// # Errors
+    /// `NotSupported` if the leader's software is too old.
+    pub async fn list_leased_files(&self, after: u64) -> Result<LeasedFilesPage> {
+        let request = ListLeasedFilesRequest {
+            caller: self.asker(),
+            after,
+        };
+        self.ask_for_page(Method::ListLeasedFiles, &request).await
     }
 
     /// A slow page would be as slow again, so one attempt gets the whole timeout.

@@ -12,6 +12,7 @@ mod datanode;
 mod feed;
 mod grants;
 mod handles;
+mod leased_files;
 mod leases;
 mod limit;
 mod locks;
@@ -268,6 +269,7 @@ impl NamenodeService {
             Method::Space => Ok(Reply::new(&self.controllers.space_report()?)),
             Method::Fsck => self.fsck(principal, request).await,
             Method::FsckFiles => self.fsck_files(principal, request).await,
+            Method::ListLeasedFiles => self.list_leased_files(principal, request).await,
             Method::Metrics => self.metrics(),
             Method::IssueToken => self.issue_token(principal, request).await,
             Method::IssueS3Key => self.issue_s3_key(principal, request).await,
@@ -322,6 +324,7 @@ impl Service for NamenodeService {
         [
             Method::Fsck,
             Method::FsckFiles,
+            Method::ListLeasedFiles,
             Method::ListTrash,
             Method::ReadBackup,
             Method::Status,

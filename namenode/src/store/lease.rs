@@ -40,14 +40,25 @@ pub fn delete(txn: &mut Txn<'_>, inode: InodeId) {
 /// All leases, in the order of their inodes.
 pub fn all(reader: &impl Read) -> Result<Vec<(InodeId, Lease)>, StoreError> {
     let mut leases = Vec::new();
-    let (start, prefix) = (encode(InodeId(0)), Key::new(KeyKind::Lease));
-    scan_prefix(reader, start, prefix, &mut |key, value| {
-        let inode = decode(key)?;
-        let lease = key::decode_record(value, || format!("lease of {inode}"))?;
+    scan(reader, InodeId(0), &mut |inode, lease| {
         leases.push((inode, lease));
         Ok(true)
     })?;
     Ok(leases)
+}
+
+/// Visits the leases from the inode `start` on, until `visit` returns false.
+pub fn scan(
+    reader: &impl Read,
+    start: InodeId,
+    visit: &mut dyn FnMut(InodeId, Lease) -> Result<bool, StoreError>,
+) -> Result<(), StoreError> {
+    let prefix = Key::new(KeyKind::Lease);
+    scan_prefix(reader, encode(start), prefix, &mut |key, value| {
+        let inode = decode(key)?;
+        let lease = key::decode_record(value, || format!("lease of {inode}"))?;
+        visit(inode, lease)
+    })
 }
 
 #[cfg(test)]

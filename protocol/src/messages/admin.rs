@@ -446,6 +446,11 @@ pub struct FsckRequest {
     pub name_files: bool,
 }
 
+impl FsckRequest {
+    /// A cursor of this one byte skips the invariants and starts at the replicas of the first chunk.
+    pub const PASS_REPLICAS: u8 = 2;
+}
+
 /// One thing that is not as it should be.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FsckProblem {

@@ -9,6 +9,7 @@ pub mod common;
 pub mod datanode;
 pub mod feed;
 pub mod lease;
+pub mod leased_files;
 pub mod lock;
 pub mod maintenance;
 pub mod names;
