@@ -23,6 +23,7 @@
 //! | `who`, `params`, `origin` | who asks, for what, and from which page |
 //! | `accounts` | user and group names; the command line uses it too |
 //! | `datanodes` | which datanode carries a transfer |
+//! | `fsck` | the reply to `hdfs fsck` |
 //! | `rates` | how often each user may ask |
 //! | `record`, `metrics`, `cluster_metrics`, `jmx`, `traced` | what is written down and told |
 
@@ -33,6 +34,7 @@ mod connections;
 mod console;
 mod datanodes;
 mod error;
+mod fsck;
 mod hadoop;
 mod hdfs;
 mod jmx;

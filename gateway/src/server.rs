@@ -446,6 +446,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .route("/healthz", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
         .route("/jmx", get(jmx::serve))
+        .route("/fsck", get(crate::fsck::refuse))
         .route(webhdfs::PREFIX, webhdfs.clone())
         .route("/webhdfs/v1/", webhdfs.clone())
         .route("/webhdfs/v1/{*path}", webhdfs)

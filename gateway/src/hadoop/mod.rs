@@ -7,6 +7,7 @@
 //! | `status` | file statuses and listings |
 //! | `names` | mkdirs, both renames, delete, symbolic links |
 //! | `content` | create, append, truncate and concat, with their leases |
+//! | `policies` | storage and erasure coding policies |
 //! | `quota` | limits on names and space |
 //! | `attributes`, `acl`, `xattrs` | metadata of one file |
 //! | `snapshots`, `snapshot_diff` | snapshots and their differences |
@@ -17,6 +18,7 @@ pub(crate) mod checksum;
 mod content;
 mod exception;
 mod names;
+pub(crate) mod policies;
 mod quota;
 pub(crate) mod snapshot_diff;
 pub(crate) mod snapshots;

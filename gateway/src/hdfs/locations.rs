@@ -43,10 +43,6 @@ impl Gateways {
         location.id.ip_address.trim_matches(['[', ']']).parse() != Ok(self.client)
     }
 
-    pub(super) fn datanodes(&self) -> Vec<DatanodeInfo> {
-        self.live_datanodes().map(of_datanode).collect()
-    }
-
     /// The gateways of the datanodes that hold a block, nearest first. Any will do if there are none.
     pub(super) fn for_reading(
         &self,
@@ -140,7 +136,7 @@ fn of_datanode(datanode: &DatanodeStatus) -> DatanodeInfo {
 }
 
 /// A gateway's id is its address.
-fn location(address: &str, host_name: &str, rack: &str) -> DatanodeInfo {
+pub(super) fn location(address: &str, host_name: &str, rack: &str) -> DatanodeInfo {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
     let port = port.parse().unwrap_or(0);
     DatanodeInfo {

@@ -3,12 +3,13 @@
 
 use serde_json::json;
 
-use super::call::json_answer;
-use super::{Answer, Call, Exception, Operation, Refusal};
+use super::call::{empty, json_answer};
+use super::{Answer, Call, Operation, Refusal};
+use crate::hadoop::policies::no_erasure_coding;
 
 pub(super) fn erasure_coding_policies() -> Answer {
     Ok(json_answer(
-        json!({ "ErasureCodingPolicies": { "ErasureCodingPolicy": [] } }),
+        json!({ "ErasureCodingPolicies": { "ErasureCodingPolicy": [], "ErasureCodingPolicyInfo": [] } }),
     ))
 }
 
@@ -16,33 +17,35 @@ pub(super) fn erasure_coding_codecs() -> Answer {
     Ok(json_answer(json!({ "ErasureCodingCodecs": {} })))
 }
 
-/// What was asked for does not exist; neither may the path.
-pub(super) async fn refuse(call: &Call) -> Answer {
-    let (exception, message) = why(call);
-    let found = call.fs.stat(call.place()).await;
-    found.map_err(|error| call.fail(error))?;
-    Err(Refusal::new(exception, message))
+/// `null` means replication.
+pub(super) async fn erasure_coding_policy(call: &Call) -> Answer {
+    call.user.check_policy_access(&call.path).await?;
+    Ok(json_answer(json!(null)))
 }
 
-fn why(call: &Call) -> (Exception, String) {
-    let path = call.path_text();
-    let name = call.operation.name();
-    match call.operation {
-        Operation::GetErasureCodingPolicy | Operation::UnsetErasureCodingPolicy => {
-            let message = format!("No erasure coding policy is given on {path}");
-            (Exception::NoErasureCodingPolicy, message)
+pub(super) async fn set_erasure_coding_policy(call: &Call) -> Answer {
+    let name = call.params.text("ecpolicy").unwrap_or_default();
+    call.user
+        .set_erasure_coding_policy(&call.path, &name)
+        .await?;
+    Ok(empty())
+}
+
+pub(super) async fn unset_erasure_coding_policy(call: &Call) -> Answer {
+    call.user.unset_erasure_coding_policy(&call.path).await?;
+    Ok(empty())
+}
+
+/// Refuses the operation. A missing path is reported first.
+pub(super) async fn refuse(call: &Call) -> Answer {
+    call.user.stat(&call.path).await?;
+    Err(match call.operation {
+        Operation::EnableErasureCodingPolicy | Operation::DisableErasureCodingPolicy => {
+            no_erasure_coding(&call.params.text("ecpolicy").unwrap_or_default())
         }
-        Operation::SetErasureCodingPolicy
-        | Operation::EnableErasureCodingPolicy
-        | Operation::DisableErasureCodingPolicy => {
-            let policy = call.params.text("ecpolicy").unwrap_or_default();
-            let message =
-                format!("Policy '{policy}' does not match any enabled erasure coding policies: []");
-            (Exception::HadoopIllegalArgument, message)
-        }
-        _ => (
-            Exception::Unsupported,
-            format!("{name} is not supported yet"),
-        ),
-    }
+        other => Refusal::unsupported(format!(
+            "{} is not supported: Cairn has no storage types",
+            other.name()
+        )),
+    })
 }

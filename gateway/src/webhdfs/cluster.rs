@@ -3,13 +3,11 @@
 use serde_json::{Value, json};
 
 use super::call::{empty, json_answer};
-use super::{Answer, Call, Exception, Refusal};
+use super::{Answer, Call};
+use crate::hadoop::policies::{HOT, HOT_ID};
 
 /// `CRC32C`, among Hadoop's types of checksums.
 const CRC32C: u32 = 2;
-
-/// What every file has: all replicas on disks.
-const POLICY: &str = "HOT";
 
 pub(super) fn server_defaults(call: &Call) -> Answer {
     let settings = call.fs.settings();
@@ -17,7 +15,7 @@ pub(super) fn server_defaults(call: &Call) -> Answer {
         "blockSize": settings.chunk_size,
         "bytesPerChecksum": 512,
         "checksumType": CRC32C,
-        "defaultStoragePolicyId": 7,
+        "defaultStoragePolicyId": HOT_ID,
         "encryptDataTransfer": false,
         "fileBufferSize": 4096,
         "keyProviderUri": "",
@@ -42,8 +40,8 @@ fn policy() -> Value {
     json!({
         "copyOnCreateFile": false,
         "creationFallbacks": [],
-        "id": 7,
-        "name": POLICY,
+        "id": HOT_ID,
+        "name": HOT,
         "replicationFallbacks": ["ARCHIVE"],
         "storageTypes": ["DISK"],
     })
@@ -55,29 +53,21 @@ pub(super) fn storage_policies() -> Answer {
     ))
 }
 
-async fn exists(call: &Call) -> Result<(), Refusal> {
-    let found = call.fs.stat(call.place()).await;
-    found.map(|_| ()).map_err(|error| call.fail(error))
-}
-
 pub(super) async fn storage_policy(call: &Call) -> Answer {
-    exists(call).await?;
+    call.user.check_policy_access(&call.path).await?;
     Ok(json_answer(json!({ "BlockStoragePolicy": policy() })))
 }
 
 /// The policy that everything has may be set; others do not exist.
 pub(super) async fn set_storage_policy(call: &Call) -> Answer {
     let name = call.params.required("storagepolicy")?;
-    exists(call).await?;
-    if !name.eq_ignore_ascii_case(POLICY.as_bytes()) {
-        let name = String::from_utf8_lossy(name);
-        let message = format!("Cannot find a block policy with the name {name}");
-        return Err(Refusal::new(Exception::HadoopIllegalArgument, message));
-    }
+    call.user
+        .set_storage_policy(&call.path, &String::from_utf8_lossy(name))
+        .await?;
     Ok(empty())
 }
 
 pub(super) async fn unset_storage_policy(call: &Call) -> Answer {
-    exists(call).await?;
+    call.user.set_storage_policy(&call.path, HOT).await?;
     Ok(empty())
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `stat`, `summary` | status of files and directories, listings, sums |
 //! | `names` | making, moving and removing names; home and trash |
+//! | `trash_roots` | GETTRASHROOTS |
 //! | `attributes` | owner, permission, times, replication, access |
 //! | `xattrs` | extended attributes |
 //! | `acl` | access control lists |
@@ -37,6 +38,7 @@ mod snapshots;
 mod stat;
 mod summary;
 mod tokens;
+mod trash_roots;
 mod upload;
 mod xattrs;
 
@@ -196,7 +198,7 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         Operation::GetLinkTarget => names::link_target(call).await,
         Operation::GetHomeDirectory => names::home_directory(call),
         Operation::GetTrashRoot => names::trash_root(call),
-        Operation::GetTrashRoots => names::trash_roots(),
+        Operation::GetTrashRoots => trash_roots::list(call).await,
         Operation::SetOwner => attributes::set_owner(call).await,
         Operation::SetPermission => attributes::set_permission(call).await,
         Operation::SetTimes => attributes::set_times(call).await,
@@ -240,10 +242,10 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         Operation::GetDelegationToken => tokens::get(call).await,
         Operation::RenewDelegationToken => tokens::renew(call).await,
         Operation::CancelDelegationToken => tokens::cancel(call).await,
-        Operation::GetErasureCodingPolicy
-        | Operation::SetErasureCodingPolicy
-        | Operation::UnsetErasureCodingPolicy
-        | Operation::EnableErasureCodingPolicy
+        Operation::GetErasureCodingPolicy => absent::erasure_coding_policy(call).await,
+        Operation::SetErasureCodingPolicy => absent::set_erasure_coding_policy(call).await,
+        Operation::UnsetErasureCodingPolicy => absent::unset_erasure_coding_policy(call).await,
+        Operation::EnableErasureCodingPolicy
         | Operation::DisableErasureCodingPolicy
         | Operation::SatisfyStoragePolicy
         | Operation::SetQuotaByStorageType => absent::refuse(call).await,

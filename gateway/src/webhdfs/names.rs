@@ -69,8 +69,3 @@ pub(super) fn trash_root(call: &Call) -> Answer {
         json!({ "Path": format!("/user/{}/.Trash", call.who.name) }),
     ))
 }
-
-/// Nothing is ever moved to the trash by the cluster.
-pub(super) fn trash_roots() -> Answer {
-    Ok(json_answer(json!({ "Paths": [] })))
-}

@@ -22,6 +22,7 @@ macro_rules! messages {
     };
 }
 
+pub(super) mod admin;
 pub(super) mod common;
 pub(super) mod namenode;
 pub(super) mod rpc;

@@ -77,6 +77,30 @@ messages! {
     ListingReply {
         1 optional message listing: Option<Listing>,
     }
+    BatchedListingRequest {
+        1 repeated string paths: Vec<String>,
+        2 required message cursor: BatchCursor,
+        3 required bool need_location: bool,
+    }
+    /// Cairn's own. Clients echo it as bytes.
+    BatchCursor {
+        1 required uint32 path_index: u32,
+        2 required bytes start_after: Vec<u8>,
+    }
+    RemoteException {
+        1 required string class: String,
+        2 required string message: String,
+    }
+    PartialListing {
+        1 repeated message entries: Vec<FileStatus>,
+        2 required uint32 path_index: u32,
+        3 optional message exception: Option<RemoteException>,
+    }
+    BatchedListingReply {
+        1 repeated message listings: Vec<PartialListing>,
+        2 required bool has_more: bool,
+        3 required message cursor: BatchCursor,
+    }
     CreateRequest {
         1 required string path: String,
         2 required message masked: Permission,
@@ -251,6 +275,7 @@ messages! {
         4 required uint64 under_replicated: u64,
         5 required uint64 corrupt: u64,
         6 required uint64 missing: u64,
+        9 required uint64 pending_deletion: u64,
     }
     ServerDefaults {
         1 required uint64 block_size: u64,
@@ -260,12 +285,10 @@ messages! {
         5 required uint32 file_buffer_size: u32,
         8 optional int32 checksum_type: Option<i32>,
         9 optional string key_provider: Option<String>,
+        10 required uint32 storage_policy: u32,
     }
     ServerDefaultsReply {
         1 required message defaults: ServerDefaults,
-    }
-    DatanodeReportReply {
-        1 repeated message datanodes: Vec<DatanodeInfo>,
     }
     StorageTypes {
         1 repeated int32 types: Vec<i32>,
@@ -274,12 +297,14 @@ messages! {
         1 required uint32 id: u32,
         2 required string name: String,
         3 required message creation: StorageTypes,
+        5 required message replication_fallback: StorageTypes,
     }
     /// One policy or all of them.
     StoragePoliciesReply {
         1 repeated message policies: Vec<StoragePolicy>,
     }
-    EncryptionZonesReply {
+    /// A page of encryption zones, cache pools or the like, without entries.
+    EmptyPageReply {
         2 required bool has_more: bool,
     }
 }

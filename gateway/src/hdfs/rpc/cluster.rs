@@ -1,14 +1,17 @@
 //! Calls about the cluster, and plain answers to the probes for features that Cairn lacks.
 
+use cairn_protocol::ErrorCode;
+use cairn_protocol::names::UNREGISTERED_ID;
+
 use super::call::Call;
 use crate::hadoop::checksum::BYTES_PER_CRC;
-use crate::hadoop::{Exception, Refusal, Result};
-use crate::hdfs::block::DISK;
+use crate::hadoop::policies::HOT_ID;
+use crate::hadoop::{Refusal, Result};
+use crate::hdfs::messages::admin::{ErasureCodedStatsReply, NameList, ReplicatedStatsReply};
 use crate::hdfs::messages::common::CHECKSUM_CRC32C;
 use crate::hdfs::messages::namenode::{
-    BooleanReply, DatanodeReportReply, EncryptionZonesReply, FsStatsReply, NumberMessage,
-    PathRequest, PathTextRequest, ServerDefaults, ServerDefaultsReply, StoragePoliciesReply,
-    StoragePolicy, StorageTypes,
+    BooleanReply, EmptyPageReply, FsStatsReply, NumberMessage, PathRequest, ServerDefaults,
+    ServerDefaultsReply,
 };
 
 /// `SafeModeActionProto.SAFEMODE_ENTER`.
@@ -16,12 +19,6 @@ const ENTER_SAFE_MODE: u64 = 2;
 
 /// `HAServiceStateProto.ACTIVE`.
 const ACTIVE: u64 = 1;
-
-/// `DatanodeReportTypeProto.ALL` and `LIVE`.
-const WITH_LIVE_DATANODES: [u64; 2] = [1, 2];
-
-/// The only storage policy: all replicas on disks.
-const POLICY: &str = "HOT";
 
 pub(super) async fn server_defaults(call: &mut Call, (): ()) -> Result<ServerDefaultsReply> {
     let settings = call.user.fs.settings();
@@ -33,6 +30,7 @@ pub(super) async fn server_defaults(call: &mut Call, (): ()) -> Result<ServerDef
         file_buffer_size: 4096,
         checksum_type: Some(CHECKSUM_CRC32C),
         key_provider: Some(String::new()),
+        storage_policy: HOT_ID,
     };
     Ok(ServerDefaultsReply { defaults })
 }
@@ -44,35 +42,40 @@ pub(super) async fn fs_stats(call: &mut Call, (): ()) -> Result<FsStatsReply> {
         .statfs()
         .await
         .map_err(|error| call.user.fail(error))?;
-    let counts = &call.gateways().await?.status.counts;
+    let blocks = replicated_stats(call, ()).await?;
     Ok(FsStatsReply {
         capacity: space.capacity_bytes,
         used: space.used_bytes,
         remaining: space.available_bytes,
-        under_replicated: counts.chunks_under_replicated,
-        corrupt: counts.chunks_lossy,
-        missing: counts.chunks_unavailable,
+        under_replicated: blocks.under_replicated,
+        corrupt: blocks.corrupt,
+        missing: blocks.missing,
+        pending_deletion: blocks.pending_deletion,
     })
 }
 
-/// Lists the live datanodes only.
-pub(super) async fn datanode_report(
-    call: &mut Call,
-    kind: NumberMessage,
-) -> Result<DatanodeReportReply> {
-    if !WITH_LIVE_DATANODES.contains(&kind.value) {
-        return Err(Refusal::unsupported(
-            "only live datanodes are reported: use `dfs status`",
-        ));
-    }
-    Ok(DatanodeReportReply {
-        datanodes: call.gateways().await?.datanodes(),
+/// Counts chunks, as `/jmx` does. The leader does not count missing chunks by their replication.
+pub(super) async fn replicated_stats(call: &mut Call, (): ()) -> Result<ReplicatedStatsReply> {
+    let counts = &call.gateways().await?.status.counts;
+    Ok(ReplicatedStatsReply {
+        under_replicated: counts.chunks_under_replicated,
+        corrupt: counts.chunks_lossy,
+        missing: counts.chunks_unavailable + counts.chunks_lossy,
+        pending_deletion: counts.chunks_dead,
+        ..ReplicatedStatsReply::default()
     })
+}
+
+/// Nothing is erasure-coded.
+pub(super) async fn erasure_coded_stats(_: &mut Call, (): ()) -> Result<ErasureCodedStatsReply> {
+    Ok(ErasureCodedStatsReply::default())
 }
 
 pub(super) async fn safe_mode(_: &mut Call, action: NumberMessage) -> Result<BooleanReply> {
     match action.value {
-        ENTER_SAFE_MODE => Err(Refusal::unsupported("Cairn has no safe mode")),
+        ENTER_SAFE_MODE => Err(Refusal::unsupported(
+            "Cairn has no safe mode: `dfs admin pause` stops deletion, repair and balancing",
+        )),
         _ => Ok(BooleanReply { result: false }),
     }
 }
@@ -82,49 +85,40 @@ pub(super) async fn service_state(_: &mut Call, (): ()) -> Result<NumberMessage>
     Ok(NumberMessage { value: ACTIVE })
 }
 
-pub(super) async fn storage_policies(_: &mut Call, (): ()) -> Result<StoragePoliciesReply> {
-    let policy = StoragePolicy {
-        id: 7,
-        name: POLICY.to_owned(),
-        creation: StorageTypes { types: vec![DISK] },
+/// The groups of a user, the primary one first. An unknown user has none.
+pub(super) async fn groups(call: &mut Call, users: NameList) -> Result<NameList> {
+    let (accounts, fs) = (call.user.shared.accounts(), &call.user.gateway_fs);
+    let name = users.names.last().map_or("", String::as_str);
+    let user = match accounts.caller(fs, name).await {
+        Ok(user) if user.uid != UNREGISTERED_ID => user,
+        Err(error) if error.code() != ErrorCode::Unauthenticated => {
+            return Err(call.user.fail(error));
+        }
+        _ => return Ok(NameList::default()),
     };
-    Ok(StoragePoliciesReply {
-        policies: vec![policy],
+    let mut gids = vec![user.gid];
+    gids.extend(user.groups.iter().filter(|&&gid| gid != user.gid));
+    let known = accounts.describe(fs, &[], &gids).await;
+    let known = known.map_err(|error| call.user.fail(error))?;
+    let names = gids.into_iter().map(|gid| known.group_name(gid)).collect();
+    Ok(NameList { names })
+}
+
+/// Without encryption zones, the root encloses every path, even one that does not exist.
+pub(super) async fn enclosing_root(call: &mut Call, request: PathRequest) -> Result<PathRequest> {
+    call.path(&request.path)?;
+    Ok(PathRequest {
+        path: "/".to_owned(),
     })
 }
 
-pub(super) async fn storage_policy(
-    call: &mut Call,
-    request: PathRequest,
-) -> Result<StoragePoliciesReply> {
-    exists(call, request).await?;
-    storage_policies(call, ()).await
+/// There are no encryption zones, cache pools or cache directives.
+pub(super) async fn empty_page(_: &mut Call, (): ()) -> Result<EmptyPageReply> {
+    Ok(EmptyPageReply { has_more: false })
 }
 
-pub(super) async fn set_storage_policy(call: &mut Call, request: PathTextRequest) -> Result<()> {
-    exists(call, PathRequest { path: request.path }).await?;
-    if !request.text.eq_ignore_ascii_case(POLICY) {
-        let message = format!(
-            "Cannot find a block policy with the name {:.100}",
-            request.text
-        );
-        return Err(Refusal::new(Exception::HadoopIllegalArgument, message));
-    }
-    Ok(())
-}
-
-pub(super) async fn encryption_zones(_: &mut Call, (): ()) -> Result<EncryptionZonesReply> {
-    Ok(EncryptionZonesReply { has_more: false })
-}
-
-/// An empty answer about a path, which must exist.
-pub(super) async fn exists(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
-    call.user.stat(path).await.map(drop)
-}
-
-/// An empty answer: there is no such key, token, zone or policy, and every read is linearizable. Gateways
-/// report bad replicas themselves.
+/// An empty answer: there is no such key, token, zone, policy or codec, no datanode is marked as slow, and
+/// every read is linearizable. Gateways report bad replicas themselves.
 pub(super) async fn nothing(_: &mut Call, (): ()) -> Result<()> {
     Ok(())
 }

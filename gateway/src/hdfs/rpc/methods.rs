@@ -6,12 +6,21 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::call::Call;
-use super::{cluster, metadata, names, query, snapshots, summary, write};
+use super::{
+    batched_listing, cluster, datanode_report, file_reports, metadata, names, policies, query,
+    snapshots, summary, unserved, write,
+};
 use crate::hadoop::{Exception, Refusal, Result};
 use crate::hdfs::connection::decode;
 use crate::hdfs::messages::rpc::MethodHeader;
 
-const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
+/// The protocol that a served method belongs to.
+fn protocol_of(method: &str) -> &'static str {
+    match method {
+        "getGroupsForUser" => "org.apache.hadoop.tools.GetUserMappingsProtocol",
+        _ => "org.apache.hadoop.hdfs.protocol.ClientProtocol",
+    }
+}
 
 /// Whether a method's successes go to the audit log. Denials always do.
 #[derive(Clone, Copy, PartialEq)]
@@ -28,15 +37,12 @@ macro_rules! methods {
         pub(super) async fn dispatch(method: &MethodHeader, call: &mut Call, mut message: Bytes) -> Result<Vec<u8>> {
             let malformed = |error: io::Error| Refusal::new(Exception::Io, format!("malformed request: {error}"));
             match method.method.as_str() {
-                $($name if method.protocol == PROTOCOL => {
+                $($name if method.protocol == protocol_of($name) => {
                     let request = decode(&mut message).map_err(malformed)?;
                     // Boxed, so that a call takes the memory of its own method only.
                     Ok(Box::pin($function(call, request)).await?.encode_length_delimited_to_vec())
                 })*
-                other => {
-                    let message = format!("Unknown method {other:.100} called on {:.200} protocol: Cairn does not serve it", method.protocol);
-                    Err(Refusal::new(Exception::NoSuchMethod, message))
-                }
+                _ => Err(unserved::refusal(method)),
             }
         }
     };
@@ -47,6 +53,7 @@ methods! {
     "getFileLinkInfo" Query query::file_link_info,
     "getLocatedFileInfo" Query query::located_file_info,
     "getListing" Query query::listing,
+    "getBatchedListing" Query batched_listing::list,
     "getBlockLocations" Query query::block_locations,
     "getLinkTarget" Query query::link_target,
     "getContentSummary" Query summary::content_summary,
@@ -89,15 +96,30 @@ methods! {
     "removeXAttr" Change metadata::remove_xattr,
     "getServerDefaults" Query cluster::server_defaults,
     "getFsStats" Query cluster::fs_stats,
-    "getDatanodeReport" Query cluster::datanode_report,
+    "getFsReplicatedBlockStats" Query cluster::replicated_stats,
+    "getFsECBlockGroupStats" Query cluster::erasure_coded_stats,
+    "getDatanodeReport" Query datanode_report::datanodes,
+    "getDatanodeStorageReport" Query datanode_report::storages,
+    "getSlowDatanodeReport" Query cluster::nothing,
+    "listOpenFiles" Query file_reports::open_files,
+    "listCorruptFileBlocks" Query file_reports::corrupt_files,
+    "getGroupsForUser" Query cluster::groups,
     "setSafeMode" Query cluster::safe_mode,
     "getHAServiceState" Query cluster::service_state,
-    "getStoragePolicies" Query cluster::storage_policies,
-    "getStoragePolicy" Query cluster::storage_policy,
-    "setStoragePolicy" Query cluster::set_storage_policy,
-    "unsetStoragePolicy" Query cluster::exists,
-    "getErasureCodingPolicy" Query cluster::exists,
-    "listEncryptionZones" Query cluster::encryption_zones,
+    "getStoragePolicies" Query policies::list_storage,
+    "getStoragePolicy" Query policies::storage,
+    "setStoragePolicy" Query policies::set_storage,
+    "unsetStoragePolicy" Query policies::unset_storage,
+    "getErasureCodingPolicy" Query policies::erasure_coding,
+    "setErasureCodingPolicy" Query policies::set_erasure_coding,
+    "unsetErasureCodingPolicy" Query policies::unset_erasure_coding,
+    "getECTopologyResultForPolicies" Query policies::topology,
+    "getErasureCodingCodecs" Query cluster::nothing,
+    "listCachePools" Query cluster::empty_page,
+    "listCacheDirectives" Query cluster::empty_page,
+    "listEncryptionZones" Query cluster::empty_page,
+    "listReencryptionStatus" Query cluster::empty_page,
+    "getEnclosingRoot" Query cluster::enclosing_root,
     "getEZForPath" Query cluster::nothing,
     "getErasureCodingPolicies" Query cluster::nothing,
     "allowSnapshot" Change snapshots::allow,

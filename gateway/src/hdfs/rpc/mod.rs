@@ -6,14 +6,19 @@
 //! response  length: u32, RpcResponseHeader, message
 //! ```
 
+mod batched_listing;
 mod call;
 mod cluster;
+mod datanode_report;
+mod file_reports;
 mod metadata;
 mod methods;
 mod names;
+mod policies;
 mod query;
 mod snapshots;
 mod summary;
+mod unserved;
 mod write;
 
 use std::io;

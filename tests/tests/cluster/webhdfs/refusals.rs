@@ -100,7 +100,12 @@ async fn what_cairn_has_not_is_never_a_success() {
             400,
             "HadoopIllegalArgumentException",
         ),
-        (Method::GET, "GETECPOLICY", 403, "NoECPolicySetException"),
+        (
+            Method::PUT,
+            "SETECPOLICY&ecpolicy=replication",
+            403,
+            "IOException",
+        ),
         (Method::POST, "UNSETECPOLICY", 403, "NoECPolicySetException"),
         (
             Method::PUT,
@@ -143,6 +148,20 @@ async fn what_cairn_has_not_is_never_a_success() {
         web.get("/?op=GETECPOLICIES").await["ErasureCodingPolicies"]["ErasureCodingPolicy"],
         json!([])
     );
+    web.put("/d?op=MKDIRS").await;
+    web.put("/d?op=SETECPOLICY&ecpolicy=replication").await;
+    assert_eq!(web.get("/d?op=GETECPOLICY").await, json!(null));
+    web.post("/d?op=UNSETECPOLICY").await;
+    for (query, status) in [
+        ("ugi=a", 200),
+        ("ugi=a&listcorruptfileblocks=1", 501),
+        ("", 501),
+    ] {
+        let url = format!("http://{}/fsck?{query}", cluster.namenode_http(0).unwrap());
+        let response = reqwest::get(url).await.unwrap();
+        assert_eq!(response.status(), status);
+        assert!(response.text().await.unwrap().contains("`dfs fsck"));
+    }
     let policy = web.get("/f?op=GETSTORAGEPOLICY").await;
     assert_eq!(policy["BlockStoragePolicy"]["name"], "HOT");
     web.put("/f?op=SETSTORAGEPOLICY&storagepolicy=HOT").await;

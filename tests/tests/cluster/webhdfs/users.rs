@@ -176,3 +176,29 @@ async fn a_gateway_can_be_set_to_register_no_user() {
     fs.register_names(&["jovyan_x"], &[]).await.unwrap();
     web.put("/tmp/d?op=MKDIRS").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trash_roots_are_those_that_exist_and_that_the_user_can_reach() {
+    let (cluster, _fs) = start(options()).await;
+    let roots = async |user: &str, all: bool| {
+        let rest = format!("/?op=GETTRASHROOTS&allusers={all}");
+        let reply = Web::new(&cluster).user(user).get(&rest).await;
+        Vec::from_iter(
+            reply["Paths"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|it| it["path"].clone()),
+        )
+    };
+    assert!(roots("root", true).await.is_empty());
+    let web = Web::new(&cluster).user("root");
+    let (other, own) = ("/user/a/.Trash", "/user/root/.Trash");
+    for path in [other, own, "/user/b"] {
+        web.put(&format!("{path}?op=MKDIRS")).await;
+    }
+    web.put("/user/root?op=SETPERMISSION&permission=700").await;
+    assert_eq!(roots("root", false).await, [own]);
+    assert_eq!(roots("root", true).await, [other, own]);
+    assert_eq!(roots("nobody", true).await, [other]);
+}

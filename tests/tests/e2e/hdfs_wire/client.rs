@@ -116,9 +116,11 @@ pub(super) fn call(
         [&(body.len() as u32).to_be_bytes(), body.as_slice()].concat()
     };
     let context = message().bytes(2, message().bytes(1, "root"));
-    let method = message()
-        .bytes(1, method)
-        .bytes(2, "org.apache.hadoop.hdfs.protocol.ClientProtocol");
+    let protocol = match method {
+        "getGroupsForUser" => "org.apache.hadoop.tools.GetUserMappingsProtocol",
+        _ => "org.apache.hadoop.hdfs.protocol.ClientProtocol",
+    };
+    let method = message().bytes(1, method).bytes(2, protocol);
     let mut stream = connect(address);
     let all = [
         b"hrpc\x09\0\0".to_vec(),

@@ -1,6 +1,7 @@
 //! The traps of the HDFS protocol that need a client under the test's control.
 
 mod client;
+mod monitoring;
 
 use std::io::Write;
 
