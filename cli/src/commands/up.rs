@@ -53,6 +53,10 @@ pub(crate) struct Up {
     /// disables it. Applies to this run only. [default: 8020, or --port plus 5; a free port if that is taken]
     #[arg(long, value_name = "PORT", conflicts_with = "secure", value_parser = clap::value_parser!(u16).range(0..=65_400))]
     pub(crate) hdfs: Option<u16>,
+    /// Smallest block size that a Hadoop client may give a file. 0 allows any size. Applies to this
+    /// run only. [default: 1 MiB]
+    #[arg(long, value_name = "SIZE", value_parser = crate::quantity::size)]
+    pub(crate) hdfs_block_size_min: Option<u64>,
     /// S3 port of the first namenode. Further namenodes use the following ports. 0 disables it.
     /// Applies to this run only. [default: 9878, or --port plus 78; a free port if that is taken]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(0..=65_400))]

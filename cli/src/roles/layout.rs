@@ -70,6 +70,9 @@ pub(crate) struct Layout {
     /// The Hadoop RPC port of each namenode this time; empty for none.
     #[serde(skip)]
     pub(super) hdfs: Vec<String>,
+    /// `gateway.hdfs_block_size_min` this time, in bytes.
+    #[serde(skip)]
+    pub(super) hdfs_block_size_min: Option<u64>,
     /// The S3 port of each namenode this time; empty for none.
     #[serde(skip)]
     pub(super) s3: Vec<String>,
@@ -102,6 +105,7 @@ pub(super) async fn layout(up: &Up, folder: &Path) -> anyhow::Result<Layout> {
         }
     };
     layout.hdfs = super::hdfs_ports::choose(up.hdfs, &layout).await?;
+    layout.hdfs_block_size_min = up.hdfs_block_size_min;
     layout.s3 = super::s3_ports::choose(up.s3, &layout).await?;
     let mut taken = BTreeSet::new();
     for address in layout.addresses() {
@@ -217,6 +221,7 @@ async fn new_layout(up: &Up) -> anyhow::Result<Layout> {
             founded: false,
             secure: up.secure,
             hdfs: Vec::new(),
+            hdfs_block_size_min: None,
             s3: Vec::new(),
             tracing: TracingSettings::default(),
         });
@@ -250,6 +255,7 @@ async fn new_layout(up: &Up) -> anyhow::Result<Layout> {
         founded: false,
         secure: up.secure,
         hdfs: Vec::new(),
+        hdfs_block_size_min: None,
         s3: Vec::new(),
         tracing: TracingSettings::default(),
     })
@@ -301,6 +307,9 @@ impl Layout {
         gateway.insert("auth".to_owned(), "simple".into());
         let audit = folder.join("logs").join(format!("{name}.audit.log"));
         gateway.insert("audit_log".to_owned(), audit.display().to_string().into());
+        if let Some(bytes) = self.hdfs_block_size_min {
+            gateway.insert("hdfs_block_size_min".to_owned(), bytes.to_string().into());
+        }
         if !self.hdfs.is_empty() {
             // Any free port: the namenodes name it to clients.
             gateway.insert("hdfs_data".to_owned(), loopback(0).into());
@@ -450,6 +459,7 @@ mod tests {
     fn up(dir: &Path) -> Up {
         Up {
             hdfs: Some(0),
+            hdfs_block_size_min: None,
             s3: Some(0),
             dir: dir.to_path_buf(),
             namenodes: None,
@@ -555,6 +565,7 @@ mod tests {
             founded: true,
             secure: false,
             hdfs: Vec::new(),
+            hdfs_block_size_min: None,
             s3: Vec::new(),
             tracing: TracingSettings::default(),
         };
@@ -598,6 +609,7 @@ mod tests {
             founded: true,
             secure: false,
             hdfs: Vec::new(),
+            hdfs_block_size_min: None,
             s3: Vec::new(),
             tracing: TracingSettings::default(),
         };

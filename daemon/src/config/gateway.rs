@@ -67,6 +67,8 @@ pub struct GatewaySettings {
     pub hdfs_data: String,
     /// `host:port` under which Hadoop clients reach `hdfs_data`. Default empty: the node's own host with that port.
     pub hdfs_data_advertise: String,
+    /// The smallest block size that a Hadoop client may give a file; 0 for any. Default 1 MiB.
+    pub hdfs_block_size_min: ByteSize,
     /// `host:port` to listen on for S3. Default empty: closed.
     pub s3: String,
     /// The directory whose subdirectories are the buckets. Default `/buckets`.
@@ -96,6 +98,7 @@ impl Default for GatewaySettings {
             hdfs_rpc: String::new(),
             hdfs_data: String::new(),
             hdfs_data_advertise: String::new(),
+            hdfs_block_size_min: ByteSize::mib(1),
             s3: String::new(),
             s3_root: "/buckets".to_owned(),
             s3_secret_file: String::new(),

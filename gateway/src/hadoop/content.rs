@@ -16,9 +16,6 @@ const WRITE: u32 = 2;
 /// Sources of one concat, as the cluster limits them.
 const SOURCES_MAX: usize = 1024;
 
-/// HDFS's default for `dfs.namenode.fs-limits.min-block-size`.
-const BLOCK_BYTES_MIN: u64 = 1 << 20;
-
 /// The holder of the leases of a user's client.
 pub(crate) fn lease_holder(user: &str, client: &str) -> u64 {
     let digest: [u8; 16] = Md5::new()
@@ -39,13 +36,11 @@ impl User {
         holder: u64,
         block_size: u64,
     ) -> Result<Attributes> {
-        if block_size != 0
-            && (block_size < BLOCK_BYTES_MIN
-                || !block_size.is_multiple_of(512)
-                || block_size > i64::MAX as u64)
-        {
+        let least = self.shared.settings().hdfs_block_size_min.bytes();
+        if block_size != 0 && (block_size < least || block_size.cast_signed() < 0) {
             let message = format!(
-                "Specified block size {block_size} (dfs.blocksize) is less than {BLOCK_BYTES_MIN} or no multiple of 512"
+                "Specified block size {} is less than configured minimum value gateway.hdfs_block_size_min={least}",
+                block_size.cast_signed()
             );
             return Err(Refusal::new(Exception::Io, message));
         }
