@@ -1,18 +1,21 @@
 //! HDFS's default checksum, `MD5-of-…MD5-of-512CRC32C`: the CRC32C of each 512 bytes, the MD5 of those
 //! of a block, and the MD5 of those of all blocks. The last input is padded with zeros to a power of two
-//! of at least 32 bytes, because HDFS hashes all of a buffer that grows so.
+//! of at least 32 bytes, because HDFS hashes all of a buffer that grows so. A file may have
+//! another [`CrcFormat`].
 
-use cairn_protocol::checksum::crc32c;
 use md5::{Digest, Md5};
 
-/// Bytes under one CRC.
+use super::crc::CrcFormat;
+
+/// Bytes under one CRC, by default.
 pub(crate) const BYTES_PER_CRC: usize = 512;
 
 /// The checksum of HDFS, as far as it has come.
 pub(crate) struct Sums {
+    format: CrcFormat,
     block_bytes: u64,
-    pub(crate) length: u64,
-    /// The first bytes of a group of 512.
+    length: u64,
+    /// The first bytes of a group under one CRC.
     rest: Vec<u8>,
     block: Md5,
     file: Md5,
@@ -24,12 +27,12 @@ pub(crate) struct Sums {
 const BUFFER_MIN: u64 = 32;
 
 impl Sums {
-    pub(crate) fn new(block_bytes: u64) -> Self {
+    pub(crate) fn new(block_bytes: u64, format: CrcFormat) -> Self {
         Self {
-            // A multiple of 512 always: chunks have at least 1 MiB.
-            block_bytes: block_bytes.max(BYTES_PER_CRC as u64),
+            format,
+            block_bytes: block_bytes.max(1),
             length: 0,
-            rest: Vec::with_capacity(BYTES_PER_CRC),
+            rest: Vec::new(),
             block: Md5::new(),
             file: Md5::new(),
             file_bytes: 0,
@@ -42,14 +45,15 @@ impl Sums {
             if in_block == 0 && self.length > 0 {
                 self.end_block();
             }
-            let in_group = BYTES_PER_CRC - self.rest.len();
+            let in_group = (self.format.bytes_per_crc - self.rest.len()) as u64;
+            let in_group = in_group.min(self.block_bytes - in_block) as usize;
             let (group, others) = bytes.split_at(bytes.len().min(in_group));
             self.length += group.len() as u64;
-            if self.rest.is_empty() && group.len() == BYTES_PER_CRC {
-                self.block.update(crc32c(group).to_be_bytes());
+            if self.rest.is_empty() && group.len() == self.format.bytes_per_crc {
+                self.block.update(self.format.kind.of(group).to_be_bytes());
             } else {
                 self.rest.extend_from_slice(group);
-                if self.rest.len() == BYTES_PER_CRC {
+                if self.rest.len() == self.format.bytes_per_crc {
                     self.end_group();
                 }
             }
@@ -58,7 +62,8 @@ impl Sums {
     }
 
     fn end_group(&mut self) {
-        self.block.update(crc32c(&self.rest).to_be_bytes());
+        self.block
+            .update(self.format.kind.of(&self.rest).to_be_bytes());
         self.rest.clear();
     }
 
@@ -95,17 +100,24 @@ impl Sums {
             bytes.extend_from_slice(&Md5::digest([0; 32]));
             return ("MD5-of-0MD5-of-0CRC32".to_owned(), bytes);
         }
+        let CrcFormat {
+            kind,
+            bytes_per_crc,
+        } = self.format;
         let crcs = if self.length > self.block_bytes {
-            self.block_bytes / BYTES_PER_CRC as u64
+            self.block_bytes.div_ceil(bytes_per_crc as u64)
         } else {
             0
         };
         self.end_block();
         self.fill();
-        let mut bytes = (BYTES_PER_CRC as u32).to_be_bytes().to_vec();
+        let mut bytes = (bytes_per_crc as u32).to_be_bytes().to_vec();
         bytes.extend_from_slice(&crcs.to_be_bytes());
         bytes.extend_from_slice(&self.file.finalize());
-        (format!("MD5-of-{crcs}MD5-of-{BYTES_PER_CRC}CRC32C"), bytes)
+        (
+            format!("MD5-of-{crcs}MD5-of-{bytes_per_crc}{}", kind.name()),
+            bytes,
+        )
     }
 }
 
@@ -114,11 +126,11 @@ mod tests {
     use cairn_protocol::checksum::crc32c;
     use md5::{Digest, Md5};
 
-    use super::Sums;
+    use super::{CrcFormat, Sums};
     use crate::status::hex;
 
     fn of(content: &[u8], piece: usize, block: u64) -> (String, String) {
-        let mut sums = Sums::new(block);
+        let mut sums = Sums::new(block, CrcFormat::DEFAULT);
         for piece in content.chunks(piece) {
             sums.add(piece);
         }
@@ -160,6 +172,8 @@ mod tests {
             let (algorithm, bytes) = of(&content, piece, 2048);
             assert_eq!(algorithm, "MD5-of-4MD5-of-512CRC32C");
             assert_eq!(bytes, format!("000002000000000000000004{many}"), "{piece}");
+            let (_, bytes) = of(&content, piece, 1300);
+            assert_eq!(bytes, format!("000002000000000000000003{}", of_all(1300)));
         }
         // Exactly one block is one block.
         let (algorithm, _) = of(&content[..2048], 100, 2048);

@@ -3,6 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `exception`, `token`, `checksum` | exceptions, the format of delegation tokens, MD5-of-CRC checksums |
+//! | `crc` | the CRCs that a file was written with |
 //! | `user` | the user that operations act for |
 //! | `status` | file statuses and listings |
 //! | `names` | mkdirs, both renames, delete, symbolic links |
@@ -16,6 +17,7 @@ mod acl;
 mod attributes;
 pub(crate) mod checksum;
 mod content;
+pub(crate) mod crc;
 mod exception;
 mod names;
 pub(crate) mod policies;

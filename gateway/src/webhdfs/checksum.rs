@@ -2,9 +2,8 @@
 //!
 //! - `MD5-of-…MD5-of-512CRC32C`, the default: see [`crate::hadoop::checksum`]. The file is read for it.
 //! - `COMPOSITE-CRC32C` (with `combinemode=COMPOSITE_CRC`, HDFS's `dfs.checksum.combine.mode`): the CRC32C of the whole, whatever the
-//!   blocks. Nothing is read for it.
+//!   blocks. Nothing is read for it, unless the file was written with CRC32.
 
-use crate::hadoop::checksum::Sums;
 use cairn_client::{FileChecksum, Reader};
 use serde_json::json;
 
@@ -12,6 +11,8 @@ use super::call::json_answer;
 use super::download::holders;
 use super::redirect::{is_second_step, to_gateway};
 use super::{Answer, Call, Exception, Refusal};
+use crate::hadoop::checksum::Sums;
+use crate::hadoop::crc::CrcType;
 use crate::status::hex;
 
 /// A file that changes is read so often before we give up.
@@ -20,11 +21,7 @@ const ATTEMPTS_MAX: u32 = 4;
 pub(super) async fn file_checksum(call: &Call) -> Answer {
     let mode = call.params.text("combinemode").unwrap_or_default();
     match mode.to_uppercase().as_str() {
-        "COMPOSITE_CRC" => {
-            let checksum = call.fs.checksum(call.place()).await;
-            let FileChecksum { crc32c, .. } = checksum.map_err(|error| call.fail(error))?;
-            Ok(answer("COMPOSITE-CRC32C", &crc32c.to_be_bytes()))
-        }
+        "COMPOSITE_CRC" => composite_crc(call).await,
         "" | "MD5MD5CRC" if !is_second_step(call) => {
             let holders = holders(call, 0).await?;
             to_gateway(call, &holders).await
@@ -45,36 +42,64 @@ fn answer(algorithm: &str, bytes: &[u8]) -> axum::response::Response {
     }}))
 }
 
+async fn composite_crc(call: &Call) -> Answer {
+    let file = call.user.stat(&call.path).await?;
+    let kind = call.user.crc_format(file.inode.into()).await?.kind;
+    if kind == CrcType::Crc32c {
+        let checksum = call.fs.checksum(call.place()).await;
+        let FileChecksum { crc32c, .. } = checksum.map_err(|error| call.fail(error))?;
+        return Ok(answer("COMPOSITE-CRC32C", &crc32c.to_be_bytes()));
+    }
+    for _ in 0..ATTEMPTS_MAX {
+        let (reader, mut crc) = (open(call).await?, kind.digest());
+        if read_all(call, &reader, |bytes| crc.update(bytes)).await? {
+            return Ok(answer(
+                "COMPOSITE-CRC32",
+                &(crc.finalize() as u32).to_be_bytes(),
+            ));
+        }
+    }
+    Err(keeps_changing(call))
+}
+
 async fn md5_of_md5s(call: &Call) -> Answer {
     for _ in 0..ATTEMPTS_MAX {
-        let reader = call.fs.open(call.place()).await;
-        let reader = reader.map_err(|error| call.fail(error))?;
-        let block_bytes = call.fs.block_size(&reader.attributes());
-        if let Some(sums) = read_sums(call, &reader, block_bytes).await? {
+        let reader = open(call).await?;
+        let file = reader.attributes();
+        let format = call.user.crc_format(file.inode.into()).await?;
+        let mut sums = Sums::new(call.fs.block_size(&file), format);
+        if read_all(call, &reader, |bytes| sums.add(bytes)).await? {
             let (algorithm, bytes) = sums.finish();
             return Ok(answer(&algorithm, &bytes));
         }
     }
-    let message = format!("{} changed while it was being read", call.path_text());
-    Err(Refusal::new(Exception::Io, message))
+    Err(keeps_changing(call))
 }
 
-/// `None` if the file changed meanwhile.
-async fn read_sums(
+async fn open(call: &Call) -> Result<Reader, Refusal> {
+    let reader = call.fs.open(call.place()).await;
+    reader.map_err(|error| call.fail(error))
+}
+
+fn keeps_changing(call: &Call) -> Refusal {
+    let message = format!("{} changed while it was being read", call.path_text());
+    Refusal::new(Exception::Io, message)
+}
+
+/// False if the file changed meanwhile.
+async fn read_all(
     call: &Call,
     reader: &Reader,
-    block_bytes: u64,
-) -> Result<Option<Sums>, Refusal> {
+    mut consume: impl FnMut(&[u8]),
+) -> Result<bool, Refusal> {
     let before = reader.attributes();
-    let mut sums = Sums::new(block_bytes);
-    let mut stream = reader.stream(0);
-    while sums.length < before.size {
-        match stream.next().await.map_err(|error| call.fail(error))? {
-            Some(bytes) => sums.add(&bytes),
-            None => break,
-        }
+    let (mut stream, mut length) = (reader.stream(0), 0);
+    while length < before.size
+        && let Some(bytes) = stream.next().await.map_err(|error| call.fail(error))?
+    {
+        length += bytes.len() as u64;
+        consume(&bytes);
     }
     let after = reader.refresh().await.map_err(|error| call.fail(error))?;
-    let same = after.version == before.version && sums.length == before.size;
-    Ok(same.then_some(sums))
+    Ok(after.version == before.version && length == before.size)
 }

@@ -12,10 +12,10 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 use cairn_protocol::checksum::crc32c;
-use crc_fast::CrcAlgorithm;
 use prost::Message;
 
 use crate::hadoop::checksum::BYTES_PER_CRC;
+use crate::hadoop::crc::CrcType;
 use crate::hdfs::connection::malformed;
 use crate::hdfs::messages::common::{CHECKSUM_CRC32, CHECKSUM_CRC32C, CHECKSUM_NONE};
 use crate::hdfs::messages::transfer::{Checksum, PacketHeader};
@@ -57,11 +57,8 @@ impl Packet {
 
     /// Whether the data has the checksums that it came with.
     pub(super) fn is_intact(&self, checksum: &Checksum) -> bool {
-        let crc: fn(&[u8]) -> u32 = match checksum.kind {
-            CHECKSUM_NONE => return true,
-            CHECKSUM_CRC32C => crc32c,
-            CHECKSUM_CRC32 => |bytes| crc_fast::checksum(CrcAlgorithm::Crc32IsoHdlc, bytes) as u32,
-            _ => return false,
+        let Some(crc) = crc_type(checksum) else {
+            return checksum.kind == CHECKSUM_NONE;
         };
         let pieces = self
             .data
@@ -69,7 +66,15 @@ impl Packet {
         pieces.len() * 4 == self.checksums.len()
             && pieces
                 .zip(self.checksums.chunks(4))
-                .all(|(piece, expected)| crc(piece).to_be_bytes() == expected)
+                .all(|(piece, expected)| crc.of(piece).to_be_bytes() == expected)
+    }
+}
+
+pub(super) fn crc_type(checksum: &Checksum) -> Option<CrcType> {
+    match checksum.kind {
+        CHECKSUM_CRC32 => Some(CrcType::Crc32),
+        CHECKSUM_CRC32C => Some(CrcType::Crc32c),
+        _ => None,
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use cairn_client::{ReadStream, Reader};
-use cairn_protocol::checksum::Crc32c;
 use cairn_protocol::ids::InodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -15,9 +14,10 @@ use tokio::time::Instant;
 use super::packet::encode_prefix;
 use super::{Connection, Failure};
 use crate::hadoop::checksum::{BYTES_PER_CRC, Sums};
+use crate::hadoop::crc::CrcType;
 use crate::hadoop::{Exception, Refusal, User};
 use crate::hdfs::connection::send;
-use crate::hdfs::messages::common::CHECKSUM_CRC32C;
+use crate::hdfs::messages::common::{CHECKSUM_CRC32, CHECKSUM_CRC32C};
 use crate::hdfs::messages::transfer::{
     BlockChecksum, BlockReply, Checksum, ChecksumReply, ReadBlock, ReadChecksum,
 };
@@ -208,7 +208,8 @@ impl Connection {
             left: block.offset..block.end(),
             stream: None,
         };
-        let (mut crc, mut sums) = (Crc32c::new(), Sums::new(u64::MAX));
+        let format = user.crc_format(block.inode).await?;
+        let (mut crc, mut sums) = (format.kind.digest(), Sums::new(u64::MAX, format));
         while let Some(piece) = pieces.next().await? {
             if is_composite {
                 crc.update(&piece)
@@ -217,14 +218,17 @@ impl Connection {
             }
         }
         let checksum = ChecksumReply {
-            bytes_per_crc: BYTES_PER_CRC as u32,
-            crcs_per_block: block.length.div_ceil(BYTES_PER_CRC as u64),
+            bytes_per_crc: format.bytes_per_crc as u32,
+            crcs_per_block: block.length.div_ceil(format.bytes_per_crc as u64),
             checksum: if is_composite {
-                crc.value().to_be_bytes().to_vec()
+                (crc.finalize() as u32).to_be_bytes().to_vec()
             } else {
                 sums.finish_block()
             },
-            crc_type: Some(CHECKSUM_CRC32C),
+            crc_type: Some(match format.kind {
+                CrcType::Crc32 => CHECKSUM_CRC32,
+                CrcType::Crc32c => CHECKSUM_CRC32C,
+            }),
             options: request.options,
         };
         Ok(self

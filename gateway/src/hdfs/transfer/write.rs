@@ -12,9 +12,10 @@ use cairn_client::Appender;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::packet::{Packet, framing};
+use super::packet::{Packet, crc_type, framing};
 use super::{Connection, Failure};
 use crate::connections::body_patience;
+use crate::hadoop::crc::CrcFormat;
 use crate::hadoop::{Exception, Refusal, User};
 use crate::hdfs::block::Block;
 use crate::hdfs::connection::send;
@@ -87,6 +88,13 @@ impl Connection {
             && request.targets.is_empty()
             && !["", self.shared.settings().hdfs_data_advertise.as_str()]
                 .contains(&grant.first_location.as_str());
+        if !follows
+            && appender.committed() == 0
+            && let Some(kind) = crc_type(&request.checksum)
+            && let Some(format) = CrcFormat::new(kind, request.checksum.bytes_per_checksum as usize)
+        {
+            user.record_crc_format(block.inode, format).await?;
+        }
         self.reply(BlockReply::default()).await?;
         let mut transfer = Transfer {
             connection: self,
