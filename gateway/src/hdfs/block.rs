@@ -4,16 +4,17 @@
 //! pool id           BP-<cluster>-<inode>
 //! block id          offset in the file + 1
 //! generation stamp  the number of the write lease; 1 for readers
-//! token             BlockGrant: the user, the file's version, the gateway that writes
+//! token             BlockGrant: the user with ids, the file's version, the gateway that writes
 //! ```
 
 use cairn_client::FileSystem;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::lease::Lease;
+use cairn_protocol::names::UNREGISTERED_ID;
 use prost::Message;
 
-use super::messages::common::{BlockGrant, DatanodeInfo, ExtendedBlock, Token};
+use super::messages::common::{BlockGrant, DatanodeInfo, ExtendedBlock, Token, UserIds};
 use super::messages::namenode::LocatedBlock;
 use crate::hadoop::{Exception, Refusal, Result, User};
 use crate::status::hex;
@@ -107,6 +108,22 @@ impl Block {
             lease.uid == user.caller.uid && lease.number == self.stamp
         })?;
         Ok(file)
+    }
+}
+
+impl BlockGrant {
+    pub(super) fn new(user: &User, version: u64, first_location: String) -> Self {
+        let caller = &user.caller;
+        Self {
+            user: user.name.clone(),
+            version,
+            first_location,
+            ids: (caller.uid != UNREGISTERED_ID).then(|| UserIds {
+                uid: caller.uid,
+                gid: caller.gid,
+                groups: caller.groups.clone(),
+            }),
+        }
     }
 }
 

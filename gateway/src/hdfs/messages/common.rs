@@ -35,5 +35,12 @@ messages! {
         1 required string user: String,
         2 required uint64 version: u64,
         3 required string first_location: String,
+        250 optional message ids: Option<UserIds>,
+    }
+    /// A user as the namenode resolved it. A datanode may lack the account.
+    UserIds {
+        1 required uint32 uid: u32,
+        2 required uint32 gid: u32,
+        3 repeated uint32 groups: Vec<u32>,
     }
 }

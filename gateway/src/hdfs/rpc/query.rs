@@ -202,11 +202,7 @@ pub(super) async fn block_locations(
 /// The length is always exact, so clients never ask a datanode for that of the last block.
 async fn located_blocks(call: &Call, located: &BlockLocations) -> Result<LocatedBlocks> {
     let (file, fs, gateways) = (&located.attributes, &call.user.fs, call.gateways().await?);
-    let grant = BlockGrant {
-        user: call.user.name.clone(),
-        version: file.version,
-        first_location: String::new(),
-    };
+    let grant = BlockGrant::new(&call.user, file.version, String::new());
     let block = |offset, length, holders| {
         let block = Block {
             inode: InodeId(file.inode),

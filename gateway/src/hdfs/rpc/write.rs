@@ -114,11 +114,7 @@ fn block_reply(
     first_location: String,
     locations: Vec<DatanodeInfo>,
 ) -> BlockReply {
-    let grant = BlockGrant {
-        user: call.user.name.clone(),
-        version: 0,
-        first_location,
-    };
+    let grant = BlockGrant::new(&call.user, 0, first_location);
     BlockReply {
         block: block.located(&call.user.fs, &grant, locations),
     }

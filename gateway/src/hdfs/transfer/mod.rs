@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Buf;
+use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net::TcpStream;
 use prost::Message;
 use tokio::io::{ReadHalf, WriteHalf};
@@ -188,8 +189,17 @@ impl Connection {
                 "the block token is not one of Cairn's",
             )
         })?;
-        let who = who::named(&self.shared, grant.user.clone()).await?;
-        let user = User::new(&self.shared, who.name, who.caller).await?;
+        let caller = match &grant.ids {
+            Some(ids) => Caller {
+                uid: ids.uid,
+                gid: ids.gid,
+                groups: ids.groups.clone(),
+                ..Caller::default()
+            },
+            // The user had no id yet, or the namenode is of version 0.2.0.
+            None => who::named(&self.shared, grant.user.clone()).await?.caller,
+        };
+        let user = User::new(&self.shared, grant.user.clone(), caller).await?;
         let block = Block::decode(&user.fs, &header.block)?;
         Ok((user, block, grant))
     }
