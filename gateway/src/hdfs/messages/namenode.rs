@@ -149,6 +149,7 @@ messages! {
     FsyncRequest {
         1 required string path: String,
         2 required string client: String,
+        3 optional sint64 last_block_length: Option<i64>,
         4 optional uint64 file_id: Option<u64>,
     }
     CompleteRequest {

@@ -214,11 +214,19 @@ pub(super) async fn update_pipeline(call: &mut Call, request: UpdatePipelineRequ
 }
 
 /// In HDFS this persists the block list and the length. Here every acknowledged packet has done so.
+///
+/// At the end of a block, `hsync` has no packet to carry its flag and makes only this call.
 pub(super) async fn fsync(call: &mut Call, request: FsyncRequest) -> Result<()> {
     let place = open_file(call, &request.path, None, request.file_id)?;
-    leased_file(call, place, &request.client, None)
+    let (file, _) = leased_file(call, place, &request.client, None).await?;
+    let fs = &call.user.gateway_fs;
+    let length = request.last_block_length.unwrap_or(0).cast_unsigned();
+    if file.size == 0 || (1..fs.block_size(&file)).contains(&length) {
+        return Ok(());
+    }
+    fs.sync(InodeId(file.inode))
         .await
-        .map(drop)
+        .map_err(|error| call.user.fail(error))
 }
 
 pub(super) async fn complete(call: &mut Call, request: CompleteRequest) -> Result<BooleanReply> {

@@ -6,6 +6,7 @@
 
 mod packet;
 mod read;
+mod sync;
 mod write;
 
 use std::io;

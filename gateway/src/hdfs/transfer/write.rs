@@ -13,6 +13,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::packet::{Packet, crc_type, framing};
+use super::sync::SyncPolicy;
 use super::{Connection, Failure};
 use crate::connections::body_patience;
 use crate::hadoop::crc::CrcFormat;
@@ -52,6 +53,7 @@ struct Transfer<'a> {
     user: User,
     block: Block,
     checksum: Checksum,
+    sync_policy: SyncPolicy,
     /// Replies in each acknowledgement: this gateway's, and one for each target.
     replies: usize,
     /// The sequence number of each packet, and the size of the file that covers it.
@@ -75,6 +77,7 @@ impl Connection {
         if file.size < acknowledged {
             return Err(gap(acknowledged, file.size));
         }
+        let sync_policy = SyncPolicy::new(user.fs.block_size(&file), request.stage != SETUP_CREATE);
         let mut appender = user
             .gateway_fs
             .appender(file)
@@ -101,6 +104,7 @@ impl Connection {
             user,
             block,
             checksum: request.checksum,
+            sync_policy,
             replies: 1 + request.targets.len(),
             unacknowledged: VecDeque::new(),
             error_status: ERROR,
@@ -184,7 +188,7 @@ impl Transfer<'_> {
             .inc_by(new.len() as u64);
         let stored = async {
             appender.write(new).await?;
-            if packet.header.sync == Some(true) {
+            if self.sync_policy.needs_sync(&packet.header) {
                 appender.sync().await
             } else if packet.header.is_last {
                 appender.flush().await
