@@ -20,13 +20,18 @@ const FAILOVER_PROVIDER: &str =
 /// How long a new leader may take to learn the ports of the other namenodes.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// MapReduce's default for the replication of a job's files.
+const JOB_REPLICATION: usize = 10;
+
 /// Print the core-site.xml and hdfs-site.xml with which Hadoop clients reach this cluster.
 ///
 /// They define the nameservice hdfs://cairn, which fails over between all namenodes. Every
 /// namenode must be running, with `gateway.hdfs_rpc` set.
+///
+/// With fewer than ten datanodes, a mapred-site.xml lowers the replication of a job's files.
 #[derive(Debug, Args)]
 pub(crate) struct HadoopConfig {
-    /// Write the two files into this directory instead. Existing files are not replaced.
+    /// Write the files into this directory instead. Existing files are not replaced.
     directory: Option<PathBuf>,
 }
 
@@ -76,14 +81,30 @@ impl HadoopConfig {
             ),
         ]);
         let core = [("fs.defaultFS".to_owned(), format!("hdfs://{NAMESERVICE}"))];
-        let files = [("core-site.xml", xml(&core)), ("hdfs-site.xml", xml(&hdfs))];
+        let mut files = vec![("core-site.xml", xml(&core)), ("hdfs-site.xml", xml(&hdfs))];
+        // A site's own MapReduce settings are kept: jobs run without this one.
+        let has_mapred = self
+            .directory
+            .as_ref()
+            .is_some_and(|it| it.join("mapred-site.xml").exists());
+        if status.datanodes.len() < JOB_REPLICATION && !has_mapred {
+            let key = "mapreduce.client.submit.file.replication".to_owned();
+            files.push((
+                "mapred-site.xml",
+                xml(&[(key, settings.replication.to_string())]),
+            ));
+        }
         let Some(directory) = self.directory else {
             for (name, text) in files {
                 writeln!(session.out, "<!-- {name} -->\n{text}")?;
             }
             return Ok(());
         };
-        let files = files.map(|(name, text)| (directory.join(name), text));
+        let files = Vec::from_iter(
+            files
+                .into_iter()
+                .map(|(name, text)| (directory.join(name), text)),
+        );
         if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
             bail!(
                 "{} exists: remove it, or name another directory",

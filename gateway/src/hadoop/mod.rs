@@ -9,6 +9,7 @@
 //! | `names` | mkdirs, both renames, delete, symbolic links |
 //! | `content` | create, append, truncate and concat, with their leases |
 //! | `policies` | storage and erasure coding policies |
+//! | `replication` | files with more replicas than there are datanodes |
 //! | `quota` | limits on names and space |
 //! | `attributes`, `acl`, `xattrs` | metadata of one file |
 //! | `snapshots`, `snapshot_diff` | snapshots and their differences |
@@ -23,6 +24,7 @@ mod names;
 pub(crate) mod policies;
 mod quota;
 pub(crate) mod snapshot_diff;
+mod replication;
 pub(crate) mod snapshots;
 mod status;
 pub(crate) mod token;

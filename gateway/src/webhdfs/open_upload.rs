@@ -4,7 +4,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use cairn_client::{Appender, WriteOptions};
+use cairn_client::{Appender, Attributes, WriteOptions};
 use cairn_protocol::ids::InodeId;
 use tokio::time::{Instant, timeout};
 
@@ -29,7 +29,11 @@ pub(super) async fn create(
     let file = user.create(&call.path, options, holder, block_size).await?;
     let inode = InodeId(file.inode);
     let fail = |error: cairn_client::Error| call.fail(error.about(call.place().subject()));
-    let mut appender = user.fs.appender(file).map_err(fail)?;
+    let placed = Attributes {
+        replication: user.initial_replication(&file).await?,
+        ..file.clone()
+    };
+    let mut appender = user.fs.appender(placed).map_err(fail)?;
     let received = receive(call, body, &mut appender, holder).await;
     let stored = match options.sync || user.fs.settings().sync_on_close {
         true => appender.sync().await,

@@ -146,7 +146,8 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
     call.user
         .check_block_fits(&file, request.path.as_bytes())
         .await?;
-    let (gateways, replication) = (call.gateways().await?, file.replication as usize);
+    let gateways = call.gateways().await?;
+    let replication = call.user.initial_replication(&file).await? as usize;
     let datanodes = gateways
         .status
         .datanodes
@@ -155,7 +156,7 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
         .count();
     if datanodes < replication {
         return io(format!(
-            "the file's replication is {replication}, but the number of datanodes is {datanodes}: lower dfs.replication"
+            "the file needs {replication} replicas, but the number of datanodes is {datanodes}: add datanodes, or lower dfs.replication"
         ));
     }
     // Several are listed so that the client survives the loss of the first, which does the work.

@@ -72,7 +72,8 @@ impl Connection {
             return Err(Refusal::new(Exception::IllegalArgument, message).into());
         }
         let (user, block, grant) = self.open(&request.header.base).await?;
-        let file = block.leased_file(&user).await?;
+        let mut file = block.leased_file(&user).await?;
+        file.replication = user.initial_replication(&file).await?;
         let acknowledged = block.offset.saturating_add(request.min_bytes_received);
         if file.size < acknowledged {
             return Err(gap(acknowledged, file.size));

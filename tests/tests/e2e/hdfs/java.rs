@@ -58,7 +58,7 @@ fn a_writer_fails_after_a_mount_has_appended_to_its_file() {
 
 /// Trap 14: Java asks for three replicas, whatever the server's default is.
 #[test]
-fn the_error_for_too_few_datanodes_names_the_setting() {
+fn a_client_with_default_settings_writes_to_a_single_datanode() {
     let Some(site) = Site::of_size(&["jars"], "1") else {
         return;
     };

@@ -166,11 +166,8 @@ final class Blocks {
   private void tooFewDatanodes() throws Exception {
     Path path = new Path("/file");
     byte[] bytes = Checks.content(1, 1000);
-    IOException error = Checks.checkFails("three replicas", () -> Checks.write(fs, path, bytes));
-    Checks.check(error.getMessage().contains("dfs.replication"), error.toString());
-    try (FSDataOutputStream out = fs.create(path, (short) 1)) {
-      out.write(bytes);
-    }
+    Checks.write(fs, path, bytes);
+    Checks.checkEqual((short) 3, fs.getFileStatus(path).getReplication(), "replication");
     Checks.checkFile(fs, path, bytes);
   }
 }
