@@ -44,13 +44,14 @@ pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<Shared>
         };
         let (own, stop) = (Arc::clone(&shared), stop.clone());
         shared.tasks().request("hdfs connection", async move {
-            let served = async {
-                match port {
-                    Port::Rpc => rpc::serve(&own, stream, from).await,
-                    Port::Data => transfer::serve(&own, stream).await,
+            let served = match port {
+                Port::Rpc => {
+                    stop.run_until_cancelled(rpc::serve(&own, stream, from))
+                        .await
                 }
+                Port::Data => Some(transfer::serve(&own, stream).await),
             };
-            if let Some(Err(error)) = stop.run_until_cancelled(served).await {
+            if let Some(Err(error)) = served {
                 tracing::debug!(%from, ?port, %error, "HDFS connection ended");
             }
             drop(place);

@@ -6,6 +6,7 @@ use super::common::{DatanodeInfo, ExtendedBlock, Token};
 pub(crate) const SUCCESS: i32 = 0;
 pub(crate) const ERROR: i32 = 1;
 pub(crate) const ERROR_CHECKSUM: i32 = 2;
+pub(crate) const OOB_RESTART: i32 = 8;
 
 messages! {
     BaseHeader {

@@ -21,6 +21,9 @@ use crate::hdfs::messages::namenode::{
 /// `CreateFlagProto.OVERWRITE`.
 const OVERWRITE: u32 = 2;
 
+/// Gateways in a pipeline at least. Below replication 3, clients do not replace one that fails.
+const LOCATIONS_MIN: usize = 3;
+
 pub(super) async fn create(call: &mut Call, request: CreateRequest) -> Result<StatusReply> {
     let path = call.path(&request.path)?;
     check_replication(request.replication, path)?;
@@ -160,7 +163,11 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
         ));
     }
     // Several are listed so that the client survives the loss of the first, which does the work.
-    let locations = gateways.for_writing(&request.excluded, &request.favored, replication);
+    let locations = gateways.for_writing(
+        &request.excluded,
+        &request.favored,
+        replication.max(LOCATIONS_MIN),
+    );
     let Some(first) = locations.first().map(|first| first.id.uuid.clone()) else {
         return io("the client has excluded every gateway".to_owned());
     };

@@ -45,6 +45,8 @@ struct Connection {
     output: WriteHalf<TcpStream>,
     /// The operation has been answered, so a failure can only close the connection.
     has_replied: bool,
+    /// A block is being written, and its pipeline has no other gateway to go on with.
+    is_last_gateway: bool,
 }
 
 /// Why an operation ended the connection.
@@ -62,7 +64,7 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// Serves operations until one fails or the client leaves.
+/// Serves operations until one fails, the client leaves, or shutdown begins.
 pub(super) async fn serve(shared: &Arc<Shared>, stream: TcpStream) -> io::Result<()> {
     let (input, output) = tokio::io::split(stream);
     let input = Input::new(input, Arc::clone(shared.hdfs_frames()));
@@ -71,25 +73,27 @@ pub(super) async fn serve(shared: &Arc<Shared>, stream: TcpStream) -> io::Result
         input,
         output,
         has_replied: false,
+        is_last_gateway: false,
     };
+    let stop = shared.tasks().shutdown_token();
     loop {
-        connection.has_replied = false;
-        let failure = match connection.operate().await {
-            Ok(true) => continue,
-            Ok(false) => return Ok(()),
-            Err(failure) => failure,
+        (connection.has_replied, connection.is_last_gateway) = (false, false);
+        let failure = match stop.run_until_cancelled(connection.operate()).await {
+            None if connection.is_last_gateway => return connection.announce_restart().await,
+            Some(Ok(true)) => continue,
+            None | Some(Ok(false)) => return Ok(()),
+            Some(Err(failure)) => failure,
         };
         if let Failure::Refused(refusal) = &failure {
             tracing::info!(error = refusal.message, "HDFS block transfer failed");
         }
         if !connection.has_replied {
-            connection
-                .reply(BlockReply {
-                    status: ERROR,
-                    message: Some(failure.to_string()),
-                    ..BlockReply::default()
-                })
-                .await?;
+            let reply = connection.reply(BlockReply {
+                status: ERROR,
+                message: Some(failure.to_string()),
+                ..BlockReply::default()
+            });
+            stop.run_until_cancelled(reply).await.transpose()?;
         }
         return Err(io::Error::other(failure));
     }

@@ -21,7 +21,7 @@ use crate::hadoop::{Exception, Refusal, User};
 use crate::hdfs::block::Block;
 use crate::hdfs::connection::send;
 use crate::hdfs::messages::transfer::{
-    BlockReply, Checksum, ERROR, ERROR_CHECKSUM, PipelineAck, SUCCESS, WriteBlock,
+    BlockReply, Checksum, ERROR, ERROR_CHECKSUM, OOB_RESTART, PipelineAck, SUCCESS, WriteBlock,
 };
 
 /// `BlockConstructionStage`.
@@ -30,6 +30,12 @@ const SETUP_CREATE: i32 = 6;
 
 /// The sequence number of a heartbeat.
 const HEARTBEAT: i64 = -1;
+
+/// The sequence number of an acknowledgement that is about no packet.
+const NO_SEQUENCE: i64 = -2;
+
+/// How long a shutdown waits for a client to read that the gateway restarts.
+const RESTART_NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A packet of at least this size is part of a stream, and more are about to follow.
 const BULK_BYTES: usize = 60_000;
@@ -100,6 +106,7 @@ impl Connection {
             user.record_crc_format(block.inode, format).await?;
         }
         self.reply(BlockReply::default()).await?;
+        self.is_last_gateway = request.targets.is_empty();
         let mut transfer = Transfer {
             connection: self,
             user,
@@ -118,7 +125,7 @@ impl Connection {
             let sequence = transfer
                 .unacknowledged
                 .front()
-                .map_or(HEARTBEAT - 1, |(sequence, _)| *sequence);
+                .map_or(NO_SEQUENCE, |(sequence, _)| *sequence);
             let ack = PipelineAck {
                 sequence,
                 replies: vec![transfer.error_status],
@@ -130,6 +137,25 @@ impl Connection {
             .await?;
         }
         result
+    }
+
+    /// Makes the writer wait for this gateway to return, where it would otherwise give up.
+    pub(super) async fn announce_restart(&mut self) -> io::Result<()> {
+        let ack = PipelineAck {
+            sequence: NO_SEQUENCE,
+            replies: vec![OOB_RESTART],
+        };
+        let announced = async {
+            send(
+                &mut self.output,
+                ack.encode_length_delimited_to_vec().as_slice(),
+            )
+            .await?;
+            // Closing with unread packets resets the connection, which can discard the notice.
+            while self.input.next(framing).await?.is_some() {}
+            Ok(())
+        };
+        timeout(RESTART_NOTICE_TIMEOUT, announced).await?
     }
 }
 
