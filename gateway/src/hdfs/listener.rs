@@ -1,14 +1,19 @@
 //! Accepts the connections of one HDFS port, within the gateway's connection limits.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_protocol::net::{self, TcpListener};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{rpc, transfer};
 use crate::connections::{ACCEPT_PAUSE, Places};
 use crate::error::GatewayError;
 use crate::server::Shared;
+
+/// The least time between two warnings about refused connections.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Which protocol a port speaks.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +31,7 @@ pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<Shared>
         metrics.connections.clone(),
         metrics.refused.clone(),
     ));
+    let mut next_warning = Instant::now();
     while let Some(accepted) = stop.run_until_cancelled(net::accept(&listener)).await {
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
@@ -38,7 +44,10 @@ pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<Shared>
         let place = match Places::take(&places, from.ip()) {
             Ok(place) => place,
             Err(why) => {
-                tracing::debug!(%from, why, "HDFS connection refused");
+                if Instant::now() >= next_warning {
+                    next_warning = Instant::now() + WARNING_INTERVAL;
+                    tracing::warn!(%from, why = why.trim_end(), "HDFS connection refused");
+                }
                 continue;
             }
         };
@@ -52,7 +61,11 @@ pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<Shared>
                 Port::Data => Some(transfer::serve(&own, stream).await),
             };
             if let Some(Err(error)) = served {
-                tracing::debug!(%from, ?port, %error, "HDFS connection ended");
+                if error.kind() == ErrorKind::InvalidData {
+                    tracing::warn!(%from, ?port, %error, "HDFS connection closed after bad input");
+                } else {
+                    tracing::debug!(%from, ?port, %error, "HDFS connection ended");
+                }
             }
             drop(place);
             Ok::<(), GatewayError>(())

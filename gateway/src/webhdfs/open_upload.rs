@@ -34,7 +34,7 @@ pub(super) async fn create(
         ..file.clone()
     };
     let mut appender = user.fs.appender(placed).map_err(fail)?;
-    let received = receive(call, body, &mut appender, holder).await;
+    let received = receive(call, body, &file, &mut appender, holder).await;
     let stored = match options.sync || user.fs.settings().sync_on_close {
         true => appender.sync().await,
         false => appender.flush().await,
@@ -48,6 +48,7 @@ pub(super) async fn create(
 async fn receive(
     call: &Call,
     body: &mut Upload,
+    file: &Attributes,
     appender: &mut Appender,
     holder: u64,
 ) -> Result<(), Refusal> {
@@ -71,6 +72,10 @@ async fn receive(
         let Some(bytes) = bytes else {
             return Ok(());
         };
+        // Java reads the response only when a write fails, so a refusal must come early.
+        if appender.offset() == 0 {
+            call.user.check_block_fits(file, &call.path).await?;
+        }
         call.shared.metrics().received.inc_by(bytes.len() as u64);
         appender.write(&bytes).await.map_err(fail)?;
     }

@@ -24,6 +24,9 @@ const OVERWRITE: u32 = 2;
 /// Gateways in a pipeline at least. Below replication 3, clients do not replace one that fails.
 const LOCATIONS_MIN: usize = 3;
 
+/// What a client resends after a recovery at most: 80 packets of 64 KiB.
+const CLIENT_WINDOW_BYTES: u64 = 5 << 20;
+
 pub(super) async fn create(call: &mut Call, request: CreateRequest) -> Result<StatusReply> {
     let path = call.path(&request.path)?;
     check_replication(request.replication, path)?;
@@ -210,7 +213,21 @@ pub(super) async fn update_block(
     request: UpdateBlockRequest,
 ) -> Result<BlockReply> {
     let block = Block::decode(&call.user.fs, &request.block)?;
-    block.leased_file(&call.user).await?;
+    let mut file = block.leased_file(&call.user).await?;
+    // An acknowledgement carries no cause, so this is where a writer learns of a quota.
+    let written = file.size.saturating_sub(block.offset);
+    file.block_size = call
+        .user
+        .fs
+        .block_size(&file)
+        .saturating_sub(written)
+        .min(CLIENT_WINDOW_BYTES);
+    if file.block_size > 0 {
+        let subject = format!("inode {}", file.inode);
+        call.user
+            .check_block_fits(&file, subject.as_bytes())
+            .await?;
+    }
     Ok(block_reply(call, block, String::new(), Vec::new()))
 }
 

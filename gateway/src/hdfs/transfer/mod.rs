@@ -95,7 +95,10 @@ pub(super) async fn serve(shared: &Arc<Shared>, stream: TcpStream) -> io::Result
             });
             stop.run_until_cancelled(reply).await.transpose()?;
         }
-        return Err(io::Error::other(failure));
+        return Err(match failure {
+            Failure::Connection(error) => error,
+            refused @ Failure::Refused(_) => io::Error::other(refused),
+        });
     }
 }
 
