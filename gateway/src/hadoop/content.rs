@@ -51,6 +51,14 @@ impl User {
             .step(0)
             .create_leased(path, options, holder, block_size)
             .await;
+        if created
+            .as_ref()
+            .is_err_and(|error| error.code() == ErrorCode::AlreadyExists)
+            && let Err(refusal) = self.expect_closed(path, "CREATE_FILE").await
+            && refusal.exception == Exception::AlreadyBeingCreated
+        {
+            return Err(refusal);
+        }
         created.map_err(|error| match error.code() {
             ErrorCode::AlreadyExists => already_exists(path, &self.name),
             ErrorCode::IsADirectory => exists_as_directory(path),
@@ -77,23 +85,30 @@ impl User {
         let mut leased = self.step(0).acquire_lease(path, holder).await;
         if is_blocked(&leased) {
             // On a retry the lease in the way can be the request's own, so the second step decides.
-            let _ = self.revoke_if_silent(path, Some(holder)).await;
+            let _ = self
+                .revoke_if_silent(path, "APPEND_FILE", Some(holder))
+                .await;
             leased = self.step(1).acquire_lease(path, holder).await;
         }
         leased.map_err(|error| match error.code() {
-            ErrorCode::WouldBlock => being_written(path),
+            ErrorCode::WouldBlock => being_written(path, "APPEND_FILE"),
             ErrorCode::IsADirectory => exists_as_directory(path),
             _ => self.fail(error),
         })
     }
 
     /// Fails if the file has a lease whose holder is active. Revokes that of a silent one.
-    pub(crate) async fn expect_closed(&self, path: &[u8]) -> Result<Attributes> {
-        self.revoke_if_silent(path, None).await
+    pub(crate) async fn expect_closed(&self, path: &[u8], operation: &str) -> Result<Attributes> {
+        self.revoke_if_silent(path, operation, None).await
     }
 
     /// The holder `active` is never taken for silent.
-    async fn revoke_if_silent(&self, path: &[u8], active: Option<u64>) -> Result<Attributes> {
+    async fn revoke_if_silent(
+        &self,
+        path: &[u8],
+        operation: &str,
+        active: Option<u64>,
+    ) -> Result<Attributes> {
         let attributes = self.stat(path).await?;
         let Some(lease) = attributes.lease else {
             return Ok(attributes);
@@ -107,7 +122,7 @@ impl User {
                 .map_err(fail)?
                 < SOFT_LIMIT
         {
-            return Err(being_written(path));
+            return Err(being_written(path, operation));
         }
         self.fs
             .revoke_lease(InodeId(attributes.inode), lease.number)
@@ -116,9 +131,19 @@ impl User {
     }
 
     pub(crate) async fn truncate(&self, path: &[u8], size: u64) -> Result<()> {
-        let attributes = self.expect_closed(path).await?;
-        if attributes.kind() == InodeKind::File && size > attributes.size {
+        if size.cast_signed() < 0 {
+            let message = format!(
+                "Cannot truncate to a negative file size: {}.",
+                size.cast_signed()
+            );
+            return Err(Refusal::new(Exception::HadoopIllegalArgument, message));
+        }
+        let attributes = self.expect_closed(path, "TRUNCATE_FILE").await?;
+        if attributes.kind() == InodeKind::File && size >= attributes.size {
             self.check_access(path, WRITE).await?;
+            if size == attributes.size {
+                return Ok(());
+            }
             let message = format!(
                 "Cannot truncate to a larger file size. Current size: {}, truncate size: {size}.",
                 attributes.size
@@ -127,7 +152,7 @@ impl User {
         }
         let cut = self.fs.respecting_leases().truncate(path, size).await;
         if is_blocked(&cut) {
-            return Err(being_written(path));
+            return Err(being_written(path, "TRUNCATE_FILE"));
         }
         cut.map(drop).map_err(|error| self.fail(error))
     }
@@ -149,11 +174,15 @@ impl User {
             // A retry finds its sources gone, so the second step decides.
             let mut refusal = None;
             for path in [target].iter().chain(sources) {
-                refusal = refusal.or(self.expect_closed(path).await.err());
+                refusal = refusal.or(self.expect_closed(path, "concat").await.err());
             }
             joined = join(1).await;
             if is_blocked(&joined) {
-                return Err(refusal.unwrap_or_else(|| being_written(target)));
+                let mut refusal = refusal.unwrap_or_else(|| being_written(target, "concat"));
+                if refusal.exception == Exception::AlreadyBeingCreated {
+                    refusal.exception = Exception::HadoopIllegalArgument;
+                }
+                return Err(refusal);
             }
         }
         joined.map(drop).map_err(|error| match error.code() {
@@ -172,9 +201,9 @@ fn is_blocked(result: &std::result::Result<Attributes, Error>) -> bool {
         .is_err_and(|error| error.code() == ErrorCode::WouldBlock)
 }
 
-fn being_written(path: &[u8]) -> Refusal {
+fn being_written(path: &[u8], operation: &str) -> Refusal {
     let message = format!(
-        "{} is open for writing by a client that holds its lease",
+        "Failed to {operation} {}: the file lease is currently owned by a client that is writing it",
         shown(path)
     );
     Refusal::new(Exception::AlreadyBeingCreated, message)

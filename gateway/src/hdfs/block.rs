@@ -135,10 +135,17 @@ pub(super) fn check_lease(file: &Attributes, is_expected: impl Fn(&Lease) -> boo
             Exception::FileNotFound,
             format!("File does not exist: inode {}", file.inode),
         )),
-        _ => Err(Refusal::new(
+        Some(_) => Err(Refusal::new(
             Exception::LeaseExpired,
             format!(
-                "No lease on inode {}: it was revoked, or another program changed the file",
+                "No lease on inode {}: the client is not the lease owner",
+                file.inode
+            ),
+        )),
+        None => Err(Refusal::new(
+            Exception::LeaseExpired,
+            format!(
+                "No lease on inode {}: File is not open for writing. The lease was revoked, or another program changed the file",
                 file.inode
             ),
         )),

@@ -40,7 +40,7 @@ pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
 
 pub(super) async fn append(call: &Call, body: &mut Upload) -> Answer {
     body.check_length()?;
-    call.user.expect_closed(&call.path).await?;
+    call.user.expect_closed(&call.path, "APPEND_FILE").await?;
     if !is_second_step(call) {
         // Opened only to hear what would be wrong with it.
         let writer = call.fs.open_append(call.place()).await;

@@ -18,7 +18,8 @@ use crate::hdfs::messages::namenode::{
     RenewLeaseRequest, StatusReply, UpdateBlockRequest, UpdatePipelineRequest,
 };
 
-/// `CreateFlagProto.OVERWRITE`.
+/// `CreateFlagProto`.
+const CREATE: u32 = 1;
 const OVERWRITE: u32 = 2;
 
 /// Gateways in a pipeline at least. Below replication 3, clients do not replace one that fails.
@@ -35,6 +36,10 @@ pub(super) async fn create(call: &mut Call, request: CreateRequest) -> Result<St
         .is_some_and(|name| !["", "replication"].contains(&name.as_str()))
     {
         return Err(Refusal::unsupported("erasure coding is not supported"));
+    }
+    if request.flags & CREATE == 0 {
+        // Without this flag, the file must exist.
+        call.user.stat(path).await?;
     }
     let (user, mode) = call
         .creator(path)
