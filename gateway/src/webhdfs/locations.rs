@@ -1,6 +1,6 @@
 //! Where a file's bytes are, as blocks: what schedulers use to run work close to its data.
 
-use cairn_client::{BlockLocation, BlockLocations};
+use cairn_client::{BlockLocation, BlockLocations, Place};
 use cairn_protocol::messages::common::DatanodeAddress;
 use serde_json::{Value, json};
 
@@ -18,10 +18,41 @@ async fn blocks(call: &Call) -> Result<BlockLocations, Refusal> {
         .params
         .number_unless_minus_one("length")?
         .unwrap_or(u64::MAX);
-    call.fs
-        .block_locations(call.place(), offset, length)
+    locate(call, call.place(), offset, length).await
+}
+
+/// A datanode with an HDFS data port has the same name as on `hdfs://`.
+async fn locate(
+    call: &Call,
+    place: Place,
+    offset: u64,
+    length: u64,
+) -> Result<BlockLocations, Refusal> {
+    let fail = |error| call.fail(error);
+    let mut located = call
+        .fs
+        .block_locations(place, offset, length)
         .await
-        .map_err(|error| call.fail(error))
+        .map_err(fail)?;
+    let status = call
+        .shared
+        .datanodes()
+        .known(&call.user.gateway_fs)
+        .await
+        .map_err(fail)?;
+    let all = &status.datanodes;
+    for holder in located
+        .blocks
+        .iter_mut()
+        .flat_map(|block| &mut block.datanodes)
+    {
+        if let Ok(index) = all.binary_search_by_key(&holder.datanode, |it| it.address.datanode)
+            && !all[index].hdfs_data_address.is_empty()
+        {
+            holder.address.clone_from(&all[index].hdfs_data_address);
+        }
+    }
+    Ok(located)
 }
 
 fn host_and_port(address: &str) -> (&str, u16) {
@@ -109,7 +140,14 @@ pub(super) async fn located_blocks(call: &Call) -> Answer {
         .iter()
         .map(|block| located_block(block, &pool))
         .collect();
-    let last = located.last().cloned().unwrap_or(Value::Null);
+    // The last block is the file's, whatever the range.
+    let size = blocks.attributes.size;
+    let last = match blocks.blocks.last() {
+        Some(last) if last.offset + last.length == size => Some(last.clone()),
+        _ if size == 0 => None,
+        _ => locate(call, call.place(), size - 1, 1).await?.blocks.pop(),
+    };
+    let last = last.map(|block| located_block(&block, &pool));
     Ok(json_answer(json!({ "LocatedBlocks": {
         "fileLength": blocks.attributes.size,
         "isLastBlockComplete": true,
