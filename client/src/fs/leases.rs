@@ -87,6 +87,7 @@ impl FileSystem {
     }
 
     /// Ends the holder's lease; succeeds also if the file has none. `number` is 0 for any lease.
+    /// From feature level 11, ending a lease sets the file's modification time.
     ///
     /// # Errors
     /// `LockLost` if the file has another lease, `PreconditionFailed` if it has another size, and

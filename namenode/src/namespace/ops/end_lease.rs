@@ -1,8 +1,8 @@
 //! Ends a write lease: its holder closes the file, or another writer revokes it.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::lease::EndLease;
 use cairn_protocol::messages::operation::OutcomeValue;
+use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
@@ -35,8 +35,16 @@ pub(super) fn apply(txn: &mut Txn, cmd: &EndLease, ctx: &Context) -> Result<Outc
     }
     if node.inode.lease.is_some() {
         lease::end(txn, &mut node);
-        // Nothing changes that a client caches.
-        store::inode::put_unnoticed(txn, node.id, &node.inode);
+        if ctx.stamp.level >= level::HADOOP {
+            // Programs that poll for files newer than their last scan rely on the time of the close.
+            let now = inode::now(&node.inode, ctx.stamp);
+            inode::set_mtime(&mut node.inode, now);
+            inode::touch(&mut node.inode, ctx.stamp);
+            store::inode::put(txn, node.id, &node.inode);
+        } else {
+            // Nothing changes that a client caches.
+            store::inode::put_unnoticed(txn, node.id, &node.inode);
+        }
     }
     Ok(inode::answer(&node))
 }

@@ -251,3 +251,24 @@ fn the_missing_parents_of_an_hdfs_file_inherit_their_permissions() {
     assert_eq!(world.command(CommandKind::Client(command)).code, 0);
     assert_eq!(world.stat(&user(0), "/shared/a/b").unwrap().mode, 0o770);
 }
+
+#[test]
+fn closing_a_file_sets_its_time_once_from_level_11() {
+    for level in [level::SCALE, level::HADOOP] {
+        let mut it = Leased::new();
+        let raised = it
+            .cluster
+            .world
+            .command(CommandKind::RaiseLevel(RaiseLevel { level }));
+        assert_eq!(raised.code, 0);
+        let mtime = |it: &Leased| it.cluster.world.stat(&user(0), "/file").unwrap().mtime_ns;
+        let created = mtime(&it);
+        let [closed, repeated] = [(); 2].map(|()| {
+            it.cluster.world.now_ns += 1_000_000;
+            it.end(HOLDER, None).unwrap();
+            mtime(&it)
+        });
+        assert_eq!(closed > created, level == level::HADOOP);
+        assert_eq!(repeated, closed);
+    }
+}
