@@ -105,6 +105,9 @@ impl Pieces<'_> {
                 self.stream = permits
                     .try_acquire_owned()
                     .ok()
+                    // A stream's pieces end at whole MiBs of the file, which would split the
+                    // checksums of a block that begins at an odd offset.
+                    .filter(|_| start.is_multiple_of(BYTES_PER_CRC as u64))
                     .map(|permit| (self.reader.stream(start + length).up_to(end), permit));
                 self.reader.read_at(start, length as usize).await
             }

@@ -35,6 +35,7 @@ final class Blocks {
         case "write" -> {
           blocks.threeBlocks(2 * BLOCK + 12_345, DataChecksum.Type.CRC32C);
           blocks.threeBlocks(3 * BLOCK, DataChecksum.Type.CRC32);
+          blocks.oddBlocks();
           blocks.append();
           blocks.concat();
         }
@@ -80,6 +81,17 @@ final class Blocks {
       in.seek(length);
       Checks.checkEqual(-1, in.read(), "read at the end");
     }
+  }
+
+  private void oddBlocks() throws IOException {
+    Path path = new Path("/blocks/odd");
+    byte[] bytes = Checks.content(5, 3_200_000);
+    try (FSDataOutputStream out = fs.create(path, FsPermission.getFileDefault(), EnumSet.of(CreateFlag.CREATE),
+        4096, (short) 3, 1_050_000, null, new ChecksumOpt(DataChecksum.Type.CRC32, 400))) {
+      out.write(bytes);
+    }
+    Checks.checkFile(fs, path, bytes);
+    Checks.checkEqual("MD5-of-2625MD5-of-400CRC32", fs.getFileChecksum(path).getAlgorithmName(), "checksum");
   }
 
   private void append() throws IOException {
