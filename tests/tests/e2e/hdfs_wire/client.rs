@@ -190,7 +190,11 @@ impl BlockStream {
 
     /// Whether the next acknowledgement is a success.
     pub(super) fn is_acknowledged(&mut self) -> bool {
-        read_delimited(&mut self.stream).field(2).0 == [0]
+        self.next_statuses() == [0]
+    }
+
+    pub(super) fn next_statuses(&mut self) -> Vec<u8> {
+        read_delimited(&mut self.stream).field(2).0
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod client;
 mod monitoring;
+mod writers;
 
 use std::io::Write;
 
