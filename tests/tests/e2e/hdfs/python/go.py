@@ -68,8 +68,8 @@ def hdfs_cli(url):
     listed = hdfs("ls", "-l", "/cli/made").decode().split()
     assert listed[:4] == ["-rw-r-----", "dora", "analysts", str(len(FILES["blocks"]))], listed
     assert hdfs("tail", "-c", "1000", "/cli/made/file") == FILES["blocks"][-1000:]
-    # The MD5 that `hadoop fs -checksum` prints for this file on HDFS.
-    assert hdfs("checksum", "/cli/made/file").split()[0] == b"206547185e3ece7ae14eb562ebc39ef0"
+    # The MD5 of MD5s of CRC32s: this client does not write CRC32C.
+    assert hdfs("checksum", "/cli/made/file").split()[0] == b"3706ae72cb04af9a0df41c4572f32697"
     assert hdfs("du", "-s", "/cli/made").split()[0] == b"%d" % len(FILES["blocks"])
     hdfs("rm", "-r", "/cli")
     assert not list(client.list_status("/"))
