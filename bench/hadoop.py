@@ -1,4 +1,4 @@
-"""Runs Hadoop's Java classes from the jars that bench/install fetched, without a Hadoop installation."""
+"""Runs Hadoop's Java classes from the jars of scripts/hadoop-jars, without a Hadoop installation."""
 
 import select
 import subprocess
@@ -8,16 +8,7 @@ from pathlib import Path
 from processes import Failed, TimedOut, run, stop
 from settings import BENCH
 
-# Spark's Jersey conflicts with the one that Hadoop needs, so the class path names only what Hadoop uses.
-_SPARK_JARS = [
-    "hadoop-common", "hadoop-hdfs", "hadoop-auth", "hadoop-annotations", "commons-", "guava-14",
-    "protobuf-java", "jetty", "log4j", "slf4j", "xmlenc", "htrace-core-3", "netty-all", "leveldbjni",
-    "jackson-core-asl", "jackson-mapper-asl", "xercesImpl", "xml-apis", "zookeeper", "apacheds", "api-",
-    "httpclient", "httpcore", "jaxb-", "activation", "istack", "curator", "gson", "javax.servlet",
-    "stax-api-1.0-2",
-]  # fmt: skip
-_DEBIAN_JARS = ["jersey1-core", "jersey1-server", "jersey1-servlet", "jersey1-json", "jsr311-api", "asm-all"]
-# Hadoop 2.7 predates Java's modules.
+# Hadoop reaches into these packages by reflection.
 _OPENED = ["java.lang", "java.nio", "java.io", "java.net", "java.util", "sun.nio.ch", "sun.net.dns"]
 _LOG4J = """\
 log4j.rootLogger=WARN,console
@@ -28,13 +19,13 @@ log4j.appender.console.layout=org.apache.log4j.SimpleLayout
 
 
 class Hadoop:
-    def __init__(self, tools: Path, directory: Path) -> None:
-        self._installed = tools / "hadoop"
+    def __init__(self, jars: Path, directory: Path) -> None:
+        self._jars = jars
         self._directory = directory
 
     @cached_property
     def version(self) -> str:
-        return next(self._installed.glob("jars/hadoop-hdfs-*.jar")).stem.removeprefix("hadoop-hdfs-")
+        return next(self._jars.glob("hadoop-hdfs-client-*.jar")).stem.removeprefix("hadoop-hdfs-client-")
 
     @cached_property
     def java(self) -> list[str]:
@@ -43,8 +34,7 @@ class Hadoop:
             (self._directory / "webapps" / application).mkdir(parents=True, exist_ok=True)
         (self._directory / "log4j.properties").write_text(_LOG4J)
         (self._directory / "core-site.xml").write_text("<configuration/>\n")
-        jars = [jar for name in _SPARK_JARS for jar in sorted(self._installed.glob(f"jars/{name}*.jar"))]
-        jars += [self._installed / f"usr/share/java/{name}.jar" for name in _DEBIAN_JARS]
+        jars = [jar for jar in sorted(self._jars.glob("*.jar")) if not jar.stem.endswith("-tests")]
         class_path = ":".join(map(str, [self._directory, *jars]))
         # -path: the jars' manifests name optional jars that are absent.
         compiler = [

@@ -67,7 +67,7 @@ def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
     results = Results(host.origin("bench-peers"))
     isolate_environment()
     inputs.build(scratch / "inputs", Sizes(settings))
-    hadoop = Hadoop(settings.tools, scratch / "hadoop")
+    hadoop = Hadoop(settings.tools.parent / "hadoop3/hadoop", scratch / "hadoop")
     done = []
     for job in jobs:
         start = time.monotonic()

@@ -16,6 +16,7 @@ fn programs_without(missing: &[&str]) -> TempDir {
     for (name, stands_for) in [
         ("python3", "/bin/false"),
         ("npm", "/bin/false"),
+        ("mvn", "/bin/false"),
         ("cargo", "/bin/true"),
     ] {
         symlink(stands_for, place(name)).expect("a link");

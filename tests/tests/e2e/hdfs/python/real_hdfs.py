@@ -1,6 +1,6 @@
 """Runs the benchmark's HDFS until standard input ends, and prints its URL when it is ready.
 
-Usage: real_hdfs.py TOOLS DIRECTORY FIRST_PORT DATANODES, with bench/ on PYTHONPATH.
+Usage: real_hdfs.py JARS DIRECTORY FIRST_PORT DATANODES, with bench/ on PYTHONPATH.
 """
 
 import signal
@@ -11,14 +11,13 @@ from hadoop import Hadoop
 from settings import Settings
 from systems.hdfs import Hdfs
 
-tools, directory = Path(sys.argv[1]), Path(sys.argv[2])
+jars, directory = Path(sys.argv[1]), Path(sys.argv[2])
 port = int(sys.argv[3])
-settings = Settings(dfs=Path(), tools=tools, out=None, scale=1, timeout=120)
-hdfs = Hdfs(settings, Hadoop(tools, directory / "hadoop"), directory, logs=directory)
+settings = Settings(dfs=Path(), tools=Path(), out=None, scale=1, timeout=120)
+hdfs = Hdfs(settings, Hadoop(jars, directory / "hadoop"), directory, logs=directory)
 hdfs.rpc_address, hdfs.http_address = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
 hdfs.datanodes = int(sys.argv[4])
 hdfs.options = (
-    "-Ddfs.namenode.acls.enabled=true",
     "-Ddfs.heartbeat.interval=1",
     "-Ddfs.datanode.hostname=localhost",
     # As the migration guide asks, root is in the group of superusers. Fixed groups also save a lookup per call.
