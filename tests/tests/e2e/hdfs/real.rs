@@ -1,4 +1,4 @@
-//! Cairn beside a real HDFS: the same calls give the same results, and the migration guide works.
+//! Cairn beside a real HDFS: snapshot calls give the same results, and the migration guide works.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -10,7 +10,7 @@ use super::tools::{repository, source};
 use crate::program::{Running, free_ports};
 use crate::readme::recipes;
 
-/// One NameNode and one DataNode of Hadoop 2.7, which stop when this is dropped.
+/// One NameNode and one DataNode of Hadoop 3, which stop when this is dropped.
 struct RealHdfs {
     process: Child,
     url: String,
@@ -40,18 +40,6 @@ impl Drop for RealHdfs {
         // `wait` closes the standard input, which stops the servers.
         let _ = self.process.wait();
     }
-}
-
-/// `CAIRN_HDFS_SEEDS` sets the number of seeds. Each makes up to 60 calls.
-#[test]
-fn random_namespace_calls_give_the_same_results_as_on_hdfs() {
-    let Some(site) = Site::up(&["jars", "hdfs"]) else {
-        return;
-    };
-    let hdfs = RealHdfs::start(&site);
-    let seeds = std::env::var("CAIRN_HDFS_SEEDS").unwrap_or_else(|_| "25".to_owned());
-    site.hadoop(&["Parity", &hdfs.url, NAMESERVICE, "0", &seeds]);
-    site.fsck();
 }
 
 #[test]

@@ -5,9 +5,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.TreeMap;
-import java.util.TreeSet;
 import java.util.function.Supplier;
-import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileStatus;
@@ -15,20 +13,27 @@ import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.XAttrSetFlag;
 import org.apache.hadoop.fs.permission.AclEntry;
-import org.apache.hadoop.fs.permission.AclStatus;
 import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
+import org.apache.hadoop.hdfs.client.HdfsDataOutputStream;
+import org.apache.hadoop.hdfs.protocol.ClientProtocol;
+import org.apache.hadoop.hdfs.protocol.DatanodeInfo;
+import org.apache.hadoop.hdfs.protocol.HdfsConstants;
+import org.apache.hadoop.hdfs.protocol.LocatedBlock;
 
 /** Draws the random calls of Parity. Most of them name paths that exist, or could be created. */
 final class Calls {
   /** The superuser, a user of every Linux machine, and one that no machine knows. */
   static final List<String> USERS = List.of("root", "daemon", "dora");
+  /** The superuser takes a snapshot at these steps, so that later calls have some to compare. */
+  static final List<Integer> SNAPSHOT_STEPS = List.of(12, 30);
 
   private static final List<String> GROUPS = List.of("daemon", "analysts");
   private static final List<String> NAMES = List.of("a", "b", "c", "d");
+  private static final List<String> SNAPSHOTS = List.of("s", "t");
   /** Times below this were set by a call. Later ones come from a clock and differ. */
-  private static final long SET_TIMES_END = 1_000_000_000_000L;
+  static final long SET_TIMES_END = 1_000_000_000_000L;
 
   interface Body {
     Object run(DistributedFileSystem fs) throws Exception;
@@ -39,6 +44,10 @@ final class Calls {
   }
 
   record Call(String name, List<Object> arguments, boolean mutates, Body body) {
+    boolean canLeaveShortBlock() {
+      return name.equals("concat") || arguments.contains(EnumSet.of(CreateFlag.APPEND, CreateFlag.NEW_BLOCK));
+    }
+
     @Override
     public String toString() {
       return name + arguments;
@@ -47,21 +56,31 @@ final class Calls {
 
   private final Random random;
   private final TreeMap<String, String> tree;
+  private final boolean snapshots;
 
-  /** The tree maps each path to the text of `describe`. */
-  Calls(Random random, TreeMap<String, String> tree) {
+  /** The tree maps each path to the text of `describe`. With `snapshots`, its top directory allows them. */
+  Calls(Random random, TreeMap<String, String> tree, boolean snapshots) {
     this.random = random;
     this.tree = tree;
+    this.snapshots = snapshots;
   }
 
-  Call next() {
+  Call next(int step) {
+    if (snapshots && SNAPSHOT_STEPS.contains(step)) {
+      String name = SNAPSHOTS.get(SNAPSHOT_STEPS.indexOf(step));
+      return effect("createSnapshot", fs -> fs.createSnapshot(new Path(tree.firstKey()), name), name);
+    }
     if (tree.size() < 7 && random.nextBoolean()) {
       return random.nextInt(3) == 0 ? mkdirs() : create();
+    }
+    if (snapshots && step > 20 && random.nextInt(3) == 0) {
+      return snapshot();
     }
     List<Supplier<Call>> kinds = List.of(
         this::mkdirs, this::create, this::append, this::rename, this::rename2, this::delete, this::setPermission,
         this::setOwner, this::setTimes, this::setReplication, this::truncate, this::concat, this::changeAcl,
-        this::changeAcl, this::changeXAttr, this::changeXAttr, this::query, this::query, this::query, this::query);
+        this::changeAcl, this::changeXAttr, this::changeXAttr, this::query, this::query, this::query, this::query,
+        this::query, this::query, this::setQuota, this::sequence);
     return oneOf(kinds).get();
   }
 
@@ -91,13 +110,12 @@ final class Calls {
   private Call append() {
     Path path = file();
     byte[] bytes = bytes();
+    EnumSet<CreateFlag> flags = EnumSet.of(CreateFlag.APPEND, oneOf(List.of(CreateFlag.APPEND, CreateFlag.NEW_BLOCK)));
     return effect("append", fs -> {
-      // Without NEW_BLOCK, an append to some files breaks the pipeline of HDFS 2.7.
-      EnumSet<CreateFlag> flags = EnumSet.of(CreateFlag.APPEND, CreateFlag.NEW_BLOCK);
       try (FSDataOutputStream out = fs.append(path, flags, 4096, null)) {
         out.write(bytes);
       }
-    }, path, bytes.length);
+    }, path, flags, bytes.length);
   }
 
   private Call rename() {
@@ -188,35 +206,117 @@ final class Calls {
     if (random.nextInt(3) == 0) {
       return effect("removeXAttr", fs -> fs.removeXAttr(path, name), path, name);
     }
-    byte[] value = Checks.content(random.nextLong(), random.nextInt(3));
+    byte[] value = random.nextInt(6) == 0 ? null : Checks.content(random.nextLong(), random.nextInt(3));
     EnumSet<XAttrSetFlag> flags = oneOf(List.of(
         EnumSet.of(XAttrSetFlag.CREATE), EnumSet.of(XAttrSetFlag.REPLACE), EnumSet.allOf(XAttrSetFlag.class)));
-    return effect("setXAttr", fs -> fs.setXAttr(path, name, value, flags), path, name, value.length, flags);
+    return effect("setXAttr", fs -> fs.setXAttr(path, name, value, flags), path, name, Arrays.toString(value), flags);
+  }
+
+  /** The quotas are never reached: HDFS charges a whole block for an open file. */
+  private Call setQuota() {
+    Path path = existing();
+    List<Long> quotas = List.of(1L << 40, 1L << 41, HdfsConstants.QUOTA_RESET, HdfsConstants.QUOTA_DONT_SET);
+    long names = oneOf(quotas);
+    long space = oneOf(quotas);
+    return effect("setQuota", fs -> fs.setQuota(path, names, space), path, names, space);
+  }
+
+  private Call snapshot() {
+    Path path = random.nextInt(10) == 0 ? existing() : new Path(tree.firstKey());
+    String name = oneOf(SNAPSHOTS);
+    String other = oneOf(SNAPSHOTS);
+    String from = random.nextInt(4) == 0 ? "" : name;
+    String to = random.nextInt(4) == 0 ? "" : SNAPSHOTS.get(1 - SNAPSHOTS.indexOf(name));
+    return switch (random.nextInt(16)) {
+      case 0 -> effect("allowSnapshot", fs -> fs.allowSnapshot(path), path);
+      case 1 -> effect("disallowSnapshot", fs -> {
+        fs.disallowSnapshot(path);
+        fs.allowSnapshot(new Path(tree.firstKey()));
+      }, path);
+      case 2 -> effect("deleteSnapshot", fs -> fs.deleteSnapshot(path, name), path, name);
+      case 3 -> effect("renameSnapshot", fs -> fs.renameSnapshot(path, name, other), path, name, other);
+      case 4 -> request("getSnapshottableDirListing", fs -> fs.getSnapshottableDirListing());
+      case 5 -> request("getSnapshotListing", fs -> fs.getSnapshotListing(path), path);
+      case 6 -> request("listSnapshots", fs -> fs.listStatus(new Path(path, ".snapshot")), path);
+      case 7, 8, 9 -> request("getSnapshotDiffReport",
+          fs -> namenode(fs).getSnapshotDiffReport(path.toString(), from, to), path, from, to);
+      // The client assembles this report from getSnapshotDiffReportListing.
+      case 10, 11, 12, 13 -> query("snapshotDiff", fs -> fs.getSnapshotDiffReport(path, from, to).getDiffList().stream()
+          .map(Object::toString).sorted().toList(), path, from, to);
+      default -> effect("createSnapshot", fs -> fs.createSnapshot(path, name), path, name);
+    };
+  }
+
+  /** Calls that need an open file or a link. The path is gone afterwards. */
+  private Call sequence() {
+    Path path = new Path(tree.firstKey(), "temporary");
+    String name = path.toString();
+    return oneOf(List.of(
+        effect("hsync", fs -> {
+          try (FSDataOutputStream out = fs.create(path)) {
+            out.write(new byte[700]);
+            ((HdfsDataOutputStream) out).hsync(EnumSet.of(HdfsDataOutputStream.SyncFlag.UPDATE_LENGTH));
+            fs.isFileClosed(path);
+            fs.getFileStatus(path);
+            Checks.read(fs, path);
+          }
+          fs.delete(path, false);
+        }, path),
+        effect("pipeline", fs -> {
+          String client = fs.getClient().getClientName();
+          try (FSDataOutputStream out = fs.create(path)) {
+            long id = namenode(fs).getFileInfo(name).getFileId();
+            LocatedBlock block = namenode(fs).addBlock(name, client, null, null, id, null, null);
+            namenode(fs).getAdditionalDatanode(name, id, block.getBlock(), Arrays.copyOf(block.getLocations(), 1),
+                Arrays.copyOf(block.getStorageIDs(), 1), DatanodeInfo.EMPTY_ARRAY, 1, client);
+            var updated = namenode(fs).updateBlockForPipeline(block.getBlock(), client).getBlock();
+            namenode(fs).updatePipeline(client, block.getBlock(), updated, block.getLocations(), block.getStorageIDs());
+            namenode(fs).abandonBlock(updated, id, name, client);
+          }
+          fs.delete(path, false);
+        }, path),
+        effect("createSymlink", fs -> {
+          fs.getClient().createSymlink("a", name, false);
+          namenode(fs).getLinkTarget(name);
+          namenode(fs).getFileLinkInfo(name);
+          namenode(fs).delete(name, false);
+        }, path)));
   }
 
   private Call query() {
-    Path path = existing();
-    Path holder = xattrHolder();
-    Path file = file();
+    Path path = sometimesInSnapshot(existing(), 3);
+    Path holder = sometimesInSnapshot(xattrHolder(), 3);
+    Path file = sometimesInSnapshot(file(), 3);
     String name = xattrName();
+    String after = oneOf(NAMES);
+    long offset = oneOf(List.of(0, 1, 600, 5000));
     FsAction action = oneOf(List.of(FsAction.values()));
     return oneOf(List.of(
-        query("getFileStatus", fs -> describe(fs.getFileStatus(path)), path),
-        query("listStatus", fs -> Arrays.stream(fs.listStatus(path))
-            .map(status -> status.getPath().getName() + " " + describe(status)).toList(), path),
-        query("getContentSummary", fs -> describe(fs.getContentSummary(path)), path),
-        query("getAclStatus", fs -> describe(fs.getAclStatus(path)), path),
-        query("getXAttr", fs -> Arrays.toString(fs.getXAttr(holder, name)), holder, name),
-        query("getXAttrs", fs -> describe(fs.getXAttrs(holder)), holder),
-        query("listXAttrs", fs -> new TreeSet<>(fs.listXAttrs(holder)), holder),
-        query("open", fs -> Arrays.hashCode(Checks.read(fs, file)), file),
-        query("access", fs -> {
-          fs.access(path, action);
-          return "ok";
-        }, path, action)));
+        request("getFileStatus", fs -> fs.getFileStatus(path), path),
+        request("getFileLinkInfo", fs -> namenode(fs).getFileLinkInfo(path.toString()), path),
+        request("getLocatedFileInfo", fs -> namenode(fs).getLocatedFileInfo(path.toString(), true), path),
+        request("listStatus", fs -> fs.listStatus(path), path),
+        request("getListing", fs -> namenode(fs).getListing(path.toString(), after.getBytes(), true), path, after),
+        request("getBlockLocations", fs -> namenode(fs).getBlockLocations(file.toString(), offset, 1000), file, offset),
+        request("getPreferredBlockSize", fs -> namenode(fs).getPreferredBlockSize(file.toString()), file),
+        request("isFileClosed", fs -> fs.isFileClosed(file), file),
+        request("recoverLease", fs -> fs.recoverLease(file), file),
+        request("getContentSummary", fs -> fs.getContentSummary(path), path),
+        request("getQuotaUsage", fs -> fs.getQuotaUsage(path), path),
+        request("getStoragePolicy", fs -> fs.getStoragePolicy(path), path),
+        request("getErasureCodingPolicy", fs -> fs.getErasureCodingPolicy(path), path),
+        request("getAclStatus", fs -> fs.getAclStatus(path), path),
+        request("getXAttr", fs -> fs.getXAttr(holder, name), holder, name),
+        request("getXAttrs", fs -> fs.getXAttrs(holder), holder),
+        request("listXAttrs", fs -> fs.listXAttrs(holder), holder),
+        request("access", fs -> fs.access(path, action), path, action),
+        query("open", fs -> Arrays.hashCode(Checks.read(fs, file)), file)));
   }
 
-  /** Access times are left out: HDFS updates them on reads, and Cairn does not. */
+  private static ClientProtocol namenode(DistributedFileSystem fs) {
+    return fs.getClient().getNamenode();
+  }
+
   static String describe(FileStatus status) {
     long modified = status.getModificationTime();
     return "%s %s%s %s:%s length=%d replication=%d block=%d modified=%s".formatted(
@@ -231,14 +331,9 @@ final class Calls {
     return sorted.toString();
   }
 
-  private static String describe(ContentSummary summary) {
-    return "directories=%d files=%d length=%d space=%d quotas=%d,%d".formatted(
-        summary.getDirectoryCount(), summary.getFileCount(), summary.getLength(), summary.getSpaceConsumed(),
-        summary.getQuota(), summary.getSpaceQuota());
-  }
-
-  private static String describe(AclStatus status) {
-    return status + " " + status.getPermission();
+  /** A query whose whole result is in the namenode's reply, which Parity compares. */
+  static Call request(String name, Effect request, Object... arguments) {
+    return query(name, effect(name, request).body(), arguments);
   }
 
   private static Call query(String name, Body body, Object... arguments) {
@@ -271,7 +366,15 @@ final class Calls {
   private Path existing() {
     List<String> paths = paths("");
     paths.remove(0);
-    return paths.isEmpty() || random.nextInt(8) == 0 ? fresh() : new Path(oneOf(paths));
+    return paths.isEmpty() || random.nextInt(8) == 0 ? fresh() : sometimesInSnapshot(new Path(oneOf(paths)), 20);
+  }
+
+  private Path sometimesInSnapshot(Path path, int oneIn) {
+    if (!snapshots || path.toString().contains(".snapshot") || random.nextInt(oneIn) > 0) {
+      return path;
+    }
+    String top = tree.firstKey();
+    return new Path(top + "/.snapshot/" + oneOf(SNAPSHOTS) + path.toString().substring(top.length()));
   }
 
   private Path file() {
