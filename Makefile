@@ -11,10 +11,10 @@ OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
 	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
-	bench-scale bench-movement
+	bench-scale bench-movement test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
 
 help: ## Lists the targets.
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
 
 bootstrap: ## Installs what the machine lacks, and RocksDB once.
 	@scripts/bootstrap
@@ -40,11 +40,12 @@ check: ## Formatting, lints and the quick tests, which need no root, browser or 
 	@scripts/with-skip-report $(MAKE) fmt-check clippy lint quick-tests
 
 test: ## Everything that guards the project; what CI runs.
-	@scripts/with-skip-report $(MAKE) fmt-check clippy lint test-bench unit doctests demo-small three-machines test-package sim doc
+	@scripts/with-skip-report $(MAKE) fmt-check clippy lint test-bench unit doctests test-hadoop-contract demo-small three-machines test-package sim doc
 	@echo "all checks passed"
 
 test-long: ## The long variants, and the release packages and `cargo install`; needs root.
-	@scripts/with-skip-report $(MAKE) unit TEST_PROFILE=default test-upgrade mount-proof sim SEEDS=300 package
+	@scripts/with-skip-report $(MAKE) unit TEST_PROFILE=default test-hadoop test-parity test-distcp test-terasort test-hbase \
+		test-upgrade mount-proof sim SEEDS=300 package
 	@scripts/test-install dist/*
 	@scripts/test-git-install
 
@@ -86,6 +87,24 @@ test-package: debug ## Packs the debug build, then installs and uses the package
 
 test-upgrade: debug ## Upgrades and downgrades a cluster of each release under load; needs root.
 	@scripts/test-upgrade
+
+test-hadoop-contract: debug ## Hadoop's file system contract tests; needs root.
+	@tests/hadoop/suites contract
+
+test-hadoop: debug ## HDFS's and DistCp's own test classes; needs root.
+	@tests/hadoop/suites others
+
+test-parity: debug ## Compares the replies to random calls with those of a real HDFS; needs root.
+	@tests/hadoop/parity
+
+test-distcp: debug ## DistCp from a real HDFS and back, also between snapshots; needs root.
+	@tests/hadoop/distcp
+
+test-terasort: debug ## TeraGen, TeraSort and TeraValidate on YARN; needs root.
+	@tests/hadoop/terasort
+
+test-hbase: debug ## HBase while a datanode, the leader and its region server are killed; needs root.
+	@tests/hadoop/hbase
 
 sim: bootstrap ## Deterministic simulation: make sim SEEDS=200
 	@$(ENV) scripts/sim $(SEEDS)
