@@ -57,13 +57,12 @@ impl List {
         self.0.keys().any(|tag| tag.is_named())
     }
 
-    /// Unless a mask was asked for, it is the least that takes nothing from anybody who is named; where nobody is, there is none.
+    /// Recalculates the mask, unless one was given. As in HDFS and Linux, it outlives the last named entry.
     fn mend_mask(&mut self, given: bool) {
         if given {
             return;
         }
-        self.0.remove(&Tag::Mask);
-        if self.names_somebody() {
+        if self.has(Tag::Mask) || self.names_somebody() {
             let grouped = |tag: &Tag| tag.is_named() || *tag == Tag::Group;
             let all = self.0.iter().filter(|(tag, _)| grouped(tag));
             let mask = all.fold(0, |mask, (_, permissions)| mask | permissions);
@@ -211,7 +210,7 @@ impl Lists {
     pub fn without(&self, gone: &Self) -> Self {
         let without = |gone: &List, old: &List, access: Option<&List>| {
             let mut list = old.clone();
-            if gone.is_empty() {
+            if !old.0.keys().any(|tag| gone.has(*tag)) {
                 return list;
             }
             list.0.retain(|tag, _| !gone.has(*tag));
@@ -255,7 +254,7 @@ impl Lists {
         }
         for list in [&self.access, &self.default] {
             let complete = BASE.iter().all(|tag| list.has(*tag));
-            if !(list.is_empty() || complete) {
+            if self.access.is_empty() || !(list.is_empty() || complete) {
                 return Err("the user, group and other entries are required.".to_owned());
             }
             if list.names_somebody() && !list.has(Tag::Mask) {
@@ -414,8 +413,11 @@ mod tests {
         assert_eq!(more.without_default().default, List::default());
         let gone = parse("user:ada,default:user:ada", false).unwrap();
         let less = more.without(&gone);
-        assert_eq!(less.access, old.access);
-        assert_eq!(less.default, List::of_mode(0o750));
+        let masked = lists("user::rwx,group::r-x,mask::r-x,other::---").access;
+        assert_eq!((&less.access, &less.default), (&masked, &masked));
+        let narrow = more.modified(lists("mask::---"));
+        assert_eq!(narrow.without(&parse("user:7", false).unwrap()), narrow);
+        assert!(old.without(&old).check(true).is_err());
         let set = more.set(lists("user::r--,group::---,other::r--"));
         assert_eq!(
             (set.access, set.default),
