@@ -48,6 +48,8 @@ methods! {
     WaitLock = 18;
     /// Reads the table of user and group names.
     LookUpNames = 19;
+    /// Finds the directory and the name of an inode.
+    FindName = 240;
     /// Adds user and group names to that table.
     RegisterNames = 20;
     /// Removes an entry from that table.

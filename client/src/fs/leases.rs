@@ -31,7 +31,8 @@ impl FileSystem {
     }
 
     /// The same file system, whose new files and directories get the group of their directory.
-    /// The missing parents of a new file also get its permissions. HDFS has both rules.
+    /// The missing parents of a new file also get its permissions. From feature level 11, write
+    /// permission suffices to set times. HDFS has all three rules.
     pub fn with_inherited_group(&self) -> Self {
         let mut fs = self.clone();
         fs.context.mutation_options().inherits_group = true;

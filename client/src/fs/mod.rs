@@ -24,6 +24,7 @@ mod compare;
 pub(crate) mod copy;
 mod data;
 mod defragment;
+mod find_path;
 pub(crate) mod founding;
 mod fsck;
 mod leases;

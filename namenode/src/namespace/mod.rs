@@ -72,7 +72,8 @@ pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub(crate) use quota::tree_entering_quota;
 pub use reach::check_reach;
 pub use read::{
-    Interest, Onlooker, PurgeGain, check_remove_tree, list_trash, query, retain_reachable,
+    Interest, Onlooker, PurgeGain, check_remove_tree, find_name, list_trash, query,
+    retain_reachable,
 };
 pub use shared::{is_shareable, is_shared_by_others};
 pub(crate) use snapshot::history::owner_of_map;

@@ -10,6 +10,7 @@ mod backup;
 mod client;
 mod datanode;
 mod feed;
+mod find_name;
 mod grants;
 mod handles;
 mod leased_files;
@@ -240,6 +241,7 @@ impl NamenodeService {
             Method::Changes => self.changes(principal, request).await,
             Method::Subscribe => self.subscribe(principal, request).await,
             Method::Share => self.share(principal, request).await,
+            Method::FindName => self.find_name(principal, request).await,
             Method::Recalls => self.poll_recalls(principal, request).await,
             Method::ReportReplicas => self.report_replicas(request),
             Method::WaitLock => self.wait_lock(principal, request).await,

@@ -8,6 +8,7 @@ pub mod caching;
 pub mod common;
 pub mod datanode;
 pub mod feed;
+pub mod find_name;
 pub mod lease;
 pub mod leased_files;
 pub mod lock;

@@ -120,7 +120,7 @@ pub struct MutateRequest {
     #[prost(bytes = "vec", tag = "7")]
     pub request_key: Vec<u8>,
     /// New inodes get the group of their directory, and a new file's missing parents also its
-    /// permissions, as in HDFS. Feature level 4.
+    /// permissions, as in HDFS. Feature level 4. From level 11, write permission also suffices to set times.
     #[prost(bool, tag = "8")]
     pub inherits_group: bool,
     /// Names that it deletes or replaces do not go to the trash.

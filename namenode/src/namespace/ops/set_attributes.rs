@@ -1,9 +1,9 @@
 //! Changes mode, owner, group, times and replication. Who may do what follows chmod(2), chown(2) and
 //! utimensat(2).
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::{OutcomeValue, SetAttributes};
+use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
@@ -107,6 +107,13 @@ fn check_mode(cmd: &SetAttributes, ctx: &Context, record: &InodeRecord) -> Resul
 /// Only owners choose a time; who may write may say "now", for both.
 fn check_times(cmd: &SetAttributes, ctx: &Context, record: &InodeRecord) -> Result<(), OpError> {
     if permission::owns(&ctx.caller, record) {
+        return Ok(());
+    }
+    if ctx.inherits_group
+        && ctx.stamp.level >= level::HADOOP
+        && permission::allows(&ctx.caller, record, WRITE)
+    {
+        // Under the rules of HDFS, write permission is enough.
         return Ok(());
     }
     if cmd.atime_ns.is_some() || cmd.mtime_ns.is_some() || cmd.atime_now != cmd.mtime_now {

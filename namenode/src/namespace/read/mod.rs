@@ -10,6 +10,7 @@ use crate::store::{Read, SnapshotReader};
 mod access;
 mod changes;
 mod extents;
+mod find_name;
 mod key_order;
 mod list;
 mod list_tree;
@@ -27,6 +28,7 @@ mod usage;
 mod xattr;
 
 pub use changes::{Interest, Onlooker};
+pub use find_name::find_name;
 pub use purge_gain::PurgeGain;
 pub use remove_tree::check_remove_tree;
 pub use small_files::retain_reachable;

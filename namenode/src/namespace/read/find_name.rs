@@ -1,0 +1,54 @@
+//! Searches an inode's directory for its name, one page at a time.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::find_name::{FindNameReply, FindNameRequest};
+use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, live_inode, slot};
+
+use crate::namespace::error::OpError;
+use crate::namespace::permission::{EXECUTE, READ};
+use crate::namespace::{check_reach, delegation, inode, links, path};
+use crate::store::{self, Read, SnapshotReader};
+
+const PAGE_ENTRIES: usize = 8192;
+
+/// The caller must be allowed to list the directory, or, through a gateway, to search it.
+///
+/// # Errors
+/// `NotFound` if the inode has no name below the root.
+pub fn find_name(
+    read: &impl Read,
+    request: &FindNameRequest,
+    is_gateway: bool,
+) -> Result<FindNameReply, OpError> {
+    let (caller, id) = (&request.caller, InodeId(request.inode));
+    if slot(id.0) == DIRECTORY_SLOT {
+        return Ok(FindNameReply {
+            directory: Some(live_inode(id.0)),
+            name: DIRECTORY_NAME.to_vec(),
+        });
+    }
+    let (view, location) = (&SnapshotReader::new(read), Location::inode(id));
+    let missing = || path::failure(ErrorCode::NotFound, &location);
+    let record = store::inode::by_number(view, id)?.ok_or_else(missing)?;
+    let home = links::home(view, id, &record)?.ok_or_else(missing)?;
+    check_reach(read, caller, &[home.0])?;
+    let directory = path::resolve(view, caller, &Location::inode(home), false)?;
+    let access = if is_gateway { EXECUTE } else { READ | EXECUTE };
+    inode::check_access(caller, &location, &directory.inode, access)?;
+    delegation::check(view, caller, &directory)?;
+    let (mut reply, mut count) = (None, 0);
+    store::dirent::scan(view, home, &request.start_after, &mut |name, entry| {
+        count += 1;
+        let directory = (entry.inode == id.0).then_some(home.0);
+        if directory.is_some() || count == PAGE_ENTRIES {
+            reply = Some(FindNameReply {
+                directory,
+                name: name.to_vec(),
+            });
+        }
+        Ok(reply.is_none())
+    })?;
+    reply.ok_or_else(missing)
+}
