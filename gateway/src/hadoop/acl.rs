@@ -3,6 +3,7 @@
 use cairn_client::AccessListKind;
 use cairn_client::acl::{List, Lists, Tag, text};
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::snapshot::is_read_only;
 
 use super::{Exception, FileStatus, Refusal, Result, User};
 
@@ -56,7 +57,7 @@ impl User {
                 && matches!(tag, Tag::User(_) | Tag::NamedGroup(_) | Tag::Group)
         };
         let access = lists.access.entries().filter(|(tag, _)| is_extended(*tag));
-        let entries: Vec<_> = access
+        let mut entries: Vec<_> = access
             .map(|entry| ("", entry))
             .chain(lists.default.entries().map(|entry| ("default:", entry)))
             .collect();
@@ -69,6 +70,15 @@ impl User {
             }
         }
         let users = self.describe(&uids, &gids).await?;
+        // Lists are stored in the order of ids, and HDFS reports them in the order of names.
+        entries.sort_by_cached_key(|&(scope, (tag, _))| {
+            let name = match tag {
+                Tag::User(uid) => users.user_name(uid),
+                Tag::NamedGroup(gid) => users.group_name(gid),
+                _ => String::new(),
+            };
+            (scope, tag.number(), name)
+        });
         let texts = entries.into_iter().map(|(scope, (tag, permissions))| {
             scope.to_owned()
                 + &text(
@@ -83,9 +93,12 @@ impl User {
 
     pub(crate) async fn change_acl(&self, path: &[u8], change: AclChange<'_>) -> Result<()> {
         let (attributes, old) = self.lists(path).await?;
+        if is_read_only(attributes.inode) {
+            return Err(Refusal::read_only_snapshot());
+        }
         if self.caller.uid != 0 && self.caller.uid != attributes.uid {
             let message = format!(
-                "Permission denied: user={} is not the owner of {}",
+                "Permission denied: user={} is not the owner of inode={}",
                 self.name,
                 super::shown(path)
             );
@@ -94,16 +107,22 @@ impl User {
         let changed = async |naming: Naming| {
             let old = old.clone();
             let new = match change {
+                AclChange::RemoveAll | AclChange::Set("") => old.plain(),
+                AclChange::Modify("") | AclChange::RemoveEntries("") => old,
                 AclChange::Set(spec) => old.set(self.parse_acl(spec, naming).await?),
                 AclChange::Modify(spec) => old.modified(self.parse_acl(spec, naming).await?),
                 AclChange::RemoveEntries(spec) => {
                     old.without(&self.parse_acl(spec, Naming::Remove).await?)
                 }
                 AclChange::RemoveDefault => old.without_default(),
-                AclChange::RemoveAll => old.plain(),
             };
             let checked = new.check(attributes.kind() == InodeKind::Directory);
-            checked.map_err(|why| Refusal::new(Exception::Acl, format!("Invalid ACL: {why}")))?;
+            checked.map_err(|why| {
+                Refusal::new(
+                    Exception::Acl,
+                    format!("Invalid ACL: {why} Path: {}", super::shown(path)),
+                )
+            })?;
             Ok::<Lists, Refusal>(new)
         };
         // A change that is refused adds no name to the table.

@@ -4,11 +4,15 @@ use cairn_client::AttributeChange;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::file_time;
 use cairn_protocol::messages::common::InodeKind;
+use cairn_protocol::snapshot::is_read_only;
 
 use super::{Exception, Refusal, Result, User, shown};
 
 /// Set-user-ID and set-group-ID.
 const SET_ID: u32 = 0o6000;
+
+/// The bit of access(2).
+const WRITE: u32 = 2;
 
 /// Replicas that a file may have.
 const REPLICATION_MAX: u32 = 16;
@@ -16,7 +20,7 @@ const REPLICATION_MAX: u32 = 16;
 impl User {
     async fn change(&self, path: &[u8], change: AttributeChange) -> Result<()> {
         let changed = self
-            .fs
+            .fs_with_hdfs_rules()
             .set_attributes(
                 path,
                 AttributeChange {
@@ -112,8 +116,11 @@ impl User {
     pub(crate) async fn set_replication(&self, path: &[u8], replication: u32) -> Result<bool> {
         check_replication(replication, path)?;
         match self.fs.stat(path).await {
+            Ok(attributes) if is_read_only(attributes.inode) => {
+                return Err(Refusal::read_only_snapshot());
+            }
             Ok(attributes) if attributes.kind() == InodeKind::File => {}
-            Ok(_) => return Ok(false),
+            Ok(_) => return self.check_access(path, WRITE).await.map(|()| false),
             Err(error) if error.code() == ErrorCode::NotFound => return Ok(false),
             Err(error) => return Err(self.fail(error)),
         }
@@ -126,7 +133,12 @@ impl User {
 
     /// `mask` is as in access(2). The file must exist even if it is 0.
     pub(crate) async fn check_access(&self, path: &[u8], mask: u32) -> Result<()> {
-        self.stat(path).await?;
+        self.stat(path).await.map_err(|mut refusal| {
+            if refusal.exception == Exception::FileNotFound {
+                refusal.message = format!("Path not found: {}", shown(path));
+            }
+            refusal
+        })?;
         if mask != 0 {
             self.fs
                 .access(path, mask)

@@ -26,6 +26,8 @@ pub(crate) enum Exception {
     NoSuchMethod,
     NotEmpty,
     NotDirectory,
+    /// An `IOException`: only a client that repeats its call id may retry.
+    OutcomeUnknown,
     ParentNotDirectory,
     QuotaExceeded,
     Retriable,
@@ -41,6 +43,7 @@ pub(crate) enum Exception {
     /// Retriable: the user asks too often.
     TooOften,
     Unsupported,
+    XattrNotFound,
 }
 
 impl Exception {
@@ -62,7 +65,8 @@ impl Exception {
             Self::HadoopIllegalArgument => "org.apache.hadoop.HadoopIllegalArgumentException",
             Self::IllegalArgument => "java.lang.IllegalArgumentException",
             Self::InvalidToken => "org.apache.hadoop.security.token.SecretManager$InvalidToken",
-            Self::Io | Self::TooLarge => "java.io.IOException",
+            Self::Io | Self::OutcomeUnknown | Self::TooLarge => "java.io.IOException",
+            Self::XattrNotFound => "org.apache.hadoop.hdfs.protocol.XAttrNotFoundException",
             Self::NameTooLong => {
                 "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException"
             }
@@ -132,6 +136,21 @@ impl Refusal {
         Self::new(Exception::Unsupported, what.to_string())
     }
 
+    /// Unless a call creates its path, HDFS reports a file among the ancestors as a denied search.
+    pub(crate) fn for_lookup(mut self) -> Self {
+        if self.exception == Exception::ParentNotDirectory {
+            self.exception = Exception::AccessControl;
+        }
+        self
+    }
+
+    pub(crate) fn read_only_snapshot() -> Self {
+        Self::new(
+            Exception::SnapshotAccessControl,
+            "Modification on a read-only snapshot is disallowed",
+        )
+    }
+
     /// True if who asks is not believed; false also while nobody can say.
     pub(crate) fn is_about_proof(&self) -> bool {
         [Exception::Security, Exception::InvalidToken].contains(&self.exception)
@@ -149,6 +168,9 @@ impl Refusal {
                 format!("File does not exist: {}", error.subject())
             }
             Exception::FileNotFound => format!("Path is not a file: {}", error.subject()),
+            Exception::ParentNotDirectory => {
+                format!("Parent path is not a directory: {}", error.subject())
+            }
             Exception::AccessControl => format!("Permission denied: user={user}, {error}"),
             // The last attempt tells of one member alone.
             _ if matches!(error, Error::Unreachable { .. }) => format!(
@@ -206,7 +228,6 @@ fn exception(code: ErrorCode) -> Exception {
         | ErrorCode::TooLarge
         | ErrorCode::PreconditionFailed
         | ErrorCode::SessionExpired
-        | ErrorCode::OutcomeUnknown
         | ErrorCode::StaleEpoch
         | ErrorCode::Sealed
         | ErrorCode::WrongLength
@@ -218,6 +239,7 @@ fn exception(code: ErrorCode) -> Exception {
         | ErrorCode::StaleTerm
         | ErrorCode::NoLocks
         | ErrorCode::Deadlock => Exception::Io,
+        ErrorCode::OutcomeUnknown => Exception::OutcomeUnknown,
         ErrorCode::LockLost => Exception::LeaseExpired,
         ErrorCode::Internal => Exception::Runtime,
     }

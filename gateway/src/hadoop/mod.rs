@@ -5,6 +5,7 @@
 //! | `exception`, `token`, `checksum` | exceptions, the format of delegation tokens, MD5-of-CRC checksums |
 //! | `crc` | the CRCs that a file was written with |
 //! | `user` | the user that operations act for |
+//! | `reserved` | paths below `/.reserved` |
 //! | `status` | file statuses and listings |
 //! | `names` | mkdirs, both renames, delete, symbolic links |
 //! | `content` | create, append, truncate and concat, with their leases |
@@ -24,6 +25,7 @@ mod names;
 pub(crate) mod policies;
 mod quota;
 mod replication;
+mod reserved;
 pub(crate) mod snapshot_diff;
 pub(crate) mod snapshots;
 mod status;
@@ -36,6 +38,7 @@ pub(crate) use attributes::check_replication;
 pub(crate) use content::{already_exists, exists_as_directory, lease_holder};
 pub(crate) use exception::{Exception, Refusal};
 pub(crate) use quota::QUOTA_UNCHANGED;
+pub(crate) use reserved::ReservedPath;
 pub(crate) use status::{FileStatus, FileType, PAGE_ENTRIES, from_java_name, to_java_name};
 pub(crate) use user::{User, shown};
 

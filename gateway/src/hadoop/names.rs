@@ -4,11 +4,11 @@ use cairn_client::{Error, normalise};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::RenameMode;
+use cairn_protocol::snapshot::DIRECTORY_NAME;
 
-use super::{Exception, Refusal, Result, User, shown};
+use super::{Exception, Refusal, ReservedPath, Result, User, shown};
 
-/// Of the missing parents of a symbolic link.
-const DIRECTORY_MODE: u32 = 0o755;
+const STICKY: u32 = 0o1000;
 
 impl User {
     /// An existing directory is a success.
@@ -47,6 +47,12 @@ impl User {
             .step(0)
             .rename(source, target, RenameMode::NoReplace)
             .await;
+        if renamed
+            .as_ref()
+            .is_err_and(|error| error.code() == ErrorCode::NotADirectory)
+        {
+            self.check_ancestors(source, target).await?;
+        }
         let exists = |error: &Error| error.code() == ErrorCode::AlreadyExists;
         if renamed.as_ref().is_err_and(exists) || last_name(target).is_none() {
             if is_there(source, &name, target, true) {
@@ -66,7 +72,7 @@ impl User {
         match renamed {
             Ok(_) => Ok(true),
             Err(error) if is_a_plain_no(&error) => Ok(false),
-            Err(error) => Err(self.fail(error)),
+            Err(error) => Err(self.removal_failure(error, &[source, target]).await),
         }
     }
 
@@ -95,6 +101,7 @@ impl User {
         let Err(error) = self.step(0).rename(source, target, mode).await else {
             return Ok(());
         };
+        self.check_ancestors(source, target).await?;
         let is_directory = async |path: &[u8]| {
             Some(self.fs.stat_link(path).await.ok()?.kind() == InodeKind::Directory)
         };
@@ -117,14 +124,58 @@ impl User {
                 let message = format!("rename destination parent of {to} not found.");
                 Err(Refusal::new(Exception::FileNotFound, message))
             }
-            _ => Err(self.fail(error)),
+            _ => Err(self.removal_failure(error, &[source, target]).await),
         }
+    }
+
+    /// Fails if either path of a rename leads through a file.
+    async fn check_ancestors(&self, source: &[u8], target: &[u8]) -> Result<()> {
+        let check = async |path: &[u8]| match self.fs.stat_link(path).await {
+            Err(error) if error.code() == ErrorCode::NotADirectory => Err(self.fail(error)),
+            _ => Ok(()),
+        };
+        check(source).await.map_err(Refusal::for_lookup)?;
+        check(target).await
+    }
+
+    /// Names the cause of `NotPermitted` for a call that removes or replaces these paths.
+    async fn removal_failure(&self, error: Error, paths: &[&[u8]]) -> Refusal {
+        if error.code() != ErrorCode::NotPermitted {
+            return self.fail(error);
+        }
+        if paths
+            .iter()
+            .flat_map(|path| path.split(|&byte| byte == b'/'))
+            .any(|name| name == DIRECTORY_NAME)
+        {
+            return Refusal::read_only_snapshot();
+        }
+        for &path in paths.iter().filter(|_| self.caller.uid != 0) {
+            for directory in [parent(path), path.to_vec()] {
+                let found = self.fs.stat(&directory).await;
+                if found.is_ok_and(|it| it.mode & STICKY != 0 && it.uid != self.caller.uid) {
+                    let message = format!(
+                        "Permission denied by sticky bit: user={}, path=\"{}\", parent=\"{}\": {error}",
+                        self.name,
+                        shown(path),
+                        shown(&directory)
+                    );
+                    return Refusal::new(Exception::AccessControl, message);
+                }
+            }
+        }
+        self.fail(error)
     }
 
     /// False for the root and for a name that does not exist.
     pub(crate) async fn delete(&self, path: &[u8], recursive: bool) -> Result<bool> {
         if last_name(path).is_none() {
-            return Ok(false);
+            let is_refused = !recursive && self.stat(path).await?.size > 0;
+            return if is_refused {
+                Err(not_empty(path))
+            } else {
+                Ok(false)
+            };
         }
         let mut removed = match recursive {
             true => self.step(0).remove_tree(path).await,
@@ -138,20 +189,15 @@ impl User {
         }
         match removed {
             Ok(_) => Ok(true),
-            Err(error)
-                if matches!(error.code(), ErrorCode::NotFound | ErrorCode::NotADirectory) =>
-            {
-                Ok(false)
-            }
+            Err(error) if error.code() == ErrorCode::NotFound => Ok(false),
             Err(error) if error.code() == ErrorCode::NotEmpty => {
                 let is_empty = async || self.fs.stat_link(path).await.is_ok_and(|it| it.size == 0);
                 if recursive || is_empty().await {
                     return Err(super::snapshots::undeletable(path));
                 }
-                let message = format!("{} is non empty: Directory is not empty", shown(path));
-                Err(Refusal::new(Exception::NotEmpty, message))
+                Err(not_empty(path))
             }
-            Err(error) => Err(self.fail(error)),
+            Err(error) => Err(self.removal_failure(error, &[path]).await),
         }
     }
 
@@ -161,14 +207,32 @@ impl User {
         target: &[u8],
         parents: bool,
     ) -> Result<()> {
-        let normal = normalise(path).unwrap_or_default();
-        let slash = normal.iter().rposition(|&byte| byte == b'/').unwrap_or(0);
-        if parents && slash > 0 {
-            let made = self.fs.mkdir_all(&normal[..slash], DIRECTORY_MODE).await;
-            made.map_err(|error| self.fail(error))?;
+        if ReservedPath::parse(target).is_some() {
+            return Err(Refusal::new(
+                Exception::InvalidPath,
+                format!("Invalid target name: {}", shown(target)),
+            ));
+        }
+        if parents {
+            self.make_parents(path).await?;
         }
         let made = self.step(0).symlink(target, path).await;
         made.map(drop).map_err(|error| self.fail(error))
+    }
+
+    /// As in HDFS, missing parents get the permissions of the nearest existing directory.
+    async fn make_parents(&self, path: &[u8]) -> Result<()> {
+        let mut ancestor = parent(path);
+        let mode = loop {
+            match self.fs.stat(&ancestor).await {
+                Ok(found) => break found.mode & 0o777 | 0o300,
+                Err(error) if error.code() == ErrorCode::NotFound && ancestor != b"/" => {
+                    ancestor = parent(&ancestor)
+                }
+                Err(error) => return Err(self.fail(error)),
+            }
+        };
+        self.mkdirs(&parent(path), mode, true).await
     }
 
     pub(crate) async fn link_target(&self, path: &[u8]) -> Result<String> {
@@ -183,6 +247,26 @@ impl User {
         }
         Ok(String::from_utf8_lossy(&attributes.symlink_target).into_owned())
     }
+}
+
+fn not_empty(path: &[u8]) -> Refusal {
+    Refusal::new(
+        Exception::NotEmpty,
+        format!("{} is non empty: Directory is not empty", shown(path)),
+    )
+}
+
+/// The root is its own parent.
+fn parent(path: &[u8]) -> Vec<u8> {
+    let mut normal = normalise(path).unwrap_or_else(|_| path.to_vec());
+    normal.truncate(
+        normal
+            .iter()
+            .rposition(|&byte| byte == b'/')
+            .unwrap_or(0)
+            .max(1),
+    );
+    normal
 }
 
 /// Whether the name is where it is to go already, by the paths alone, as in HDFS. That is a success there.

@@ -46,9 +46,7 @@ pub(super) fn as_read_only(error: &Error) -> Option<Refusal> {
     let is_inside = path
         .split(|&byte| byte == b'/')
         .any(|name| name == DIRECTORY_NAME);
-    let message = "Modification on a read-only snapshot is disallowed";
-    (is_inside && error.code() == ErrorCode::NotPermitted)
-        .then(|| Refusal::new(Exception::SnapshotAccessControl, message))
+    (is_inside && error.code() == ErrorCode::NotPermitted).then(Refusal::read_only_snapshot)
 }
 
 pub(super) fn undeletable(path: &[u8]) -> Refusal {

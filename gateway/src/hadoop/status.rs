@@ -47,6 +47,27 @@ pub(crate) struct FileStatus {
 }
 
 impl User {
+    /// `None` if the path does not exist. Below a file, HDFS says so only to the superuser.
+    pub(crate) async fn path_status(
+        &self,
+        path: &[u8],
+        follow: bool,
+    ) -> Result<Option<FileStatus>> {
+        let found = if follow {
+            self.fs.stat(path).await
+        } else {
+            self.fs.stat_link(path).await
+        };
+        match found {
+            Ok(attributes) => self.status(&attributes).await.map(Some),
+            Err(error) if error.code() == ErrorCode::NotFound => self.reserved_status(path).await,
+            Err(error) if error.code() == ErrorCode::NotADirectory && self.caller.uid == 0 => {
+                Ok(None)
+            }
+            Err(error) => Err(self.fail(error)),
+        }
+    }
+
     pub(crate) async fn status(&self, attributes: &Attributes) -> Result<FileStatus> {
         let users = self.describe(&[attributes.uid], &[attributes.gid]).await?;
         Ok(self.status_with(&users, Vec::new(), attributes))

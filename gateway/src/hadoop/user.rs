@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cairn_client::{Error, FileSystem, Subject};
 use cairn_daemon::users::Users;
+use cairn_protocol::level;
 use cairn_protocol::messages::common::{Attributes, Caller};
 use md5::{Digest, Md5};
 
@@ -22,6 +23,8 @@ pub(crate) struct User {
     pub(crate) gateway_fs: FileSystem,
     /// Identifies the request across retries at other gateways.
     pub(crate) request_key: Option<[u8; 16]>,
+    /// The request names its file below `/.reserved/raw`.
+    pub(crate) is_raw: bool,
 }
 
 impl User {
@@ -35,6 +38,7 @@ impl User {
             fs: gateway_fs.on_behalf_of(caller.clone()),
             gateway_fs: gateway_fs.clone(),
             request_key: None,
+            is_raw: false,
             name,
             caller,
         })
@@ -62,12 +66,20 @@ impl User {
     /// The user with a umask, and the mode to create with. Hadoop sends the mode both with and
     /// without its umask, which does not apply below a default ACL; only the namenode knows of one.
     pub(crate) fn creating(&self, masked: u32, unmasked: Option<u32>) -> (Self, u32) {
-        // The owner needs all rights to parents that are made on the way, and others may search them if they may read the file.
-        let taken = unmasked.unwrap_or(masked) & !(masked | (masked & 0o044) >> 2) & 0o077;
+        // The owner needs its rights to parents that are made on the way.
+        let taken = unmasked.unwrap_or(masked) & !masked & 0o077;
         let mut user = self.clone();
         user.caller.umask = (taken | (taken & 0o044) >> 2) & !masked;
-        user.fs = self.fs.on_behalf_of(user.caller.clone());
+        user.fs = self.fs_with_hdfs_rules().on_behalf_of(user.caller.clone());
         (user, masked | taken)
+    }
+
+    /// The file system with HDFS's rules for groups, parents and times, where the cluster has them.
+    pub(super) fn fs_with_hdfs_rules(&self) -> FileSystem {
+        match self.fs.feature_level() >= level::HDFS {
+            true => self.fs.with_inherited_group(),
+            false => self.fs.clone(),
+        }
     }
 
     pub(crate) async fn stat(&self, path: &[u8]) -> Result<Attributes> {

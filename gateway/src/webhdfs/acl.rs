@@ -12,7 +12,7 @@ pub(super) async fn status(call: &Call) -> Answer {
         "entries": entries,
         "group": status.group,
         "owner": status.owner,
-        "permission": format!("{:o}", status.permission & 0o777),
+        "permission": format!("{:o}", status.permission),
         "stickyBit": status.permission & 0o1000 != 0,
     }})))
 }

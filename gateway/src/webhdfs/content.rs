@@ -5,7 +5,11 @@ use super::{Answer, Call, Refusal};
 
 pub(super) async fn concat(call: &Call) -> Answer {
     let sources = call.params.required("sources")?.split(|&byte| byte == b',');
-    let sources: Vec<&[u8]> = sources.filter(|source| !source.is_empty()).collect();
+    let mut paths = Vec::new();
+    for source in sources.filter(|source| !source.is_empty()) {
+        paths.push(call.user.resolve_path(source, true).await?);
+    }
+    let sources: Vec<_> = paths.iter().map(Vec::as_slice).collect();
     call.user.concat(&call.path, &sources).await?;
     Ok(empty())
 }

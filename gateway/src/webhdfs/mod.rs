@@ -53,7 +53,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::connections::ClientAddress;
 use crate::error::GatewayError;
-use crate::hadoop::{AclChange, User};
+use crate::hadoop::{AclChange, ReservedPath, User};
 use crate::params::Params;
 use crate::record::Notes;
 use crate::server::Shared;
@@ -153,29 +153,43 @@ async fn answer(shared: &Arc<Shared>, question: Question, upload: &mut Upload) -
     let mut who = who::authenticate(shared, headers, &question.params).await?;
     Notes::of(&question.parts.extensions).user(&who.name);
     admit(shared, &question, &who)?;
+    let mut user = User::new(shared, who.name.clone(), who.caller.clone()).await?;
+    user.is_raw = matches!(
+        ReservedPath::parse(&question.path),
+        Some(ReservedPath::Raw { .. })
+    );
+    let path = user
+        .resolve_path(&question.path, !question.parts.method.is_safe())
+        .await?;
     let registered = match question.operation {
         Operation::Create | Operation::Mkdirs | Operation::CreateSymlink => {
-            who.prepare_to_create(shared, &question.path).await
+            who.prepare_to_create(shared, &path).await
         }
         Operation::GetDelegationToken if shared.wants_tokens() => who.register(shared).await,
         _ => Ok(()),
     };
     registered.map_err(|error| Refusal::of(&error, &who.name))?;
-    let user = User::new(shared, who.name.clone(), who.caller.clone()).await?;
+    user.caller = who.caller.clone();
+    user.fs = user.gateway_fs.on_behalf_of(who.caller.clone());
     let call = Call {
         fs: user.fs.clone(),
         shared: Arc::clone(shared),
         operation: question.operation,
         who,
         user,
-        path: question.path,
+        path,
         params: question.params,
         method: question.parts.method,
         uri: question.parts.uri,
         headers: question.parts.headers,
         from: question.from,
     };
-    carry_out(&call, upload).await
+    carry_out(&call, upload)
+        .await
+        .map_err(|refusal| match call.operation {
+            Operation::Create | Operation::Mkdirs | Operation::Rename => refusal,
+            _ => refusal.for_lookup(),
+        })
 }
 
 async fn carry_out(call: &Call, body: &mut Upload) -> Answer {

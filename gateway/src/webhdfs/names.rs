@@ -16,7 +16,10 @@ pub(super) async fn mkdirs(call: &Call) -> Answer {
 
 /// Hadoop's first rename without options, and its second with them.
 pub(super) async fn rename(call: &Call) -> Answer {
-    let target = call.path_in("destination")?;
+    let target = &call
+        .user
+        .resolve_path(call.path_in("destination")?, true)
+        .await?;
     let Some(options) = call.params.text("renameoptions") else {
         return Ok(boolean(call.user.rename(&call.path, target).await?));
     };
@@ -46,9 +49,8 @@ pub(super) async fn delete(call: &Call) -> Answer {
 pub(super) async fn create_symlink(call: &Call) -> Answer {
     let target = call.params.required("destination")?;
     let parents = call.params.flag("createparent")?.unwrap_or(false);
-    call.user
-        .create_symlink(&call.path, target, parents)
-        .await?;
+    let (user, _) = call.user.creating(DIRECTORY_MODE, None);
+    user.create_symlink(&call.path, target, parents).await?;
     Ok(empty())
 }
 

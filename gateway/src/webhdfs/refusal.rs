@@ -13,16 +13,18 @@ impl Exception {
         match self {
             Self::Security => StatusCode::UNAUTHORIZED,
             Self::FileNotFound => StatusCode::NOT_FOUND,
-            Self::HadoopIllegalArgument | Self::IllegalArgument | Self::Unsupported => {
-                StatusCode::BAD_REQUEST
-            }
+            Self::HadoopIllegalArgument
+            | Self::InvalidPath
+            | Self::IllegalArgument
+            | Self::Unsupported => StatusCode::BAD_REQUEST,
             Self::Runtime => StatusCode::INTERNAL_SERVER_ERROR,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::TooOften => StatusCode::TOO_MANY_REQUESTS,
             Self::AccessControl
             | Self::Acl
             | Self::AlreadyBeingCreated
-            | Self::InvalidPath
+            | Self::OutcomeUnknown
+            | Self::XattrNotFound
             | Self::LeaseExpired
             | Self::NoSuchMethod
             | Self::Authorization

@@ -5,7 +5,6 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use cairn_client::Error;
 use cairn_protocol::ErrorCode;
-use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::query::ListingEntry;
 use futures::StreamExt;
 use serde::Serialize;
@@ -74,16 +73,25 @@ impl StatusDocument {
 }
 
 pub(super) async fn file_status(call: &Call) -> Answer {
-    answer_status(call, call.fs.stat(call.place()).await).await
+    answer_status(call, true).await
 }
 
 pub(super) async fn link_status(call: &Call) -> Answer {
-    answer_status(call, call.fs.stat_link(call.place()).await).await
+    answer_status(call, false).await
 }
 
-async fn answer_status(call: &Call, attributes: Result<Attributes, Error>) -> Answer {
-    let attributes = attributes.map_err(|error| call.fail(error))?;
-    let status = StatusDocument::new(call.user.status(&attributes).await?, false);
+async fn answer_status(call: &Call, follow: bool) -> Answer {
+    let status = call
+        .user
+        .path_status(&call.path, follow)
+        .await?
+        .ok_or_else(|| {
+            Refusal::new(
+                Exception::FileNotFound,
+                format!("File does not exist: {}", call.path_text()),
+            )
+        })?;
+    let status = StatusDocument::new(status, false);
     Ok(json_answer(json!({ "FileStatus": status })))
 }
 
@@ -142,6 +150,12 @@ impl Pages {
 
 /// Page by page, so that memory does not grow with the directory. If a page fails the connection breaks: half a listing is none.
 pub(super) async fn list(call: &Call) -> Answer {
+    if let Some(entries) = call.user.reserved_listing(&call.path).await? {
+        let statuses = entries.map(|status| StatusDocument::new(status, false));
+        return Ok(json_answer(
+            json!({ "FileStatuses": { "FileStatus": statuses } }),
+        ));
+    }
     let first = call
         .fs
         .list_page(call.place(), Vec::new(), PAGE_ENTRIES, true);

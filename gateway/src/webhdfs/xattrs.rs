@@ -70,7 +70,8 @@ fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
 
 /// One attribute as clients read it. Names are text there.
 fn entry(name: &[u8], value: &[u8], encoding: Encoding) -> Value {
-    json!({ "name": String::from_utf8_lossy(name), "value": encoding.encode(value) })
+    let value = (!value.is_empty()).then(|| encoding.encode(value));
+    json!({ "name": String::from_utf8_lossy(name), "value": value })
 }
 
 pub(super) async fn get(call: &Call) -> Answer {

@@ -12,7 +12,7 @@ use md5::{Digest, Md5};
 use tokio::time::Instant;
 
 use super::methods::{Kind, METHODS, dispatch};
-use crate::hadoop::{Exception, Refusal, Result, User, shown};
+use crate::hadoop::{Exception, Refusal, ReservedPath, Result, User, shown};
 use crate::hdfs::connection::decode;
 use crate::hdfs::locations::Gateways;
 use crate::hdfs::messages::rpc::{MethodHeader, RpcRequestHeader};
@@ -38,25 +38,32 @@ pub(super) struct Call {
     pub(super) from: SocketAddr,
     /// The client is Hadoop's own, the only one that counts its retries.
     pub(super) is_java: bool,
+    kind: Kind,
     /// For the audit log: the paths that the method has checked, and what it sets.
     paths: Vec<String>,
     pub(super) details: Option<String>,
 }
 
 impl Call {
-    /// Checks a path of the request.
-    pub(super) fn path<'a>(&mut self, path: &'a str) -> Result<&'a [u8]> {
+    /// Checks a path of the request, and resolves `/.reserved`.
+    pub(super) async fn path(&mut self, path: &str) -> Result<Vec<u8>> {
         let text = shown(path.as_bytes());
         let is_invalid = normalise(path.as_bytes())
             .is_err_and(|failure| failure.code == ErrorCode::InvalidArgument);
         if is_invalid || !path.starts_with('/') {
             return Err(Refusal::new(
                 Exception::InvalidPath,
-                format!("Invalid path name {text}"),
+                format!("Invalid path name {text}. Absolute path required, without \"..\" or NUL"),
             ));
         }
         self.paths.push(text);
-        Ok(path.as_bytes())
+        self.user.is_raw = matches!(
+            ReservedPath::parse(path.as_bytes()),
+            Some(ReservedPath::Raw { .. })
+        );
+        self.user
+            .resolve_path(path.as_bytes(), self.kind == Kind::Change)
+            .await
     }
 
     /// The user who is about to create `path`, with an id and HDFS's rule for groups.
@@ -116,6 +123,14 @@ impl Request {
             ),
             Err(refusal) => (Err(refusal), Vec::new(), None),
         };
+        let result = result.map_err(|refusal| match name {
+            // The request key makes a retry safe.
+            _ if refusal.exception == Exception::OutcomeUnknown && self.identity.is_some() => {
+                Refusal::new(Exception::Retriable, refusal.message)
+            }
+            "create" | "mkdirs" | "rename" | "rename2" => refusal,
+            _ => refusal.for_lookup(),
+        });
         let failed = result.as_ref().err().map(|refusal| refusal.exception);
         let took = began.elapsed();
         self.shared
@@ -178,6 +193,7 @@ impl Request {
             user,
             from: self.from,
             is_java: self.is_java,
+            kind,
             paths: Vec::new(),
             details: None,
         })

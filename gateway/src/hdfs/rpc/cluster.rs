@@ -106,7 +106,7 @@ pub(super) async fn groups(call: &mut Call, users: NameList) -> Result<NameList>
 
 /// Without encryption zones, the root encloses every path, even one that does not exist.
 pub(super) async fn enclosing_root(call: &mut Call, request: PathRequest) -> Result<PathRequest> {
-    call.path(&request.path)?;
+    call.path(&request.path).await?;
     Ok(PathRequest {
         path: "/".to_owned(),
     })

@@ -27,7 +27,7 @@ pub(super) async fn open_files(
     call: &mut Call,
     request: OpenFilesRequest,
 ) -> Result<OpenFilesReply> {
-    let path = call.path(request.path.as_deref().unwrap_or("/"))?;
+    let path = &*call.path(request.path.as_deref().unwrap_or("/")).await?;
     let user = &call.user;
     let tree = Tree::for_superuser(user, path)?;
     // A lease never holds up a decommission: the leader seals the open chunks.
@@ -76,7 +76,7 @@ pub(super) async fn corrupt_files(
     call: &mut Call,
     request: PathTextRequest,
 ) -> Result<CorruptFilesReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let user = &call.user;
     let tree = Tree::for_superuser(user, path)?;
     let status = user.fs.status_summary().await;

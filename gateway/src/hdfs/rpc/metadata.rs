@@ -24,13 +24,13 @@ fn invalid(message: impl Into<String>) -> Refusal {
 }
 
 pub(super) async fn set_permission(call: &mut Call, request: SetPermissionRequest) -> Result<()> {
-    let (path, mode) = (call.path(&request.path)?, mode(&request.permission));
+    let (path, mode) = (&*call.path(&request.path).await?, mode(&request.permission));
     call.details = Some(format!("permission={mode:o}"));
     call.user.set_permission(path, mode).await
 }
 
 pub(super) async fn set_owner(call: &mut Call, request: SetOwnerRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let [owner, group] =
         [&request.user, &request.group].map(|name| name.as_deref().filter(|name| !name.is_empty()));
     call.details = Some(format!(
@@ -42,7 +42,7 @@ pub(super) async fn set_owner(call: &mut Call, request: SetOwnerRequest) -> Resu
 }
 
 pub(super) async fn set_quota(call: &mut Call, request: SetQuotaRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     if request.storage_type.is_some() {
         return Err(Refusal::unsupported(
             "quotas by storage type are not supported",
@@ -58,7 +58,7 @@ pub(super) async fn set_quota(call: &mut Call, request: SetQuotaRequest) -> Resu
 }
 
 pub(super) async fn set_times(call: &mut Call, request: SetTimesRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     // -1 leaves a time as it is.
     let [mtime, atime] = [request.mtime, request.atime]
         .map(|time| Some(time.cast_signed()).filter(|time| *time != -1));
@@ -70,7 +70,7 @@ pub(super) async fn set_replication(
     request: PathNumberRequest,
 ) -> Result<BooleanReply> {
     let (path, replication) = (
-        call.path(&request.path)?,
+        &*call.path(&request.path).await?,
         u32::try_from(request.value).unwrap_or(u32::MAX),
     );
     call.details = Some(format!("replication={replication}"));
@@ -80,7 +80,7 @@ pub(super) async fn set_replication(
 }
 
 pub(super) async fn acl_status(call: &mut Call, request: PathRequest) -> Result<AclStatusReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let (status, entries) = call.user.acl_status(path).await?;
     let status = AclStatus {
         owner: status.owner,
@@ -137,9 +137,17 @@ async fn change_acl(
     request: AclRequest,
     change: fn(&str) -> AclChange<'_>,
 ) -> Result<()> {
-    let (path, spec) = (call.path(&request.path)?, acl_spec(&request.entries)?);
+    let (path, spec) = (
+        &*call.path(&request.path).await?,
+        acl_spec(&request.entries)?,
+    );
     call.details = (!spec.is_empty()).then(|| format!("aclspec={spec:.4096}"));
-    call.user.change_acl(path, change(&spec)).await
+    let changed = call.user.change_acl(path, change(&spec)).await;
+    // Only WebHDFS has a text form that can be malformed. Here the entries themselves are invalid.
+    changed.map_err(|refusal| match refusal.exception {
+        Exception::IllegalArgument => Refusal::new(Exception::Acl, refusal.message),
+        _ => refusal,
+    })
 }
 
 pub(super) async fn set_acl(call: &mut Call, request: AclRequest) -> Result<()> {
@@ -183,7 +191,7 @@ fn xattr(name: &[u8], value: Option<Vec<u8>>) -> Option<Xattr> {
 }
 
 pub(super) async fn get_xattrs(call: &mut Call, request: XattrsRequest) -> Result<XattrsReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let names = request
         .xattrs
         .iter()
@@ -192,13 +200,13 @@ pub(super) async fn get_xattrs(call: &mut Call, request: XattrsRequest) -> Resul
     let found = call.user.get_xattrs(path, names).await?.into_iter();
     Ok(XattrsReply {
         xattrs: found
-            .filter_map(|(name, value)| xattr(&name, Some(value)))
+            .filter_map(|(name, value)| xattr(&name, (!value.is_empty()).then_some(value)))
             .collect(),
     })
 }
 
 pub(super) async fn list_xattrs(call: &mut Call, request: PathRequest) -> Result<XattrsReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let names = call.user.list_xattrs(path).await?;
     Ok(XattrsReply {
         xattrs: names.iter().filter_map(|name| xattr(name, None)).collect(),
@@ -219,7 +227,10 @@ fn one_xattr(call: &mut Call, xattrs: &[Xattr]) -> Result<(Vec<u8>, Vec<u8>)> {
 }
 
 pub(super) async fn set_xattr(call: &mut Call, request: XattrsRequest) -> Result<()> {
-    let (path, flags) = (call.path(&request.path)?, request.flags.unwrap_or(0));
+    let (path, flags) = (
+        &*call.path(&request.path).await?,
+        request.flags.unwrap_or(0),
+    );
     let (name, value) = one_xattr(call, &request.xattrs)?;
     call.user
         .set_xattr(
@@ -233,7 +244,7 @@ pub(super) async fn set_xattr(call: &mut Call, request: XattrsRequest) -> Result
 }
 
 pub(super) async fn remove_xattr(call: &mut Call, request: XattrsRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let (name, _) = one_xattr(call, &request.xattrs)?;
     call.user.remove_xattr(path, &name).await
 }

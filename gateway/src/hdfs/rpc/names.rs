@@ -13,7 +13,7 @@ pub(super) fn mode(permission: &Permission) -> u32 {
 }
 
 pub(super) async fn mkdirs(call: &mut Call, request: MkdirsRequest) -> Result<BooleanReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let (user, mode) = call
         .creator(path)
         .await?
@@ -23,21 +23,27 @@ pub(super) async fn mkdirs(call: &mut Call, request: MkdirsRequest) -> Result<Bo
 }
 
 pub(super) async fn rename(call: &mut Call, request: RenameRequest) -> Result<BooleanReply> {
-    let (source, target) = (call.path(&request.source)?, call.path(&request.target)?);
+    let (source, target) = (
+        &*call.path(&request.source).await?,
+        &*call.path(&request.target).await?,
+    );
     Ok(BooleanReply {
         result: call.user.rename(source, target).await?,
     })
 }
 
 pub(super) async fn rename2(call: &mut Call, request: RenameRequest) -> Result<()> {
-    let (source, target) = (call.path(&request.source)?, call.path(&request.target)?);
+    let (source, target) = (
+        &*call.path(&request.source).await?,
+        &*call.path(&request.target).await?,
+    );
     call.user
         .rename2(source, target, request.overwrite.unwrap_or(false))
         .await
 }
 
 pub(super) async fn delete(call: &mut Call, request: DeleteRequest) -> Result<BooleanReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.details = Some(format!("recursive={}", request.recursive));
     Ok(BooleanReply {
         result: call.user.delete(path, request.recursive).await?,
@@ -45,25 +51,25 @@ pub(super) async fn delete(call: &mut Call, request: DeleteRequest) -> Result<Bo
 }
 
 pub(super) async fn create_symlink(call: &mut Call, request: SymlinkRequest) -> Result<()> {
-    let path = call.path(&request.link)?;
+    let path = &*call.path(&request.link).await?;
     let user = call.creator(path).await?;
     user.create_symlink(path, request.target.as_bytes(), request.create_parent)
         .await
 }
 
 pub(super) async fn concat(call: &mut Call, request: ConcatRequest) -> Result<()> {
-    let target = call.path(&request.target)?;
-    let sources = request
-        .sources
-        .iter()
-        .map(|source| call.path(source))
-        .collect::<Result<Vec<_>>>()?;
+    let target = &*call.path(&request.target).await?;
+    let mut sources = Vec::new();
+    for source in &request.sources {
+        sources.push(call.path(source).await?);
+    }
+    let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();
     call.user.concat(target, &sources).await
 }
 
 /// True: the file is usable at once, because there is no block recovery.
 pub(super) async fn truncate(call: &mut Call, request: PathNumberRequest) -> Result<BooleanReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.details = Some(format!("newlength={}", request.value));
     call.user.truncate(path, request.value).await?;
     Ok(BooleanReply { result: true })

@@ -27,36 +27,36 @@ pub(super) async fn list_storage(_: &mut Call, (): ()) -> Result<StoragePolicies
 }
 
 pub(super) async fn storage(call: &mut Call, request: PathRequest) -> Result<StoragePoliciesReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user.check_policy_access(path).await?;
     list_storage(call, ()).await
 }
 
 pub(super) async fn set_storage(call: &mut Call, request: PathTextRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user.set_storage_policy(path, &request.text).await
 }
 
 pub(super) async fn unset_storage(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user.set_storage_policy(path, HOT).await
 }
 
 /// A reply without a policy means replication.
 pub(super) async fn erasure_coding(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user.check_policy_access(path).await
 }
 
 pub(super) async fn set_erasure_coding(call: &mut Call, request: PathTextRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user
         .set_erasure_coding_policy(path, &request.text)
         .await
 }
 
 pub(super) async fn unset_erasure_coding(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user.unset_erasure_coding_policy(path).await
 }
 

@@ -1,14 +1,16 @@
 //! Statuses, listings and block locations.
 
-use cairn_client::{BlockLocations, Error};
+use cairn_client::BlockLocations;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::snapshot::export_inode;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::call::Call;
 use crate::hadoop::{
-    self, Exception, FileType, PAGE_ENTRIES, Refusal, Result, from_java_name, shown, to_java_name,
+    self, Exception, FileType, PAGE_ENTRIES, Refusal, ReservedPath, Result, from_java_name, shown,
+    to_java_name,
 };
 use crate::hdfs::block::{Block, READ_STAMP};
 use crate::hdfs::messages::common::BlockGrant;
@@ -60,45 +62,29 @@ pub(super) fn encode_status(status: hadoop::FileStatus) -> FileStatus {
     }
 }
 
-/// A path that does not exist is no error in these calls.
-fn found<T>(call: &Call, result: std::result::Result<T, Error>) -> Result<Option<T>> {
-    match result {
-        Ok(value) => Ok(Some(value)),
-        Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::NotADirectory) => {
-            Ok(None)
-        }
-        Err(error) => Err(call.user.fail(error)),
-    }
-}
-
-async fn status_reply(
-    call: &Call,
-    attributes: std::result::Result<Attributes, Error>,
-) -> Result<StatusReply> {
-    let status = match found(call, attributes)? {
-        Some(attributes) => Some(encode_status(call.user.status(&attributes).await?)),
-        None => None,
-    };
-    Ok(StatusReply { status })
+async fn status_reply(call: &Call, path: &[u8], follow: bool) -> Result<StatusReply> {
+    let status = call.user.path_status(path, follow).await?;
+    Ok(StatusReply {
+        status: status.map(encode_status),
+    })
 }
 
 pub(super) async fn file_info(call: &mut Call, request: PathRequest) -> Result<StatusReply> {
-    let path = call.path(&request.path)?;
-    status_reply(call, call.user.fs.stat(path).await).await
+    let path = &*call.path(&request.path).await?;
+    status_reply(call, path, true).await
 }
 
 pub(super) async fn file_link_info(call: &mut Call, request: PathRequest) -> Result<StatusReply> {
-    let path = call.path(&request.path)?;
-    status_reply(call, call.user.fs.stat_link(path).await).await
+    let path = &*call.path(&request.path).await?;
+    status_reply(call, path, false).await
 }
 
 pub(super) async fn located_file_info(
     call: &mut Call,
     request: PathRequest,
 ) -> Result<StatusReply> {
-    let path = call.path(&request.path)?;
-    let attributes = call.user.fs.stat(path).await;
-    let mut reply = status_reply(call, attributes).await?;
+    let path = &*call.path(&request.path).await?;
+    let mut reply = status_reply(call, path, true).await?;
     if let Some(status) = reply.status.take() {
         reply.status = Some(with_locations(call, path.to_vec(), status).await?);
     }
@@ -106,7 +92,7 @@ pub(super) async fn located_file_info(
 }
 
 pub(super) async fn listing(call: &mut Call, request: ListingRequest) -> Result<ListingReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let call = &*call;
     let limit = if request.need_location {
         LOCATED_PAGE_ENTRIES
@@ -118,8 +104,16 @@ pub(super) async fn listing(call: &mut Call, request: ListingRequest) -> Result<
         .fs
         .list_page(path, from_java_name(&request.start_after), limit, true)
         .await;
-    let Some(page) = found(call, page)? else {
-        return Ok(ListingReply { listing: None });
+    let page = match page {
+        Err(error) if error.code() == ErrorCode::NotFound => {
+            let entries = call.user.reserved_listing(path).await?;
+            let listing = entries.map(|it| Listing {
+                entries: it.map(encode_status).into(),
+                remaining: 0,
+            });
+            return Ok(ListingReply { listing });
+        }
+        page => page.map_err(|error| call.user.fail(error))?,
     };
     let entries = call.user.statuses(path, &page.entries).await?;
     let entries = entries
@@ -170,9 +164,11 @@ async fn with_locations(call: &Call, path: Vec<u8>, mut status: FileStatus) -> R
                 .block_locations(path.as_slice(), 0, status.length)
                 .await
             {
-                Ok(blocks) => located_blocks(call, &blocks).await?,
+                Ok(blocks) if Some(export_inode(blocks.attributes.inode)) == status.file_id => {
+                    located_blocks(call, &blocks).await?
+                }
                 Err(error) if error.code().is_retryable() => return Err(call.user.fail(error)),
-                Err(_) => LocatedBlocks {
+                _ => LocatedBlocks {
                     file_length: status.length,
                     is_last_block_complete: true,
                     ..LocatedBlocks::default()
@@ -187,13 +183,20 @@ pub(super) async fn block_locations(
     call: &mut Call,
     request: BlockLocationsRequest,
 ) -> Result<BlockLocationsReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let blocks = call
         .user
         .fs
         .block_locations(path, request.offset, request.length.max(1))
         .await;
     let blocks = blocks.map_err(|error| call.user.fail(error))?;
+    if let Some(ReservedPath::Inode { id, rest }) = ReservedPath::parse(request.path.as_bytes())
+        && rest.is_empty()
+        && id.0 != blocks.attributes.inode
+    {
+        let message = format!("{} is a link, or was replaced meanwhile", shown(path));
+        return Err(Refusal::new(Exception::FileNotFound, message));
+    }
     Ok(BlockLocationsReply {
         locations: Some(located_blocks(call, &blocks).await?),
     })
@@ -232,14 +235,14 @@ async fn located_blocks(call: &Call, located: &BlockLocations) -> Result<Located
 }
 
 pub(super) async fn link_target(call: &mut Call, request: PathRequest) -> Result<PathRequest> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     Ok(PathRequest {
         path: call.user.link_target(path).await?,
     })
 }
 
 async fn file(call: &mut Call, request: &PathRequest) -> Result<Attributes> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let attributes = call.user.stat(path).await?;
     if attributes.kind() != InodeKind::File {
         return Err(Refusal::new(
@@ -264,7 +267,7 @@ pub(super) async fn is_file_closed(call: &mut Call, request: PathRequest) -> Res
 }
 
 pub(super) async fn check_access(call: &mut Call, request: PathNumberRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user
         .check_access(path, (request.value & 7) as u32)
         .await

@@ -15,17 +15,17 @@ use crate::hdfs::messages::snapshots::{
 };
 
 pub(super) async fn allow(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user.allow_snapshot(path).await
 }
 
 pub(super) async fn disallow(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.user.disallow_snapshot(path).await
 }
 
 pub(super) async fn create(call: &mut Call, request: SnapshotRequest) -> Result<PathRequest> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.details = Some(format!("snapshotname={}", request.name()));
     let path = call
         .user
@@ -36,7 +36,7 @@ pub(super) async fn create(call: &mut Call, request: SnapshotRequest) -> Result<
 
 pub(super) async fn rename(call: &mut Call, request: SnapshotRequest) -> Result<()> {
     let (path, from, to) = (
-        call.path(&request.path)?,
+        &*call.path(&request.path).await?,
         request.name(),
         request.second_name(),
     );
@@ -47,7 +47,7 @@ pub(super) async fn rename(call: &mut Call, request: SnapshotRequest) -> Result<
 }
 
 pub(super) async fn delete(call: &mut Call, request: SnapshotRequest) -> Result<()> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     call.details = Some(format!("snapshotname={}", request.name()));
     call.user
         .delete_snapshot(path, request.name().as_bytes())
@@ -72,7 +72,7 @@ pub(super) async fn directories(call: &mut Call, (): ()) -> Result<Snapshottable
 }
 
 pub(super) async fn list(call: &mut Call, request: PathRequest) -> Result<SnapshotListingReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let found = call.user.snapshots(path).await?.into_iter();
     let snapshots = found.map(|it| SnapshotStatus {
         status: encode_status(it.status),
@@ -88,7 +88,7 @@ pub(super) async fn list(call: &mut Call, request: PathRequest) -> Result<Snapsh
 
 async fn differences(call: &mut Call, request: &SnapshotRequest) -> Result<SnapshotDiff> {
     let (path, from, to) = (
-        call.path(&request.path)?,
+        &*call.path(&request.path).await?,
         request.name(),
         request.second_name(),
     );

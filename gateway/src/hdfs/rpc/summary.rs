@@ -10,7 +10,7 @@ pub(super) async fn content_summary(
     call: &mut Call,
     request: PathRequest,
 ) -> Result<ContentSummaryReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     let found = call.user.summary(path).await?;
     let summary = ContentSummary {
         length: found.totals.length,

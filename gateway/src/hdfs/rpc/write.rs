@@ -29,7 +29,7 @@ const LOCATIONS_MIN: usize = 3;
 const CLIENT_WINDOW_BYTES: u64 = 5 << 20;
 
 pub(super) async fn create(call: &mut Call, request: CreateRequest) -> Result<StatusReply> {
-    let path = call.path(&request.path)?;
+    let path = &*call.path(&request.path).await?;
     check_replication(request.replication, path)?;
     if request
         .erasure_coding_policy
@@ -76,7 +76,7 @@ pub(super) async fn create(call: &mut Call, request: CreateRequest) -> Result<St
 
 /// Names no last block, so every client goes on with `addBlock`.
 pub(super) async fn append(call: &mut Call, request: ClientPathRequest) -> Result<AppendReply> {
-    let (path, user) = (call.path(&request.path)?, &call.user);
+    let (path, user) = (&*call.path(&request.path).await?, &call.user);
     let file = user
         .append(path, lease_holder(&user.name, &request.client))
         .await?;
@@ -86,13 +86,13 @@ pub(super) async fn append(call: &mut Call, request: ClientPathRequest) -> Resul
 }
 
 /// An open file is found by its block or id, so that it may be renamed; by its path only without them.
-fn open_file(
+async fn open_file(
     call: &mut Call,
     path: &str,
     block: Option<Block>,
     file_id: Option<u64>,
 ) -> Result<Place> {
-    let path = call.path(path)?;
+    let path = &*call.path(path).await?;
     let inode = block
         .map(|block| block.inode)
         .or(file_id.filter(|id| *id != 0).map(InodeId));
@@ -136,7 +136,7 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
         .previous
         .map(|block| Block::decode(&call.user.fs, &block))
         .transpose()?;
-    let place = open_file(call, &request.path, previous, request.file_id)?;
+    let place = open_file(call, &request.path, previous, request.file_id).await?;
     let (file, stamp) = leased_file(
         call,
         place,
@@ -247,7 +247,7 @@ pub(super) async fn update_pipeline(call: &mut Call, request: UpdatePipelineRequ
 ///
 /// At the end of a block, `hsync` has no packet to carry its flag and makes only this call.
 pub(super) async fn fsync(call: &mut Call, request: FsyncRequest) -> Result<()> {
-    let place = open_file(call, &request.path, None, request.file_id)?;
+    let place = open_file(call, &request.path, None, request.file_id).await?;
     let (file, _) = leased_file(call, place, &request.client, None).await?;
     let fs = &call.user.gateway_fs;
     let length = request.last_block_length.unwrap_or(0).cast_unsigned();
@@ -264,7 +264,7 @@ pub(super) async fn complete(call: &mut Call, request: CompleteRequest) -> Resul
         .last
         .map(|block| Block::decode(&call.user.fs, &block))
         .transpose()?;
-    let place = open_file(call, &request.path, last, request.file_id)?;
+    let place = open_file(call, &request.path, last, request.file_id).await?;
     let (user, fs) = (&call.user, &call.user.gateway_fs);
     let fail = |error: cairn_client::Error| {
         user.fail(error.about(Place::from(request.path.as_str()).subject()))
@@ -297,7 +297,7 @@ pub(super) async fn renew_lease(call: &mut Call, request: RenewLeaseRequest) -> 
 
 /// True at once: the length is final when the lease has ended.
 pub(super) async fn recover_lease(call: &mut Call, request: PathRequest) -> Result<BooleanReply> {
-    let (path, user) = (call.path(&request.path)?, &call.user);
+    let (path, user) = (&*call.path(&request.path).await?, &call.user);
     user.fs
         .revoke_lease(path, 0)
         .await

@@ -1,5 +1,6 @@
 //! WebHDFS against a cluster in this process: each operation, as clients written for Hadoop see it.
 
+mod conventions;
 mod names;
 mod quotas;
 mod redirects;
