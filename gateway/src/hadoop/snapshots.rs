@@ -1,8 +1,10 @@
 //! Snapshots, with Hadoop's answers and exceptions.
 
-use cairn_client::{Attributes, Error, SnapshotPeriod, Subject, join, normalise};
+use cairn_client::{Attributes, Error, InodeId, SnapshotPeriod, Subject, join, normalise};
 use cairn_protocol::messages::common::InodeKind;
-use cairn_protocol::snapshot::{DIRECTORY_NAME, SNAPSHOTS_PER_DIRECTORY_MAX};
+use cairn_protocol::snapshot::{
+    DIRECTORY_NAME, DIRECTORY_SLOT, SNAPSHOTS_PER_DIRECTORY_MAX, live_inode, slot,
+};
 use cairn_protocol::{ErrorCode, level};
 use jiff::Timestamp;
 
@@ -276,12 +278,35 @@ impl User {
         Ok(statuses)
     }
 
+    /// Gives the roots of snapshots, among the entries of one directory, the time at which they were
+    /// taken. DistCp orders snapshots by it.
+    pub(super) async fn date_snapshots(&self, entries: &mut [Attributes]) -> Result<()> {
+        let Some(root) = entries
+            .first()
+            .filter(|it| slot(it.parent) == DIRECTORY_SLOT)
+        else {
+            return Ok(());
+        };
+        let listing = self
+            .gateway_fs
+            .list_snapshots(InodeId(live_inode(root.inode)))
+            .await;
+        let snapshots = listing.map_err(|error| self.fail(error))?.snapshots;
+        for entry in entries {
+            if let Some(snapshot) = snapshots.iter().find(|it| it.root.inode == entry.inode) {
+                entry.mtime_ns = snapshot.created_ms.saturating_mul(1_000_000);
+            }
+        }
+        Ok(())
+    }
+
     /// HDFS sets no flags in its listings of snapshots and of their directories.
     async fn status_without_flags(&self, attributes: &Attributes) -> Result<FileStatus> {
+        let users = self.describe(&[attributes.uid], &[attributes.gid]).await?;
         Ok(FileStatus {
             has_acl: false,
             snapshottable: false,
-            ..self.status(attributes).await?
+            ..self.status_with(&users, Vec::new(), attributes)
         })
     }
 }

@@ -70,7 +70,9 @@ impl User {
 
     pub(crate) async fn status(&self, attributes: &Attributes) -> Result<FileStatus> {
         let users = self.describe(&[attributes.uid], &[attributes.gid]).await?;
-        Ok(self.status_with(&users, Vec::new(), attributes))
+        let mut dated = [attributes.clone()];
+        self.date_snapshots(&mut dated).await?;
+        Ok(self.status_with(&users, Vec::new(), &dated[0]))
     }
 
     /// The statuses of entries of the listing of `path`.
@@ -85,7 +87,8 @@ impl User {
                 .map(|entry| self.listed_attributes(path, entry)),
         )
         .await;
-        let listed = listed.into_iter().collect::<Result<Vec<_>>>()?;
+        let mut listed = listed.into_iter().collect::<Result<Vec<_>>>()?;
+        self.date_snapshots(&mut listed).await?;
         let (uids, gids): (Vec<_>, Vec<_>) = listed.iter().map(|it| (it.uid, it.gid)).unzip();
         let users = self.describe(&uids, &gids).await?;
         let statuses = entries.iter().zip(&listed);
@@ -114,7 +117,12 @@ impl User {
         }
     }
 
-    fn status_with(&self, users: &Users, name: Vec<u8>, attributes: &Attributes) -> FileStatus {
+    pub(super) fn status_with(
+        &self,
+        users: &Users,
+        name: Vec<u8>,
+        attributes: &Attributes,
+    ) -> FileStatus {
         let file_type = match attributes.kind() {
             InodeKind::Directory => FileType::Directory,
             InodeKind::Symlink => FileType::Symlink,

@@ -245,3 +245,18 @@ async fn a_directory_below_the_snapshottable_one_is_compared_by_itself() {
         assert_eq!(summary(&web, "/d/new", "one", "").await, "");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_has_the_time_at_which_it_was_taken() {
+    let (_cluster, fs, web) = start(&["a"]).await;
+    web.put("/d?op=SETTIMES&modificationtime=1000").await;
+    fs.create_snapshot("/d", "two").await.unwrap();
+    let taken = fs.list_snapshots("/d").await.unwrap().snapshots[1].created_ms;
+    let status = web.get("/d/.snapshot/two?op=GETFILESTATUS").await;
+    assert_eq!(status["FileStatus"]["modificationTime"], taken);
+    let listed = web.get("/d/.snapshot?op=LISTSTATUS").await;
+    assert_eq!(
+        listed["FileStatuses"]["FileStatus"][1]["modificationTime"],
+        taken
+    );
+}
