@@ -44,6 +44,7 @@ impl User {
             );
             return Err(Refusal::new(Exception::Io, message));
         }
+        self.check_not_reserved(path).await?;
         if options.if_exists == IfExists::Replace && self.caller.uid != 0 {
             self.check_may_overwrite(path, holder).await?;
         }

@@ -13,6 +13,7 @@ const STICKY: u32 = 0o1000;
 impl User {
     /// An existing directory is a success.
     pub(crate) async fn mkdirs(&self, path: &[u8], mode: u32, parents: bool) -> Result<()> {
+        self.check_not_reserved(path).await?;
         let made = match parents {
             true => self.fs.mkdir_all(path, mode).await,
             false => self.fs.mkdir(path, mode).await,
@@ -36,6 +37,19 @@ impl User {
             ),
         };
         Err(Refusal::new(exception, format!("{what}: {}", shown(path))))
+    }
+
+    /// HDFS creates nothing named `.snapshot`. One that exists, real or virtual, stays usable.
+    pub(super) async fn check_not_reserved(&self, path: &[u8]) -> Result<()> {
+        if last_name(path).as_deref() != Some(DIRECTORY_NAME) {
+            return Ok(());
+        }
+        match self.fs.stat_link(path).await {
+            Err(error) if error.code() == ErrorCode::NotFound => {
+                super::snapshots::check_name(DIRECTORY_NAME)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Hadoop's first rename: into a directory that exists, and false instead of most errors.

@@ -311,7 +311,7 @@ impl User {
     }
 }
 
-fn check_name(name: &[u8]) -> Result<()> {
+pub(super) fn check_name(name: &[u8]) -> Result<()> {
     let message = match name {
         DIRECTORY_NAME => "\".snapshot\" is a reserved name.",
         _ if name.contains(&b'/') => "Snapshot name cannot contain \"/\"",

@@ -150,7 +150,11 @@ impl User {
             permission: attributes.mode & MODE_BITS,
             has_acl: attributes.has_acl,
             snapshottable: attributes.snapshottable,
-            access_time: file_time::milliseconds(attributes.atime_ns),
+            // In HDFS a directory has no access time until one is set.
+            access_time: match file_type {
+                FileType::Directory if attributes.atime_ns == attributes.btime_ns => 0,
+                _ => file_time::milliseconds(attributes.atime_ns),
+            },
             modification_time: file_time::milliseconds(attributes.mtime_ns),
             symlink: (file_type == FileType::Symlink).then(|| attributes.symlink_target.clone()),
         }
