@@ -32,7 +32,8 @@ impl FileSystem {
 
     /// The same file system, whose new files and directories get the group of their directory.
     /// The missing parents of a new file also get its permissions. From feature level 11, write
-    /// permission suffices to set times. HDFS has all three rules.
+    /// permission suffices to set times, a directory can be moved without it, and the umask may
+    /// include the sticky bit. These are the rules of HDFS.
     pub fn with_inherited_group(&self) -> Self {
         let mut fs = self.clone();
         fs.context.mutation_options().inherits_group = true;

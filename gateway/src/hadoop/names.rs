@@ -1,10 +1,10 @@
 //! Creating, moving and removing names.
 
-use cairn_client::{Error, normalise};
-use cairn_protocol::ErrorCode;
+use cairn_client::{Error, FileSystem, normalise};
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::RenameMode;
 use cairn_protocol::snapshot::DIRECTORY_NAME;
+use cairn_protocol::{ErrorCode, level};
 
 use super::{Exception, Refusal, ReservedPath, Result, User, shown};
 
@@ -58,7 +58,7 @@ impl User {
             return Ok(false);
         };
         let mut renamed = self
-            .step(0)
+            .renaming(0)
             .rename(source, target, RenameMode::NoReplace)
             .await;
         if renamed
@@ -79,7 +79,7 @@ impl User {
             }
             let inside = [target, b"/", &name].concat();
             renamed = self
-                .step(1)
+                .renaming(1)
                 .rename(source, inside.as_slice(), RenameMode::NoReplace)
                 .await;
         }
@@ -112,7 +112,7 @@ impl User {
         } else {
             RenameMode::NoReplace
         };
-        let Err(error) = self.step(0).rename(source, target, mode).await else {
+        let Err(error) = self.renaming(0).rename(source, target, mode).await else {
             return Ok(());
         };
         self.check_ancestors(source, target).await?;
@@ -139,6 +139,14 @@ impl User {
                 Err(Refusal::new(Exception::FileNotFound, message))
             }
             _ => Err(self.removal_failure(error, &[source, target]).await),
+        }
+    }
+
+    /// A step of a rename. HDFS moves a directory without write permission on it.
+    fn renaming(&self, step: u8) -> FileSystem {
+        match self.fs.feature_level() >= level::HADOOP {
+            true => self.step(step).with_inherited_group(),
+            false => self.step(step),
         }
     }
 

@@ -67,14 +67,20 @@ impl User {
     /// without its umask, which does not apply below a default ACL; only the namenode knows of one.
     pub(crate) fn creating(&self, masked: u32, unmasked: Option<u32>) -> (Self, u32) {
         // The owner needs its rights to parents that are made on the way.
-        let taken = unmasked.unwrap_or(masked) & !masked & 0o077;
+        // Java's umask also clears the sticky bit.
+        let maskable = if self.fs.feature_level() >= level::HADOOP {
+            0o1077
+        } else {
+            0o077
+        };
+        let taken = unmasked.unwrap_or(masked) & !masked & maskable;
         let mut user = self.clone();
         user.caller.umask = (taken | (taken & 0o044) >> 2) & !masked;
         user.fs = self.fs_with_hdfs_rules().on_behalf_of(user.caller.clone());
         (user, masked | taken)
     }
 
-    /// The file system with HDFS's rules for groups, parents and times, where the cluster has them.
+    /// The file system with HDFS's rules for groups, parents, renames and times, where the cluster has them.
     pub(super) fn fs_with_hdfs_rules(&self) -> FileSystem {
         match self.fs.feature_level() >= level::HDFS {
             true => self.fs.with_inherited_group(),

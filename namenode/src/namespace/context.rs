@@ -64,6 +64,11 @@ pub struct Context {
 }
 
 impl Context {
+    /// Whether HDFS's rules on permissions replace those of POSIX.
+    pub fn has_hdfs_permissions(&self) -> bool {
+        self.inherits_group && self.stamp.level >= cairn_protocol::level::HADOOP
+    }
+
     /// The leader's own commands act as the superuser, in no session.
     pub(super) fn internal(stamp: Stamp) -> Self {
         let caller = Caller {

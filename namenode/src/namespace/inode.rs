@@ -54,7 +54,12 @@ pub(super) fn made_in(
     let (mode, acl) = if kind == InodeKind::Symlink {
         (mode, Vec::new())
     } else if default.is_empty() {
-        (mode & !(ctx.caller.umask & UMASK_BITS), Vec::new())
+        let maskable = if ctx.has_hdfs_permissions() {
+            STICKY_AND_PERMISSIONS
+        } else {
+            UMASK_BITS
+        };
+        (mode & !(ctx.caller.umask & maskable), Vec::new())
     } else {
         acl::inherit(default, mode)
     };

@@ -37,7 +37,12 @@ fn make(
 }
 
 fn apply_with_parents(txn: &mut Txn, cmd: &Mkdir, ctx: &Context) -> Result<OutcomeValue, OpError> {
-    let mode = cmd.mode | OWNER_WRITE_SEARCH;
+    // In HDFS, the parents never get the sticky bit.
+    let mode = if ctx.has_hdfs_permissions() {
+        cmd.mode & 0o777
+    } else {
+        cmd.mode
+    } | OWNER_WRITE_SEARCH;
     let found = match tree::walk_making_parents(txn, ctx, &cmd.location, |_| mode, false)? {
         Stop::Last(entry) if entry.dirent.is_none() => return make(txn, cmd, ctx, entry),
         Stop::Here(node) => Ok(node),

@@ -146,9 +146,10 @@ fn check_not_into_itself(
     }
 }
 
-/// A directory that gets another parent changes itself: its `..` does.
+/// A directory that gets another parent changes itself: its `..` does. HDFS has no such entry.
 fn check_new_parent(ctx: &Context, side: &Side, from: InodeId, to: InodeId) -> Result<(), OpError> {
-    let changes = from != to && inode::is_directory(&side.node.inode);
+    let changes =
+        from != to && inode::is_directory(&side.node.inode) && !ctx.has_hdfs_permissions();
     if changes && !permission::allows(&ctx.caller, &side.node.inode, WRITE) {
         return Err(path::failure(ErrorCode::PermissionDenied, side.location));
     }

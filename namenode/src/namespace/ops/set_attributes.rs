@@ -1,9 +1,9 @@
 //! Changes mode, owner, group, times and replication. Who may do what follows chmod(2), chown(2) and
 //! utimensat(2).
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::{OutcomeValue, SetAttributes};
-use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
@@ -109,10 +109,7 @@ fn check_times(cmd: &SetAttributes, ctx: &Context, record: &InodeRecord) -> Resu
     if permission::owns(&ctx.caller, record) {
         return Ok(());
     }
-    if ctx.inherits_group
-        && ctx.stamp.level >= level::HADOOP
-        && permission::allows(&ctx.caller, record, WRITE)
-    {
+    if ctx.has_hdfs_permissions() && permission::allows(&ctx.caller, record, WRITE) {
         // Under the rules of HDFS, write permission is enough.
         return Ok(());
     }

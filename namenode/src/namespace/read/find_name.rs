@@ -33,7 +33,9 @@ pub fn find_name(
     let missing = || path::failure(ErrorCode::NotFound, &location);
     let record = store::inode::by_number(view, id)?.ok_or_else(missing)?;
     let home = links::home(view, id, &record)?.ok_or_else(missing)?;
-    check_reach(read, caller, &[home.0])?;
+    if home != InodeId::ROOT {
+        check_reach(read, caller, &[home.0])?;
+    }
     let directory = path::resolve(view, caller, &Location::inode(home), false)?;
     let access = if is_gateway { EXECUTE } else { READ | EXECUTE };
     inode::check_access(caller, &location, &directory.inode, access)?;

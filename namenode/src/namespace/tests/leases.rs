@@ -4,7 +4,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::lease::{AcquireLease, CreateLeased, EndLease, Lease};
 use cairn_protocol::messages::operation::{
-    ChunkGrant, Commit, CommitPlace, Concat, Create, OperationKind, SetAttributes, Truncate, Unlink,
+    ChunkGrant, Commit, CommitPlace, Concat, Create, OperationKind, Truncate, Unlink,
 };
 use cairn_protocol::{ErrorCode, level};
 
@@ -270,38 +270,5 @@ fn closing_a_file_sets_its_time_once_from_level_11() {
         });
         assert_eq!(closed > created, level == level::HADOOP);
         assert_eq!(repeated, closed);
-    }
-}
-
-#[test]
-fn a_writer_may_set_times_under_the_rules_of_hdfs_from_level_11() {
-    for (level, mode, inherits_group, allowed) in [
-        (level::HADOOP, 0o777, true, true),
-        (level::HADOOP, 0o755, true, false),
-        (level::HADOOP, 0o777, false, false),
-        (level::SCALE, 0o777, true, false),
-    ] {
-        let mut world = World::new();
-        assert_eq!(
-            world
-                .command(CommandKind::RaiseLevel(RaiseLevel { level }))
-                .code,
-            0
-        );
-        world.change(&user(0), mkdir("/d", mode)).unwrap();
-        let set = OperationKind::SetAttributes(SetAttributes {
-            location: Location::path("/d"),
-            mtime_ns: Some(5),
-            ..SetAttributes::default()
-        });
-        let command = ClientCommand {
-            inherits_group,
-            ..world.next(&user(1000), set)
-        };
-        assert_eq!(
-            world.command(CommandKind::Client(command)).code == 0,
-            allowed
-        );
-        assert_eq!(world.stat(&user(0), "/d").unwrap().mtime_ns == 5, allowed);
     }
 }

@@ -14,6 +14,7 @@ mod files;
 mod formats;
 mod leases;
 mod level_10;
+mod level_11;
 mod level_2;
 mod level_3;
 mod links;
