@@ -127,7 +127,7 @@ pub(super) async fn diff_listing(
         path: it.path,
         directory: it.directory,
         is_reference: it.is_reference,
-        target: it.target,
+        target: Some(it.target.unwrap_or_default()),
         file: Some(it.file),
     };
     let entries = |list: Vec<_>| list.into_iter().map(entry).collect();

@@ -1,9 +1,10 @@
 //! The calls of a writer. Only create, append and complete change anything; the others check the lease.
 
 use cairn_client::{Place, WriteOptions};
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::admin::DatanodeAdminState;
-use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::IfExists;
 
 use super::call::Call;
@@ -298,9 +299,12 @@ pub(super) async fn renew_lease(call: &mut Call, request: RenewLeaseRequest) -> 
 /// True at once: the length is final when the lease has ended.
 pub(super) async fn recover_lease(call: &mut Call, request: PathRequest) -> Result<BooleanReply> {
     let (path, user) = (&*call.path(&request.path).await?, &call.user);
-    user.fs
-        .revoke_lease(path, 0)
-        .await
-        .map_err(|error| user.fail(error))?;
+    if let Err(error) = user.fs.revoke_lease(path, 0).await {
+        // Readers call this too, and need no permission if there is nothing to recover.
+        let is_closed = |file: Attributes| file.kind() == InodeKind::File && file.lease.is_none();
+        if error.code() != ErrorCode::PermissionDenied || !is_closed(user.stat(path).await?) {
+            return Err(user.fail(error));
+        }
+    }
     Ok(BooleanReply { result: true })
 }
