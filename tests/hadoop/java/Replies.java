@@ -58,7 +58,7 @@ final class Replies {
     return replies;
   }
 
-  /** Calls any method with its least request: required strings are `path`, and other fields have their defaults. */
+  /** Calls any method with its least request: paths and required strings are `path`, and other fields have their defaults. */
   static void probe(DistributedFileSystem fs, String name, String path) throws Exception {
     Method method = Arrays.stream(ClientNamenodeProtocolPB.class.getMethods())
         .filter(candidate -> candidate.getName().equals(name)).findAny().orElseThrow();
@@ -72,7 +72,7 @@ final class Replies {
 
   private static Message fill(Message.Builder request, String path) {
     for (FieldDescriptor field : request.getDescriptorForType().getFields()) {
-      if (field.isRequired()) {
+      if (field.isRequired() || field.getName().matches("path|filename")) {
         request.setField(field, switch (field.getJavaType()) {
           case STRING -> path;
           case MESSAGE -> fill(request.newBuilderForField(field), path);
