@@ -93,6 +93,13 @@ impl User {
         }
         leased.map_err(|error| match error.code() {
             ErrorCode::WouldBlock => being_written(path, "APPEND_FILE"),
+            ErrorCode::NotFound => {
+                let message = format!(
+                    "File does not exist: {}: cannot append to a non-existent file",
+                    shown(path)
+                );
+                Refusal::new(Exception::FileNotFound, message)
+            }
             ErrorCode::IsADirectory => exists_as_directory(path),
             _ => self.fail(error),
         })

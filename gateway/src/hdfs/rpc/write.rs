@@ -6,11 +6,12 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::admin::DatanodeAdminState;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::IfExists;
+use cairn_protocol::snapshot::is_read_only;
 
 use super::call::Call;
 use super::names::mode;
 use super::query::encode_status;
-use crate::hadoop::{Exception, Refusal, Result, check_replication, lease_holder};
+use crate::hadoop::{Exception, Refusal, Result, check_replication, lease_holder, shown};
 use crate::hdfs::block::{Block, check_lease};
 use crate::hdfs::messages::common::{BlockGrant, DatanodeInfo};
 use crate::hdfs::messages::namenode::{
@@ -97,6 +98,13 @@ async fn open_file(
     let inode = block
         .map(|block| block.inode)
         .or(file_id.filter(|id| *id != 0).map(InodeId));
+    if inode.is_some_and(|it| is_read_only(it.0)) {
+        let message = format!(
+            "File does not exist: {}: no open file has that id",
+            shown(path)
+        );
+        return Err(Refusal::new(Exception::FileNotFound, message));
+    }
     Ok(inode.map_or_else(|| Place::from(path), Place::from))
 }
 
