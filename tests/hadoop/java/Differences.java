@@ -81,6 +81,7 @@ final class Differences {
       // Cairn has no reason to refuse these.
       new Difference("concat", "HadoopIllegalArgumentException .* (not in the same directory|or empty)|SnapshotException", "ok"),
       new Difference("getContentSummary|getQuotaUsage", "AccessControlException .*READ_EXECUTE", "ok"),
+      new Difference("listStatus|getListing", "AccessControlException .*READ_EXECUTE.*:d(...)*r.-", "ok"),
       new Difference("getStoragePolicy|getErasureCodingPolicy", "AccessControlException .*access=READ,", "ok"),
       new Difference("getHAServiceState", "ServiceFailedException", "ok"),
       // HDFS ignores a lone default mask on a file.

@@ -246,6 +246,8 @@ public class MiniDFSCluster implements AutoCloseable {
   public void restartNameNode(int index) throws IOException { restartNameNodes(); }
   public void restartNameNode(boolean wait) throws IOException { restartNameNodes(); }
   public void restartNameNode(String... arguments) throws IOException { restartNameNodes(); }
+  public void shutdownDataNodes() {}
+
   public void shutdown() { shutdown(false); }
   public void shutdown(boolean delete) { shutdown(delete, true); }
   @Override public void close() { shutdown(); }

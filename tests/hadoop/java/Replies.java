@@ -78,6 +78,8 @@ final class Replies {
           case MESSAGE -> fill(request.newBuilderForField(field), path);
           default -> field.getDefaultValue();
         });
+      } else if (field.isRepeated() && field.getJavaType() == JavaType.ENUM) {
+        request.addRepeatedField(field, field.getEnumType().getValues().get(0));
       }
     }
     return request.build();
