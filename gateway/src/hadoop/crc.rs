@@ -11,7 +11,7 @@ use super::checksum::BYTES_PER_CRC;
 use super::{Result, User};
 
 /// The extended attribute of a file whose format is not the default. A value is like `CRC32:512`.
-pub(super) const CRC_XATTR: &[u8] = b"trusted.cairn.hdfs_crc";
+const CRC_XATTR: &[u8] = b"security.cairn.hdfs_crc";
 
 /// Computing a checksum buffers this many bytes at most.
 const BYTES_PER_CRC_MAX: usize = 1 << 20;
@@ -84,7 +84,7 @@ impl CrcFormat {
 impl User {
     /// The caller checks that the user may read the file.
     pub(crate) async fn crc_format(&self, file: InodeId) -> Result<CrcFormat> {
-        match self.gateway_fs.get_xattr(file, CRC_XATTR, true).await {
+        match self.fs.get_xattr(file, CRC_XATTR, true).await {
             Ok(value) => Ok(CrcFormat::decode(&value).unwrap_or(CrcFormat::DEFAULT)),
             Err(error) if error.code() == ErrorCode::NoAttribute => Ok(CrcFormat::DEFAULT),
             Err(error) => Err(self.fail(error)),

@@ -288,10 +288,13 @@ impl User {
             return Ok(());
         };
         let listing = self
-            .gateway_fs
+            .fs
             .list_snapshots(InodeId(live_inode(root.inode)))
             .await;
-        let snapshots = listing.map_err(|error| self.fail(error))?.snapshots;
+        let snapshots = match listing {
+            Err(error) if error.code() == ErrorCode::PermissionDenied => return Ok(()),
+            listing => listing.map_err(|error| self.fail(error))?.snapshots,
+        };
         for entry in entries {
             if let Some(snapshot) = snapshots.iter().find(|it| it.root.inode == entry.inode) {
                 entry.mtime_ns = snapshot.created_ms.saturating_mul(1_000_000);

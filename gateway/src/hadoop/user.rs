@@ -19,7 +19,7 @@ pub(crate) struct User {
     pub(crate) caller: Caller,
     /// Acts as the user.
     pub(crate) fs: FileSystem,
-    /// Acts as the superuser.
+    /// Acts as the superuser, but with `auth = "tokens"` has no access to users' files.
     pub(crate) gateway_fs: FileSystem,
     /// Identifies the request across retries at other gateways.
     pub(crate) request_key: Option<[u8; 16]>,

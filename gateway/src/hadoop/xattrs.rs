@@ -18,9 +18,7 @@ impl User {
     /// Whether HDFS lets the user see and use an attribute on this path.
     fn is_xattr_visible(&self, name: &[u8]) -> bool {
         name.starts_with(b"user.")
-            || (name.starts_with(b"trusted.")
-                && self.caller.uid == 0
-                && name != super::crc::CRC_XATTR)
+            || (name.starts_with(b"trusted.") && self.caller.uid == 0)
             || (name.starts_with(b"raw.") && self.is_raw)
             || name == UNREADABLE
     }

@@ -53,6 +53,9 @@ async fn receive(
     holder: u64,
 ) -> Result<(), Refusal> {
     let fail = |error| call.fail(error);
+    let limits = call.fs.limits(InodeId(file.inode)).await;
+    let quota = limits.ok().and_then(|limits| limits.tightest_space);
+    let mut room = quota.map(|quota| quota.remaining() / u64::from(file.replication.max(1)));
     let mut renewed = Instant::now();
     loop {
         if renewed.elapsed() >= RENEWAL {
@@ -72,11 +75,11 @@ async fn receive(
         let Some(bytes) = bytes else {
             return Ok(());
         };
-        // Java reads the response only when a write fails, so a refusal must come early.
-        if appender.offset() == 0 {
-            call.user.check_block_fits(file, &call.path).await?;
-        }
         call.shared.metrics().received.inc_by(bytes.len() as u64);
         appender.write(&bytes).await.map_err(fail)?;
+        // Java reads the response only when a write fails, so a refusal must not wait for the close.
+        if room.take_if(|room| appender.offset() > *room).is_some() {
+            appender.flush().await.map_err(fail)?;
+        }
     }
 }

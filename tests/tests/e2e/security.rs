@@ -82,6 +82,7 @@ fn with_security_on_everything_works_and_only_proof_counts() {
     nobody_gets_in_without_proof(&cluster, &ca, work.path());
     http_wants_tokens_too(&cluster, &ca, &http);
     large_contents_come_over_http(&cluster, &ca, &http, work.path());
+    webhdfs_works_in_a_private_directory(&cluster, &ca, &http);
     a_proxy_hands_on_a_token_of_the_user_alone(&cluster, &ca, &http);
     only_the_superuser_adds_names(&cluster, &ca, &http);
     a_feed_ends_with_its_token(&cluster, &ca, &http, work.path());
@@ -297,6 +298,37 @@ fn large_contents_come_over_http(cluster: &Cluster, ca: &Path, http: &str, work:
     assert!(cluster.run(["cat", "/large-of-ada"]).ok() == bytes.repeat(2));
     let owner = cluster.run(["stat", "--format", "%u", "/large-of-ada"]);
     assert_eq!(owner.text().trim(), ADA);
+}
+
+fn webhdfs_works_in_a_private_directory(cluster: &Cluster, ca: &Path, http: &str) {
+    let bearer = format!("Authorization: Bearer {}", issue(cluster, &[ADA]));
+    let call = |options: &[&str], rest: &str| {
+        let url = format!("https://{http}/webhdfs/v1/home-of-ada{rest}");
+        let (status, body) = curl(
+            ca,
+            &[options, &["-A", "Java/17", "-H", &bearer, &url]].concat(),
+        );
+        assert!(status.starts_with('2'), "{rest}: {body}");
+        body
+    };
+    call(&["-XPUT"], "?op=MKDIRS&permission=700");
+    cluster.run(["snapshot", "allow", "/home-of-ada"]).ok();
+    cluster
+        .run(["quota", "set", "--space", "1M", "/home-of-ada"])
+        .ok();
+    call(
+        &[
+            "-XPUT",
+            "-HContent-Type: application/octet-stream",
+            "-d",
+            "text",
+        ],
+        "/f?op=CREATE",
+    );
+    call(&[], "/f?op=GETFILECHECKSUM");
+    call(&["-XPUT"], "?op=CREATESNAPSHOT&snapshotname=s");
+    call(&[], "/.snapshot?op=LISTSTATUS");
+    assert_eq!(call(&[], "/.snapshot/s/f?op=OPEN"), "text");
 }
 
 fn a_proxy_hands_on_a_token_of_the_user_alone(cluster: &Cluster, ca: &Path, http: &str) {
