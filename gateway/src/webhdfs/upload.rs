@@ -1,10 +1,10 @@
 //! CREATE and APPEND: a request's body into a file. A new file gets its name when all of it is there, so
-//! a broken upload leaves nothing. Hadoop's own client is the exception: see `open_upload`.
+//! a broken upload leaves no file. Hadoop's own client is the exception: see `open_upload`.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cairn_client::{Place, WriteOptions, Writer, normalise};
+use cairn_client::{WriteOptions, Writer, normalise};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::IfExists;
@@ -24,13 +24,18 @@ pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
     let (user, mode) = call.creation(FILE_MODE)?;
     let options = write_options(call, mode)?;
     body.check_length()?;
-    check_target(call, &options).await?;
+    let missing_parent = check_target(call, &options).await?;
     if !is_second_step(call) {
         return to_gateway(call, &[]).await;
     }
     if super::is_java(&call.headers) && call.fs.feature_level() >= cairn_protocol::level::HDFS {
         super::open_upload::create(call, &user, &options, body).await?;
         return Ok(created(call));
+    }
+    if let Some(parent) = missing_parent {
+        // Below a directory like /tmp, the rule of HDFS would let everyone replace the file.
+        user.mkdirs(&parent, 0o700 | mode & 0o777 | (mode & 0o444) >> 2, true)
+            .await?;
     }
     let writer = user.fs.create_writer(call.place(), options);
     let writer = writer.map_err(|error| call.fail(error))?;
@@ -126,7 +131,8 @@ fn write_options(call: &Call, mode: u32) -> Result<WriteOptions, Refusal> {
 }
 
 /// What can be known before the bytes come. The last word is had when the file gets its name.
-async fn check_target(call: &Call, options: &WriteOptions) -> Result<(), Refusal> {
+/// Returns its directory, if that must be created.
+async fn check_target(call: &Call, options: &WriteOptions) -> Result<Option<Vec<u8>>, Refusal> {
     match call.fs.stat(call.place()).await {
         Ok(found) if found.kind == InodeKind::Directory as i32 => {
             return Err(exists_as_directory(&call.path));
@@ -141,10 +147,12 @@ async fn check_target(call: &Call, options: &WriteOptions) -> Result<(), Refusal
     let normal = normalise(&call.path);
     let normal = normal.map_err(|failure| Refusal::parameter("path", failure))?;
     let slash = normal.iter().rposition(|&byte| byte == b'/').unwrap_or(0);
-    let parent = Place::from(&normal[..slash.max(1)]);
+    let parent = &normal[..slash.max(1)];
     match call.fs.access(parent, WRITE_AND_SEARCH).await {
-        Ok(()) => Ok(()),
-        Err(error) if error.code() == ErrorCode::NotFound && options.parents => Ok(()),
+        Ok(()) => Ok(None),
+        Err(error) if error.code() == ErrorCode::NotFound && options.parents => {
+            Ok(Some(parent.to_vec()))
+        }
         Err(error) => Err(call.fail(error)),
     }
 }

@@ -132,7 +132,10 @@ async fn parents_of_a_new_file_inherit_from_their_directory() {
     let acl = web.get("/d/e?op=GETACLSTATUS").await["AclStatus"].take();
     assert_eq!(
         [&acl["permission"], &acl["group"], &acl["entries"][0]],
-        ["770", "team", "user:ann:r-x"]
+        ["750", "team", "user:ann:r-x"]
     );
     assert_eq!(status(&web, "/d/e/f").await["group"], "team");
+    web.put("/tmp?op=MKDIRS&permission=1777").await;
+    web.create("/tmp/job/f", "x").await;
+    assert_eq!(status(&web, "/tmp/job").await["permission"], "755");
 }
