@@ -34,7 +34,7 @@ impl User {
     async fn lists(&self, path: &[u8]) -> Result<(Attributes, Lists)> {
         let kept = self
             .fs
-            .access_lists(path)
+            .access_lists(self.place(path))
             .await
             .map_err(|error| self.fail(error))?;
         let decode = |bytes: Vec<u8>| {
@@ -135,7 +135,7 @@ impl User {
             if new != old {
                 let list = (!new.is_empty()).then(|| new.encode());
                 self.fs
-                    .set_access_list(path, kind, list)
+                    .set_access_list(self.place(path), kind, list)
                     .await
                     .map_err(|error| self.fail(error))?;
             }

@@ -22,7 +22,7 @@ impl User {
         let changed = self
             .fs_with_hdfs_rules()
             .set_attributes(
-                path,
+                self.place(path),
                 AttributeChange {
                     follow: true,
                     ..change

@@ -83,13 +83,13 @@ impl User {
 
     /// Takes the file's lease.
     pub(crate) async fn append(&self, path: &[u8], holder: u64) -> Result<Attributes> {
-        let mut leased = self.step(0).acquire_lease(path, holder).await;
+        let mut leased = self.step(0).acquire_lease(self.place(path), holder).await;
         if is_blocked(&leased) {
             // On a retry the lease in the way can be the request's own, so the second step decides.
             let _ = self
                 .revoke_if_silent(path, "APPEND_FILE", Some(holder))
                 .await;
-            leased = self.step(1).acquire_lease(path, holder).await;
+            leased = self.step(1).acquire_lease(self.place(path), holder).await;
         }
         leased.map_err(|error| match error.code() {
             ErrorCode::WouldBlock => being_written(path, "APPEND_FILE"),
@@ -158,7 +158,11 @@ impl User {
             );
             return Err(Refusal::new(Exception::HadoopIllegalArgument, message));
         }
-        let cut = self.fs.respecting_leases().truncate(path, size).await;
+        let cut = self
+            .single_step()
+            .respecting_leases()
+            .truncate(self.place(path), size)
+            .await;
         if is_blocked(&cut) {
             return Err(being_written(path, "TRUNCATE_FILE"));
         }
@@ -174,7 +178,7 @@ impl User {
             let places: Vec<_> = sources.iter().copied().map(Place::from).collect();
             self.step(step)
                 .respecting_leases()
-                .concat(target, places)
+                .concat(self.place(target), places)
                 .await
         };
         let mut joined = join(0).await;

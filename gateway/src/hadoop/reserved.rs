@@ -1,6 +1,6 @@
 //! HDFS's virtual directory `/.reserved`: `raw/PATH` is `/PATH`, and `.inodes/ID` is the file with that id.
 
-use cairn_client::{Error, Subject};
+use cairn_client::{Error, Place, Subject};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::snapshot::import_inode;
@@ -20,6 +20,27 @@ pub(crate) enum ReservedPath {
 }
 
 impl ReservedPath {
+    /// The inode of a path that is only an id.
+    fn id(path: &[u8]) -> Option<InodeId> {
+        match Self::parse(path)? {
+            Self::Inode { id, rest } if rest.is_empty() => Some(id),
+            _ => None,
+        }
+    }
+
+    /// For a call that removes or replaces a name. After a rename, the name that was found for an
+    /// id would be another file's.
+    pub(crate) fn require_name(path: &[u8]) -> Result<()> {
+        if Self::id(path).is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "{} cannot be moved, removed or replaced by its id: use its name",
+            shown(path)
+        );
+        Err(Refusal::new(Exception::InvalidPath, message))
+    }
+
     /// `None` for an ordinary path.
     pub(crate) fn parse(path: &[u8]) -> Option<Self> {
         let names = path.strip_prefix(b"/")?.split(|&byte| byte == b'/');
@@ -55,6 +76,28 @@ fn reserved(path: &[u8]) -> Refusal {
 }
 
 impl User {
+    /// Like [`User::resolve_path`], for the path that the request is about.
+    pub(crate) async fn resolve_subject(
+        &mut self,
+        path: &[u8],
+        is_change: bool,
+    ) -> Result<Vec<u8>> {
+        let resolved = self.resolve_path(path, is_change).await?;
+        self.is_raw = matches!(ReservedPath::parse(path), Some(ReservedPath::Raw { .. }));
+        if let Some(id) = ReservedPath::id(path) {
+            self.named_by_id = Some((resolved.clone(), id));
+        }
+        Ok(resolved)
+    }
+
+    /// Where a resolved path leads: to the inode, if the request named that.
+    pub(crate) fn place(&self, path: &[u8]) -> Place {
+        match &self.named_by_id {
+            Some((resolved, id)) if resolved == path => Place::from(*id),
+            _ => Place::from(path),
+        }
+    }
+
     /// The ordinary path that a path of a request stands for.
     pub(crate) async fn resolve_path(&self, path: &[u8], is_change: bool) -> Result<Vec<u8>> {
         let Some(parsed) = ReservedPath::parse(path) else {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_client::{Error, FileSystem, Subject};
+use cairn_client::{Error, FileSystem, InodeId, Subject};
 use cairn_daemon::users::Users;
 use cairn_protocol::level;
 use cairn_protocol::messages::common::{Attributes, Caller};
@@ -24,7 +24,9 @@ pub(crate) struct User {
     /// Identifies the request across retries at other gateways.
     pub(crate) request_key: Option<[u8; 16]>,
     /// The request names its file below `/.reserved/raw`.
-    pub(crate) is_raw: bool,
+    pub(super) is_raw: bool,
+    /// The path and inode of a file that the request names by its id.
+    pub(super) named_by_id: Option<(Vec<u8>, InodeId)>,
 }
 
 impl User {
@@ -39,6 +41,7 @@ impl User {
             gateway_fs: gateway_fs.clone(),
             request_key: None,
             is_raw: false,
+            named_by_id: None,
             name,
             caller,
         })
@@ -60,6 +63,14 @@ impl User {
                     .into(),
             ),
             None => self.fs.clone(),
+        }
+    }
+
+    /// The only step of a truncation or a lease recovery. Older leaders refuse a key for these.
+    pub(crate) fn single_step(&self) -> FileSystem {
+        match self.fs.feature_level() >= level::HADOOP {
+            true => self.step(0),
+            false => self.fs.clone(),
         }
     }
 
@@ -89,7 +100,10 @@ impl User {
     }
 
     pub(crate) async fn stat(&self, path: &[u8]) -> Result<Attributes> {
-        self.fs.stat(path).await.map_err(|error| self.fail(error))
+        self.fs
+            .stat(self.place(path))
+            .await
+            .map_err(|error| self.fail(error))
     }
 
     /// The names of these ids.

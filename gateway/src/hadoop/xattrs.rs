@@ -55,7 +55,7 @@ impl User {
         self.check_may_read_xattrs(path).await?;
         let stored = self
             .fs
-            .list_xattrs(path, true)
+            .list_xattrs(self.place(path), true)
             .await
             .map_err(|error| self.fail(error))?;
         let names = stored.iter().map(|name| hadoop_name(name).to_vec());
@@ -84,7 +84,11 @@ impl User {
             if found.iter().any(|(known, _)| known == hadoop_name(name)) {
                 continue;
             }
-            match self.fs.get_xattr(path, name.clone(), true).await {
+            match self
+                .fs
+                .get_xattr(self.place(path), name.clone(), true)
+                .await
+            {
                 Ok(value) => found.push((hadoop_name(name).to_vec(), value)),
                 // Removed since it was listed.
                 Err(error) if error.code() == ErrorCode::NoAttribute && all => {}
@@ -122,7 +126,7 @@ impl User {
         };
         let Err(error) = self
             .step(0)
-            .set_xattr(path, stored, value, mode, true)
+            .set_xattr(self.place(path), stored, value, mode, true)
             .await
         else {
             return Ok(());
@@ -142,7 +146,7 @@ impl User {
     pub(crate) async fn remove_xattr(&self, path: &[u8], name: &[u8]) -> Result<()> {
         match self
             .step(0)
-            .remove_xattr(path, self.stored_xattr_name(name)?, true)
+            .remove_xattr(self.place(path), self.stored_xattr_name(name)?, true)
             .await
         {
             Err(error) if error.code() == ErrorCode::NoAttribute => Err(Refusal::new(

@@ -45,7 +45,7 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn place(&self) -> Place {
-        Place::Path(self.path.clone())
+        self.user.place(&self.path)
     }
 
     /// The path as people see it.

@@ -154,12 +154,14 @@ async fn answer(shared: &Arc<Shared>, question: Question, upload: &mut Upload) -
     Notes::of(&question.parts.extensions).user(&who.name);
     admit(shared, &question, &who)?;
     let mut user = User::new(shared, who.name.clone(), who.caller.clone()).await?;
-    user.is_raw = matches!(
-        ReservedPath::parse(&question.path),
-        Some(ReservedPath::Raw { .. })
-    );
+    if matches!(
+        question.operation,
+        Operation::Create | Operation::Delete | Operation::Rename
+    ) {
+        ReservedPath::require_name(&question.path)?;
+    }
     let path = user
-        .resolve_path(&question.path, !question.parts.method.is_safe())
+        .resolve_subject(&question.path, !question.parts.method.is_safe())
         .await?;
     let registered = match question.operation {
         Operation::Create | Operation::Mkdirs | Operation::CreateSymlink => {

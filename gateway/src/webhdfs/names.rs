@@ -37,6 +37,7 @@ pub(super) async fn rename(call: &Call) -> Answer {
             }
         }
     }
+    crate::hadoop::ReservedPath::require_name(call.path_in("destination")?)?;
     call.user.rename2(&call.path, target, overwrite).await?;
     Ok(empty())
 }

@@ -60,6 +60,8 @@ pub(super) fn check_request_key(key: &[u8], kind: Option<&OperationKind>) -> Res
         Some(
             OperationKind::CreateLeased(_)
                 | OperationKind::AcquireLease(_)
+                | OperationKind::EndLease(_)
+                | OperationKind::Truncate(_)
                 | OperationKind::Mkdir(_)
                 | OperationKind::Symlink(_)
                 | OperationKind::Rename(_)
@@ -75,6 +77,6 @@ pub(super) fn check_request_key(key: &[u8], kind: Option<&OperationKind>) -> Res
     if key.is_empty() || (key.len() == REQUEST_KEY_BYTES && may_have_key) {
         return Ok(());
     }
-    let message = "a request key has 16 bytes, and only changes of names, leases and extended attributes take one";
+    let message = "a request key has 16 bytes, and only changes of names, lengths, leases and extended attributes take one";
     Err(RpcError::new(ErrorCode::InvalidArgument, message))
 }

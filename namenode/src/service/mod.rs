@@ -324,6 +324,7 @@ impl Service for NamenodeService {
 
     fn is_heavy(&self, method: u16) -> bool {
         [
+            Method::FindName,
             Method::Fsck,
             Method::FsckFiles,
             Method::ListLeasedFiles,

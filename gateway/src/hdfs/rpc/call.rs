@@ -12,7 +12,7 @@ use md5::{Digest, Md5};
 use tokio::time::Instant;
 
 use super::methods::{Kind, METHODS, dispatch};
-use crate::hadoop::{Exception, Refusal, ReservedPath, Result, User, shown};
+use crate::hadoop::{Exception, Refusal, Result, User, shown};
 use crate::hdfs::connection::decode;
 use crate::hdfs::locations::Gateways;
 use crate::hdfs::messages::rpc::{MethodHeader, RpcRequestHeader};
@@ -57,12 +57,8 @@ impl Call {
             ));
         }
         self.paths.push(text);
-        self.user.is_raw = matches!(
-            ReservedPath::parse(path.as_bytes()),
-            Some(ReservedPath::Raw { .. })
-        );
         self.user
-            .resolve_path(path.as_bytes(), self.kind == Kind::Change)
+            .resolve_subject(path.as_bytes(), self.kind == Kind::Change)
             .await
     }
 

@@ -1,7 +1,7 @@
 //! Calls that create, move and remove names, or join and cut files.
 
 use super::call::Call;
-use crate::hadoop::Result;
+use crate::hadoop::{ReservedPath, Result};
 use crate::hdfs::messages::namenode::{
     BooleanReply, ConcatRequest, DeleteRequest, MkdirsRequest, PathNumberRequest, Permission,
     RenameRequest, SymlinkRequest,
@@ -23,6 +23,7 @@ pub(super) async fn mkdirs(call: &mut Call, request: MkdirsRequest) -> Result<Bo
 }
 
 pub(super) async fn rename(call: &mut Call, request: RenameRequest) -> Result<BooleanReply> {
+    ReservedPath::require_name(request.source.as_bytes())?;
     let (source, target) = (
         &*call.path(&request.source).await?,
         &*call.path(&request.target).await?,
@@ -33,6 +34,8 @@ pub(super) async fn rename(call: &mut Call, request: RenameRequest) -> Result<Bo
 }
 
 pub(super) async fn rename2(call: &mut Call, request: RenameRequest) -> Result<()> {
+    ReservedPath::require_name(request.source.as_bytes())?;
+    ReservedPath::require_name(request.target.as_bytes())?;
     let (source, target) = (
         &*call.path(&request.source).await?,
         &*call.path(&request.target).await?,
@@ -43,6 +46,7 @@ pub(super) async fn rename2(call: &mut Call, request: RenameRequest) -> Result<(
 }
 
 pub(super) async fn delete(call: &mut Call, request: DeleteRequest) -> Result<BooleanReply> {
+    ReservedPath::require_name(request.path.as_bytes())?;
     let path = &*call.path(&request.path).await?;
     call.details = Some(format!("recursive={}", request.recursive));
     Ok(BooleanReply {
@@ -61,6 +65,7 @@ pub(super) async fn concat(call: &mut Call, request: ConcatRequest) -> Result<()
     let target = &*call.path(&request.target).await?;
     let mut sources = Vec::new();
     for source in &request.sources {
+        ReservedPath::require_name(source.as_bytes())?;
         sources.push(call.path(source).await?);
     }
     let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();

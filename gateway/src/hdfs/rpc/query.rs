@@ -9,8 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::call::Call;
 use crate::hadoop::{
-    self, Exception, FileType, PAGE_ENTRIES, Refusal, ReservedPath, Result, from_java_name, shown,
-    to_java_name,
+    self, Exception, FileType, PAGE_ENTRIES, Refusal, Result, from_java_name, shown, to_java_name,
 };
 use crate::hdfs::block::{Block, READ_STAMP};
 use crate::hdfs::messages::common::BlockGrant;
@@ -187,16 +186,9 @@ pub(super) async fn block_locations(
     let blocks = call
         .user
         .fs
-        .block_locations(path, request.offset, request.length.max(1))
+        .block_locations(call.user.place(path), request.offset, request.length.max(1))
         .await;
     let blocks = blocks.map_err(|error| call.user.fail(error))?;
-    if let Some(ReservedPath::Inode { id, rest }) = ReservedPath::parse(request.path.as_bytes())
-        && rest.is_empty()
-        && id.0 != blocks.attributes.inode
-    {
-        let message = format!("{} is a link, or was replaced meanwhile", shown(path));
-        return Err(Refusal::new(Exception::FileNotFound, message));
-    }
     Ok(BlockLocationsReply {
         locations: Some(located_blocks(call, &blocks).await?),
     })

@@ -11,7 +11,9 @@ use cairn_protocol::snapshot::is_read_only;
 use super::call::Call;
 use super::names::mode;
 use super::query::encode_status;
-use crate::hadoop::{Exception, Refusal, Result, check_replication, lease_holder, shown};
+use crate::hadoop::{
+    Exception, Refusal, ReservedPath, Result, check_replication, lease_holder, shown,
+};
 use crate::hdfs::block::{Block, check_lease};
 use crate::hdfs::messages::common::{BlockGrant, DatanodeInfo};
 use crate::hdfs::messages::namenode::{
@@ -31,6 +33,7 @@ const LOCATIONS_MIN: usize = 3;
 const CLIENT_WINDOW_BYTES: u64 = 5 << 20;
 
 pub(super) async fn create(call: &mut Call, request: CreateRequest) -> Result<StatusReply> {
+    ReservedPath::require_name(request.path.as_bytes())?;
     let path = &*call.path(&request.path).await?;
     check_replication(request.replication, path)?;
     if request
@@ -307,7 +310,7 @@ pub(super) async fn renew_lease(call: &mut Call, request: RenewLeaseRequest) -> 
 /// True at once: the length is final when the lease has ended.
 pub(super) async fn recover_lease(call: &mut Call, request: PathRequest) -> Result<BooleanReply> {
     let (path, user) = (&*call.path(&request.path).await?, &call.user);
-    if let Err(error) = user.fs.revoke_lease(path, 0).await {
+    if let Err(error) = user.single_step().revoke_lease(user.place(path), 0).await {
         // Readers call this too, and need no permission if there is nothing to recover.
         let is_closed = |file: Attributes| file.kind() == InodeKind::File && file.lease.is_none();
         if error.code() != ErrorCode::PermissionDenied || !is_closed(user.stat(path).await?) {

@@ -34,6 +34,16 @@ async fn an_id_follows_its_file_and_grants_no_access() {
     web.create("/a/b/f", "second").await;
     web.put("/c?op=SETPERMISSION&permission=711").await;
     assert_eq!(other.read(&live).await, b"first");
+    web.refused(
+        Method::DELETE,
+        &live.replace("OPEN", "DELETE"),
+        400,
+        "InvalidPathException",
+    )
+    .await;
+    web.put(&live.replace("OPEN", "SETPERMISSION&permission=604"))
+        .await;
+    assert_eq!(status(&web, "/c/f").await["permission"], "604");
     web.put("/c?op=SETPERMISSION&permission=700").await;
     other.refused(Method::GET, &live, 403, DENIED).await;
     web.delete("/c?op=DELETE&recursive=true").await;

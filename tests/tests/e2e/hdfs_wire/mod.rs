@@ -162,6 +162,18 @@ fn a_call_that_is_repeated_at_another_namenode_has_one_effect_and_the_same_answe
     assert_eq!(cluster.run(["cat", "/a"]).ok(), b"xx");
 }
 
+#[test]
+fn a_repeated_truncation_keeps_what_was_appended_meanwhile() {
+    let work = tempdir().expect("a directory");
+    let (cluster, rpc) = up(&work, "1");
+    cluster.run_with(["put", "-", "/f"], b"abc").ok();
+    let truncate = || call(&rpc[0], 1, "truncate", path("/f").int(2, 1)).expect("truncate");
+    truncate();
+    cluster.run_with(["append", "-", "/f"], b"xy").ok();
+    truncate();
+    assert_eq!(cluster.run(["cat", "/f"]).ok(), b"axy");
+}
+
 /// Trap 15.
 #[test]
 fn malformed_and_oversized_frames_get_an_error_that_names_the_cause() {
