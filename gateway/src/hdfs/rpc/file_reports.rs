@@ -3,12 +3,14 @@
 //! Clients take an empty page for the last one, so a call goes on until it has found a file.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cairn_client::normalise;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::admin::{FsckProblem, FsckRequest};
 use cairn_protocol::messages::leased_files::LeasedFile;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use tokio::time::Instant;
 
 use super::call::Call;
 use crate::hadoop::{Exception, Refusal, Result, User};
@@ -19,6 +21,9 @@ use crate::hdfs::messages::namenode::PathTextRequest;
 
 /// `OpenFilesTypeProto.BLOCKING_DECOMMISSION`.
 const BLOCKING_DECOMMISSION: i32 = 2;
+
+/// How long one call searches for a corrupt file.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The cookie of the last page. Any other is a percent-encoded cursor of fsck.
 const LAST_COOKIE: &str = "end";
@@ -88,7 +93,12 @@ pub(super) async fn corrupt_files(
         cookie => percent_decode_str(cookie).collect(),
     };
     let mut paths = Vec::new();
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
     while paths.is_empty() && !cursor.is_empty() {
+        if Instant::now() > deadline {
+            let message = "the cluster has missing data, and too many chunks to search in one call: run `dfs fsck PATH`";
+            return Err(Refusal::new(Exception::Io, message));
+        }
         let page = user.fs.fsck_page(cursor, 0).await;
         let page = page.map_err(|error| user.fail(error))?;
         paths = corrupt_paths(user, &tree, page.problems).await?;
