@@ -7,7 +7,7 @@
 use crate::hadoop::checksum::BYTES_PER_CRC;
 use crate::hdfs::messages::transfer::PacketHeader;
 
-/// The data in a full packet of Java's. Only a shorter packet reveals an `hflush`.
+/// The data in a full packet of Java's by default. A shorter packet reveals an `hflush`.
 const FULL_PACKET_BYTES: u64 = 126 * BYTES_PER_CRC as u64;
 
 /// Short packets of whole checksums end this close to the end of a block without any flush.
@@ -16,6 +16,8 @@ const TAIL_BYTES: u64 = 2048;
 pub(super) struct SyncPolicy {
     block_size: u64,
     was_flushed: bool,
+    /// Without a flush, all packets before the tail have this length, whatever the packet size.
+    first_length: Option<u64>,
 }
 
 impl SyncPolicy {
@@ -24,6 +26,7 @@ impl SyncPolicy {
         Self {
             block_size,
             was_flushed: is_recovery,
+            first_length: None,
         }
     }
 
@@ -35,7 +38,9 @@ impl SyncPolicy {
             .block_size
             .saturating_sub(header.offset_in_block.unsigned_abs() + length);
         let is_tail = left <= TAIL_BYTES && left.is_multiple_of(BYTES_PER_CRC as u64);
-        self.was_flushed |= is_requested || (length < FULL_PACKET_BYTES && !is_tail);
+        let is_irregular =
+            length != *self.first_length.get_or_insert(length) || length < FULL_PACKET_BYTES;
+        self.was_flushed |= is_requested || (is_irregular && !is_tail);
         is_requested || (header.is_last && left == 0 && self.was_flushed)
     }
 }
@@ -63,5 +68,15 @@ mod tests {
         assert!(syncs_end(&[64_512, 64_512, 1536, 512], true));
         assert!(!syncs_end(&[64_512, 64_512, 1536, 512], false));
         assert!(!syncs_end(&[100, 100], false));
+    }
+
+    #[test]
+    fn a_flush_shows_among_packets_of_any_size() {
+        let (mut policy, mut header) = (SyncPolicy::new(1 << 30, false), PacketHeader::default());
+        for (length, is_flush) in [(1 << 20, false), (1 << 20, false), (1 << 19, true)] {
+            header.length = length;
+            policy.needs_sync(&header);
+            assert_eq!(policy.was_flushed, is_flush);
+        }
     }
 }
