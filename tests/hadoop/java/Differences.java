@@ -82,7 +82,6 @@ final class Differences {
       new Difference("concat", "HadoopIllegalArgumentException .* (not in the same directory|or empty)|SnapshotException", "ok"),
       new Difference("getContentSummary|getQuotaUsage", "AccessControlException .*READ_EXECUTE", "ok"),
       new Difference("listStatus|getListing", "AccessControlException .*READ_EXECUTE.*:d(...)*r.-", "ok"),
-      new Difference("getStoragePolicy|getErasureCodingPolicy", "AccessControlException .*access=READ,", "ok"),
       new Difference("getHAServiceState", "ServiceFailedException", "ok"),
       // HDFS ignores a lone default mask on a file.
       new Difference("setAcl|modifyAclEntries", "ok", "AclException .* only directories may have a default ACL"));
