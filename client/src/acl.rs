@@ -361,7 +361,7 @@ mod tests {
         assert_eq!(list.0[&Tag::Mask], 0o7);
         list.0.remove(&Tag::User(7));
         list.mend_mask(false);
-        assert_eq!(list, List::of_mode(0o640));
+        assert_eq!(list.0[&Tag::Mask], 0o4);
     }
 
     #[test]

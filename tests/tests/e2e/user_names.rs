@@ -42,6 +42,7 @@ fn names_are_added_on_request_and_shown_everywhere() {
         assert!(acl.contains(line), "{acl}");
     }
 
+    run("--user 0 chgrp supergroup /f").ok();
     run("--user 7 admin retire-name hive_x").fails(1, "only the superuser");
     run("admin retire-name supergroup").fails(1, "no user `supergroup`");
     run("admin retire-name --group supergroup").ok();

@@ -385,7 +385,7 @@ async fn xattrs_and_links_are_told_as_hadoop_tells_them() {
         Method::GET,
         "/file?op=GETXATTRS&xattr.name=user.none",
         403,
-        "IOException",
+        "XAttrNotFoundException",
     )
     .await;
     web.put("/file?op=REMOVEXATTR&xattr.name=user.a").await;

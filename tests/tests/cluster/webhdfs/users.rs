@@ -47,7 +47,7 @@ async fn a_name_is_registered_by_its_first_permitted_creation() {
     web.create("/tmp/a/b/f", "mine").await;
     assert_eq!(web.read("/tmp/a/b/f?op=OPEN").await, b"mine");
     let file = fs.stat("/tmp/a/b/f").await.unwrap();
-    assert_eq!([file.uid, file.gid], [UNREGISTERED_ID + 1; 2]);
+    assert_eq!([file.uid, file.gid], [UNREGISTERED_ID + 1, 0]);
     let stranger = Web::new(&cluster).user("stranger_x");
     denied(&stranger, Method::GET, "/tmp/a/b?op=LISTSTATUS").await;
 }
