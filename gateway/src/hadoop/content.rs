@@ -55,6 +55,10 @@ impl User {
         if options.if_exists == IfExists::Replace && self.caller.uid != 0 {
             self.check_may_overwrite(path, holder).await?;
         }
+        if options.if_exists == IfExists::Replace {
+            self.check_space_to_replace(path, options.replication)
+                .await?;
+        }
         let created = self
             .step(0)
             .create_leased(path, options, holder, block_size)

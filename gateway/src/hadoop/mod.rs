@@ -6,6 +6,7 @@
 //! | `crc` | the CRCs that a file was written with |
 //! | `user` | the user that operations act for |
 //! | `reserved` | paths below `/.reserved` |
+//! | `space` | refusals on a full cluster |
 //! | `status` | file statuses and listings |
 //! | `names` | mkdirs, both renames, delete, symbolic links |
 //! | `content` | create, append, truncate and concat, with their leases |
@@ -28,6 +29,7 @@ mod replication;
 mod reserved;
 pub(crate) mod snapshot_diff;
 pub(crate) mod snapshots;
+mod space;
 mod status;
 pub(crate) mod token;
 mod user;

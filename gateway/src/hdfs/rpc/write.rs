@@ -231,7 +231,7 @@ pub(super) async fn update_block(
 ) -> Result<BlockReply> {
     let block = Block::decode(&call.user.fs, &request.block)?;
     let mut file = block.leased_file(&call.user).await?;
-    // An acknowledgement carries no cause, so this is where a writer learns of a quota.
+    // An acknowledgement carries no cause, so this is where a writer learns of a quota or a full cluster.
     let written = file.size.saturating_sub(block.offset);
     file.block_size = call
         .user
@@ -240,6 +240,7 @@ pub(super) async fn update_block(
         .saturating_sub(written)
         .min(CLIENT_WINDOW_BYTES);
     if file.block_size > 0 {
+        call.user.check_space(file.replication).await?;
         let subject = format!("inode {}", file.inode);
         call.user
             .check_block_fits(&file, subject.as_bytes())

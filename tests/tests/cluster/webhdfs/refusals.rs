@@ -532,3 +532,41 @@ async fn a_follower_helps_or_says_that_it_is_one() {
         there.create("/x/file", "x").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_cluster_refuses_an_overwrite_and_keeps_the_file() {
+    let mut cluster = MiniCluster::start(options()).await.unwrap();
+    let fs = cluster.client().await.unwrap();
+    fs.write_file("/f", "old".into(), &cairn_client::WriteOptions::default())
+        .await
+        .unwrap();
+    cluster.options_mut().reserve = cairn_daemon::config::ByteSize::gib(1 << 20);
+    for index in 0..3 {
+        cluster.kill_datanode(index).await;
+        cluster.start_datanode(index).await.unwrap();
+        cluster.wait_registered(index).await.unwrap();
+    }
+    let is_full = async || {
+        anyhow::ensure!(
+            fs.status()
+                .await?
+                .datanodes
+                .iter()
+                .all(cairn_client::is_almost_full)
+        );
+        anyhow::ensure!(fs.statfs().await?.writable_bytes.iter().all(|it| *it == 0));
+        Ok(())
+    };
+    cluster.until("the cluster is full", is_full).await.unwrap();
+    let web = Web::new(&cluster);
+    let request = web.client.put(web.url("/f?op=CREATE&overwrite=true"));
+    let response = request
+        .header(USER_AGENT, "Java/17")
+        .body("new")
+        .send()
+        .await
+        .unwrap();
+    let message = super::refusal(response, 403, "IOException").await;
+    assert!(message.contains("the cluster is full"), "{message}");
+    assert_eq!(web.read("/f?op=OPEN").await, b"old");
+}
