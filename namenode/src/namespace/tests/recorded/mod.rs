@@ -142,6 +142,11 @@ fn the_logs_of_level_10_replay_to_the_recorded_states() {
     replay(10);
 }
 
+#[test]
+fn the_logs_of_level_11_replay_to_the_recorded_states() {
+    replay(11);
+}
+
 fn replay(level: u32) {
     for log in recording(level).logs {
         let mut world = World::unfounded();
