@@ -67,7 +67,7 @@ prepare_site() {
   configure core-site
   configure hdfs-site
   # These programs are short, so the options favour a quick start.
-  java=(java -Xmx2g -XX:-UsePerfData -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
+  java=(java -Xmx2g -Djava.net.preferIPv4Stack=true -XX:-UsePerfData -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
     -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote -D{java.io.tmpdir,hadoop.tmp.dir}"=$scratch/tmp"
     --add-opens=java.base/{java.{lang,lang.reflect,nio,io,net,util},sun.nio.ch,jdk.internal.misc}"=ALL-UNNAMED")
 }
