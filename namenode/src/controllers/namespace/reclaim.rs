@@ -200,6 +200,10 @@ fn settled(
 
 /// True if the chunk was dropped.
 async fn drop_chunk(chunks: &Chunks, id: ChunkId, record: ChunkRecord) -> bool {
+    // A rewrite seals its chunk before it moves the first use there, which can outlast a short grace.
+    if chunks.with(|inventory, _| inventory.transfers.may_be_filling(id, &record)) {
+        return false;
+    }
     let command = CommandKind::DropChunk(DropChunk { chunk: id.0 });
     let answer = chunks.term.propose(command).await;
     let dropped = matches!(&answer, Ok(proposed) if proposed.outcome.code == 0);
