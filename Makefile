@@ -144,7 +144,7 @@ bench-scale: build ## Measures namenodes under 100 and 1,000 fake datanodes: mak
 bench-movement: build ## Measures repair, balancing and compaction beside a reader; needs root.
 	@$(ENV) unshare --mount python3 -B bench/movement.py --dfs $(RELEASE_DFS) $(ARGS)
 
-bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS, HDFS and Garage; needs root.
+bench-peers: build ## Measures Cairn beside the local disk, MooseFS, SeaweedFS, CephFS, HDFS and Garage; needs root.
 	@$(ENV) DFS=$(RELEASE_DFS) bench/run
 
 bench-mount: build ## The mount's workloads of bench-peers, on Cairn and the local disk only.

@@ -21,6 +21,7 @@ def build(directory: Path, sizes: Sizes) -> None:
     run([*compiler, "-o", directory / "fsops", BENCH / "load/fsops.c"])
     _stream(directory / "stream", sizes.stream_mib)
     _tree(directory / "batch-tree", sizes.batch_tree_files)
+    _dataset(directory, sizes.dataset_files)
     _tree(directory / "tree", sizes.tree_files)
     run(["tar", "cf", directory / "tree.tar", "-C", directory, "tree"])
     _repository(directory / "tree.git", directory / "tree")
@@ -42,6 +43,17 @@ def _tree(root: Path, files: int) -> None:
         directory = root / f"d{index // _FILES_PER_DIRECTORY}"
         directory.mkdir(parents=True, exist_ok=True)
         (directory / f"f{index}").write_bytes(generator.randbytes(generator.randrange(least, most)))
+
+
+def _dataset(directory: Path, files: int) -> None:
+    """Training data: 50 files in each directory, and a list of their paths in a random order."""
+    generator = random.Random(3)
+    paths = [f"dataset/d{index // 50}/f{index}" for index in range(files)]
+    for path in paths:
+        (directory / path).parent.mkdir(parents=True, exist_ok=True)
+        (directory / path).write_bytes(generator.randbytes(100 << 10))
+    generator.shuffle(paths)
+    (directory / "dataset.order").write_text("\n".join(paths) + "\n")
 
 
 def _repository(path: Path, tree: Path) -> None:

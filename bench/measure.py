@@ -10,6 +10,7 @@ from pathlib import Path
 
 import host
 import inputs
+import remote
 from hadoop import Hadoop
 from processes import Failed
 from results import Results
@@ -67,6 +68,7 @@ def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
     results = Results(host.origin("bench-peers"))
     isolate_environment()
     inputs.build(scratch / "inputs", Sizes(settings))
+    remote.connect(scratch)
     hadoop = Hadoop(settings.tools.parent / "hadoop3/hadoop", scratch / "hadoop")
     done = []
     for job in jobs:

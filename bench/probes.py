@@ -130,6 +130,27 @@ def s3_stream(arguments: str, mib: int) -> Probe:
     return Probe([("", "MiB/s")], lambda target: [mib / float(target.shell(f"s3 {arguments}"))])
 
 
+def creates_from_mounts(mounts: int, each: int) -> Probe:
+    """The rate at which several mounts together create files in one directory."""
+
+    def measure(target: Target) -> list[float]:
+        paths = [target.system.directory / f"mount-{index}" for index in range(mounts)]
+        directories = shlex.join(str(path / target.section) for path in paths)
+        create = f'head -c {each * 4096} "$INPUTS/stream" | split -b 4096 -a 4 - "$0/$$-" && sync "$0"'
+        script = f"printf '%s\\0' {directories} | xargs -0 -P {mounts} -n 1 sh -c {shlex.quote(create)}"
+        try:
+            for path in paths:
+                target.system.mount(path)
+            rate = mounts * each / target.timed(script)
+        finally:
+            for path in paths:
+                target.system.unmount(path)
+        target.shell(f'[ "$(ls | wc -l)" = {mounts * each} ]')
+        return [rate]
+
+    return Probe([("", "ops/s")], measure)
+
+
 def visibility(rounds: int, duration: int) -> Probe:
     """The delay until a second mount sees a change: see load/visibility.py."""
 

@@ -99,7 +99,7 @@ def _prepare(target: Target, workload: Workload) -> None:
             host.drop_page_cache()
     if workload.cold:
         # Load the programs again: the file system is to be cold, not the tools.
-        tools = "for tool in dd git grep chmod rm sync; do $tool --version; done"
+        tools = "for tool in dd git grep chmod rm sync ls cat xargs; do $tool --version; done"
         others = "fs -ls /; curl --version" if target.suite == "batch" else "s3 page warm-up 0"
         target.shell(tools if mounted else others)
     if workload.memory_mib:

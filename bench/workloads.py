@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from probes import (
     Probe,
+    creates_from_mounts,
     fsops,
     java,
     java_stream,
@@ -45,7 +46,7 @@ class Workload:
 
 
 class Sizes:
-    """The amount of work. At full scale, all systems together take about a quarter of an hour on two CPUs."""
+    """The amount of work. At full scale, all systems together take about 40 minutes on two CPUs."""
 
     def __init__(self, settings: Settings) -> None:
         self.scaled = settings.scaled
@@ -54,6 +55,7 @@ class Sizes:
         self.files = settings.scaled(3000, least=8)
         self.tree_files = settings.scaled(3000, least=8)
         self.batch_tree_files = settings.scaled(1000, least=8)
+        self.dataset_files = settings.scaled(5000, least=8)
         self.seconds = settings.scaled(4)
 
 
@@ -167,6 +169,29 @@ def tree(sizes: Sizes) -> Iterator[Workload]:
     yield Workload("`rm -r`, cold", seconds("rm -r tree; sync ."), cold=True)
 
 
+def dataset(sizes: Sizes) -> Iterator[Workload]:
+    read = seconds('xargs -P 4 -n 250 cat <"$INPUTS/dataset.order" >/dev/null')
+    yield Workload(
+        f"Read {sizes.dataset_files:,} files of 100 KiB shuffled, 4 processes, cold",
+        read,
+        before='mkdir dataset; printf "%s\\0" "$INPUTS"/dataset/* | xargs -0 -P 8 -n 1 cp -r -t dataset',
+        cold=True,
+        required=True,
+        memory_mib=2 * sizes.stream_mib,
+    )
+    yield Workload("The same, warm", read)
+    yield Workload("`ls -lR`, cold", seconds("ls -lR dataset >/dev/null"), cold=True)
+
+
+def sharing(sizes: Sizes) -> Iterator[Workload]:
+    each = sizes.scaled(250)
+    yield Workload(
+        f"Create {8 * each:,} files of 4 KiB in one directory, 8 mounts",
+        creates_from_mounts(8, each),
+        not_on=("local",),
+    )
+
+
 def coherence(sizes: Sizes) -> Iterator[Workload]:
     probe = visibility(rounds=sizes.scaled(300), duration=sizes.scaled(10))
     yield Workload("Delay until a second mount sees a change", probe, not_on=("local",))
@@ -276,6 +301,8 @@ SUITES: dict[str, dict[str, Callable[[Sizes], Iterator[Workload]]]] = {
         "random": random,
         "records": records,
         "tree": tree,
+        "dataset": dataset,
+        "sharing": sharing,
         "coherence": coherence,
     },
     "batch": {"java": java_client, "cli": cli, "http": http},

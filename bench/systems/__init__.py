@@ -5,6 +5,7 @@ To add one, write a subclass of `System`, list it here, and give it a `need_NAME
 
 from systems.base import System
 from systems.cairn import Cairn
+from systems.cephfs import CephFs
 from systems.garage import Garage
 from systems.hdfs import Hdfs
 from systems.local import Local
@@ -16,6 +17,7 @@ SYSTEMS: dict[str, type[System]] = {
     "cairn": Cairn,
     "moosefs": MooseFs,
     "seaweedfs": SeaweedFs,
+    "cephfs": CephFs,
     "hdfs": Hdfs,
     "garage": Garage,
 }

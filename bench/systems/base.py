@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import ClassVar
 
 import processes
+import remote
 from hadoop import Hadoop
 from processes import Command, Failed
 from settings import BENCH, Settings
@@ -80,12 +81,13 @@ class System(ABC):
     def wait_for(self, what: str, ready: Callable[[], bool]) -> None:
         processes.wait_until(what, ready, self._servers)
 
-    def mount(self, path: Path) -> None:
+    def mount(self, path: Path, is_remote: bool = True) -> None:
         """Does nothing if `path` is already mounted."""
         if path in self._mounts:
             return
         self.run(["mkdir", "-p", path])
-        process = processes.start(self.mount_command(path), self.logs / "mount.log", self.env)
+        command = remote.on_client(self.mount_command(path)) if is_remote else self.mount_command(path)
+        process = processes.start(command, self.logs / "mount.log", self.env)
         try:
             processes.wait_until("the mount", lambda: _is_mounted(path), [process], timeout=30)
         except Failed:

@@ -1,4 +1,4 @@
-"""Cairn: three namenodes and three datanodes, each a process, with the settings of `dfs up` and no trash."""
+"""Cairn: three namenodes and three datanodes, each a process, with the settings of `dfs up`."""
 
 from pathlib import Path
 
@@ -25,7 +25,6 @@ class Cairn(System):
         layout = ["--processes", "--namenodes=3", "--datanodes=3", *ports]
         self.serve("up", [self.settings.dfs, "up", "--dir", self.directory / "cluster", *layout])
         self.wait_for("dfs up", lambda: "Cairn is up" in (self.logs / "up.log").read_text())
-        self.run([self.settings.dfs, "admin", "settings", "trash_retention=0s"])
 
     def start_s3(self) -> None:
         self.env["GATEWAY_PID_FILE"] = str(self.directory / "cluster/pids/namenode-1")

@@ -14,5 +14,5 @@ class Local(System):
     def start(self) -> None:
         self.mountpoint.mkdir()
 
-    def mount(self, path: Path) -> None:
+    def mount(self, path: Path, is_remote: bool = True) -> None:
         """The directory is always there."""

@@ -31,10 +31,12 @@ class MooseFs(System):
         self._start_master()
         for address in _CHUNKSERVERS:
             self._start_chunkserver(address)
-        self.mount(self.mountpoint)
+        # The tools reach the master through a port of the mount, so this mount is on their host.
+        self.mount(self.mountpoint, is_remote=False)
         self.run([self._root / "usr/bin/mfssetgoal", "-r", "3", self.mountpoint])
         self.run([self._root / "usr/bin/mfssettrashtime", "-r", "0", self.mountpoint])
         self.wait_for("three chunkservers", self._stores_three_copies)
+        self.unmount(self.mountpoint)
 
     def mount_command(self, path: Path) -> Command:
         return [self._root / "usr/bin/mfsmount", "-f", "-H", _MASTER, path]
