@@ -164,6 +164,8 @@ methods! {
     ReadIndex = 95;
     /// One step of a snapshot transfer that resumes by file.
     RaftSnapshotStep = 200;
+    /// `RaftEnvelope` → `TermReply`: the leader confirms, for a read, that no later term has begun.
+    RaftTerm = 280;
 }
 
 impl From<Method> for u16 {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cairn_daemon::clock::Clock;
 use cairn_daemon::{Tasks, blocking};
 use cairn_protocol::messages::admin::{
-    GreetReply, GreetRequest, RaftAnswer, ReadIndexReply, ReadIndexRequest,
+    GreetReply, GreetRequest, RaftAnswer, ReadIndexReply, ReadIndexRequest, TermReply,
 };
 use cairn_protocol::rpc::{Peer, Peers, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, Method, level};
@@ -24,11 +24,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::clock::ClusterClock;
+use super::commit_notices::CommitNotices;
 use super::elections::Elections;
 use super::health::Health;
 use super::lag::Lag;
 use super::lease::LeaseGuard;
-use super::log_store::LogStore;
+use super::log_store::{LogReader, LogStore};
 use super::network::{self, Addresses, Ballot, Network};
 use super::proposer::{Proposed, Proposer, ProposerHandle};
 use super::reader::{ReadMark, Reader, ReaderHandle};
@@ -37,6 +38,7 @@ use super::room::{Room, RoomOptions};
 use super::snapshot::{self, Piece, Receiver, Step, StepOutcome};
 use super::state::State;
 use super::state_machine::StateMachine;
+use super::term_check::TermCheck;
 use super::types::{Member, NodeId, TypeConfig, Vote};
 use super::{flusher, incoming, scrubber};
 use crate::namespace::command::{Command, CommandKind};
@@ -152,6 +154,8 @@ pub struct Group {
     clock: ClusterClock,
     proposer: ProposerHandle,
     reader: ReaderHandle,
+    log: LogReader,
+    notices: CommitNotices,
     peers: Peers,
     leadership: watch::Receiver<Leadership>,
     /// The term in which this member resigned, and its successor; see [`Group::resign`].
@@ -208,7 +212,9 @@ impl Group {
         };
         let lag = Lag::new(&options);
         let (health, addresses) = (Arc::new(Health::default()), Addresses::default());
+        let notices = CommitNotices::default();
         let network = Network {
+            notices: notices.clone(),
             own_id: id,
             peers: peers.clone(),
             addresses: addresses.clone(),
@@ -224,7 +230,15 @@ impl Group {
         let raft = Raft::new(id, config, network, log, machine).await?;
         let clock = ClusterClock::new(clock);
         let (proposer, handle) = Proposer::new(raft.clone(), clock.clone(), room.clone());
-        let (reader, reader_handle) = Reader::new(raft.clone(), options.read_lease);
+        let check = TermCheck {
+            id,
+            raft: raft.clone(),
+            log: log_reader.clone(),
+            state: state.clone(),
+            peers: peers.clone(),
+            notices: notices.clone(),
+        };
+        let (reader, reader_handle) = Reader::new(check, options.read_lease);
         tasks.component("state-flusher", |stop| flusher::run(state.clone(), stop));
         tasks.component("state-scrubber", |stop| scrubber::run(state.clone(), stop));
         tasks.component("proposer", |stop| proposer.run(stop));
@@ -235,7 +249,7 @@ impl Group {
         });
         let retention = Retention {
             raft: raft.clone(),
-            log: log_reader,
+            log: log_reader.clone(),
             room: room.clone(),
             options: options.clone(),
         };
@@ -261,6 +275,8 @@ impl Group {
             clock,
             proposer: handle,
             reader: reader_handle,
+            log: log_reader,
+            notices,
             peers,
             leadership,
             resignation,
@@ -492,6 +508,7 @@ impl Group {
     ) -> Result<Reply, RpcError> {
         if method == Method::ReadIndex {
             let index = self.reader.read_index().await?;
+            self.notices.hurry(index);
             return Ok(Reply::new(&ReadIndexReply { index }));
         }
         let envelope = incoming::open_envelope(self.id, peer, &request)?;
@@ -500,6 +517,11 @@ impl Group {
             RpcError::new(ErrorCode::Unavailable, error.to_string())
         };
         let body = match method {
+            Method::RaftTerm => {
+                return Ok(Reply::new(&TermReply {
+                    term: self.log.term(),
+                }));
+            }
             Method::RaftAppend => {
                 let append: AppendEntriesRequest<TypeConfig> =
                     incoming::decode_message(from, &request.payload)?;

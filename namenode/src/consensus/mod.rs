@@ -3,12 +3,14 @@
 //! `log_store` keeps the log, `state` and `state_machine` the replicated state, `snapshot` carries it to members that lag,
 //! `network` carries everything else between members, and `incoming` checks it where it arrives;
 //! `elections` decides when this member stands, `lease` when it must not, `clock` what entries are stamped with.
+//! `term_check` confirms the leader for reads, and `commit_notices` saves messages after commits.
 //! `retention` decides how much of the log is kept.
 //! `scrubber` and `health` find out whether this member is sound, and `offline` rebuilds a group for recovery.
 //! [`group::Group`] is what the rest of the namenode sees: propose a command,
 //! wait for a linearizable read, watch leadership, change members.
 
 pub mod clock;
+mod commit_notices;
 mod elections;
 pub mod feed;
 mod flusher;
@@ -28,6 +30,7 @@ mod scrubber;
 mod snapshot;
 pub mod state;
 pub(crate) mod state_machine;
+mod term_check;
 pub mod types;
 
 pub(crate) use lease::CLOCK_DRIFT_MAX;

@@ -14,16 +14,19 @@ use bytes::Bytes;
 use cairn_protocol::messages::admin::{RaftAnswer, RaftEnvelope};
 use cairn_protocol::rpc::{Peers, RpcError};
 use cairn_protocol::{ErrorCode, Method};
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize as SerializeDerive};
 
+use super::commit_notices::CommitNotices;
 use super::health::Health;
 use super::lag::Lag;
 use super::lease::LeaseGuard;
@@ -79,6 +82,7 @@ pub struct Network {
     pub(super) health: Arc<Health>,
     pub(super) lease: LeaseGuard,
     pub(super) lag: Lag,
+    pub(super) notices: CommitNotices,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -95,6 +99,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             health: self.health.clone(),
             lease: self.lease.clone(),
             lag: self.lag.clone(),
+            notices: self.notices.clone(),
         }
     }
 }
@@ -110,6 +115,7 @@ pub struct Link {
     pub(super) health: Arc<Health>,
     lease: LeaseGuard,
     lag: Lag,
+    notices: CommitNotices,
 }
 
 impl Link {
@@ -191,6 +197,9 @@ fn rpc_error(error: RpcError) -> RPCError<TypeConfig> {
     }
 }
 
+type AppendReplies<'s> =
+    BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
 impl RaftNetworkV2<TypeConfig> for Link {
     type SnapshotData = SnapshotHandle;
 
@@ -210,6 +219,18 @@ impl RaftNetworkV2<TypeConfig> for Link {
             timeout = timeout.max(ENTRIES_TIMEOUT_MIN);
         }
         self.call(Method::RaftAppend, &rpc, timeout).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendReplies<'s>, RPCError<TypeConfig>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        let input = Box::pin(self.notices.coalesce(input));
+        stream_append_sequential(self, input, option)
     }
 
     async fn vote(

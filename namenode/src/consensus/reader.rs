@@ -2,24 +2,34 @@
 //! whether this member still leads; who arrives while it runs waits for the next one, because only a round that began after a read
 //! was asked for proves anything to it. Under a lease (see `lease`) a recent answer of a quorum stands for a new one.
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::rpc::RpcError;
+use futures::FutureExt;
 use openraft::LinearizerOption;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::group::RaftHandle;
 use super::proposer::not_leader;
+use super::term_check::TermCheck;
 
 /// Reads that wait for their round; beyond this callers wait to join.
 const QUEUE_MAX: usize = 8192;
 
 /// A round that takes longer is given up, so that those behind it get a fresh one.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// After this long without an answer to the term check, the library asks all followers.
+const HEDGE_AFTER: Duration = Duration::from_millis(20);
+
+/// How long only the library is asked after that, so that a dead follower delays few reads.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
 
 type Answer = oneshot::Sender<Result<u64, RpcError>>;
 
@@ -78,14 +88,17 @@ impl ReaderHandle {
 
 /// Runs the rounds.
 pub(super) struct Reader {
-    raft: RaftHandle,
+    check: TermCheck,
+    /// Selects the followers of the check, and advances when they fail it.
+    turn: usize,
+    paused_until: Instant,
     lease: Duration,
     queue: mpsc::Receiver<Answer>,
     rounds: Arc<Mutex<Rounds>>,
 }
 
 impl Reader {
-    pub fn new(raft: RaftHandle, lease: Duration) -> (Self, ReaderHandle) {
+    pub fn new(check: TermCheck, lease: Duration) -> (Self, ReaderHandle) {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
         let handle = ReaderHandle {
             queue: sender,
@@ -94,13 +107,33 @@ impl Reader {
         let rounds = handle.rounds.clone();
         (
             Self {
-                raft,
+                check,
+                turn: 0,
+                paused_until: Instant::now(),
                 lease,
                 queue,
                 rounds,
             },
             handle,
         )
+    }
+
+    async fn confirm(&mut self) -> Result<u64, RpcError> {
+        let library = round(&self.check.raft, self.lease);
+        if !self.lease.is_zero() || Instant::now() < self.paused_until {
+            return library.await;
+        }
+        let mut check = pin!(self.check.read_index(self.turn).fuse());
+        if let Ok(Some(index)) = tokio::time::timeout(HEDGE_AFTER, &mut check).await {
+            return Ok(index);
+        }
+        self.turn = self.turn.wrapping_add(1);
+        self.paused_until = Instant::now() + CHECK_PAUSE;
+        tokio::select! {
+            biased;
+            Some(index) = check => Ok(index),
+            result = library => result,
+        }
     }
 
     /// Runs until `stop` is cancelled.
@@ -118,7 +151,7 @@ impl Reader {
             let index = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
-                index = round(&self.raft, self.lease) => index,
+                index = self.confirm() => index,
             };
             if let Ok(index) = index {
                 lock(&self.rounds).confirmed = Some((mark, index));

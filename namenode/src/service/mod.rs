@@ -285,6 +285,7 @@ impl NamenodeService {
             | Method::RaftSnapshot
             | Method::RaftSnapshotStep
             | Method::RaftTransfer
+            | Method::RaftTerm
             | Method::ReadIndex => self.group.handle(peer, method, request).await,
             Method::Hello
             | Method::Instruct
@@ -336,7 +337,6 @@ impl Service for NamenodeService {
             Method::RaftSnapshot,
             Method::RaftSnapshotStep,
             Method::ReplicaReport,
-            Method::RaftAppend,
             Method::Changes,
             Method::Subscribe,
         ]

@@ -80,6 +80,7 @@ fn needed_role(method: Method) -> Option<Role> {
         | Method::RaftSnapshot
         | Method::RaftSnapshotStep
         | Method::RaftTransfer
+        | Method::RaftTerm
         | Method::ReadIndex => Some(Role::Namenode),
         Method::FetchS3Key => Some(Role::S3),
         _ => None,

@@ -620,6 +620,14 @@ pub struct RaftAnswer {
     pub disk_low: bool,
 }
 
+/// The reply to `RaftTerm`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct TermReply {
+    /// The latest term in which this namenode has voted or accepted a leader.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+}
+
 /// A follower asks the leader for an index that a linearizable read must have applied.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ReadIndexRequest {}

@@ -448,6 +448,7 @@ fn ports_between_nodes_are_for_nodes(cluster: &Cluster, ca: &Path) {
         Method::RaftVote,
         Method::ReadIndex,
         Method::RaftSnapshotStep,
+        Method::RaftTerm,
         Method::Heartbeat,
     ] {
         for tls in [None, Some(anonymous.clone()), Some(operator.clone())] {

@@ -253,6 +253,19 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogReader {
+    /// The term of the last vote. It changes before that vote is granted.
+    pub(super) fn term(&self) -> u64 {
+        self.memory
+            .state()
+            .vote
+            .map_or(0, |vote| vote.leader_id.term)
+    }
+
+    /// The library records this index before it applies up to it.
+    pub(super) fn committed_index(&self) -> u64 {
+        self.memory.state().committed.map_or(0, |id| id.index)
+    }
+
     /// The index at which the last `bytes` of the log before index `end` begin. An entry counts as
     /// at least 256 bytes.
     pub(super) fn start_of_last(&self, bytes: u64, end: u64) -> u64 {
