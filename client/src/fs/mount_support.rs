@@ -108,7 +108,10 @@ impl FileSystem {
             .mutate_once(&subject, operation, self.caller(), fence, options)
             .await;
         let MutateError { error, unanswered } = match result {
-            Ok(_) => return Ok(()),
+            Ok((_, outcome)) => {
+                self.note_synced(outcome);
+                return Ok(());
+            }
             Err(failed) => failed,
         };
         let Some(unanswered) = unanswered else {
@@ -121,6 +124,23 @@ impl FileSystem {
                 Answer::None(error) => tracing::debug!(%error, "asked again"),
             }
             sleep(PAUSE).await;
+        }
+    }
+
+    /// Passes on to open files what the reply to a batch says about their bytes on disk.
+    fn note_synced(&self, outcome: OutcomeKind) {
+        match outcome {
+            OutcomeKind::Transaction(all) => {
+                for one in all.outcomes.into_iter().filter_map(|it| it.kind) {
+                    self.note_synced(one);
+                }
+            }
+            OutcomeKind::Inode(one) if one.synced_since.is_some() && !one.created => {
+                if let Some(file) = self.opened_file(InodeId(one.attributes.inode)) {
+                    file.note_custody_outcome(&one);
+                }
+            }
+            _ => {}
         }
     }
 

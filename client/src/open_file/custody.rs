@@ -49,6 +49,12 @@ pub trait Custodian: Send + Sync + std::fmt::Debug {
 }
 
 impl OpenFile {
+    /// Records the namenode's outcome of the commit that the custodian has in flight.
+    pub(crate) fn note_custody_outcome(&self, outcome: &InodeOutcome) {
+        let mut state = lock(&self.inner().state);
+        state.custody_is_synced = state.synced.committed(outcome);
+    }
+
     /// Routes all commits of the inode through `custodian`, until it ends custody.
     #[doc(hidden)]
     pub fn entrust(&self, custodian: Arc<dyn Custodian>) {
@@ -64,10 +70,10 @@ impl OpenInode {
         commit: Commit,
         last: u64,
     ) -> std::result::Result<InodeOutcome, CommitError> {
+        let unversioned = lock(&self.state).begin_commit();
         match self.commit_in_custody(&commit).await {
             Some(InCustody::Committed(attributes)) => {
-                lock(&self.state).committed_in_custody();
-                // No `synced_since`: a sync must ask the namenode.
+                lock(&self.state).committed_in_custody(unversioned);
                 Ok(InodeOutcome {
                     attributes,
                     done: true,

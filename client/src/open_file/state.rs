@@ -97,6 +97,8 @@ pub(super) struct State {
     synced_unversioned: u64,
     /// All bytes of the version that the last commit made are.
     pub(super) commit_is_synced: bool,
+    /// The same for the commit that a custodian has in flight.
+    pub(super) custody_is_synced: bool,
 
     pub(super) flushes: Vec<Waiter>,
     /// One of those who flush wants its bytes on disk: they go there on their way.
@@ -165,6 +167,7 @@ impl State {
             unversioned: 0,
             synced_unversioned: 0,
             commit_is_synced: false,
+            custody_is_synced: false,
             flushes: Vec::new(),
             sync_wanted: false,
             attempts: Vec::new(),
@@ -293,8 +296,18 @@ impl State {
         self.unversioned += 1;
     }
 
-    /// Bytes were committed by somebody else, who tells neither the version that this made nor what is on disk.
-    pub(super) fn committed_in_custody(&mut self) {
+    /// Returns the argument for [`State::committed_in_custody`].
+    pub(super) fn begin_commit(&mut self) -> u64 {
+        self.custody_is_synced = false;
+        self.unversioned
+    }
+
+    /// A custodian has committed bytes, and does not report the resulting version. If that version
+    /// is on disk, so are the `unversioned` changes from before the commit.
+    pub(super) fn committed_in_custody(&mut self, unversioned: u64) {
+        if self.custody_is_synced && self.unversioned == unversioned {
+            self.synced_unversioned = unversioned + 1;
+        }
         self.unversioned += 1;
     }
 

@@ -21,6 +21,7 @@ use cairn_protocol::{ErrorCode, Failure, level};
 
 use super::audit::Asked;
 use super::principal::Principal;
+use super::synced_files;
 use super::{NamenodeService, grants, internal, leases, outcome_failure, recall, snapshots};
 use crate::consensus::state_machine::operation_is_unknown;
 use crate::namespace::command::{ClientCommand, CommandKind, OpenSession, RecallDelegation};
@@ -219,6 +220,7 @@ impl NamenodeService {
             &operation.kind,
             Some(OperationKind::ChangeSnapshots(change)) if snapshots::is_creation(change)
         );
+        let may_be_synced = synced_files::candidates(&operation);
         let mut command = ClientCommand {
             session: request.session,
             sequence: request.sequence,
@@ -254,6 +256,7 @@ impl NamenodeService {
         self.complete(&mut value)?;
         if let Some(value) = &mut value {
             handles.mint(&mut value.kind);
+            self.report_synced(may_be_synced, value);
         }
         Ok(Reply::new(&MutateReply {
             outcome: value,
@@ -436,14 +439,19 @@ impl NamenodeService {
         self.caller(principal, caller).await?;
         self.group.require_leader()?;
         self.group.linearize().await?;
-        let (version, needed) = self.chunks_to_sync(inode)?;
+        let (version, needed) = self.chunks_to_sync(inode, None)?;
         self.controllers.sync_chunks(&needed).await?;
         Ok(Reply::new(&SyncReply { version }))
     }
 
     /// The chunks of a file that are not durable as far as the file uses them, and of which version of it that is true. Anybody
     /// may ask for durability of a file that they have open, so permissions do not count here.
-    fn chunks_to_sync(&self, inode: u64) -> Result<(u64, Vec<(ChunkId, u64)>), RpcError> {
+    /// Fails with `TooLarge` beyond `extents_max`.
+    pub(super) fn chunks_to_sync(
+        &self,
+        inode: u64,
+        extents_max: Option<u32>,
+    ) -> Result<(u64, Vec<(ChunkId, u64)>), RpcError> {
         let store = self.group.state().store();
         let snapshot = store.snapshot();
         let mut superuser = Caller::default();
@@ -457,7 +465,7 @@ impl NamenodeService {
                 },
                 offset,
                 length: u64::MAX - offset,
-                limit: SYNC_PAGE,
+                limit: extents_max.unwrap_or(SYNC_PAGE),
                 without_locations: true,
             });
             let mut result = namespace::query(&snapshot, &superuser, &query);
@@ -470,6 +478,9 @@ impl NamenodeService {
             let QueryResult::LocatedExtents(page) = result.map_err(op_error)? else {
                 return Err(internal("unexpected reply to a query for extents"));
             };
+            if page.more && extents_max.is_some() {
+                return Err(ErrorCode::TooLarge.into());
+            }
             for one in &page.extents {
                 let end = one.extent.offset_in_chunk + one.extent.length;
                 let through = needed.entry(ChunkId(one.extent.chunk)).or_default();

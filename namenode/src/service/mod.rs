@@ -31,6 +31,7 @@ mod snapshots;
 mod status;
 mod status_frame;
 mod subscriptions;
+mod synced_files;
 mod tokens;
 mod trash;
 
