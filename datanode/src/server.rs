@@ -219,6 +219,7 @@ impl Parts {
                 config.write_streams_max as usize,
                 config.write_memory.bytes(),
             ),
+            disk_timers: transfer::DiskTimers::default(),
             reads,
             metrics,
             downstream: transfer::downstream_options(options.tls.clone()),
@@ -447,6 +448,7 @@ impl Service for DatanodeService {
                 peer.standing.prove();
                 Ok(located)
             }
+            Some(Method::Probe) => Ok(self.transfer.disk_timers.probe(peer, &request)?),
             Some(Method::Instruct) => {
                 let request: InstructRequest = request.decode()?;
                 Ok(Reply::new(&self.commands.instruct(request).await?))

@@ -1,5 +1,6 @@
 //! Which datanode's gateway carries a transfer: one that holds the data, or any healthy one for writes.
 
+use crate::hdfs::reachability::Reachability;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,6 +47,7 @@ pub(crate) struct Datanodes {
     /// Held while asking, so that all who need an answer share it.
     known: Mutex<Option<Known>>,
     turn: AtomicUsize,
+    pub(crate) hdfs_ports: Reachability,
 }
 
 struct Known {

@@ -3,6 +3,7 @@
 
 pub mod acl;
 pub mod buffer;
+pub mod busy_timer;
 pub mod checksum;
 pub mod config;
 pub mod digest;

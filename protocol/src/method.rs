@@ -92,6 +92,8 @@ methods! {
     LocateReplica = 54;
     /// Reads many ranges of a replica.
     ReadRanges = 55;
+    /// `Probe` → `ProbeReply`.
+    Probe = 56;
 
     // Operator to namenode.
     /// Adds a namenode to the group (learner first, then voter).

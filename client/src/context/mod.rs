@@ -26,6 +26,7 @@ use crate::rpc::hedging::Hedging;
 use crate::rpc::local_replicas::LocalReplicas;
 use crate::rpc::namenode::Namenode;
 use crate::rpc::selection::ReplicaSelector;
+use crate::rpc::stragglers::Stragglers;
 use crate::session::{MutationOptions, Sessions};
 
 /// Most lock requests that wait at the namenode at once. Further ones poll.
@@ -60,6 +61,7 @@ pub(crate) struct Core {
     pub(crate) datanodes: Datanodes,
     pub(crate) hedging: Hedging,
     pub(crate) selector: ReplicaSelector,
+    pub(crate) stragglers: Stragglers,
     pub(crate) local: Arc<LocalReplicas>,
     pub(crate) memory: Memory,
     /// Cancelled when the file system closes. Open files then write back at once.
@@ -93,7 +95,8 @@ impl Context {
         let tasks = Arc::new(Mutex::new(JoinSet::new()));
         let core = Arc::new(Core {
             datanodes: Datanodes::new(hello, options, config.host.clone()),
-            selector: ReplicaSelector::default(),
+            selector: ReplicaSelector::new(config.timeouts.hedge),
+            stragglers: Stragglers::default(),
             hedging: Hedging::new(config.timeouts.hedge),
             local: Arc::default(),
             has_written: AtomicBool::new(false),

@@ -100,12 +100,16 @@ async fn read_batch(
     if batch.len() == 1 {
         return vec![read_one(core, first).await];
     }
-    let mut replicas = core.selector.order(&core.datanodes, &first.extent.replicas);
+    let members = || batch.iter().map(|&index| &pieces[index]);
+    let kind = replica::kind_of(members().map(ExtentRange::len).sum());
+    let mut replicas = core
+        .selector
+        .order(&core.datanodes, &first.extent.replicas, kind);
     replicas.retain(|replica| core.selector.supports_ranges(replica.datanode));
     if replicas.is_empty() {
         return Vec::new();
     }
-    let members = || batch.iter().map(|&index| &pieces[index]);
+
     let range = |piece: &ExtentRange<'_>| ChunkRange {
         offset: piece.extent.extent.offset_in_chunk + piece.range.start,
         length: piece.len() as u32,
@@ -115,7 +119,7 @@ async fn read_batch(
         chunk: first.extent.extent.chunk,
         ranges: members().map(range).collect(),
     };
-    let kind = replica::kind_of(members().map(ExtentRange::len).sum());
+
     let (answer, failed) = HedgedRead::run(core, &replicas, &request, kind).await;
     replica::report(core, failed);
     let Ok(mut payload) = answer else {

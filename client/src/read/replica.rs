@@ -51,7 +51,9 @@ pub(crate) async fn read(
         token: page_extent.token.to_vec(),
         sequential,
     };
-    let mut replicas = core.selector.order(&core.datanodes, &page_extent.replicas);
+    let mut replicas = core
+        .selector
+        .order(&core.datanodes, &page_extent.replicas, kind);
     let mut refused = None;
     loop {
         let (answer, failed) = HedgedRead::run(core, &replicas, &request, kind).await;
@@ -189,6 +191,9 @@ impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
     /// Who was asked earlier and is still silent is asked last for a moment.
     fn answered(&mut self, index: usize, took: Duration) {
         self.core.hedging.note(self.kind, took);
+        self.core
+            .selector
+            .note_latency(self.replicas[index].datanode, self.kind, took);
         for slow in self.silent.range(..index) {
             self.core
                 .datanodes

@@ -6,6 +6,8 @@
 //! | `datanodes` | pools connections, and avoids datanodes that failed |
 //! | `retry` | backoff with jitter |
 //! | `selection` | which replica a read asks first |
+//! | `latencies` | which datanodes serve reads much more slowly than others |
+//! | `stragglers` | the datanodes that new pipelines leave out |
 //! | `hedging` | decides when a read goes to a second replica |
 //! | `inode_handles` | caches the handles that requests by inode number must carry |
 //! | `feed_position` | tracks the log index that replies reflect |
@@ -16,7 +18,9 @@ pub(crate) mod feed_position;
 pub(crate) mod hedging;
 pub(crate) mod inode_handles;
 pub(crate) mod interest;
+mod latencies;
 pub(crate) mod local_replicas;
 pub(crate) mod namenode;
 pub(crate) mod retry;
 pub(crate) mod selection;
+pub(crate) mod stragglers;

@@ -13,8 +13,9 @@ use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::query::{ChunkLocation, rendezvous_weight};
 use tokio::time::Instant;
 
+use super::latencies::Latencies;
 use crate::mutex::lock;
-use crate::rpc::datanodes::Datanodes;
+use crate::rpc::datanodes::{Datanodes, ReadKind};
 
 /// Requests in flight at one datanode before the next replica takes its turn.
 const SPILL_REQUESTS: usize = 16;
@@ -64,6 +65,7 @@ pub(crate) struct ReplicaSelector {
     in_flight: Mutex<BTreeMap<u64, usize>>,
     /// Until when a datanode is assumed not to know `ReadRanges`.
     without_ranges: Mutex<BTreeMap<u64, Instant>>,
+    latencies: Latencies,
 }
 
 /// Counts as a request in flight until it is dropped.
@@ -73,15 +75,35 @@ pub(crate) struct RequestGuard<'a> {
 }
 
 impl ReplicaSelector {
-    /// Bad replicas come last, and before them those that just failed this client, then doubtful
+    /// A datanode whose bulk reads take less than `slow_min` never counts as slow.
+    pub(crate) fn new(slow_min: Duration) -> Self {
+        Self {
+            latencies: Latencies::new(slow_min),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn note_latency(&self, datanode: u64, kind: ReadKind, time: Duration) {
+        self.latencies.note(datanode, kind, time);
+    }
+
+    /// Bad replicas come last, and before them those that just failed or are slow, then doubtful
     /// ones. Of the others, a local replica comes first.
     pub(crate) fn order<'a>(
         &self,
         datanodes: &Datanodes,
         replicas: &'a ReplicaSet,
+        kind: ReadKind,
     ) -> Vec<&'a DatanodeAddress> {
         let host = datanodes.host();
-        self.order_by(replicas, host, |it| datanodes.is_avoided(&it.address))
+        let preferred = replicas.datanodes[..replicas.preferred_count].iter();
+        let responsive = preferred.filter(|it| !datanodes.is_avoided(&it.address));
+        let slow = self
+            .latencies
+            .slow_among(responsive.map(|it| it.datanode), kind);
+        self.order_by(replicas, host, |it| {
+            slow.contains(&it.datanode) || datanodes.is_avoided(&it.address)
+        })
     }
 
     fn order_by<'a>(

@@ -370,6 +370,7 @@ impl Stream {
             unit.placed
                 .is_some_and(|(_, offset)| offset + unit.packet.len() <= acked_to)
         }) {
+            self.placement.note_progress();
             self.failures = 0;
             self.acked_bytes += unit.packet.len();
             if unit.sync {

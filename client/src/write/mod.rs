@@ -10,6 +10,7 @@
 //! | `dedicated_chunk`, `unit` | a large write streams to chunks of its own, unit by unit |
 //! | `placement` | finds a chunk and a pipeline, avoiding failed datanodes |
 //! | `pipeline` | one append stream through the datanodes of one chunk |
+//! | `monitor`, `outlier` | find the datanode that holds up a pipeline |
 //! | `packet` | bytes cut into checksum blocks |
 //! | `context`, `replication` | the state that writers share; cached replication factors |
 //! | `options`, `synced_version` | options of a new file; the version known to be on disk |
@@ -18,8 +19,10 @@ pub(crate) mod appender;
 pub(crate) mod commit;
 pub(crate) mod context;
 pub(crate) mod dedicated_chunk;
+mod monitor;
 pub(crate) mod one_shot;
 pub(crate) mod options;
+mod outlier;
 pub(crate) mod packet;
 pub(crate) mod pipeline;
 pub(crate) mod placement;

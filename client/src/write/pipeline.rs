@@ -18,6 +18,7 @@ use futures::FutureExt;
 use prost::Message;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::monitor::Monitor;
 use super::packet::Packet;
 use crate::context::Core;
 use crate::error::{Error, Result, Subject};
@@ -34,6 +35,19 @@ pub(crate) struct PipelineFailure {
     /// The datanode that failed; 0 if nobody knows.
     pub(crate) datanode: u64,
     pub(crate) failure: Failure,
+    /// Nothing has failed: the writer leaves because the datanode is slow and can be replaced.
+    pub(crate) is_straggler: bool,
+}
+
+impl PipelineFailure {
+    fn straggler(datanode: u64) -> Self {
+        let message = format!("datanode {datanode} is much slower than the rest of its pipeline");
+        Self {
+            datanode,
+            failure: Failure::new(ErrorCode::TimedOut, message),
+            is_straggler: true,
+        }
+    }
 }
 
 /// An open pipeline.
@@ -60,6 +74,7 @@ pub(crate) struct Pipeline {
     /// Why nothing more can be written.
     broken: Option<Failure>,
     progress_at: Instant,
+    monitor: Monitor,
 }
 
 struct InFlight {
@@ -118,10 +133,11 @@ pub(crate) async fn seal(core: &Core, subject: &Subject, chunk: u64, epoch: u64,
 impl Pipeline {
     /// Connects to the first datanode, which connects to the next, and so on. Not cancel-safe: the chunk is then sealed when the
     /// session ends.
-    pub(crate) async fn open(
+    pub(super) async fn open(
         core: &Core,
         grant: &ChunkGrant,
         window_bytes: usize,
+        mut monitor: Monitor,
     ) -> std::result::Result<Self, PipelineFailure> {
         let limit = core.config.timeouts.pipeline;
         let first_datanode = grant
@@ -131,9 +147,20 @@ impl Pipeline {
         let blame_first = |failure| PipelineFailure {
             datanode: first_datanode,
             failure,
+            is_straggler: false,
         };
-        match timeout(limit, Self::dial(core, grant, window_bytes)).await {
-            Ok(Ok(pipeline)) => Ok(pipeline),
+        monitor.waiting.set_busy(true);
+        let dialled = tokio::select! {
+            biased;
+            dialled = timeout(limit, Self::dial(core, grant, window_bytes)) => dialled,
+            datanode = monitor.straggler() => return Err(PipelineFailure::straggler(datanode)),
+        };
+        monitor.waiting.set_busy(false);
+        match dialled {
+            Ok(Ok(pipeline)) => Ok(Self {
+                monitor,
+                ..pipeline
+            }),
             Ok(Err(Refusal::Named(failure))) => Err(failure),
             Ok(Err(Refusal::Connection(failure))) => Err(blame_first(failure)),
             Err(_) => {
@@ -184,6 +211,7 @@ impl Pipeline {
             return Err(Refusal::Named(PipelineFailure {
                 datanode: reply.failed_datanode,
                 failure,
+                is_straggler: false,
             }));
         }
         Ok(Self {
@@ -203,6 +231,7 @@ impl Pipeline {
             unflushed: false,
             broken: None,
             progress_at: Instant::now(),
+            monitor: Monitor::default(),
         })
     }
 
@@ -247,6 +276,7 @@ impl Pipeline {
     fn push_frame(&mut self, header: PacketHeader, payload: Bytes) {
         if self.in_flight.is_empty() {
             self.progress_at = Instant::now();
+            self.monitor.waiting.set_busy(true);
         }
         self.last_sequence = header.sequence;
         self.sent_to += payload.len() as u64;
@@ -279,27 +309,31 @@ impl Pipeline {
                     let failure = Failure::new(ErrorCode::ConnectionLost, "pipeline closed");
                     return Err(self.connection_failed(failure));
                 }
-                Err(failure) => self.broken = Some(failure),
+                Err(Refusal::Named(failure)) => return Err(failure),
+                Err(Refusal::Connection(failure)) => self.broken = Some(failure),
             }
         }
         self.last_words().await
     }
 
     /// The next frame, while what is queued is written.
-    async fn exchange(&mut self) -> std::result::Result<Option<Frame>, Failure> {
+    async fn exchange(&mut self) -> std::result::Result<Option<Frame>, Refusal> {
         let waiting = !self.in_flight.is_empty() || self.unflushed;
         let deadline = self.progress_at + self.stall_timeout;
         loop {
             tokio::select! {
                 biased;
-                frame = self.receiver.recv() => return frame,
+                frame = self.receiver.recv() => return Ok(frame?),
+                datanode = self.monitor.straggler() => {
+                    return Err(Refusal::Named(PipelineFailure::straggler(datanode)));
+                }
                 flushed = self.sender.flush(), if self.unflushed => {
                     flushed?;
                     self.unflushed = false;
                 }
                 () = sleep_until(deadline), if waiting => {
                     let message = format!("no acknowledgement for {:?}", self.stall_timeout);
-                    return Err(Failure::new(ErrorCode::TimedOut, message));
+                    return Err(Failure::new(ErrorCode::TimedOut, message).into());
                 }
             }
         }
@@ -340,11 +374,13 @@ impl Pipeline {
             }
             self.progress_at = Instant::now();
         }
+        self.monitor.waiting.set_busy(!self.in_flight.is_empty());
         if ack.failed_datanode != 0 || ack.code != 0 {
             let failure = wire_failure(ack.code, ack.message);
             return Err(PipelineFailure {
                 datanode: ack.failed_datanode,
                 failure,
+                is_straggler: false,
             });
         }
         Ok(self.acked_to)
@@ -376,6 +412,7 @@ impl Pipeline {
             return Err(PipelineFailure {
                 datanode: 0,
                 failure,
+                is_straggler: false,
             });
         }
         let last = PacketHeader {
@@ -395,13 +432,14 @@ impl Pipeline {
         PipelineFailure {
             datanode: self.first_datanode,
             failure,
+            is_straggler: false,
         }
     }
 }
 
-/// Why a pipeline could not be opened.
+/// Why a pipeline could not be opened, or cannot go on.
 enum Refusal {
-    /// A datanode says which one of them it was.
+    /// The datanode is known.
     Named(PipelineFailure),
     /// The first datanode, or the way to it.
     Connection(Failure),

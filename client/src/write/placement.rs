@@ -2,21 +2,27 @@
 //! fail.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cairn_protocol::ErrorCode;
-use cairn_protocol::messages::operation::{OperationKind, ReturnChunk};
+use cairn_protocol::messages::operation::{ChunkGrant, OperationKind, ReturnChunk};
 
+use super::monitor::Monitor;
 use super::pipeline::{Pipeline, PipelineFailure, allocate, seal};
 use crate::context::Core;
 use crate::error::{Error, Result, Subject};
 use crate::rpc::retry::Backoff;
+use crate::rpc::stragglers::is_as_safe;
 
 /// A writer that has seen this many datanodes fail forgets them and asks without exclusions.
 const EXCLUDED_MAX: usize = 16;
 
 /// Fewest replicas that a chunk is written with because datanodes failed; files that want fewer get what they want.
 const DEGRADED_MIN: u32 = 2;
+
+/// A writer that has left this many pipelines without an acknowledgement stays in the next one.
+const DEPARTURES_MAX: u32 = 3;
 
 /// What chunks a writer wants.
 #[derive(Debug)]
@@ -29,6 +35,8 @@ pub(crate) struct Placement {
     excluded: BTreeSet<u64>,
     /// One of them said that it is full, which the leader may not know yet.
     is_full: bool,
+    /// Pipelines that were left for a straggler since the last acknowledgement.
+    departures: u32,
 }
 
 impl Placement {
@@ -39,11 +47,17 @@ impl Placement {
             window_bytes,
             excluded: BTreeSet::new(),
             is_full: false,
+            departures: 0,
         }
     }
 
     /// Leaves a datanode out of the next pipelines.
     pub(crate) fn exclude(&mut self, failure: &PipelineFailure) {
+        if failure.is_straggler {
+            // An exclusion could cost a replica later. The client's stragglers never do.
+            self.departures += 1;
+            return;
+        }
         if self.excluded.len() >= EXCLUDED_MAX {
             self.forgive();
         }
@@ -64,6 +78,11 @@ impl Placement {
         }
     }
 
+    /// Records that a pipeline has acknowledged bytes.
+    pub(crate) fn note_progress(&mut self) {
+        self.departures = 0;
+    }
+
     /// Gives datanodes that failed long ago another chance.
     pub(crate) fn forgive(&mut self) {
         self.excluded.clear();
@@ -74,7 +93,7 @@ impl Placement {
     /// until the session ends.
     pub(crate) async fn open(
         &mut self,
-        core: &Core,
+        core: &Arc<Core>,
         subject: &Subject,
         room: u64,
     ) -> Result<Pipeline> {
@@ -89,8 +108,7 @@ impl Placement {
         // Why there are not as many as the file asks for. That we would make do with fewer explains nothing.
         let mut too_few = None;
         loop {
-            let exclude = self.excluded.iter().copied().collect();
-            let grant = match allocate(core, subject, replication, whole, exclude).await {
+            let grant = match self.allocate(core, subject, replication, whole).await {
                 Ok(grant) => grant,
                 Err(error) if self.may_degrade(core, &error) && replication > DEGRADED_MIN => {
                     replication -= 1;
@@ -126,7 +144,11 @@ impl Placement {
                 whole = true;
                 continue;
             }
-            match Pipeline::open(core, &grant, self.window_bytes).await {
+            let monitor = match grant.targets.len() > 1 && self.departures < DEPARTURES_MAX {
+                true => Monitor::start(core, &grant, self.excluded.iter().copied().collect()),
+                false => Monitor::default(),
+            };
+            match Pipeline::open(core, &grant, self.window_bytes, monitor).await {
                 Ok(pipeline) => {
                     core.has_written.store(true, Ordering::Relaxed);
                     return Ok(pipeline);
@@ -144,6 +166,38 @@ impl Placement {
                 }
             }
         }
+    }
+
+    /// Allocates a chunk without the client's stragglers, unless that makes it less safe.
+    async fn allocate(
+        &self,
+        core: &Core,
+        subject: &Subject,
+        replication: u32,
+        whole: bool,
+    ) -> Result<ChunkGrant> {
+        let excluded = Vec::from_iter(self.excluded.iter().copied());
+        let avoided = core.stragglers.current();
+        if !avoided.is_empty() {
+            let both = avoided
+                .iter()
+                .map(|it| it.datanode)
+                .chain(excluded.clone())
+                .collect();
+            match allocate(core, subject, replication, whole, both).await {
+                Ok(grant) if is_as_safe(&grant, replication as usize, &avoided) => {
+                    return Ok(grant);
+                }
+                Ok(grant) => seal(core, subject, grant.chunk, grant.epoch, 0).await,
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        ErrorCode::NotEnoughDatanodes | ErrorCode::NoSpace
+                    ) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        allocate(core, subject, replication, whole, excluded).await
     }
 
     /// True if a chunk with fewer replicas is better than none: datanodes failed while we wrote. Each commit asks for the

@@ -352,6 +352,7 @@ impl Stream {
     fn deliver(&mut self, acked_to: u64) {
         let Some(open) = &mut self.open else { return };
         while let Some(group) = open.sent.pop_front_if(|group| group.end <= acked_to) {
+            self.placement.note_progress();
             let mut offset_in_chunk = group.offset_in_chunk;
             let synced = open.pipeline.synced_to() >= group.end;
             for append in group.members {
@@ -391,7 +392,7 @@ impl Stream {
         for group in unsent.unwrap_or_default().into_iter().rev() {
             let mut again = Vec::new();
             for mut append in group.members {
-                append.attempts += 1;
+                append.attempts += u32::from(!failure.is_straggler);
                 if append.attempts < ATTEMPTS_MAX {
                     again.push(append);
                 } else {

@@ -5,7 +5,7 @@
 //! packet       decoded and verified             progress    what may be acknowledged
 //! budget       the memory of streams           locate      for readers on the same machine
 //! sender       reads                            read_queue  their way to the disks       copy        replicas made from other datanodes' replicas
-//! ranges       reads of many ranges at once
+//! ranges       reads of many ranges at once     probe       how long a stream has waited for its disk
 //! ```
 
 mod budget;
@@ -14,6 +14,7 @@ mod downstream;
 mod locate;
 mod open_write;
 mod packet;
+mod probe;
 mod progress;
 mod ranges;
 mod read_queue;
@@ -37,6 +38,7 @@ pub(crate) use downstream::downstream_options;
 pub(crate) use locate::locate;
 pub(crate) use open_write::serve as serve_write;
 pub(crate) use packet::Packet;
+pub(crate) use probe::DiskTimers;
 pub(crate) use ranges::read_ranges;
 pub(crate) use read_queue::ReadQueue;
 pub(crate) use sender::read;
@@ -55,6 +57,7 @@ pub(crate) struct Transfer {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) replicas: Replicas,
     pub(crate) budget: Budget,
+    pub(crate) disk_timers: DiskTimers,
     pub(crate) reads: ReadQueue,
     pub(crate) metrics: Arc<Metrics>,
     /// How the next datanode of a pipeline is connected to.

@@ -133,6 +133,7 @@ async fn open(transfer: &Transfer, frame: &Frame) -> Result<(WriteStream, Reserv
         .budget
         .reserve(request.window_bytes)
         .map_err(ours)?;
+    let disk = transfer.disk_timers.register(&request.token);
     let wanted = WriterRequest {
         chunk: ChunkId(request.chunk),
         incarnation: Incarnation(request.pipeline.remove(0).incarnation),
@@ -142,7 +143,7 @@ async fn open(transfer: &Transfer, frame: &Frame) -> Result<(WriteStream, Reserv
     // Our replica and the pipeline behind us open at the same time; if one fails, the other is left as it is: an open
     // replica without bytes is for the namenode to seal or to delete.
     let (writer, downstream) = tokio::join!(
-        transfer.replicas.open_writer(wanted),
+        disk.busy.during(transfer.replicas.open_writer(wanted)),
         downstream::open(&request, known.hello(), &transfer.downstream)
     );
     let writer = writer.map_err(ours)?;
@@ -153,6 +154,7 @@ async fn open(transfer: &Transfer, frame: &Frame) -> Result<(WriteStream, Reserv
         capacity: request.capacity,
         window_bytes: request.window_bytes as usize,
         writer,
+        disk,
         downstream,
         metrics: transfer.metrics.clone(),
         shutdown: transfer.shutdown.clone(),

@@ -23,6 +23,7 @@ use cairn_protocol::{ErrorCode, Failure};
 
 use super::downstream::{self, Downstream, Forward, ack_frame};
 use super::packet::Packet;
+use super::probe::DiskTimer;
 use super::progress::{Progress, StreamFailure};
 use crate::metrics::Metrics;
 use crate::replicas::Writer;
@@ -49,6 +50,7 @@ pub(super) struct WriteStream {
     pub(super) capacity: u64,
     pub(super) window_bytes: usize,
     pub(super) writer: Writer,
+    pub(super) disk: DiskTimer,
     pub(super) downstream: Option<Downstream>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) shutdown: CancellationToken,
@@ -87,7 +89,7 @@ pub(super) async fn run(
     let parts = async {
         tokio::join!(
             intake.run(&mut from),
-            write(&writer, written, datanode, &progress),
+            write(&writer, &stream.disk, written, datanode, &progress),
             behind(downstream, forwarded, &progress),
             fenced(&writer, &shutdown, datanode, &progress),
         );
@@ -178,6 +180,7 @@ async fn respond(mut to: FrameSender, progress: &Progress) {
 /// Appends what is queued, several packets at once when the disk is behind, and then syncs once if any of them asks for it.
 async fn write(
     writer: &Writer,
+    disk: &DiskTimer,
     mut queue: mpsc::Receiver<Packet>,
     datanode: DatanodeId,
     progress: &Progress,
@@ -194,7 +197,7 @@ async fn write(
             sequence = packet.sequence;
             batch.push(packet);
         }
-        match writer.append(batch, sync).await {
+        match disk.busy.during(writer.append(batch, sync)).await {
             Ok(()) => progress.written(sequence),
             Err(failure) => return progress.fail(datanode, failure),
         }

@@ -1,17 +1,24 @@
 //! The gateways that clients are sent to as the locations of a block.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use cairn_client::is_almost_full;
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
 use cairn_protocol::messages::common::DatanodeAddress;
+use futures::future::join_all;
 
 use super::messages::common::{DatanodeId, DatanodeInfo};
 use crate::hadoop::{Result, User};
+use crate::server::Shared;
+
+/// Rounds of tests for one call.
+const TESTS_MAX: usize = 2;
 
 /// The HDFS data ports of the cluster, as seen for one call.
 pub(super) struct Gateways {
+    shared: Arc<Shared>,
     pub(super) status: Arc<StatusReply>,
     /// This process's own data port, which is known even while a new leader knows no other.
     own: String,
@@ -25,11 +32,36 @@ impl Gateways {
         let shared = &user.shared;
         let status = shared.datanodes().known(&user.gateway_fs).await;
         Ok(Self {
+            shared: Arc::clone(shared),
             status: status.map_err(|error| user.fail(error))?,
             own: shared.settings().hdfs_data_advertise.clone(),
             client,
             turn: shared.datanodes().next_turn(),
         })
+    }
+
+    /// Tests the ports that `first_choices` names, so that dead ones move to the end of the lists.
+    pub(super) async fn test(&self, first_choices: impl Fn() -> Vec<DatanodeInfo>) {
+        let ports = &self.shared.datanodes().hdfs_ports;
+        for _ in 0..TESTS_MAX {
+            let addresses = BTreeSet::from_iter(first_choices().into_iter().map(|it| it.id.uuid));
+            if !join_all(addresses.iter().map(|it| ports.test(it)))
+                .await
+                .contains(&false)
+            {
+                return;
+            }
+        }
+    }
+
+    /// The kernel of a frozen datanode still accepts connections, but its heartbeats are late.
+    fn is_down(&self, datanode: &DatanodeStatus) -> bool {
+        datanode.late
+            || self
+                .shared
+                .datanodes()
+                .hdfs_ports
+                .is_down(&datanode.hdfs_data_address)
     }
 
     fn live_datanodes(&self) -> impl Iterator<Item = &DatanodeStatus> {
@@ -54,12 +86,16 @@ impl Gateways {
             let index = all.binary_search_by_key(&holder.datanode, |it| it.address.datanode);
             all.get(index.ok()?).filter(|it| is_serving(it))
         };
-        let mut locations: Vec<_> = holders.iter().filter_map(live).map(of_datanode).collect();
+        let mut locations: Vec<_> = holders
+            .iter()
+            .filter_map(live)
+            .map(|it| (self.is_down(it), of_datanode(it)))
+            .collect();
         if locations.is_empty() {
             return self.for_writing(&[], &[], replication as usize);
         }
-        locations.sort_by_key(|location| self.is_remote(location));
-        locations
+        locations.sort_by_key(|(is_down, location)| (*is_down, self.is_remote(location)));
+        locations.into_iter().map(|it| it.1).collect()
     }
 
     /// At most `count` gateways, best first: datanodes that take writes, on the client's machine or
@@ -84,10 +120,10 @@ impl Gateways {
                     .map_or(name.as_str(), |(host, _)| host);
                 host == id.host_name || host == id.ip_address
             };
-            let is_unfit = datanode.late
-                || is_almost_full(datanode)
-                || datanode.state() != DatanodeAdminState::InService;
+            let is_unfit =
+                is_almost_full(datanode) || datanode.state() != DatanodeAdminState::InService;
             (
+                self.is_down(datanode),
                 is_unfit,
                 self.is_remote(location),
                 !favored.iter().any(names_it),

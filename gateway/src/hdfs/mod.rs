@@ -17,6 +17,7 @@ mod connection;
 mod listener;
 mod locations;
 mod messages;
+pub(crate) mod reachability;
 mod rpc;
 mod transfer;
 

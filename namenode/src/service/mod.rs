@@ -295,6 +295,7 @@ impl NamenodeService {
             | Method::PacketAck
             | Method::ReadReplica
             | Method::ReadRanges
+            | Method::Probe
             | Method::LocateReplica => {
                 let message = format!("{} is not for a namenode", method.name());
                 Err(RpcError::new(ErrorCode::NotSupported, message))

@@ -86,6 +86,22 @@ pub struct PacketAck {
     pub message: String,
 }
 
+/// Tests whether a datanode responds, and asks how long a write stream has waited for its disk.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Probe {
+    /// The append token that opened the stream; may be empty.
+    #[prost(bytes = "vec", tag = "1")]
+    pub token: Vec<u8>,
+}
+
+/// The reply to [`Probe`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ProbeReply {
+    /// The stream's time in disk operations so far. Absent if there is no such stream.
+    #[prost(uint64, optional, tag = "1")]
+    pub disk_us: Option<u64>,
+}
+
 /// Reads a range of a replica: at most 1 MiB (plus what its checksum blocks reach beyond it on both sides).
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ReadReplica {

@@ -198,6 +198,12 @@ pub(super) async fn block_locations(
 async fn located_blocks(call: &Call, located: &BlockLocations) -> Result<LocatedBlocks> {
     let (file, fs, gateways) = (&located.attributes, &call.user.fs, call.gateways().await?);
     let grant = BlockGrant::new(&call.user, file.version, String::new());
+    let first = |block: &cairn_client::BlockLocation| {
+        gateways.for_reading(&block.datanodes, 1).into_iter().next()
+    };
+    gateways
+        .test(|| located.blocks.iter().filter_map(first).collect())
+        .await;
     let block = |offset, length, holders| {
         let block = Block {
             inode: InodeId(file.inode),

@@ -182,6 +182,9 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
             "the file needs {replication} replicas, but the number of datanodes is {datanodes}: add datanodes, or lower dfs.replication"
         ));
     }
+    gateways
+        .test(|| gateways.for_writing(&request.excluded, &request.favored, 1))
+        .await;
     // Several are listed so that the client survives the loss of the first, which does the work.
     let locations = gateways.for_writing(
         &request.excluded,

@@ -7,10 +7,12 @@
 //! for these copies, they are waited for: a few seconds for all of them, as long as it takes for a second replica. A datanode that
 //! comes back counts only after its replica has confirmed the seal, which fsyncs, too. A replica whose disk does not answer is missing in
 //! the same way until it does. So after the power fails everywhere, the
-//! bytes are on as many disks as could be reached when `sync` returned. Who neither answers nor is dead yet is waited for.
+//! bytes are on as many disks as could be reached when `sync` returned. A replica whose datanode neither answers
+//! nor is dead yet is replaced at once if possible, and `sync` waits for either it or its copy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -19,9 +21,9 @@ use cairn_protocol::Failure;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
 use cairn_protocol::messages::datanode::{InstructionKind, SyncReplica};
 use cairn_protocol::rpc::RpcError;
-use futures::future::join_all;
+use futures::future::{FusedFuture, FutureExt, join_all};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Chunks;
 use super::reconcile::is_verdict;
@@ -36,6 +38,9 @@ use crate::store::records::{ChunkRecord, ChunkState};
 const CHUNKS_AT_ONCE: usize = 16;
 /// Between two attempts to reach replicas that did not answer.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// A datanode that takes longer to answer a probe is frozen or gone, whatever its disks do.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long `sync` waits for the last of the copies that take the place of missing replicas, if two replicas are there.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -116,7 +121,7 @@ pub(crate) async fn sync_chunks(
         .map(|(chunk, through)| sync_shared(chunks, patient_until, chunk, through))
         .buffer_unordered(CHUNKS_AT_ONCE)
         .try_collect::<()>();
-    match tokio::time::timeout(chunks.term.options.sync_timeout, work).await {
+    match timeout(chunks.term.options.sync_timeout, work).await {
         Ok(done) => done,
         Err(_) => Err(RpcError::new(
             ErrorCode::TimedOut,
@@ -174,9 +179,10 @@ async fn sync_one(
             return Ok(synced_through);
         }
         let ask = awaited(chunks, &record, &confirmed)?;
+        let any_synced = AtomicBool::new(!confirmed.is_empty());
         let answers = ask
             .iter()
-            .map(|replica| sync_replica(chunks, id, *replica, through));
+            .map(|replica| sync_or_replace(chunks, (id, &record), *replica, through, &any_synced));
         let synced = join_all(answers).await;
         confirmed.extend(
             ask.iter()
@@ -193,10 +199,11 @@ async fn sync_one(
         let nobody_awaited = awaited(chunks, &record, &confirmed)?.is_empty();
         // An open chunk that began with fewer replicas gets the others when it is sealed.
         let enough = (is_whole && record.state() != ChunkState::Sealed) || {
-            let patient = Instant::now() < patient_until;
-            let possible = possible(chunks, id, &record, patient)?;
-            is_enough(synced, possible, patient_until)
+            let patient = Instant::now() < patient_until || has_unresponsive(chunks, &record);
+            is_enough(synced, possible(chunks, id, &record, patient)?, patient)
         };
+        // A heartbeat may just have brought back a replica that was set aside.
+        let nobody_awaited = nobody_awaited && awaited(chunks, &record, &confirmed)?.is_empty();
         if is_whole && enough {
             if advance(chunks, id, through, &set).await? {
                 return Ok(synced_through);
@@ -268,13 +275,73 @@ fn possible(
 }
 
 /// Whether as many replicas are durable as `sync` promises.
-fn is_enough(synced: usize, possible: usize, patient_until: Instant) -> bool {
-    let enough = if Instant::now() < patient_until {
+fn is_enough(synced: usize, possible: usize, patient: bool) -> bool {
+    let enough = if patient {
         possible
     } else {
         possible.min(SYNCED_MIN)
     };
     synced >= enough.max(1)
+}
+
+/// Whether a replica was set aside although its datanode is not dead and reports no hanging disk.
+fn has_unresponsive(chunks: &Chunks, record: &ChunkRecord) -> bool {
+    chunks.datanodes.with(|registry| {
+        replicas(record).into_iter().any(|(datanode, incarnation)| {
+            registry.get(datanode).is_some_and(|it| {
+                it.evidence().is_hanging(incarnation)
+                    && !it.is_dead()
+                    && it.volumes().all(|(_, volume)| !volume.hanging)
+            })
+        })
+    })
+}
+
+/// Like [`sync_replica`], but sets the replica aside until the next heartbeat if its datanode is
+/// unresponsive and another can take a copy. Repair then replaces it.
+async fn sync_or_replace(
+    chunks: &Chunks,
+    (chunk, record): (ChunkId, &ChunkRecord),
+    (datanode, incarnation): Replica,
+    through: u64,
+    any_synced: &AtomicBool,
+) -> bool {
+    let sync = sync_replica(chunks, chunk, (datanode, incarnation), through);
+    let mut sync = pin!(
+        sync.inspect(|&ok| {
+            any_synced.fetch_or(ok, Ordering::Relaxed);
+        })
+        .fuse()
+    );
+    loop {
+        if timeout(RETRY_AFTER, &mut sync).await == Ok(true) {
+            return true;
+        }
+        let is_unresponsive = tokio::select! {
+            biased;
+            true = &mut sync => return true,
+            result = chunks.datanodes.is_unresponsive(datanode, PROBE_TIMEOUT) => result,
+        };
+        // If no replica answers, the fault is more likely the leader's own.
+        if is_unresponsive
+            && any_synced.load(Ordering::Relaxed)
+            && chunks
+                .datanodes
+                .with(|registry| count_targets(registry, record, 1) > 0)
+        {
+            tracing::warn!(%chunk, %datanode, "replacing a replica to be synced: its datanode does not respond");
+            let replica = ReplicaId {
+                chunk,
+                datanode,
+                incarnation,
+            };
+            chunks.with(|inventory, registry| inventory.mark_hanging(registry, replica));
+            return false;
+        }
+        if sync.is_terminated() {
+            return false;
+        }
+    }
 }
 
 /// True if the replica is durable through there. A refusal that is a verdict, or that comes of a disk that hangs, is remembered, so that
@@ -332,17 +399,15 @@ async fn advance(
 
 #[cfg(test)]
 mod tests {
-    use super::{ChunkId, Instant, Ordering, PATIENCE, SyncGates, is_enough};
+    use super::{ChunkId, Ordering, SyncGates, is_enough};
 
-    #[tokio::test(start_paused = true)]
-    async fn all_that_can_be_are_waited_for_and_after_a_while_two() {
-        let until = Instant::now() + PATIENCE;
-        assert!(is_enough(3, 3, until) && !is_enough(2, 3, until));
-        assert!(is_enough(1, 1, until), "there is no other datanode");
-        assert!(!is_enough(0, 0, until), "never without any");
-        tokio::time::advance(PATIENCE).await;
-        assert!(is_enough(2, 3, until) && !is_enough(1, 3, until));
-        assert!(is_enough(1, 1, until) && !is_enough(0, 1, until));
+    #[test]
+    fn all_that_can_be_are_waited_for_and_after_a_while_two() {
+        assert!(is_enough(3, 3, true) && !is_enough(2, 3, true));
+        assert!(is_enough(1, 1, true), "there is no other datanode");
+        assert!(!is_enough(0, 0, true), "never without any");
+        assert!(is_enough(2, 3, false) && !is_enough(1, 3, false));
+        assert!(is_enough(1, 1, false) && !is_enough(0, 1, false));
     }
 
     #[test]

@@ -23,6 +23,7 @@ use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
 use cairn_protocol::messages::datanode::{
     InstructReply, InstructRequest, InstructResult, Instruction, InstructionKind,
 };
+use cairn_protocol::messages::transfer::Probe;
 use cairn_protocol::rpc::{Peers, RpcError};
 use cairn_protocol::token::GrantKind;
 use cairn_protocol::{ErrorCode, Method};
@@ -35,6 +36,9 @@ use registry::Registry;
 
 /// A datanode refuses an instruction that is older than this.
 pub(crate) const TOKEN_LIFE: Duration = Duration::from_secs(60);
+
+/// The datanodes' default. Their observed pace is often shorter, because news triggers a heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Names a replica. The incarnation alone does not: all replicas that lost their header have 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,6 +129,40 @@ impl Datanodes {
     pub fn space(&self) -> Result<topology::ClusterSpace, StoreError> {
         let settings = self.term.cluster()?.settings.unwrap_or_default();
         Ok(self.with(|registry| registry.space(&settings)))
+    }
+
+    /// Whether the datanode has missed a heartbeat, and does not answer a probe within `limit`.
+    pub async fn is_unresponsive(&self, datanode: DatanodeId, limit: Duration) -> bool {
+        // The probe runs during the end of the wait for the heartbeat.
+        let overdue = |after: Duration| {
+            self.with(|registry| {
+                let datanode = registry.get(datanode)?;
+                let silence = datanode.silence(tokio::time::Instant::now()) + after;
+                (silence >= datanode.pace.max(HEARTBEAT_INTERVAL) * 6 / 5)
+                    .then(|| datanode.record().address.clone())
+            })
+        };
+        let Some(address) = overdue(limit) else {
+            return false;
+        };
+        let request = Probe::default();
+        let call = self.peers.call(
+            &address,
+            Method::Probe.into(),
+            &request,
+            Bytes::new(),
+            limit,
+        );
+        let unanswered = [
+            ErrorCode::TimedOut,
+            ErrorCode::Unavailable,
+            ErrorCode::ConnectionLost,
+        ];
+        let is_silent = match tokio::time::timeout(limit, call).await {
+            Ok(reply) => reply.is_err_and(|error| unanswered.contains(&error.code())),
+            Err(_) => true,
+        };
+        is_silent && overdue(Duration::ZERO).is_some()
     }
 
     /// Sends one instruction at once; `None` if the datanode does not reply.
