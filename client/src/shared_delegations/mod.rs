@@ -57,6 +57,8 @@ pub struct SharedDelegations {
     poll_due: Notify,
     /// Ends a dormant poll.
     resumed: Notify,
+    /// Signals the outcome of each `Share`.
+    answered: Notify,
     /// The session whose delegations the leader keeps in memory; 0 for none.
     unlogged_session: AtomicU64,
     /// Numbers the requests for those.
@@ -73,6 +75,7 @@ impl SharedDelegations {
             share_due: Notify::new(),
             poll_due: Notify::new(),
             resumed: Notify::new(),
+            answered: Notify::new(),
             unlogged_session: AtomicU64::new(0),
             sequence: AtomicU64::new(0),
         }
@@ -99,6 +102,25 @@ impl SharedDelegations {
     pub fn request(&self, directory: InodeId) {
         if self.fs.feature_level() >= level::DELEGATIONS && self.active_table().request(directory) {
             self.share_due.notify_one();
+        }
+    }
+
+    /// Requests the directories, and returns those that are granted. This recalls nothing. The
+    /// caller sets a timeout. Cancel-safe.
+    pub async fn acquire(&self, mut directories: Vec<InodeId>) -> Vec<InodeId> {
+        directories
+            .iter()
+            .for_each(|&directory| self.request(directory));
+        loop {
+            let answered = self.answered.notified();
+            {
+                let table = lock(&self.table);
+                if !directories.iter().any(|&it| table.is_requested(it)) {
+                    directories.retain(|&it| table.is_granted(it));
+                    return directories;
+                }
+            }
+            answered.await;
         }
     }
 
@@ -160,6 +182,7 @@ impl SharedDelegations {
                 }
             }
             self.poll_due.notify_one();
+            self.answered.notify_waiters();
         }
     }
 

@@ -123,6 +123,22 @@ impl Table {
         !is_skipped && self.queued.insert(directory)
     }
 
+    /// Whether a request for the directory has no outcome yet.
+    pub(super) fn is_requested(&self, directory: InodeId) -> bool {
+        self.queued.contains(&directory)
+            || self
+                .in_flight
+                .as_ref()
+                .is_some_and(|it| it.take.contains(&directory))
+    }
+
+    /// Whether the directory was granted, whatever the state of the lease.
+    pub(super) fn is_granted(&self, directory: InodeId) -> bool {
+        self.round
+            .as_ref()
+            .is_some_and(|it| it.held.get(directory).is_some())
+    }
+
     /// The session and the changed index of a directory that is held under a valid lease.
     pub(super) fn held(&mut self, directory: InodeId) -> Option<(u64, u64)> {
         let round = self.round.as_ref()?;

@@ -65,6 +65,7 @@ struct CachedInode {
 pub(crate) enum CachedName {
     /// Anything but a directory, and whether a delegation of its directory covers it.
     File(Box<Attributes>, bool),
+    Directory(InodeId),
     Absent,
     Unknown,
 }
@@ -187,13 +188,23 @@ impl ListingCache {
         let Some((inode, _)) = listing.names.get(name) else {
             return CachedName::Absent;
         };
-        // A subdirectory may be delegated to another client, whose changes only a request recalls.
         match self.inodes.get(inode) {
             Some(it) if it.attributes.kind() != InodeKind::Directory => {
                 CachedName::File(Box::new(it.attributes.clone()), it.is_covered)
             }
-            _ => CachedName::Unknown,
+            Some(_) => CachedName::Directory(*inode),
+            None => CachedName::Unknown,
         }
+    }
+
+    pub(crate) fn is_complete(&self, directory: InodeId) -> bool {
+        self.directories
+            .get(&directory)
+            .is_some_and(|it| it.is_complete)
+    }
+
+    pub(crate) fn attributes(&self, inode: InodeId) -> Option<Attributes> {
+        self.inodes.get(&inode).map(|it| it.attributes.clone())
     }
 
     /// The attributes of a file that a delegation of `directory` covers.

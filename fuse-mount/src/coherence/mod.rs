@@ -5,3 +5,4 @@ pub(crate) mod directories;
 pub(crate) mod invalidate;
 pub(crate) mod listings;
 pub(crate) mod tracker;
+pub(crate) mod walk;

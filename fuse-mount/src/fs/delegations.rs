@@ -43,7 +43,7 @@ const FIRST_PAGE: u32 = 1024;
 
 /// The result of a request for a delegation.
 #[derive(Debug, PartialEq, Eq)]
-enum Adoption {
+pub(super) enum Adoption {
     Done,
     /// This mount changed the directory while it was listed. It may be requested again.
     Raced,
@@ -285,27 +285,42 @@ impl MountedFs {
             // Another request may have got it in the meantime.
             return self.is_local(directory, true).await == Ok(true);
         }
-        let taken = self
-            .client
-            .delegate(tenure.session, vec![directory], Vec::new());
-        let adopted = match taken.await {
-            Ok(()) => self
-                .adopt(tenure, directory)
-                .await
-                .unwrap_or(Adoption::Refused),
-            Err(_) => Adoption::Refused,
-        };
-        if adopted != Adoption::Done {
-            // It may be delegated nevertheless, because a reply can be lost.
-            self.write_behind.stray(Some(directory.0));
-        }
+        let adopted = self.take_exclusive(tenure, vec![directory]).await.remove(0);
         if adopted == Adoption::Refused {
             self.write_behind.contend(directory);
         }
         if adopted == Adoption::Done {
             self.write_behind.note_grant(tree);
+            self.delegate_ahead(tenure, directory).await;
         }
         adopted == Adoption::Done
+    }
+
+    /// Requests the directories in one commit and adopts each. The caller holds `grants`.
+    pub(super) async fn take_exclusive(
+        &self,
+        tenure: Tenure,
+        directories: Vec<InodeId>,
+    ) -> Vec<Adoption> {
+        let taken = self
+            .client
+            .delegate(tenure.session, directories.clone(), Vec::new());
+        let is_taken = taken.await.is_ok();
+        let adopt = |directory: InodeId| async move {
+            let adopted = match is_taken {
+                true => self
+                    .adopt(tenure, directory)
+                    .await
+                    .unwrap_or(Adoption::Refused),
+                false => Adoption::Refused,
+            };
+            if adopted != Adoption::Done {
+                // It may be delegated nevertheless, because a reply can be lost.
+                self.write_behind.stray(Some(directory.0));
+            }
+            adopted
+        };
+        futures::future::join_all(directories.into_iter().map(adopt)).await
     }
 
     /// The highest known ancestor of a directory below the root, or the directory itself.
@@ -361,6 +376,7 @@ impl MountedFs {
             page.more &= !page.entries.is_empty();
             entries.append(&mut page.entries);
         }
+        self.walk().add(directory, &entries);
         self.lose_former(tenure.session);
         // The directory's own times may be of any age.
         self.write_behind

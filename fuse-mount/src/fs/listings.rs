@@ -4,11 +4,12 @@
 //! lookup of an existing file (statahead). Under a shared delegation it also answers opens,
 //! listings and negative lookups, because another client must recall before it changes anything.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_client::Error;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::Listing;
 use tokio::time::timeout;
 
@@ -40,6 +41,7 @@ impl MountedFs {
         parent: InodeId,
         name: &[u8],
     ) -> Option<Outcome<Attributes>> {
+        self.visit(parent, false).await;
         let is_shared =
             self.is_shared(parent) && name.len() <= cairn_protocol::limits::NAME_BYTES_MAX;
         // The kernel repeats a lookup when it doubts the name, perhaps before the change arrives.
@@ -53,6 +55,10 @@ impl MountedFs {
             CachedName::File(attributes, is_covered) if is_first || is_covered => {
                 return self.inodes.see(*attributes).map(Ok);
             }
+            CachedName::Directory(inode) => match self.shared_directory(inode) {
+                Some(attributes) => return self.inodes.see(attributes).map(Ok),
+                None => self.count_miss(parent, false).await,
+            },
             CachedName::Absent if is_shared => return Some(Err(Errno::ENOENT)),
             CachedName::Absent => self.shared.request(parent),
             CachedName::File(..) | CachedName::Unknown => self.count_miss(parent, false).await,
@@ -68,6 +74,13 @@ impl MountedFs {
             return None;
         }
         self.tracker.listings().covered_file(directory, inode)
+    }
+
+    /// The current attributes of a directory that is held shared, from its parent's listing. Any
+    /// other directory may be delegated to another client, whose changes only a request recalls.
+    pub(super) fn shared_directory(&self, inode: InodeId) -> Option<Attributes> {
+        let is_current = self.is_shared(inode) && !self.write_behind.is_delegated(inode);
+        is_current.then(|| self.tracker.listings().attributes(inode))?
     }
 
     /// Counts an open that had to ask the cluster.
@@ -130,17 +143,27 @@ impl MountedFs {
     }
 
     /// Fetches a page with attributes, and caches what has not changed in the meantime.
-    async fn load_page(
+    pub(super) async fn load_page(
         &self,
         directory: InodeId,
         after: Vec<u8>,
         limit: u32,
     ) -> Result<Listing, Error> {
-        let seq = self.tracker.seq();
+        let (seq, tenure) = (self.tracker.seq(), self.write_behind.tenure());
         let page = self
             .client
             .list_page(directory, after.clone(), limit, true)
             .await?;
+        self.walk().add(directory, &page.entries);
+        // The cluster's attributes of these subdirectories may lack this mount's pending changes.
+        let subdirectories = page
+            .entries
+            .iter()
+            .filter(|it| it.kind == InodeKind::Directory as i32);
+        let outdated =
+            BTreeSet::from_iter(subdirectories.map(|it| InodeId(it.inode)).filter(|&it| {
+                self.write_behind.is_delegated(it) || self.write_behind.tenure() != tenure
+            }));
         // Attributes are left out if the directory may not be searched.
         let is_searchable = page.entries.iter().all(|entry| entry.attributes.is_some());
         let guard = self.tracker.guard(seq);
@@ -149,7 +172,9 @@ impl MountedFs {
             && !self.write_behind.is_delegated(directory)
         {
             let is_current = |attributes: &Attributes| {
-                guard.is_current(InodeId(attributes.inode)) && self.inodes.is_settled(attributes)
+                guard.is_current(InodeId(attributes.inode))
+                    && self.inodes.is_settled(attributes)
+                    && !outdated.contains(&InodeId(attributes.inode))
             };
             self.tracker
                 .listings()

@@ -207,6 +207,7 @@ impl MountedFs {
         }
         if let Some(shared) = self
             .shared_attributes(inode)
+            .or_else(|| self.shared_directory(inode))
             .and_then(|it| self.inodes.see(it))
         {
             return Ok(shared);

@@ -35,10 +35,12 @@ mod snapshots;
 mod sqlite_shm;
 mod sync;
 mod trash;
+mod walk;
 mod xattr;
 
 use self::admission::WriteBudgets;
 use self::defragment::DefragmentQueue;
+use crate::coherence::walk::Walk;
 use crate::config::CACHE_BYTES_DEFAULT;
 use crate::locks::local::LocalLocks;
 use cairn_client::{CacheScope, SharedDelegations};
@@ -97,6 +99,9 @@ pub struct MountedFs {
     shared: SharedDelegations,
     /// The inodes whose changes the mount subscribes to.
     scope: CacheScope,
+    walk: std::sync::Mutex<Walk>,
+    /// Held while listings are fetched ahead, so that parallel walkers share a batch.
+    listing_ahead: tokio::sync::Mutex<()>,
     local_locks: LocalLocks,
     /// Held while an exclusive delegation is requested and adopted.
     grants: tokio::sync::Mutex<()>,
@@ -148,6 +153,8 @@ impl MountedFs {
             free_space: FreeSpace::default(),
             write_budgets: WriteBudgets::default(),
             small_files: SmallFileCache::new(cache_bytes / 4),
+            walk: std::sync::Mutex::default(),
+            listing_ahead: tokio::sync::Mutex::default(),
             local_locks: LocalLocks::default(),
             grants: tokio::sync::Mutex::default(),
             appends: tokio::sync::RwLock::default(),

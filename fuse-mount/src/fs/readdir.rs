@@ -31,6 +31,7 @@ impl MountedFs {
         let directory = self.directories.get(handle).ok_or(Errno::EBADF)?;
         let inode = directory.inode.0;
         if index == 0 {
+            self.visit(InodeId(inode), true).await;
             let ours = self.is_local(InodeId(inode), false).await?;
             let known = ours
                 .then(|| self.write_behind.list(InodeId(inode)))

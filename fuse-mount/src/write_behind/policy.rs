@@ -78,6 +78,24 @@ impl WriteBehind {
         often
     }
 
+    /// Whether a directory may be requested before any change in it.
+    pub(crate) fn may_request(&self, directory: InodeId) -> bool {
+        let state = self.lock();
+        state.phase == Phase::Active
+            && !state.delegated.contains_key(&directory)
+            && !state.strays.contains(&directory)
+            && state
+                .policy
+                .contended
+                .get(&directory)
+                .is_none_or(|at| at.elapsed() >= CONTENDED)
+    }
+
+    /// How many changes this mount has made locally.
+    pub(crate) fn change_count(&self) -> u64 {
+        self.lock().log.last
+    }
+
     /// Records that a request for a directory in `tree` was granted.
     pub(crate) fn note_grant(&self, tree: InodeId) {
         let mut state = self.lock();
