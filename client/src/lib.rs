@@ -114,6 +114,8 @@ pub use memory::MemoryUse;
 pub use open_file::{Custodian, InCustody, OpenFile};
 pub use path::{Place, join, normalise};
 pub use read::checksum::FileChecksum;
+#[doc(hidden)]
+pub use read::extents::FileLocation;
 pub use read::reader::{READ_AT_BYTES_MAX, Reader};
 pub use read::sequential::ReadStream;
 pub use rpc::namenode::Waiting;

@@ -9,7 +9,7 @@ use cairn_protocol::messages::query::{LocatedExtents, QueryKind, QueryResult, Sm
 
 use super::FileSystem;
 use crate::error::{Error, Result, Subject};
-use crate::read::extents::ExtentPage;
+use crate::read::extents::{ExtentPage, FileLocation};
 use crate::read::ranges::{self, ExtentRange};
 
 /// The largest file that [`FileSystem::read_small_files`] reads.
@@ -21,6 +21,17 @@ pub const SMALL_FILE_BYTES_MAX: u64 = limits::SMALL_FILE_BYTES_MAX;
 pub const SMALL_FILES_MAX: usize = limits::SMALL_FILES_MAX;
 
 impl FileSystem {
+    /// Locates files of any size with one query, so that their first reads need none. It leaves
+    /// out files as [`FileSystem::read_small_files`] does. Cancel-safe.
+    #[doc(hidden)]
+    pub async fn locate_files(&self, inodes: &[InodeId]) -> Result<Vec<FileLocation>> {
+        let pages = self.locate_whole(inodes, true).await?;
+        Ok(pages
+            .into_iter()
+            .map(|page| FileLocation(page.into()))
+            .collect())
+    }
+
     /// Reads whole files, each with the attributes of the version that was read, in the order of
     /// `inodes`. Cancel-safe.
     ///
@@ -29,7 +40,7 @@ impl FileSystem {
     /// yields no files. More than [`SMALL_FILES_MAX`] inodes are an error.
     #[doc(hidden)]
     pub async fn read_small_files(&self, inodes: &[InodeId]) -> Result<Vec<(Attributes, Bytes)>> {
-        let pages = self.locate_small_files(inodes).await?;
+        let pages = self.locate_whole(inodes, false).await?;
         let extents = pages.iter().flat_map(ExtentPage::extents);
         let pieces: Vec<_> = extents
             .map(|extent| ExtentRange {
@@ -61,7 +72,7 @@ impl FileSystem {
     }
 
     /// Returns one page for each file, which describes all of it.
-    async fn locate_small_files(&self, inodes: &[InodeId]) -> Result<Vec<ExtentPage>> {
+    async fn locate_whole(&self, inodes: &[InodeId], any_size: bool) -> Result<Vec<ExtentPage>> {
         let Some(&first) = inodes.first() else {
             return Ok(Vec::new());
         };
@@ -71,6 +82,7 @@ impl FileSystem {
             return Err(Error::invalid(&subject, message));
         }
         let query = QueryKind::SmallFiles(SmallFiles {
+            any_size,
             inodes: inodes.iter().map(|inode| inode.0).collect(),
         });
         let files = match self.context.query(&subject, query).await {
@@ -79,15 +91,18 @@ impl FileSystem {
             Err(error) if error.code() == ErrorCode::NotSupported => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
-        let pages: Option<Vec<_>> = files.into_iter().map(whole_page).collect();
+        let pages: Option<Vec<_>> = files
+            .into_iter()
+            .map(|it| whole_page(it, any_size))
+            .collect();
         pages.ok_or_else(|| Error::unexpected(&subject))
     }
 }
 
-/// `None` unless the reply describes all of a small file, and nothing beyond its end.
-fn whole_page(located: LocatedExtents) -> Option<ExtentPage> {
+/// `None` unless the reply describes all of a file, and nothing beyond its end.
+fn whole_page(located: LocatedExtents, any_size: bool) -> Option<ExtentPage> {
     let size = located.attributes.size;
-    if located.more || size > SMALL_FILE_BYTES_MAX {
+    if located.more || (size > SMALL_FILE_BYTES_MAX && !any_size) {
         return None;
     }
     let page = ExtentPage::new(0, located)?;

@@ -13,6 +13,7 @@ use super::writeback::Writeback;
 use crate::cancel::unless_given_up;
 use crate::error::{Error, Result};
 use crate::mutex::lock;
+use crate::read::extents::FileLocation;
 use crate::write::packet::Packet;
 
 impl OpenFile {
@@ -35,6 +36,18 @@ impl OpenFile {
         state.cut(0);
         state.changed(&attributes);
         Ok(true)
+    }
+
+    /// Whether [`OpenFile::use_location`] can still save a request.
+    #[doc(hidden)]
+    pub fn lacks_location(&self) -> bool {
+        self.inner().reader.is_unused()
+    }
+
+    /// Ignores a location of another version, and any after a read or a change.
+    #[doc(hidden)]
+    pub fn use_location(&self, location: FileLocation) {
+        self.inner().reader.seed(location.0);
     }
 
     /// Whether reads have seen extents that are worth rewriting. Sends no request.

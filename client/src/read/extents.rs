@@ -39,6 +39,23 @@ pub(crate) struct ExtentPage {
     appended_since: u64,
 }
 
+/// Where all bytes of one version of a file are.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct FileLocation(pub(crate) Arc<ExtentPage>);
+
+impl FileLocation {
+    /// The file at that version.
+    pub fn attributes(&self) -> &Attributes {
+        &self.0.attributes
+    }
+
+    /// Roughly the memory that this takes.
+    pub fn memory_bytes(&self) -> usize {
+        512 + 1024 * self.0.extents.len()
+    }
+}
+
 /// An extent with all that is needed to read it.
 #[derive(Clone, Debug)]
 pub(crate) struct PageExtent {

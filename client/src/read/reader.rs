@@ -116,6 +116,10 @@ impl Pages {
         }
     }
 
+    fn is_unused(&self) -> bool {
+        self.generation == 0 && self.latest.range.is_empty()
+    }
+
     fn find(&self, offset: u64, now_ms: u64) -> Option<Arc<ExtentPage>> {
         std::iter::once(&self.latest)
             .chain(&self.others)
@@ -220,6 +224,20 @@ impl Reader {
     /// Whether the extents that reads have seen so far are worth defragmenting.
     pub(crate) fn is_fragmented(&self) -> bool {
         lock(&self.inner.pages).is_fragmented
+    }
+
+    /// Whether no extents were ever fetched or invalidated.
+    pub(crate) fn is_unused(&self) -> bool {
+        lock(&self.inner.pages).is_unused()
+    }
+
+    /// Takes a page in place of the first fetch, if it is of the version that was opened.
+    pub(crate) fn seed(&self, page: Arc<ExtentPage>) {
+        let mut pages = lock(&self.inner.pages);
+        let identity = |it: &ExtentPage| (it.attributes.inode, it.attributes.version);
+        if pages.is_unused() && identity(&page) == identity(&pages.latest) {
+            pages.keep(page);
+        }
     }
 
     /// Forgets the extents: the next read fetches them again.

@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::time::Duration;
 
 use cairn_client::{SMALL_FILE_BYTES_MAX, SMALL_FILES_MAX};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::ReadNote;
 use cairn_protocol::messages::query::{Listing, ListingEntry};
+use tokio::time::Instant;
 
 /// A request costs about as much as this many entries of a listing. A page is loaded once the
 /// misses in a directory have cost as much as the page will.
@@ -22,6 +24,8 @@ const PAGE: u32 = 1024;
 const PREFETCH_FIRST: usize = 16;
 /// Cached inodes on either side of a file among which its neighbours are sought.
 const NEIGHBOURHOOD: usize = 1024;
+/// A miss this soon after a prefetch has raced with it, and does not begin another pass.
+const PASS_MIN: Duration = Duration::from_secs(1);
 
 /// The cached listings and the attributes of their entries.
 #[derive(Debug, Default)]
@@ -49,6 +53,8 @@ struct CachedListing {
     prefetch_hits: usize,
     /// Consecutive prefetches that no hit preceded.
     prefetches_without_hit: u32,
+    /// Reads that found no location.
+    location_misses: u32,
 }
 
 #[derive(Debug)]
@@ -58,6 +64,8 @@ struct CachedInode {
     /// A delegation of the directory covers it.
     is_covered: bool,
     is_prefetched: bool,
+    /// When its location or content was last prefetched.
+    located_at: Option<Instant>,
 }
 
 /// The result of a lookup in the cache.
@@ -144,6 +152,7 @@ impl ListingCache {
                     attributes: attributes.clone(),
                     is_covered: entry.covered,
                     is_prefetched: false,
+                    located_at: None,
                 };
                 self.inodes.insert(InodeId(entry.inode), cached);
             }
@@ -307,18 +316,62 @@ impl ListingCache {
         let count = (PREFETCH_FIRST + 4 * hits).min(SMALL_FILES_MAX)
             >> (listing.prefetches_without_hit / 2).min(8);
         listing.prefetches_without_hit = listing.prefetches_without_hit.saturating_add(1);
+        let chosen = self.neighbours(inode, count, is_due);
+        for inode in &chosen {
+            self.inodes
+                .entry(*inode)
+                .and_modify(|it| (it.is_prefetched, it.located_at) = (true, Some(Instant::now())));
+        }
+        chosen
+    }
+
+    /// Chooses the files to locate when `inode` is read: itself and its neighbours. The number
+    /// grows with each call for a directory. Files are located again only in a later pass.
+    pub(crate) fn plan_locations(&mut self, inode: InodeId) -> Vec<InodeId> {
+        let now = Instant::now();
+        let is_later_pass = self
+            .inodes
+            .get(&inode)
+            .is_some_and(|it| it.located_at.is_some());
+        let is_due = |it: &CachedInode| {
+            it.attributes.size > 0
+                && it.attributes.kind() == InodeKind::File
+                && it
+                    .located_at
+                    .is_none_or(|at| is_later_pass && now > at + PASS_MIN)
+        };
+        let directory = self
+            .inodes
+            .get(&inode)
+            .filter(|it| is_due(it))
+            .map(|it| it.directory);
+        let Some(listing) = directory.and_then(|it| self.directories.get_mut(&it)) else {
+            return Vec::new();
+        };
+        let count = SMALL_FILES_MAX.min(PREFETCH_FIRST << (2 * listing.location_misses.min(4)));
+        listing.location_misses = listing.location_misses.saturating_add(1);
+        let chosen = self.neighbours(inode, count, is_due);
+        for inode in &chosen {
+            self.inodes
+                .entry(*inode)
+                .and_modify(|it| it.located_at = Some(now));
+        }
+        chosen
+    }
+
+    fn neighbours(
+        &self,
+        inode: InodeId,
+        count: usize,
+        is_due: impl Fn(&CachedInode) -> bool,
+    ) -> Vec<InodeId> {
+        let directory = self.directory_of(inode);
         let later = self.inodes.range(inode..).take(NEIGHBOURHOOD);
         let earlier = self.inodes.range(..inode).rev().take(NEIGHBOURHOOD);
         let due = later
             .chain(earlier)
             .filter(|(_, it)| Some(it.directory) == directory && is_due(it));
-        let chosen: Vec<InodeId> = due.map(|(&inode, _)| inode).take(count).collect();
-        for inode in &chosen {
-            self.inodes
-                .entry(*inode)
-                .and_modify(|it| it.is_prefetched = true);
-        }
-        chosen
+        due.map(|(&inode, _)| inode).take(count).collect()
     }
 }
 

@@ -5,4 +5,5 @@ pub(crate) mod directories;
 pub(crate) mod invalidate;
 pub(crate) mod listings;
 pub(crate) mod tracker;
+pub(crate) mod unused;
 pub(crate) mod walk;

@@ -1,18 +1,12 @@
 //! Reads, writes and appends.
 
 use bytes::Bytes;
-use cairn_client::{OpenFile, SMALL_FILE_BYTES_MAX};
 use cairn_protocol::ids::InodeId;
-use std::time::Duration;
-use tokio::time::timeout;
 
 use super::MountedFs;
 use super::admission::Admission;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Outcome, to_errno};
-
-/// A neighbour on a slow datanode must not hold up a read for longer.
-const PREFETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Most uncommitted bytes with which an append is still local. More would start a stream, whose
 /// commits do not go through the log.
@@ -184,45 +178,6 @@ impl MountedFs {
         let appended = appended?;
         self.inodes.changes(inode);
         Ok(appended)
-    }
-
-    /// Reads a small file from the cache, after fetching it with its neighbours if that is due.
-    async fn read_prefetched(&self, file: &OpenFile, offset: u64, length: usize) -> Option<Bytes> {
-        let inode = file.inode();
-        let cached = || {
-            let is_usable = !file.is_dirty()
-                && self.tracker.subscription().is_some()
-                && !self.write_behind.is_exclusive(inode);
-            is_usable.then(|| {
-                self.small_files
-                    .read(inode, (file.size(), Some(file.version())), offset, length)
-            })?
-        };
-        if file.size() > SMALL_FILE_BYTES_MAX {
-            return None;
-        }
-        if let Some(bytes) = cached() {
-            self.tracker.listings().count_prefetch_hit(inode);
-            return Some(bytes);
-        }
-        let neighbours = self.tracker.listings().plan_prefetch(inode);
-        if neighbours.len() < 2 {
-            return None;
-        }
-        let seq = self.tracker.seq();
-        let fetch = Box::pin(self.client.read_small_files(&neighbours));
-        // The ordinary read that follows reports any failure.
-        let files = timeout(PREFETCH_TIMEOUT, fetch).await.ok()?.ok()?;
-        let guard = self.tracker.guard(seq);
-        for (attributes, bytes) in files {
-            let inode = InodeId(attributes.inode);
-            if guard.is_current(inode) && self.inodes.is_settled(&attributes) {
-                self.small_files
-                    .insert_fetched(inode, attributes.version, &bytes);
-            }
-        }
-        drop(guard);
-        cached()
     }
 
     /// Appends to an exclusive file, whose size only this mount changes. Returns the offset, or

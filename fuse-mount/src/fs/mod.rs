@@ -26,6 +26,7 @@ mod locks;
 mod lookup;
 mod maps;
 mod permissions;
+mod prefetch;
 mod ranges;
 mod readdir;
 mod remove;

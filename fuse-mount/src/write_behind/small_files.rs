@@ -1,11 +1,15 @@
 //! Caches the contents of small files that this mount has just written or has prefetched.
 //!
 //! Written content is valid while the inode is exclusive, and is kept only if the file was written
-//! from start to end. Prefetched content is valid for one version of the file.
+//! from start to end. Prefetched content is valid for one version of the file, and so is a
+//! prefetched location.
 
+use crate::coherence::unused::UnusedItems;
+use cairn_client::FileLocation;
 use cairn_protocol::ids::InodeId;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
@@ -13,6 +17,11 @@ use bytes::{Bytes, BytesMut};
 const FILE_BYTES_MAX: usize = 256 << 10;
 /// Most files. This bounds the cache when the files are empty or nearly so.
 const FILES_MAX: usize = 65_536;
+
+/// How long unread content holds up further prefetches.
+const UNREAD_LIFETIME: Duration = Duration::from_secs(5);
+/// How long a location is kept, which is less than the life of its tokens.
+const LOCATION_LIFETIME: Duration = Duration::from_secs(600);
 
 /// The contents of small files, by inode.
 #[derive(Debug)]
@@ -26,6 +35,9 @@ struct State {
     /// In the order of insertion. May include files that were already evicted.
     order: VecDeque<InodeId>,
     bytes: usize,
+    /// Prefetched contents that have not been read.
+    unread: UnusedItems<()>,
+    locations: UnusedItems<FileLocation>,
 }
 
 #[derive(Debug, Default)]
@@ -54,14 +66,50 @@ impl SmallFileCache {
     }
 
     /// Keeps the prefetched content of one version of a file.
-    pub(crate) fn insert_fetched(&self, inode: InodeId, version: u64, bytes: &[u8]) {
-        let (bytes, version) = (bytes.into(), Some(version));
-        self.lock().insert(inode, Content { bytes, version });
+    pub(crate) fn insert_fetched(&self, inode: InodeId, version: u64, bytes: Bytes) {
+        let (length, version) = (bytes.len(), Some(version));
+        let mut state = self.lock();
+        state.insert(
+            inode,
+            Content {
+                bytes: bytes.into(),
+                version,
+            },
+        );
+        state.unread.insert(inode, (), length);
+    }
+
+    pub(crate) fn may_prefetch(&self) -> bool {
+        let state = &mut *self.lock();
+        state.unread.has_space(state.capacity / 4, UNREAD_LIFETIME)
+    }
+
+    pub(crate) fn may_locate(&self) -> bool {
+        let state = &mut *self.lock();
+        state
+            .locations
+            .has_space(state.capacity / 2, LOCATION_LIFETIME)
+    }
+
+    pub(crate) fn insert_location(&self, location: FileLocation) {
+        let (inode, bytes) = (
+            InodeId(location.attributes().inode),
+            location.memory_bytes(),
+        );
+        self.lock().locations.insert(inode, location, bytes);
+    }
+
+    pub(crate) fn take_location(&self, inode: InodeId) -> Option<FileLocation> {
+        self.lock().locations.take(inode)
     }
 
     /// Evicts the prefetched content of one file, or of all files.
     pub(crate) fn evict_fetched(&self, inode: Option<InodeId>) {
         let mut state = self.lock();
+        match inode {
+            Some(inode) => drop(state.locations.take(inode)),
+            None => state.locations = UnusedItems::default(),
+        }
         let inodes = inode.map_or_else(
             || state.contents.keys().copied().collect(),
             |inode| vec![inode],
@@ -80,6 +128,7 @@ impl SmallFileCache {
     /// Records a write. Evicts the file unless the write extends written content within the limit.
     pub(crate) fn write(&self, inode: InodeId, offset: u64, bytes: &[u8]) {
         let mut state = self.lock();
+        state.locations.take(inode);
         let Some(Content {
             bytes: content,
             version,
@@ -106,7 +155,8 @@ impl SmallFileCache {
         offset: u64,
         length: usize,
     ) -> Option<Bytes> {
-        let state = self.lock();
+        let mut state = self.lock();
+        state.unread.take(inode);
         let content = &state
             .contents
             .get(&inode)
@@ -137,6 +187,8 @@ impl SmallFileCache {
 
 impl State {
     fn evict(&mut self, inode: InodeId) {
+        self.unread.take(inode);
+        self.locations.take(inode);
         if let Some(content) = self.contents.remove(&inode) {
             self.bytes -= content.bytes.len();
         }
@@ -188,7 +240,7 @@ mod tests {
     #[test]
     fn prefetched_content_serves_only_its_version() {
         let cache = SmallFileCache::new(1 << 20);
-        cache.insert_fetched(FILE, 5, b"abc");
+        cache.insert_fetched(FILE, 5, "abc".into());
         let read = |size, version| cache.read(FILE, (size, version), 0, 9);
         assert_eq!(read(3, Some(5)).unwrap(), "abc");
         assert!(read(3, Some(6)).is_none() && read(3, None).is_none());

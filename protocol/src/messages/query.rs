@@ -317,6 +317,9 @@ pub struct SmallFiles {
     /// Which files.
     #[prost(uint64, repeated, tag = "1")]
     pub inodes: Vec<u64>,
+    /// Lifts the limits on sizes, for a client that reads the files one by one.
+    #[prost(bool, tag = "2")]
+    pub any_size: bool,
 }
 
 /// Answer to [`SmallFiles`]. It leaves out a file that is gone, unreadable, too large, fragmented
@@ -414,7 +417,11 @@ mod tests {
     #[test]
     fn bytes_of_small_files_and_preferred_replicas_are_golden() {
         let mut bytes = Vec::new();
-        QueryKind::SmallFiles(SmallFiles { inodes: vec![2, 3] }).encode(&mut bytes);
+        QueryKind::SmallFiles(SmallFiles {
+            inodes: vec![2, 3],
+            any_size: false,
+        })
+        .encode(&mut bytes);
         assert_eq!(bytes, [0x9a, 1, 4, 10, 2, 2, 3]);
         bytes.clear();
         let files = vec![LocatedExtents::default()];

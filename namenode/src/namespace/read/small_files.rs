@@ -22,12 +22,15 @@ pub(super) fn query(
 ) -> Result<LocatedFiles, OpError> {
     check_count(query)?;
     let mut files = Vec::new();
-    let mut bytes_left = SMALL_FILES_BYTES_MAX;
+    let (size_max, mut bytes_left) = match query.any_size {
+        true => (u64::MAX, u64::MAX),
+        false => (SMALL_FILE_BYTES_MAX, SMALL_FILES_BYTES_MAX),
+    };
     for &inode in &query.inodes {
         let whole = Extents {
             location: Location::inode(InodeId(inode)),
             offset: 0,
-            length: SMALL_FILE_BYTES_MAX,
+            length: size_max,
             limit: EXTENTS_MAX,
             without_locations: false,
         };
@@ -39,7 +42,7 @@ pub(super) fn query(
         if file.attributes.inode == inode
             && file.attributes.nlink > 0
             && !file.more
-            && size <= SMALL_FILE_BYTES_MAX.min(bytes_left)
+            && size <= size_max.min(bytes_left)
         {
             bytes_left -= size;
             files.push(file);

@@ -12,7 +12,10 @@ use crate::namespace::retain_reachable;
 
 fn located(cluster: &Cluster, inodes: &[u64]) -> Result<Vec<u64>, ErrorCode> {
     let inodes = inodes.to_vec();
-    let query = QueryKind::SmallFiles(SmallFiles { inodes });
+    let query = QueryKind::SmallFiles(SmallFiles {
+        inodes,
+        any_size: false,
+    });
     let QueryResult::LocatedFiles(located) = cluster.world.query(&user(0), &query)? else {
         panic!("another kind of answer");
     };
@@ -54,6 +57,7 @@ fn a_file_without_a_handle_is_left_out_unless_a_path_leads_to_it() {
     let [open, hidden, proved] =
         ["/open", "/private/a", "/private/b"].map(|path| cluster.create(path).0);
     let mut query = SmallFiles {
+        any_size: false,
         inodes: vec![hidden, open, proved],
     };
     let snapshot = cluster.world.store.snapshot();
