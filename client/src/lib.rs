@@ -15,6 +15,7 @@
 //! | `write` | [`Writer`]; appends bytes to chunks and commits them |
 //! | `read` | [`Reader`]; fetches extents and reads replicas |
 //! | `context` | the state that operations share, and the caller that they act for |
+//! | `disk_cache` | ranges of chunks on a local disk, for mounts |
 //! | `memory` | budgets for bytes in flight and for read-ahead |
 //! | `session` | applies each mutation exactly once, and fences locked files |
 //! | `rpc` | connections, leader discovery and retries |
@@ -37,6 +38,7 @@ mod cancel;
 mod config;
 mod context;
 pub mod discovery;
+mod disk_cache;
 mod error;
 mod fs;
 pub mod glob;

@@ -1,6 +1,7 @@
 //! `dfs mount`: the cluster as a folder.
 
 mod background;
+mod disk_cache;
 mod helper;
 mod options;
 
@@ -52,7 +53,8 @@ pub(crate) struct Mount {
     /// token_file=FILE correspond to --hard, --timeout, --log and --token-file. With wsync, as with
     /// sync and dirsync, a call returns only after the cluster has recorded its changes.
     /// read_ahead_max=SIZE limits the memory for read-ahead (default 64M), and cache_size=SIZE
-    /// that for cached names, attributes and small files (default 256M). Mounts are nosuid and
+    /// that for cached names, attributes and small files (default 256M). cache_dir=DIR keeps file
+    /// data on a local disk across mounts, up to cache_disk=SIZE (default 10G). Mounts are nosuid and
     /// nodev unless you specify otherwise; this includes remount, which resets all flags.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<String>,
@@ -151,6 +153,16 @@ impl Mount {
             }
         });
         let fs = fs.await?;
+        if let Some(directory) = &options.cache_dir {
+            disk_cache::attach(&fs, directory, options.cache_disk_bytes, &config.mountpoint)
+                .await
+                .with_context(|| {
+                    format!(
+                        "cache_dir {}",
+                        quoted(directory.as_os_str().as_encoded_bytes())
+                    )
+                })?;
+        }
         let log = background::log(self.log.as_deref().or(options.log.as_deref()))?;
         let runtime = tokio::runtime::Handle::current();
         let mounted = spawn_blocking(move || Mounted::start(fs, config, runtime))

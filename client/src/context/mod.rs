@@ -6,7 +6,7 @@
 mod requests;
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::net::Role;
@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::background::{Background, Tasks};
 use crate::config::ClusterConfig;
+use crate::disk_cache::DiskCache;
 use crate::error::{Result, Subject};
 use crate::memory::Memory;
 use crate::mutex::lock;
@@ -63,6 +64,7 @@ pub(crate) struct Core {
     pub(crate) selector: ReplicaSelector,
     pub(crate) stragglers: Stragglers,
     pub(crate) local: Arc<LocalReplicas>,
+    pub(crate) disk_cache: OnceLock<DiskCache>,
     pub(crate) memory: Memory,
     /// Cancelled when the file system closes. Open files then write back at once.
     pub(crate) closing: CancellationToken,
@@ -99,6 +101,7 @@ impl Context {
             stragglers: Stragglers::default(),
             hedging: Hedging::new(config.timeouts.hedge),
             local: Arc::default(),
+            disk_cache: OnceLock::new(),
             has_written: AtomicBool::new(false),
             memory: Memory::new(&config),
             closing: CancellationToken::new(),

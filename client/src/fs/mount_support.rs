@@ -5,7 +5,9 @@
 //! order. A change of that directory in the change feed is a recall: no other session can change
 //! it, so one is waiting for it.
 
+use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
@@ -17,6 +19,7 @@ use cairn_protocol::{ErrorCode, Failure};
 use tokio::time::sleep;
 
 use super::FileSystem;
+use crate::disk_cache::DiskCache;
 use crate::error::{Error, Result, Subject};
 use crate::session::{Answer, Fence, MutateError, MutationOptions, Tenure};
 
@@ -199,6 +202,21 @@ impl FileSystem {
             .mutate_within(&subject, operation, self.caller(), fence)
             .await;
         mutated.map_err(as_session_error)
+    }
+
+    /// Keeps up to `capacity` bytes of what this client reads in a private directory below `path`.
+    #[doc(hidden)]
+    pub async fn use_disk_cache(&self, path: &Path, capacity: u64) -> io::Result<()> {
+        let cluster = self
+            .core()
+            .namenode
+            .cluster_id()
+            .ok_or_else(|| io::Error::other("the cluster's id is unknown"))?;
+        let cache = DiskCache::open(path, capacity, cluster).await?;
+        self.core()
+            .disk_cache
+            .set(cache)
+            .map_err(|_| io::Error::other("this client already has a disk cache"))
     }
 
     /// How long an operation retries while no namenode answers.

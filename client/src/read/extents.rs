@@ -64,6 +64,14 @@ pub(crate) struct PageExtent {
     pub(crate) replicas: Arc<ReplicaSet>,
 }
 
+impl PageExtent {
+    /// The chunk, and where in it a range of this extent lies.
+    pub(crate) fn in_chunk(&self, range: &Range<u64>) -> (u64, Range<u64>) {
+        let base = self.extent.offset_in_chunk;
+        (self.extent.chunk, base + range.start..base + range.end)
+    }
+}
+
 /// What a file has at some offset.
 #[derive(Debug)]
 pub(crate) enum Piece<'a> {

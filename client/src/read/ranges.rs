@@ -22,6 +22,7 @@ use crate::rpc::datanodes::ReadKind;
 pub(crate) const REQUESTS_MAX: usize = 64;
 
 /// A range of an extent, of 1 to [`READ_BYTES`] bytes.
+#[derive(Clone)]
 pub(crate) struct ExtentRange<'a> {
     pub(crate) extent: &'a PageExtent,
     pub(crate) range: Range<u64>,
@@ -35,6 +36,40 @@ impl ExtentRange<'_> {
 
 /// Returns a result for each piece, as [`replica::read`] would. Cancel-safe.
 pub(crate) async fn read(core: &Core, pieces: &[ExtentRange<'_>]) -> Vec<Result<Bytes, Failure>> {
+    let Some(cache) = core.disk_cache.get() else {
+        return read_remote(core, pieces).await;
+    };
+    let cached = cache
+        .read(
+            pieces
+                .iter()
+                .map(|it| it.extent.in_chunk(&it.range))
+                .collect(),
+        )
+        .await;
+    let missing = Vec::from_iter(
+        pieces
+            .iter()
+            .zip(&cached)
+            .filter(|it| it.1.is_none())
+            .map(|it| it.0.clone()),
+    );
+    let fetched = read_remote(core, &missing).await;
+    let new = Vec::from_iter(missing.iter().zip(&fetched).filter_map(|(piece, result)| {
+        let (chunk, range) = piece.extent.in_chunk(&piece.range);
+        Some((chunk, range.start, result.clone().ok()?))
+    }));
+    if !new.is_empty() {
+        cache.write(new).await;
+    }
+    let mut fetched = fetched.into_iter();
+    cached
+        .into_iter()
+        .filter_map(|hit| hit.map(Ok).or_else(|| fetched.next()))
+        .collect()
+}
+
+async fn read_remote(core: &Core, pieces: &[ExtentRange<'_>]) -> Vec<Result<Bytes, Failure>> {
     let mut results = vec![None; pieces.len()];
     let mut timeout = None;
     let batches = batches(pieces);
@@ -87,7 +122,7 @@ fn batches(pieces: &[ExtentRange<'_>]) -> Vec<Vec<usize>> {
 }
 
 async fn read_one(core: &Core, piece: &ExtentRange<'_>) -> Result<Bytes, Failure> {
-    replica::read(core, piece.extent, piece.range.clone(), false).await
+    replica::read_remote(core, piece.extent, piece.range.clone(), false).await
 }
 
 /// Returns a result for each piece of the batch, or none if they must be read one by one.

@@ -443,7 +443,7 @@ impl Reader {
         else {
             return None;
         };
-        if found < length {
+        if found < length || core.disk_cache.get().is_some() {
             return None;
         }
         let range = match core.local.find(&extent.extent) {

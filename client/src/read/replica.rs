@@ -38,6 +38,28 @@ pub(crate) async fn read(
     range: Range<u64>,
     sequential: bool,
 ) -> Result<Bytes, Failure> {
+    let Some(cache) = core.disk_cache.get() else {
+        return read_remote(core, page_extent, range, sequential).await;
+    };
+    let (chunk, in_chunk) = page_extent.in_chunk(&range);
+    if let Some(Some(bytes)) = Box::pin(cache.read(vec![(chunk, in_chunk.clone())]))
+        .await
+        .pop()
+    {
+        return Ok(bytes);
+    }
+    let bytes = read_remote(core, page_extent, range, sequential).await?;
+    Box::pin(cache.write(vec![(chunk, in_chunk.start, bytes.clone())])).await;
+    Ok(bytes)
+}
+
+/// Like [`read`], without the disk cache.
+pub(super) async fn read_remote(
+    core: &Core,
+    page_extent: &PageExtent,
+    range: Range<u64>,
+    sequential: bool,
+) -> Result<Bytes, Failure> {
     let length = range.end - range.start;
     let kind = match sequential {
         true => ReadKind::Sequential,

@@ -34,6 +34,7 @@ const CRATES: &[Crate] = &[
             &["write"],
             &["read"],
             &["context"],
+            &["disk_cache"],
             &["memory"],
             &["session"],
             &["rpc"],

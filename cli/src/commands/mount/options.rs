@@ -17,6 +17,9 @@ const READ_AHEAD: RangeInclusive<u64> = 2 << 20..=1 << 30;
 /// Allowed values of `cache_size`, in bytes.
 const CACHE: RangeInclusive<u64> = 16 << 20..=64 << 30;
 
+/// Allowed values of `cache_disk`, in bytes.
+const CACHE_DISK: RangeInclusive<u64> = 64 << 20..=64 << 40;
+
 /// Options of one mount.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
@@ -33,6 +36,9 @@ pub(super) struct Options {
     pub(super) read_ahead_bytes_max: Option<usize>,
     /// Memory for cached names, attributes and small files.
     pub(super) cache_bytes: Option<usize>,
+    /// The directory and the size of the disk cache.
+    pub(super) cache_dir: Option<PathBuf>,
+    pub(super) cache_disk_bytes: Option<u64>,
     /// Which reads are noted.
     pub(super) access_times: AccessTimes,
     /// Only change how it is mounted already.
@@ -98,6 +104,23 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 }
                 options.cache_bytes = Some(usize::try_from(bytes)?);
             }
+            ("cache_dir", None | Some("")) => {
+                bail!("mount option `{word}` needs a directory, as in cache_dir=/var/cache/cairn")
+            }
+            ("cache_dir", Some(value)) => {
+                let unquoted = value.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+                let directory = path::resolve(unquoted.unwrap_or(value).into());
+                options.cache_dir =
+                    Some(directory.with_context(|| format!("mount option `{word}`"))?);
+            }
+            ("cache_disk", value) => {
+                let bytes = quantity::size(value.unwrap_or_default()).map_err(anyhow::Error::msg);
+                let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
+                if !CACHE_DISK.contains(&bytes) {
+                    bail!("mount option `{word}`: the size must be from 64M to 64T");
+                }
+                options.cache_disk_bytes = Some(bytes);
+            }
             ("noatime" | "relatime" | "strictatime", None) => {
                 options.unset(&["noatime", "relatime", "strictatime"]);
                 options.kernel.push(word.clone());
@@ -149,6 +172,9 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
             _ if sloppy => {}
             _ => bail!("unknown mount option `{word}`; see `dfs mount --help`"),
         }
+    }
+    if options.cache_disk_bytes.is_some() && options.cache_dir.is_none() {
+        bail!("mount option `cache_disk` needs cache_dir=DIR");
     }
     if options.has("noatime") {
         options.access_times = AccessTimes::Off;

@@ -1,0 +1,39 @@
+//! Checks the place of a mount's disk cache, and attaches the cache.
+
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::ensure;
+use cairn_client::FileSystem;
+
+const BYTES_DEFAULT: u64 = 10 << 30;
+
+/// `mountpoint` is canonical.
+pub(super) async fn attach(
+    fs: &FileSystem,
+    directory: &Path,
+    bytes: Option<u64>,
+    mountpoint: &Path,
+) -> anyhow::Result<()> {
+    let directory = resolve(&std::path::absolute(directory)?);
+    // The mount would wait for itself.
+    ensure!(
+        !directory.starts_with(mountpoint)
+            && !directory.ancestors().any(cairn_fuse_mount::is_mount),
+        "the cache must be on a local disk, not inside a Cairn mount"
+    );
+    Ok(fs
+        .use_disk_cache(&directory, bytes.unwrap_or(BYTES_DEFAULT))
+        .await?)
+}
+
+/// Resolves links and `..` in a path whose end may not exist yet.
+fn resolve(path: &Path) -> PathBuf {
+    path.components()
+        .fold(PathBuf::new(), |mut resolved, component| {
+            match component {
+                Component::ParentDir => drop(resolved.pop()),
+                name => resolved.push(name),
+            }
+            resolved.canonicalize().unwrap_or(resolved)
+        })
+}
