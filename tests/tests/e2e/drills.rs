@@ -9,7 +9,7 @@ use super::nodes::{Nodes, files_below};
 use super::program::eventually;
 
 /// Recovers `n1` from `source`, and starts it and the datanodes, which must be stopped.
-fn recover(nodes: &mut Nodes, source: &str, datanodes: &[&str]) {
+pub(crate) fn recover(nodes: &mut Nodes, source: &str, datanodes: &[&str]) {
     let (source, settings) = (nodes.path(source), nodes.configure("n1"));
     nodes
         .dfs(&["namenode", "recover", &source, "--config", &settings])

@@ -182,8 +182,12 @@ fn many_names_of_one_directory_are_not_asked_for_one_by_one() {
         );
         requests(&port, "Query") - before
     });
-    let least = costs.min().expect("there are ten");
-    assert!((1..60).contains(&least), "{least} questions");
+    // A directory that was listed ahead costs nothing.
+    let least = costs
+        .filter(|&cost| cost > 0)
+        .min()
+        .expect("the first one asks");
+    assert!(least < 60, "{least} questions");
     mounted.unmount();
 }
 
@@ -222,5 +226,29 @@ fn files_that_another_client_made_are_read_again_and_changed_in_few_requests() {
             .trim(),
         "600"
     );
+    mounted.unmount();
+}
+
+#[test]
+fn an_fsync_in_a_delegated_directory_asks_the_leader_only_for_unsynced_bytes() {
+    if !can_mount() {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let port = free_ports().to_string();
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let syncs = |line: &str| {
+        let before = requests(&port, "Sync");
+        shell(
+            mounted.path(),
+            &format!(
+                "cd $(mktemp -d -p .); {line}; echo b | dd of=f bs=2 seek=1 conv=notrunc,fsync"
+            ),
+        );
+        requests(&port, "Sync") - before
+    };
+    eventually("a new file needs no request", || syncs("true") == 0);
+    assert!(syncs("echo a > f; sync .") > 0);
     mounted.unmount();
 }

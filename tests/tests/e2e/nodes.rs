@@ -143,6 +143,14 @@ impl Nodes {
     /// Runs `work` while the node's process is suspended.
     pub(crate) fn while_suspended(&self, node: &str, work: impl FnOnce()) {
         signal("STOP", self.processes[node].id());
+        eventually("all threads have stopped", || {
+            let threads = fs::read_dir(format!("/proc/{}/task", self.processes[node].id()))
+                .expect("list the threads");
+            let mut states = threads
+                .flatten()
+                .flat_map(|it| fs::read_to_string(it.path().join("stat")));
+            states.all(|state| state.contains(") T "))
+        });
         work();
         signal("CONT", self.processes[node].id());
     }

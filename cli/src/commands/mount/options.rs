@@ -225,6 +225,28 @@ mod tests {
     }
 
     #[test]
+    fn the_disk_cache_needs_a_directory_and_a_sensible_size() {
+        let options = parse(&words(r#"cache_dir="/var/a,b",cache_disk=2G"#), false).unwrap();
+        assert_eq!(
+            (options.cache_dir, options.cache_disk_bytes),
+            (Some("/var/a,b".into()), Some(2 << 30))
+        );
+        for (line, cause) in [
+            ("cache_disk=2G", "needs cache_dir"),
+            ("cache_dir=", "needs a directory"),
+            ("cache_dir=/c,cache_disk=102400", "from 64M to 64T"),
+        ] {
+            assert!(
+                parse(&words(line), true)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(cause),
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
     fn words_of_fstab_are_understood() {
         let line = "rw,_netdev,nofail,x-systemd.automount,comment=data,timeout=5m,hard,suid,log=/var/log/m,user=ada,token_file=/etc/t,read_ahead_max=256M";
         let expected = Options {

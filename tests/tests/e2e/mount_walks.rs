@@ -1,0 +1,90 @@
+//! What a mount fetches ahead of walks and reads: it saves requests, and shows nothing stale.
+
+use tempfile::TempDir;
+
+use crate::mounted::{LISTING, Mounted, can_mount, shell};
+use crate::program::{Cluster, eventually, free_ports, requests};
+
+/// A cluster whose `/tree` equals the local `tree` that `script` fills, and its HTTP port.
+fn cluster_with(script: &str) -> (TempDir, Cluster, String) {
+    let (work, port) = (tempfile::tempdir().unwrap(), free_ports().to_string());
+    let cluster = Cluster::up(&work, &["--http", &port]);
+    shell(work.path(), &format!("mkdir tree; cd tree; {script}"));
+    cluster
+        .run(["put", work.path().join("tree").to_str().unwrap(), "/tree"])
+        .ok();
+    (work, cluster, port)
+}
+
+const TREE: &str = "for d in {10..69}; do mkdir $d; echo $d | tee $d/{a,b,c} > /dev/null; done";
+
+#[test]
+fn directories_that_were_fetched_ahead_show_the_changes_of_another_mount() {
+    if !can_mount() {
+        return;
+    }
+    let (work, cluster, _) = cluster_with(TREE);
+    let _mounts = ["a", "b"].map(|name| Mounted::on(&cluster, work.path().join(name), &[]));
+    let run = |place: &str, line: &str| shell(&work.path().join(place), line);
+    for (place, line) in [
+        ("a/tree", "ls -l . {10..29}"),
+        (
+            "b/tree",
+            "rm 30/a; echo new | tee 31/b 32/d; chmod 700 33; mv 34 35/",
+        ),
+        ("a/tree", "ls -l; chmod -R go-r {10..29}"),
+        ("b/tree", "rm 30/b; ls -l; rm -r {40..55}"),
+        ("a/tree", "echo new > 56/a; rm -r 57"),
+    ] {
+        run("tree", line);
+        run(place, line);
+    }
+    let expected = run("tree", LISTING);
+    for place in ["a/tree", "b/tree"] {
+        // The kernel's attributes follow the change feed.
+        eventually("the mount shows the same tree", || {
+            run(place, LISTING) == expected
+        });
+    }
+}
+
+#[test]
+fn a_walk_that_changes_a_tree_takes_fewer_commits_than_directories() {
+    if !can_mount() {
+        return;
+    }
+    let (work, cluster, port) = cluster_with(TREE);
+    eventually("60 directories take under 60 commits", || {
+        let mounted = Mounted::on(&cluster, work.path().join("m"), &[]);
+        let before = requests(&port, "Mutate");
+        shell(mounted.path(), "chmod -R g+w tree");
+        mounted.unmount();
+        requests(&port, "Mutate") - before < 60
+    });
+}
+
+#[test]
+fn shuffled_reads_share_their_queries_and_see_later_writes() {
+    if !can_mount() {
+        return;
+    }
+    let (work, cluster, port) =
+        cluster_with("head -c 14000000 /dev/urandom | split -d -a 2 -b 140000");
+    eventually("100 files take under 50 queries", || {
+        let mounted = Mounted::on(&cluster, work.path().join("m"), &[]);
+        let before = requests(&port, "Query");
+        shell(
+            work.path(),
+            "for f in $(ls tree | shuf); do cmp tree/$f m/tree/$f; done",
+        );
+        mounted.unmount();
+        requests(&port, "Query") - before < 50
+    });
+    let _mounts = ["a", "b"].map(|name| Mounted::on(&cluster, work.path().join(name), &[]));
+    shell(
+        work.path(),
+        "ls -l a/tree; cat a/tree/x?0 > /dev/null
+        for f in {.,b}/tree/x?1 {.,a}/tree/x?2; do echo new | dd of=$f conv=notrunc; done
+        diff -r tree a/tree; diff -r tree b/tree",
+    );
+}
