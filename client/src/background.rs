@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 
+use cairn_protocol::repoll::repolled;
 use cairn_protocol::trace;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -41,7 +42,7 @@ impl Background {
         let tasks = self.0.upgrade()?;
         let mut tasks = lock(&tasks);
         while tasks.try_join_next().is_some() {}
-        Some(tasks.spawn(future))
+        Some(tasks.spawn(repolled(future)))
     }
 }
 

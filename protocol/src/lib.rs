@@ -18,6 +18,7 @@ pub mod messages;
 pub mod method;
 pub mod names;
 pub mod net;
+pub mod repoll;
 pub mod rpc;
 pub mod s3_key;
 pub mod snapshot;

@@ -102,13 +102,17 @@ pub(crate) async fn run(role: DatanodeRole) -> anyhow::Result<()> {
         if !role.follow_stdin {
             check_first_start(&settings).await?;
         }
-        start(settings, tasks).await.map(|_| ())
+        start(settings, true, tasks).await.map(|_| ())
     })
     .await
 }
 
-/// Starts a datanode and its gateway in `tasks`.
-pub(crate) async fn start(mut settings: DatanodeConfig, tasks: &Tasks) -> anyhow::Result<Datanode> {
+/// Starts a datanode and its gateway in `tasks`. `is_alone`: the process has no other node.
+pub(crate) async fn start(
+    mut settings: DatanodeConfig,
+    is_alone: bool,
+    tasks: &Tasks,
+) -> anyhow::Result<Datanode> {
     let instance = match settings.advertise.as_str() {
         "" => &settings.listen,
         advertise => advertise,
@@ -132,6 +136,9 @@ pub(crate) async fn start(mut settings: DatanodeConfig, tasks: &Tasks) -> anyhow
     let security = settings.security.clone();
     let rng = StdRng::seed_from_u64(rand::random());
     let datanode = Datanode::start(settings, Arc::new(RealDisk), tasks, rng).await?;
+    if is_alone {
+        cairn_protocol::rpc::set_own_address(datanode.address());
+    }
     traces::show_in(datanode.metrics());
     if let Some(tls) = datanode.tls() {
         let expiry = expiry::ExpiryReport::new(datanode.metrics(), datanode.certificates());

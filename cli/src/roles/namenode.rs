@@ -85,13 +85,17 @@ pub(crate) async fn run(role: NamenodeRole) -> anyhow::Result<()> {
         return Ok(());
     }
     serve(role.follow_stdin, async |tasks| {
-        start(settings, tasks).await.map(|_| ())
+        start(settings, true, tasks).await.map(|_| ())
     })
     .await
 }
 
-/// Starts a namenode and its gateway in `tasks`.
-pub(crate) async fn start(mut settings: NamenodeConfig, tasks: &Tasks) -> anyhow::Result<Namenode> {
+/// Starts a namenode and its gateway in `tasks`. `is_alone`: the process has no other node.
+pub(crate) async fn start(
+    mut settings: NamenodeConfig,
+    is_alone: bool,
+    tasks: &Tasks,
+) -> anyhow::Result<Namenode> {
     let instance = settings.advertise.as_ref().unwrap_or(&settings.listen);
     let origin = traces::Origin {
         service: "cairn-namenode",
@@ -109,6 +113,9 @@ pub(crate) async fn start(mut settings: NamenodeConfig, tasks: &Tasks) -> anyhow
     let namenode = Namenode::start(settings, doors, tasks)
         .await
         .with_context(|| format!("namenode in {}", directory.display()))?;
+    if is_alone {
+        cairn_protocol::rpc::set_own_address(namenode.address());
+    }
     traces::show_in(namenode.metrics());
     if let Some(tls) = namenode.tls() {
         let expiry = expiry::ExpiryReport::new(namenode.metrics(), namenode.certificates());

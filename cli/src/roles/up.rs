@@ -141,7 +141,7 @@ impl Cluster<'_> {
         tasks: &Tasks,
     ) -> anyhow::Result<()> {
         for role in namenodes {
-            let started = namenode::start(config::load(&role.config)?, tasks).await;
+            let started = namenode::start(config::load(&role.config)?, false, tasks).await;
             started.with_context(|| format!("start {}", role.name))?;
         }
         let (fs, datanodes) = self.found(datanodes).await?;
@@ -340,7 +340,7 @@ fn strangers(roles: &[Role], status: &StatusReply) -> Vec<String> {
 /// Its tasks are its own: one that the cluster forgets ends alone. Whatever else ends it ends all.
 async fn start_datanode(role: &Role, tasks: &Tasks) -> anyhow::Result<()> {
     let own = Tasks::under(&tasks.shutdown_token());
-    let started = datanode::start(config::load(&role.config)?, &own).await;
+    let started = datanode::start(config::load(&role.config)?, false, &own).await;
     let name = role.name.clone();
     // Also if it did not start: what did has to stop.
     tasks.component("datanode", |stop| async move {

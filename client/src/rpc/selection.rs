@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::query::{ChunkLocation, rendezvous_weight};
+use cairn_protocol::rpc::is_own_address;
 use tokio::time::Instant;
 
 use super::latencies::Latencies;
@@ -119,7 +120,14 @@ impl ReplicaSelector {
             let is_remote = host.is_empty() || datanode.host != host;
             let requests = lock(&self.in_flight).get(&datanode.datanode).copied();
             let load = requests.unwrap_or(0) / SPILL_REQUESTS;
-            (is_bad, is_avoided(datanode), doubt, is_remote, load)
+            (
+                is_bad,
+                is_avoided(datanode),
+                doubt,
+                is_remote,
+                load,
+                !is_own_address(&datanode.address),
+            )
         });
         ordered.into_iter().map(|(_, datanode)| datanode).collect()
     }

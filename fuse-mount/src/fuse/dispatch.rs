@@ -13,6 +13,7 @@ use bytes::Bytes;
 use cairn_client::until;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::repoll::repolled;
 use fuser::{
     INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
     ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
@@ -58,7 +59,7 @@ impl Adapter {
         // A pending future is polled again as a task, which registers the real waker.
         let mut context = Context::from_waker(Waker::noop());
         if answered.as_mut().poll(&mut context).is_pending() {
-            self.tasks.spawn(answered);
+            self.tasks.spawn(repolled(answered));
         } else {
             drop(answered);
             self.workers.rest();

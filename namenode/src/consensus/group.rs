@@ -12,6 +12,7 @@ use cairn_daemon::{Tasks, blocking};
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, RaftAnswer, ReadIndexReply, ReadIndexRequest, TermReply,
 };
+use cairn_protocol::repoll::repolled;
 use cairn_protocol::rpc::{Peer, Peers, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, Method, level};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -241,7 +242,7 @@ impl Group {
         let (reader, reader_handle) = Reader::new(check, options.read_lease);
         tasks.component("state-flusher", |stop| flusher::run(state.clone(), stop));
         tasks.component("state-scrubber", |stop| scrubber::run(state.clone(), stop));
-        tasks.component("proposer", |stop| proposer.run(stop));
+        tasks.component("proposer", |stop| repolled(proposer.run(stop)));
         tasks.component("reader", |stop| reader.run(stop));
         let (watched, members) = (room.clone(), raft.clone());
         tasks.component("room", |stop| {

@@ -12,6 +12,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout_at};
 
 use super::hello::{ConnectionKind, Hello, Peer};
+use super::in_process::ClientEnd;
 use super::message::{Reply, RpcError};
 use super::stream::{FrameReceiver, FrameSender, FramedStream};
 use crate::frame::{Flags, Frame, FrameError, FrameQueue};
@@ -25,6 +26,9 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// It takes at least this many dropped calls, one after the other, to close a silent connection.
 /// One long wait proves nothing: the other end holds some requests on purpose, such as lock waits.
 const DROPPED_CALLS_MIN: u32 = 5;
+
+/// In-process calls take the socket after this long, so that neither end closes it as idle.
+const SOCKET_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// Limits of a client connection.
 #[derive(Clone, Debug)]
@@ -67,6 +71,7 @@ pub struct Connection {
 struct Inner {
     shared: Arc<Shared>,
     peer: Peer,
+    in_process: Option<ClientEnd>,
     silence_max: Duration,
     /// The one task that reads and writes. Ends when the connection breaks, or with the last `Connection`.
     _task: JoinSet<()>,
@@ -107,8 +112,10 @@ impl Connection {
         hello: Hello,
         options: ConnectionOptions,
     ) -> Result<Self, Failure> {
-        let stream = FramedStream::open(address, hello, ConnectionKind::Calls, &options).await?;
+        let mut stream =
+            FramedStream::open(address, hello, ConnectionKind::Calls, &options).await?;
         let peer = stream.peer().clone();
+        let in_process = stream.in_process.take();
         let shared = Arc::new(Shared {
             state: Mutex::default(),
             wake: Notify::new(),
@@ -121,6 +128,7 @@ impl Connection {
         let inner = Inner {
             shared,
             peer,
+            in_process,
             silence_max: options.silence_max,
             _task: task,
         };
@@ -167,7 +175,16 @@ impl Connection {
                 Err(_) => return Err(self.timed_out(timeout, "waiting for a request slot")),
             },
         };
-        let (id, reply) = shared.submit(method, header, payload)?;
+        let in_process = self
+            .inner
+            .in_process
+            .as_ref()
+            .filter(|_| permit.is_some() && shared.silence() < SOCKET_IDLE_MAX);
+        let (id, reply) = match in_process.and_then(|it| it.submit(method, header, &payload)) {
+            // No request on the socket has the id 0.
+            Some(reply) => (0, reply),
+            None => shared.submit(method, header, payload)?,
+        };
         let mut pending = PendingCall {
             connection: &self.inner,
             id,
@@ -177,6 +194,7 @@ impl Connection {
         let result = timeout_at(deadline, reply).await;
         pending.answered = result.is_ok();
         drop(permit);
+
         match result {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(shared.closed_error()),

@@ -10,6 +10,7 @@
 
 mod connection;
 mod hello;
+mod in_process;
 mod message;
 mod peers;
 mod serve_calls;
@@ -25,6 +26,7 @@ mod tests;
 
 pub use connection::{Connection, ConnectionOptions};
 pub use hello::{ConnectionKind, Hello, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Peer};
+pub use in_process::{is_own_address, set_own_address};
 pub use message::{ErrorReply, Reply, Request, RpcError};
 pub use peers::Peers;
 pub use server::{ServerOptions, Service, serve};

@@ -79,12 +79,12 @@ pub(super) async fn serve_calls<S: Service>(
 }
 
 /// A request that has been answered.
-struct Answered {
+pub(super) struct Answered {
     method: u16,
     request_id: u64,
     /// What the request counted against the limit.
     bytes: usize,
-    result: Result<Reply, RpcError>,
+    pub(super) result: Result<Reply, RpcError>,
 }
 
 impl Answered {
@@ -95,7 +95,7 @@ impl Answered {
     }
 }
 
-async fn answer<S: Service>(service: &Arc<S>, peer: &Peer, frame: Frame) -> Answered {
+pub(super) async fn answer<S: Service>(service: &Arc<S>, peer: &Peer, frame: Frame) -> Answered {
     let Frame {
         method,
         request_id,

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -14,12 +15,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::hello::{ConnectionKind, Hello, Peer};
+use super::in_process::ServerEnd;
 use super::message::{Reply, Request, RpcError};
 use super::serve_calls::serve_calls;
 use super::standing::{Place, Places, Standing};
 use super::stream::{self, FramedStream};
 use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::net::{Proof, Role, Stream, TcpListener, TcpStream, Tls, accept};
+use crate::repoll::repolled;
 use crate::{ErrorCode, Failure};
 
 /// A server allows at least this many unfinished handshakes.
@@ -136,7 +139,7 @@ pub async fn serve<S: Service>(
                         oldest.cancel();
                     }
                     let one = connection(stream, arrival, guests.clone(), slots.clone(), service.clone(), options.clone(), shutdown.clone());
-                    connections.spawn(one);
+                    connections.spawn(repolled(one));
                 }
                 Err(error) => {
                     warn!(%error, "accept failed");
@@ -316,6 +319,7 @@ async fn connection<S: Service>(
     shutdown: CancellationToken,
 ) {
     let address = arrival.address.to_string();
+    let endpoints = stream.local_addr().ok().map(|own| (arrival.address, own));
     let accepting = async {
         let (stream, proof) = secure(stream, options.tls.as_ref()).await?;
         drop(arrival.place);
@@ -353,7 +357,16 @@ async fn connection<S: Service>(
     match kind {
         ConnectionKind::Stream => service.stream(&peer, stream).await,
         ConnectionKind::Calls => {
-            if let Err(failure) = serve_calls(&service, &peer, stream, &options, &shutdown).await {
+            let socket = serve_calls(&service, &peer, stream, &options, &shutdown);
+            let served = match endpoints.and_then(ServerEnd::claim) {
+                None => socket.await,
+                Some(in_process) => {
+                    let ended = shutdown.child_token();
+                    let socket = Box::pin(socket).inspect(|_| ended.cancel());
+                    tokio::join!(socket, in_process.serve(&service, &peer, &ended)).0
+                }
+            };
+            if let Err(failure) = served {
                 debug!(peer = address, error = %failure, "connection ended");
             }
         }

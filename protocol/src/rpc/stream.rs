@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::connection::ConnectionOptions;
 use super::hello::{ConnectionKind, Hello, Peer};
+use super::in_process::ClientEnd;
 use super::message::RpcError;
 use super::standing::Standing;
 use crate::frame::{Flags, Frame, FrameError, FrameLimits, FrameReader, FrameWriter};
@@ -28,6 +29,7 @@ pub struct FramedStream {
     sender: FrameSender,
     receiver: FrameReceiver,
     peer: Peer,
+    pub(super) in_process: Option<ClientEnd>,
 }
 
 impl FramedStream {
@@ -67,6 +69,7 @@ impl FramedStream {
                 format!("connect to {address}: {error}"),
             )
         })?;
+        let in_process = ClientEnd::offer(address, &stream);
         let (stream, proof) = match &options.tls {
             None => (Stream::Plain(stream), Proof::Clear),
             Some(tls) => tls.connect(address, stream).await?,
@@ -120,6 +123,7 @@ impl FramedStream {
             sender,
             receiver,
             peer,
+            in_process,
         })
     }
 
@@ -182,6 +186,7 @@ impl FramedStream {
                 sender,
                 receiver,
                 peer,
+                in_process: None,
             },
             kind,
         ))
