@@ -103,12 +103,8 @@ pub trait DiskFile: Send + Sync {
     /// `fdatasync`: bytes and length survive power loss afterwards. After an error the file's state is unknown: never
     /// retry.
     fn sync_data(&self) -> io::Result<()>;
-    /// [`DiskFile::sync_data`] of this file and of `other`, side by side on a real disk. Either may
-    /// reach the disk first. Returns once both have ended.
-    fn sync_data_with(&self, other: &dyn DiskFile) -> io::Result<()> {
-        other.sync_data()?;
-        self.sync_data()
-    }
+    /// Starts to write dirty pages without waiting; a hint. A later sync reports any failure.
+    fn start_write_back(&self) {}
     /// Cuts or extends (with zeros) the file.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Current length in bytes.

@@ -9,6 +9,7 @@
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError};
 use std::io;
 use std::num::NonZeroU64;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -250,18 +251,10 @@ impl DiskFile for RealFile {
         self.file.sync_data().map_err(context("sync", &self.path))
     }
 
-    fn sync_data_with(&self, other: &dyn DiskFile) -> io::Result<()> {
-        std::thread::scope(|scope| {
-            let spawned = std::thread::Builder::new().spawn_scoped(scope, || other.sync_data());
-            let own = self.sync_data();
-            let theirs = match spawned.map(|thread| thread.join()) {
-                Ok(Ok(result)) => result,
-                Ok(Err(panic)) => std::panic::resume_unwind(panic),
-                // No thread could be started, so this is the first attempt.
-                Err(_) => other.sync_data(),
-            };
-            own.and(theirs)
-        })
+    #[expect(unsafe_code, reason = "no dependency wraps sync_file_range")]
+    fn start_write_back(&self) {
+        // SAFETY: the call takes no pointer, and `self.file` keeps the descriptor open.
+        unsafe { libc::sync_file_range(self.file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -131,6 +131,12 @@ impl<W: Watcher> DiskFile for WatchedFile<W> {
         self.file.sync_data()
     }
 
+    fn start_write_back(&self) {
+        if let Ok(_under_way) = self.read() {
+            self.file.start_write_back();
+        }
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         let _under_way = self.change()?;
         self.file.set_len(len)

@@ -128,9 +128,11 @@ impl DataFile {
         self.buffered.sync_data()
     }
 
-    /// Syncs this file and `other` side by side.
+    /// Syncs this file and `other` side by side. With a journal, one commit then covers both.
     pub(super) fn sync_with(&self, other: &dyn DiskFile) -> io::Result<()> {
-        self.buffered.sync_data_with(other)
+        self.buffered.start_write_back();
+        other.sync_data()?;
+        self.sync()
     }
 
     /// From here on reads show what is on the disk, whatever the process before has left.
