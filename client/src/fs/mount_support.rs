@@ -172,6 +172,32 @@ impl FileSystem {
         self.mutate_in(Some(session), operation).await.map(drop)
     }
 
+    /// Acquires all of these delegations, or none if another client holds one in any way. Not
+    /// cancel-safe.
+    #[doc(hidden)]
+    pub async fn try_delegate(&self, session: u64, take: &[InodeId]) -> Result<()> {
+        let operation = OperationKind::Delegate(Delegate {
+            take: take.iter().map(|inode| inode.0).collect(),
+            give_back: Vec::new(),
+        });
+        let options = MutationOptions {
+            never_recalls: true,
+            ..MutationOptions::default()
+        };
+        let sessions = &self.core().sessions;
+        let taken = sessions.mutate_once(
+            &Subject::Cluster,
+            operation,
+            self.caller(),
+            Fence::Only(session),
+            options,
+        );
+        taken
+            .await
+            .map(drop)
+            .map_err(|failed| as_session_error(failed.error))
+    }
+
     /// Reserves inode numbers for files created under delegation, in place of the session's unused
     /// ones. Not cancel-safe.
     #[doc(hidden)]

@@ -57,6 +57,7 @@ pub(crate) struct MutationOptions {
     pub(crate) origins: Vec<DeletionOrigin>,
     /// A change of content fails rather than end a lease.
     pub(crate) respects_leases: bool,
+    pub(crate) never_recalls: bool,
 }
 
 /// The result of resending a mutation.
@@ -210,6 +211,7 @@ impl Sessions {
                 skips_trash: options.skips_trash,
                 origins: options.origins.clone(),
                 respects_leases: options.respects_leases,
+                never_recalls: options.never_recalls,
             };
             let error = match self.send(&request).await {
                 Ok(outcome) => return Ok((request.session, outcome)),

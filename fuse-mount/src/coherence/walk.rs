@@ -36,6 +36,8 @@ pub(crate) struct Walk {
     exclusive_window: usize,
     /// The number of local changes at which the last such batch has paid off.
     changes_expected: u64,
+    /// Directories that are requested one by one before the next batch.
+    backoff: usize,
 }
 
 #[derive(Debug)]
@@ -144,7 +146,8 @@ impl Walk {
             && self.position(from).is_some_and(|index| {
                 index > 0 && self.order[index - 1..=index].iter().all(is_listed)
             });
-        if !is_in_order {
+        self.backoff = self.backoff.saturating_sub(1);
+        if !is_in_order || self.backoff > 0 {
             return Vec::new();
         }
         let window = if changes >= self.changes_expected {
@@ -158,6 +161,11 @@ impl Walk {
         self.exclusive_window = (window * 4).clamp(4, BATCH_MAX);
         self.changes_expected = changes + batch.len() as u64;
         batch
+    }
+
+    /// Records that an exclusive batch was refused.
+    pub(crate) fn note_refusal(&mut self) {
+        (self.exclusive_window, self.backoff) = (0, BATCH_MAX);
     }
 
     fn position(&self, directory: InodeId) -> Option<usize> {

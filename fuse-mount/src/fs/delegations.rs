@@ -285,7 +285,12 @@ impl MountedFs {
             // Another request may have got it in the meantime.
             return self.is_local(directory, true).await == Ok(true);
         }
-        let adopted = self.take_exclusive(tenure, vec![directory]).await.remove(0);
+        let taken = self
+            .client
+            .delegate(tenure.session, vec![directory], Vec::new());
+        let adopted = self
+            .adopt_or_return(tenure, directory, taken.await.is_ok())
+            .await;
         if adopted == Adoption::Refused {
             self.write_behind.contend(directory);
         }
@@ -296,31 +301,25 @@ impl MountedFs {
         adopted == Adoption::Done
     }
 
-    /// Requests the directories in one commit and adopts each. The caller holds `grants`.
-    pub(super) async fn take_exclusive(
+    /// Completes a request for a directory. The caller holds `grants`.
+    pub(super) async fn adopt_or_return(
         &self,
         tenure: Tenure,
-        directories: Vec<InodeId>,
-    ) -> Vec<Adoption> {
-        let taken = self
-            .client
-            .delegate(tenure.session, directories.clone(), Vec::new());
-        let is_taken = taken.await.is_ok();
-        let adopt = |directory: InodeId| async move {
-            let adopted = match is_taken {
-                true => self
-                    .adopt(tenure, directory)
-                    .await
-                    .unwrap_or(Adoption::Refused),
-                false => Adoption::Refused,
-            };
-            if adopted != Adoption::Done {
-                // It may be delegated nevertheless, because a reply can be lost.
-                self.write_behind.stray(Some(directory.0));
-            }
-            adopted
+        directory: InodeId,
+        is_taken: bool,
+    ) -> Adoption {
+        let adopted = match is_taken {
+            true => self
+                .adopt(tenure, directory)
+                .await
+                .unwrap_or(Adoption::Refused),
+            false => Adoption::Refused,
         };
-        futures::future::join_all(directories.into_iter().map(adopt)).await
+        if adopted != Adoption::Done {
+            // It may be delegated nevertheless, because a reply can be lost.
+            self.write_behind.stray(Some(directory.0));
+        }
+        adopted
     }
 
     /// The highest known ancestor of a directory below the root, or the directory itself.

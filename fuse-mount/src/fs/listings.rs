@@ -149,7 +149,7 @@ impl MountedFs {
         after: Vec<u8>,
         limit: u32,
     ) -> Result<Listing, Error> {
-        let (seq, tenure) = (self.tracker.seq(), self.write_behind.tenure());
+        let (seq, returns) = (self.tracker.seq(), self.write_behind.return_count());
         let page = self
             .client
             .list_page(directory, after.clone(), limit, true)
@@ -162,7 +162,7 @@ impl MountedFs {
             .filter(|it| it.kind == InodeKind::Directory as i32);
         let outdated =
             BTreeSet::from_iter(subdirectories.map(|it| InodeId(it.inode)).filter(|&it| {
-                self.write_behind.is_delegated(it) || self.write_behind.tenure() != tenure
+                self.write_behind.is_delegated(it) || self.write_behind.return_count() != returns
             }));
         // Attributes are left out if the directory may not be searched.
         let is_searchable = page.entries.iter().all(|entry| entry.attributes.is_some());

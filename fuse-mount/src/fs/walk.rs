@@ -1,7 +1,7 @@
 //! Fetches listings and delegations ahead of a walk, many directories per round trip.
 //!
 //! Each batch first requests shared delegations, which skip the directories that another client
-//! holds exclusively. A guess therefore never interrupts another client's write-behind.
+//! holds exclusively. An exclusive batch also yields to shared holders, so a guess recalls nothing.
 
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
@@ -68,7 +68,20 @@ impl MountedFs {
             .await
             .unwrap_or_default();
         if !granted.is_empty() {
-            self.take_exclusive(tenure, granted).await;
+            let is_taken = self
+                .client
+                .try_delegate(tenure.session, &granted)
+                .await
+                .is_ok();
+            if !is_taken {
+                self.walk().note_refusal();
+            }
+            join_all(
+                granted
+                    .into_iter()
+                    .map(|it| self.adopt_or_return(tenure, it, is_taken)),
+            )
+            .await;
         }
     }
 }

@@ -142,6 +142,11 @@ impl WriteBehind {
         self.lock().tenure
     }
 
+    /// How often all delegations have been returned or lost.
+    pub(crate) fn return_count(&self) -> u64 {
+        self.lock().returns
+    }
+
     /// Returns the session that holds the delegations, or 0 if there are none.
     pub(crate) fn session(&self) -> u64 {
         self.lock().tenure.session
@@ -333,6 +338,7 @@ impl State {
         for completion in self.log.pending.drain(..).filter_map(|it| it.completion) {
             let _ = completion.send(Err(FlushError::NotSent));
         }
+        self.returns += 1;
         self.delegated.clear();
         self.names = 0;
         self.own.clear();

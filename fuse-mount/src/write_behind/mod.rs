@@ -110,6 +110,8 @@ struct State {
     capacity: usize,
     /// Files that the delegations cover: no other client can use one without a recall.
     covered: HashSet<InodeId>,
+    /// How often all delegations have been dropped.
+    returns: u64,
     /// The identity for flushes. `None` while no flusher runs, and then no delegation is accepted.
     works: Option<Actor>,
     /// The holder of the delegations. Its session is 0 if there are none.

@@ -236,7 +236,9 @@ impl NamenodeService {
             ..ClientCommand::default()
         };
         self.prepare(&mut command).await?;
-        let proposed = self.propose_recalling(command).await?;
+        let proposed = self
+            .propose_recalling(command, !request.never_recalls)
+            .await?;
         if let Some(failure) = outcome_failure(&proposed.outcome) {
             return Err(failure.into());
         }

@@ -141,6 +141,7 @@ impl NamenodeService {
     pub(super) async fn propose_recalling(
         &self,
         command: ClientCommand,
+        may_recall: bool,
     ) -> Result<Proposed, RpcError> {
         let (session, until) = (SessionId(command.session), patience());
         let mut needed = BTreeSet::new();
@@ -150,7 +151,17 @@ impl NamenodeService {
                 return Ok(proposed);
             }
             let directory = InodeId(proposed.outcome.id);
-            needed.insert(directory.0);
+            // The first refusal of a directory may only mean that it was not foreseen.
+            let is_repeated = !needed.insert(directory.0);
+            if !may_recall {
+                if is_repeated {
+                    return Err(RpcError::new(
+                        ErrorCode::PreconditionFailed,
+                        format!("another client holds directory inode {directory}"),
+                    ));
+                }
+                continue;
+            }
             let (cleared, recalled) = futures::future::join(
                 self.clear_directory(directory, session, until),
                 self.recall_for(Access::Write, directory, session, until),

@@ -130,6 +130,9 @@ pub struct MutateRequest {
     /// Feature level 4.
     #[prost(bool, tag = "9")]
     pub respects_leases: bool,
+    /// Fail with `PreconditionFailed` instead of recalling a delegation. Older leaders recall.
+    #[prost(bool, tag = "280")]
+    pub never_recalls: bool,
     /// The origin of the operation's deletions; for `WriteBehind`, that of each step. Ignored below
     /// feature level 9.
     #[prost(message, repeated, tag = "140")]

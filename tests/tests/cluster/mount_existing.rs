@@ -335,3 +335,19 @@ async fn writes_that_go_on_during_a_recall_survive_an_earlier_local_append() {
     );
     scene.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_guessed_delegation_yields_to_any_holder() {
+    let scene = Scene::start().await;
+    let free = InodeId(scene.other.mkdir("/free", 0o755).await.unwrap().inode);
+    scene.share().await;
+    let session = scene.other.session();
+    let refused = scene
+        .other
+        .try_delegate(session, &[free, scene.directory])
+        .await
+        .unwrap_err();
+    assert_eq!(refused.code(), cairn_client::ErrorCode::PreconditionFailed);
+    scene.other.try_delegate(session, &[free]).await.unwrap();
+    scene.stop().await;
+}
