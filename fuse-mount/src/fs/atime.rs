@@ -116,6 +116,10 @@ impl MountedFs {
                 }
             }
             self.inodes.atimes_flushed(&notes);
+            // Reads during this commit wait for the next flush, or a reader would keep it going.
+            if notes.len() < READS_MAX {
+                return;
+            }
         }
     }
 }
