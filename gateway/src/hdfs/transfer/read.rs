@@ -22,9 +22,12 @@ use crate::hdfs::messages::transfer::{
     BlockChecksum, BlockReply, Checksum, ChecksumReply, ReadBlock, ReadChecksum,
 };
 
-/// Data in one packet. It is also what is read before read-ahead starts, because Java asks for the
-/// rest of the block and hangs up at the next seek.
-const PACKET_BYTES: usize = 128 << 10;
+/// What is read before read-ahead starts, because Java asks for the rest of the block and hangs up
+/// at the next seek.
+const PIECE_BYTES: usize = 128 << 10;
+
+/// The most data in one packet.
+const PACKET_BYTES: usize = 512 << 10;
 
 /// How long an open file is reused, and so how late a change of its permissions may apply.
 const READER_KEPT: Duration = Duration::from_secs(5);
@@ -100,7 +103,7 @@ impl Pieces<'_> {
         let piece = match &mut self.stream {
             Some((stream, _)) => stream.next().await.map(Option::unwrap_or_default),
             None => {
-                let length = (end - start).min(PACKET_BYTES as u64);
+                let length = (end - start).min(PIECE_BYTES as u64);
                 let permits = Arc::clone(&self.user.shared.readers().reading_ahead);
                 self.stream = permits
                     .try_acquire_owned()
