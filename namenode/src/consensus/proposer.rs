@@ -35,7 +35,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Entries in flight at once. Two keep disk and network busy while the next batch gathers.
 const IN_FLIGHT_MAX: usize = 2;
 /// Commands of an entry whose callers are a crowd; fewer are neither waited for nor made to wait.
-const CROWD: usize = 8;
+const CROWD: usize = 3;
 /// How long after its answer a crowd is waited for.
 const CROWD_RETURNS: Duration = Duration::from_millis(1);
 
