@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 
 use crate::mounted::{Mounted, can_mount, has, shell};
-use crate::program::{Cluster, content, eventually, finish, free_ports, requests};
+use crate::program::{Cluster, content, eventually, finish};
 
 fn setting() -> Option<(TempDir, Cluster, Mounted)> {
     if !can_mount() {
@@ -121,10 +121,22 @@ fn what_is_appended_in_step_is_on_disks_when_the_call_returns() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let port = free_ports().to_string();
-    let cluster = Cluster::up(&work, &["--http", &port]);
+    let cluster = Cluster::up(&work, &[]);
     let mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
-    let syncs = || requests(&port, "Sync");
+    // After its fsync, a replica's last record is of kind 3 and holds the synced length.
+    let synced_length = |path: PathBuf| match fs::read(path).expect("read").last_chunk::<16>() {
+        Some(record @ [3, ..]) => {
+            u64::from_le_bytes(record[4..12].try_into().expect("eight bytes"))
+        }
+        _ => 0,
+    };
+    let synced = || {
+        cluster
+            .replica_files(".sum")
+            .into_iter()
+            .map(synced_length)
+            .sum::<u64>()
+    };
     let append = |flags| {
         let mut options = OpenOptions::new();
         let options = options.append(true).create(true).custom_flags(flags);
@@ -132,14 +144,14 @@ fn what_is_appended_in_step_is_on_disks_when_the_call_returns() {
     };
     for flags in [libc::O_DSYNC, libc::O_SYNC] {
         let mut log = append(flags);
-        let before = syncs();
+        let before = synced();
         log.write_all(b"one line\n").expect("append");
-        assert!(syncs() > before, "{flags:o}");
+        assert!(synced() >= before + 3 * 9, "{flags:o}");
     }
     let mut log = append(0);
-    let before = syncs();
+    let before = synced();
     log.write_all(b"another line\n").expect("append");
-    assert_eq!(syncs(), before, "nobody asked for it");
+    assert!(synced() <= before, "nobody asked for it");
     drop(log);
     mounted.unmount();
 }
