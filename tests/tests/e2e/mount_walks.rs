@@ -7,11 +7,18 @@ use crate::program::{Cluster, eventually, free_ports, requests};
 
 /// A cluster whose `/tree` equals the local `tree` that `script` fills, and its HTTP port.
 fn cluster_with(script: &str) -> (TempDir, Cluster, String) {
-    let (work, port) = (tempfile::tempdir().unwrap(), free_ports().to_string());
+    let (work, port) = (
+        tempfile::tempdir().expect("a directory"),
+        free_ports().to_string(),
+    );
     let cluster = Cluster::up(&work, &["--http", &port]);
     shell(work.path(), &format!("mkdir tree; cd tree; {script}"));
     cluster
-        .run(["put", work.path().join("tree").to_str().unwrap(), "/tree"])
+        .run([
+            "put",
+            work.path().join("tree").to_str().expect("UTF-8"),
+            "/tree",
+        ])
         .ok();
     (work, cluster, port)
 }

@@ -11,7 +11,7 @@ use crate::program::content;
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn start(datanodes: usize) -> (Nodes, Runtime, FileSystem) {
-    let (nodes, runtime) = (Nodes::up(1, datanodes), Runtime::new().unwrap());
+    let (nodes, runtime) = (Nodes::up(1, datanodes), Runtime::new().expect("a runtime"));
     nodes
         .dfs(&["admin", "settings", "datanode_dead_after=1h"])
         .ok();
@@ -19,7 +19,9 @@ fn start(datanodes: usize) -> (Nodes, Runtime, FileSystem) {
     // The first member of a pipeline has no neighbour that could time out.
     config.host = "d1".to_owned();
     (config.timeouts.pipeline, config.timeouts.connect) = (HOUR, HOUR);
-    let fs = runtime.block_on(FileSystem::connect(config)).unwrap();
+    let fs = runtime
+        .block_on(FileSystem::connect(config))
+        .expect("connect");
     (nodes, runtime, fs)
 }
 
@@ -27,11 +29,13 @@ async fn write(fs: &FileSystem, offset: u64, bytes: &[u8], syncs: bool) {
     let inode = fs
         .create("/file", 0o644, IfExists::Open)
         .await
-        .unwrap()
+        .expect("create")
         .0
         .inode;
-    let file = fs.open_file(inode.into()).await.unwrap();
-    file.write(offset, bytes.to_vec().into()).await.unwrap();
+    let file = fs.open_file(inode.into()).await.expect("open");
+    file.write(offset, bytes.to_vec().into())
+        .await
+        .expect("write");
     let written = async {
         if syncs {
             file.sync().await
@@ -42,7 +46,7 @@ async fn write(fs: &FileSystem, offset: u64, bytes: &[u8], syncs: bool) {
     tokio::time::timeout(Duration::from_secs(90), written)
         .await
         .expect("the write ends")
-        .unwrap();
+        .expect("flush");
 }
 
 #[test]
