@@ -177,7 +177,7 @@ impl Task {
         true
     }
 
-    /// Only an allocation can tell. Its chunk is sealed empty, and the leader drops it.
+    /// Only an allocation shows it. Its chunk is sealed empty, and the leader drops it.
     async fn can_place_without(&self, avoided: &[DatanodeAddress]) -> bool {
         let exclude = avoided
             .iter()

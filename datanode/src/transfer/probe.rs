@@ -1,4 +1,4 @@
-//! Answers `Probe` from memory, so that a writer can tell a slow disk from a frozen process.
+//! Answers `Probe` from memory, so that a writer can distinguish a slow disk from a frozen process.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

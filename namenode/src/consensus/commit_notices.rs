@@ -1,4 +1,4 @@
-//! Delays the messages that only tell a follower of a commit.
+//! Delays the messages that only notify a follower of a commit.
 //!
 //! The next entry carries the same news, so a busy leader sends half as many messages. No writer
 //! waits for a notice. A read on a follower does, and ends the delay.
