@@ -301,12 +301,7 @@ impl ListingCache {
             let is_small = (1..=SMALL_FILE_BYTES_MAX).contains(&it.attributes.size);
             is_small && it.attributes.kind() == InodeKind::File && !it.is_prefetched
         };
-        let directory = self
-            .inodes
-            .get(&inode)
-            .filter(|it| is_due(it))
-            .map(|it| it.directory);
-        let Some(listing) = directory.and_then(|it| self.directories.get_mut(&it)) else {
+        let Some(listing) = self.listing_if(inode, is_due) else {
             return Vec::new();
         };
         let hits = std::mem::take(&mut listing.prefetch_hits);
@@ -340,12 +335,7 @@ impl ListingCache {
                     .located_at
                     .is_none_or(|at| is_later_pass && now > at + PASS_MIN)
         };
-        let directory = self
-            .inodes
-            .get(&inode)
-            .filter(|it| is_due(it))
-            .map(|it| it.directory);
-        let Some(listing) = directory.and_then(|it| self.directories.get_mut(&it)) else {
+        let Some(listing) = self.listing_if(inode, is_due) else {
             return Vec::new();
         };
         let count = SMALL_FILES_MAX.min(PREFETCH_FIRST << (2 * listing.location_misses.min(4)));
@@ -357,6 +347,16 @@ impl ListingCache {
                 .and_modify(|it| it.located_at = Some(now));
         }
         chosen
+    }
+
+    /// The listing that contains `inode`, if that is due.
+    fn listing_if(
+        &mut self,
+        inode: InodeId,
+        is_due: impl Fn(&CachedInode) -> bool,
+    ) -> Option<&mut CachedListing> {
+        let cached = self.inodes.get(&inode).filter(|it| is_due(it))?;
+        self.directories.get_mut(&cached.directory)
     }
 
     fn neighbours(
