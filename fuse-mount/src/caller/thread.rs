@@ -23,7 +23,21 @@ const MAPS_BYTES_MAX: usize = 512 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Thread(pub u32);
 
+tokio::task_local! {
+    static CALLER: Thread;
+}
+
 impl Thread {
+    /// Runs `request` as a request of this thread.
+    pub fn scope<F: Future>(self, request: F) -> impl Future<Output = F::Output> {
+        CALLER.scope(self, request)
+    }
+
+    /// The thread whose request is being served, or thread 0 outside of [`Self::scope`].
+    pub(crate) fn current() -> Self {
+        CALLER.try_get().unwrap_or(Self(0))
+    }
+
     /// Returns the main thread of its process.
     pub(super) fn process(self) -> Option<Self> {
         let status = self.read("status")?;

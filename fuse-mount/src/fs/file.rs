@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::ASKS_MAX;
 use super::MountedFs;
+use crate::caller::Thread;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::inode::OpenResult;
@@ -85,7 +86,8 @@ impl MountedFs {
     /// no name, as with `/proc/self/fd`.
     pub(super) fn is_stale(&self, inode: InodeId) -> bool {
         // No name can have led to it, and overlayfs does not retry.
-        !self.inodes.is_temporary(inode) && self.inodes.is_first_stale_open(inode)
+        !self.inodes.is_temporary(inode)
+            && self.inodes.is_first_stale_open(inode, Thread::current())
     }
 
     /// Fails with `ESTALE` if the file lost its last name while it was closed, because its data is

@@ -55,7 +55,8 @@ impl Adapter {
         answered: impl Future<Output = ()> + Send + 'static,
     ) {
         let _runtime = self.runtime.enter();
-        let mut answered = Box::pin(until(Thread(request.pid()).killed(), answered));
+        let thread = Thread(request.pid());
+        let mut answered = Box::pin(thread.scope(until(thread.killed(), answered)));
         // A pending future is polled again as a task, which registers the real waker.
         let mut context = Context::from_waker(Waker::noop());
         if answered.as_mut().poll(&mut context).is_pending() {

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::atime::AtimeUpdates;
 use super::open::{OpenInode, Versions};
 use super::sizes::KernelSize;
+use crate::caller::Thread;
 
 /// The kernel retries an open within this time after `ESTALE`.
 const RETRY_WITHIN: Duration = Duration::from_secs(5);
@@ -67,8 +68,8 @@ pub(super) struct Record {
     acl: Option<(u64, bool)>,
     page_check: Option<PageCheck>,
     pub(super) size: Option<KernelSize>,
-    /// When an open last failed with `ESTALE` because the file has no name.
-    stale_at: Option<Instant>,
+    /// The threads whose calls failed with `ESTALE` because the file has no name, and when.
+    stale_calls: Vec<(Thread, Instant)>,
 }
 
 /// A moment at which the kernel had no stale pages of a file.
@@ -209,13 +210,14 @@ impl InodeTable {
     }
 
     /// Whether an open of a file without a name is to fail with `ESTALE`: true except for the
-    /// retry.
-    pub(crate) fn is_first_stale_open(&self, inode: InodeId) -> bool {
+    /// retry, which the kernel makes on the same thread.
+    pub(crate) fn is_first_stale_open(&self, inode: InodeId, thread: Thread) -> bool {
         let mut state = self.lock();
-        let stale_at = &mut state.records.update(inode).stale_at;
-        let is_first = stale_at.is_none_or(|at| at.elapsed() >= RETRY_WITHIN);
+        let calls = &mut state.records.update(inode).stale_calls;
+        calls.retain(|(_, at)| at.elapsed() < RETRY_WITHIN);
+        let is_first = calls.iter().all(|(earlier, _)| *earlier != thread);
         if is_first {
-            *stale_at = Some(Instant::now());
+            calls.push((thread, Instant::now()));
         }
         is_first
     }

@@ -203,6 +203,25 @@ async fn an_unlink_between_look_up_and_open_takes_nothing_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_thread_repeats_its_lookup_of_a_removed_file() {
+    let options = ClusterOptions {
+        reclaim_grace: Duration::from_secs(600),
+        ..ClusterOptions::default()
+    };
+    let mut cluster = MiniCluster::start(options).await.unwrap();
+    let (mount, _forgets) = mount(cluster.client().await.unwrap());
+    let inode = put(&mount, "file", "old").await;
+    mount.release(inode).await.unwrap();
+    mount.unlink(ROOT, b"file").await.unwrap();
+    let open_as = |thread| cairn_fuse_mount::Thread(thread).scope(mount.open(inode));
+    assert_eq!(open_as(1).await, Err(Errno::ESTALE));
+    assert_eq!(open_as(2).await, Err(Errno::ESTALE));
+    open_as(1).await.unwrap();
+    assert_eq!(open_as(3).await, Err(Errno::ESTALE));
+    open_as(2).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_append_makes_the_kernel_forget_from_where_it_expected_it() {
     let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
     let fs = cluster.client().await.unwrap();
