@@ -16,9 +16,11 @@ use crate::caller::Requester;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
 
+const SELINUX_LABEL: &[u8] = b"security.selinux";
+
 /// Whether the mount refuses to store this attribute.
 fn is_refused(name: &[u8]) -> bool {
-    name == b"security.capability" || name == b"security.selinux"
+    name == b"security.capability" || name == SELINUX_LABEL
 }
 
 fn is_acl(name: &[u8]) -> bool {
@@ -39,8 +41,12 @@ fn plain_permissions(list: &[u8]) -> Option<u32> {
 }
 
 impl MountedFs {
-    /// Returns `ENODATA` if the attribute is known to be absent without a request to the cluster.
+    /// Returns the error for an attribute that is known to be absent without a request to the cluster.
     pub fn get_xattr_at_once(&self, inode: InodeId, name: &[u8]) -> Option<Errno> {
+        if name == SELINUX_LABEL {
+            // Unlike `ENODATA`, this lets a program stop asking for every file.
+            return Some(Errno::EOPNOTSUPP);
+        }
         let none = is_refused(name) || (is_acl(name) && self.inodes.has_no_acl(inode));
         none.then_some(Errno::ENODATA)
     }

@@ -509,6 +509,7 @@ async fn access_control_lists_are_kept_and_remembered() {
     let at_once = |mount: &MountedFs, name: &[u8]| mount.get_xattr_at_once(inode, name);
     assert_eq!(at_once(&here, b"user.name"), None);
     assert_eq!(at_once(&here, b"security.capability"), Some(Errno::ENODATA));
+    assert_eq!(at_once(&here, b"security.selinux"), Some(Errno::EOPNOTSUPP));
     for mount in [&here, &there] {
         mount.lookup(ROOT, b"file").await.unwrap();
         assert_eq!(at_once(mount, acl), Some(Errno::ENODATA));
