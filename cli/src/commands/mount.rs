@@ -73,6 +73,13 @@ impl Mount {
     pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
         let options = options::parse(&self.options, self.sloppy)?;
         if options.remount {
+            // No error, because mount(8) repeats the options from fstab.
+            let fixed = options.fixed_at_mount().join(", ");
+            if !fixed.is_empty() {
+                complain(format!(
+                    "remount does not change {fixed}; that takes a new mount"
+                ));
+            }
             if !self.fake {
                 remount(&self.mountpoint, options.read_only, &options.kernel)?;
             }

@@ -95,8 +95,9 @@ fn store(mountpoint: &Path) -> anyhow::Result<Unmounting> {
     stored.with_context(|| {
         format!(
             "some changes in {shown} could not be flushed, so it stays mounted. See the mount's \
-             log (`journalctl -t cairn-mount`). A permanent loss is reported only once, so the \
-             next `dfs umount` succeeds; `umount -l {shown}` always does"
+             log: its `log=` file, or else `journalctl -t cairn-mount`. A permanent loss is \
+             reported only once. If the error repeats, the changes still wait for the cluster \
+             or for space. `umount -l {shown}` unmounts regardless, and may lose them"
         )
     })?;
     Ok(unmounting)

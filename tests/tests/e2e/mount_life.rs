@@ -44,6 +44,7 @@ fn it_returns_when_the_folder_can_be_used_and_umount_ends_it() {
     run(&["-o", "remount,ro"]).ok();
     let refused = fs::write(folder.join("other"), "abc").expect_err("it is read-only");
     assert_eq!(refused.raw_os_error(), Some(libc::EROFS));
+    run(&["-o", "remount,ro,cache_dir=c"]).fails(0, "does not change cache_dir");
     run(&["-o", "remount,rw"]).ok();
     fs::write(folder.join("other"), "abc").expect("it is writable");
     tool("umount", &[&folder]).ok();

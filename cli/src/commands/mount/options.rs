@@ -53,6 +53,25 @@ impl Options {
         self.kernel.iter().any(|word| word == option)
     }
 
+    /// The given options that only a new mount can apply.
+    pub(super) fn fixed_at_mount(&self) -> Vec<&'static str> {
+        let options = [
+            ("hard", self.hard),
+            ("wsync", self.wsync),
+            ("timeout", self.timeout.is_some()),
+            ("log", self.log.is_some()),
+            ("token_file", self.token_file.is_some()),
+            ("read_ahead_max", self.read_ahead_bytes_max.is_some()),
+            ("cache_size", self.cache_bytes.is_some()),
+            ("cache_dir", self.cache_dir.is_some()),
+            ("cache_disk", self.cache_disk_bytes.is_some()),
+        ];
+        options
+            .into_iter()
+            .filter_map(|(name, is_given)| is_given.then_some(name))
+            .collect()
+    }
+
     fn unset(&mut self, options: &[&str]) {
         self.kernel.retain(|word| !options.contains(&word.as_str()));
     }
@@ -92,7 +111,7 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 let bytes = quantity::size(value).map_err(anyhow::Error::msg);
                 let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
                 if !READ_AHEAD.contains(&bytes) {
-                    bail!("mount option `{word}`: the size must be from 2M to 1G");
+                    bail!("mount option `{word}`: the size must be from 2M to 1G, where M is MiB");
                 }
                 options.read_ahead_bytes_max = Some(bytes as usize);
             }
@@ -100,7 +119,9 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 let bytes = quantity::size(value).map_err(anyhow::Error::msg);
                 let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
                 if !CACHE.contains(&bytes) {
-                    bail!("mount option `{word}`: the size must be from 16M to 64G");
+                    bail!(
+                        "mount option `{word}`: the size must be from 16M to 64G, where M is MiB"
+                    );
                 }
                 options.cache_bytes = Some(usize::try_from(bytes)?);
             }
@@ -117,7 +138,9 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 let bytes = quantity::size(value.unwrap_or_default()).map_err(anyhow::Error::msg);
                 let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
                 if !CACHE_DISK.contains(&bytes) {
-                    bail!("mount option `{word}`: the size must be from 64M to 64T");
+                    bail!(
+                        "mount option `{word}`: the size must be from 64M to 64T, where M is MiB"
+                    );
                 }
                 options.cache_disk_bytes = Some(bytes);
             }
@@ -273,6 +296,7 @@ mod tests {
             "ro,nosuid,relatime,remount,user_id=0,group_id=0,default_permissions,allow_other";
         let again = parse(&words(repeated), false).unwrap();
         assert!(again.read_only && again.remount);
+        assert!(again.fixed_at_mount().is_empty());
     }
 
     #[test]
