@@ -1119,6 +1119,9 @@ async fn replicas_move_to_an_empty_datanode_and_no_chunk_ever_has_fewer_than_it_
         .until("the new datanode has its share", |world| {
             assert!(chunks.iter().all(|chunk| is_whole(world, chunk)));
             let counts = world.controllers.counts();
+            // The limit is per datanode, and the older ones may balance among themselves as well.
+            let datanodes = world.controllers.datanode_statuses().unwrap();
+            assert!(datanodes.iter().all(|it| it.copies <= 4));
             moves_seen = moves_seen.max(counts.moves_running);
             let spread = counts.fill_max_permille - counts.fill_min_permille;
             let settled = counts.copies_running + counts.chunks_over_replicated == 0
@@ -1126,7 +1129,7 @@ async fn replicas_move_to_an_empty_datanode_and_no_chunk_ever_has_fewer_than_it_
             spread <= 100 && settled && counts.fill_max_permille > 0
         })
         .await;
-    assert!((1..=4).contains(&moves_seen), "{moves_seen}");
+    assert!(moves_seen > 0);
     let moved = world.datanodes[&new]
         .replicas
         .lock()
