@@ -14,6 +14,8 @@ use super::workload::{RECORD_BYTES, RECORDS, difference, is_explained};
 
 /// How long the cluster may take to serve everything, and to have all replicas, once nothing goes wrong any more.
 const HEALED_WITHIN: Duration = Duration::from_secs(40);
+/// Repair may also have to wait until an unanswered instruction to delete a replica has expired.
+const DELETION_IN_DOUBT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A healthy client that knows what must be there.
@@ -204,7 +206,7 @@ impl Verifier {
 
     /// All chunks get all their replicas, surplus ones go, and the cluster's own check finds nothing.
     async fn becomes_whole(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + HEALED_WITHIN;
+        let deadline = Instant::now() + HEALED_WITHIN + DELETION_IN_DOUBT;
         // What power losses destroyed stays destroyed.
         let losses = self
             .models
