@@ -2,8 +2,10 @@
 //! program's removal of its own journal or lock file (ADR 23).
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cairn_protocol::messages::trash::{DeletionKind, DeletionOrigin};
@@ -42,6 +44,8 @@ struct Tables {
     /// The hashes of pairs of a program and a target.
     written: RecentMap<()>,
     last_run_ns: u64,
+    /// The open name of the last process. Opening it costs several times as much as reading it.
+    name_file: Option<(u32, Arc<File>)>,
 }
 
 /// The process and the program of a thread.
@@ -137,7 +141,7 @@ impl Activity {
             Some(cached) => (cached.process, cached.read_at),
             None => (thread.process()?, Instant::now()),
         };
-        let program = self.hasher.hash_one((process.0, process.name()?));
+        let program = self.hasher.hash_one((process.0, self.name_of(process)?));
         self.lock().threads.insert(
             thread.0.into(),
             Membership {
@@ -147,6 +151,22 @@ impl Activity {
             },
         );
         Some(program)
+    }
+
+    /// An open file shows the current name, and fails once its process has ended.
+    fn name_of(&self, process: Thread) -> Option<[u8; 16]> {
+        let read = |file: &File| {
+            let mut name = [0; 16];
+            file.read_at(&mut name, 0)
+                .is_ok_and(|len| len > 0)
+                .then_some(name)
+        };
+        let cached = self.lock().name_file.clone().filter(|it| it.0 == process.0);
+        cached.and_then(|it| read(&it.1)).or_else(|| {
+            let file = Arc::new(process.open_name()?);
+            self.lock().name_file = Some((process.0, file.clone()));
+            read(&file)
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Tables> {

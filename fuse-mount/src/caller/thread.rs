@@ -45,14 +45,10 @@ impl Thread {
         id.trim().parse().ok().map(Self)
     }
 
-    /// Returns the name of the program. Unlike `stat`, this can be read while an `exec` waits for
-    /// this mount to close a file.
-    pub(super) fn name(self) -> Option<[u8; 16]> {
-        let mut name = [0; 16];
-        let mut file = File::open(format!("/proc/{}/comm", self.0)).ok()?;
-        file.read(&mut name)
-            .is_ok_and(|len| len > 0)
-            .then_some(name)
+    /// Opens the file with the name of the program. Unlike `stat`, it can be read while an `exec` waits
+    /// for this mount to close a file.
+    pub(super) fn open_name(self) -> Option<File> {
+        File::open(format!("/proc/{}/comm", self.0)).ok()
     }
 
     fn read(self, what: &str) -> Option<String> {
