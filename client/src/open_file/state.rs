@@ -352,7 +352,8 @@ impl State {
         }
         // A size that waits is older.
         if !self.is_growing() {
-            self.gathered_since_ms = heard_ms;
+            // `heard_ms` is an estimate, which may be before this client's own last commit.
+            self.gathered_since_ms = self.gathered_since_ms.max(heard_ms);
         }
     }
 
