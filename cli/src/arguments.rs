@@ -167,6 +167,7 @@ pub(crate) enum Command {
     #[command(alias = "copyFromLocal")]
     Put(commands::put::Put),
     Quota(commands::quota::Quota),
+    Storage(commands::storage::Storage),
     Readlink(commands::readlink::Readlink),
     Rm(commands::rm::Rm),
     Rmdir(commands::rmdir::Rmdir),

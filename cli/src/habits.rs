@@ -35,7 +35,7 @@ const QUOTAS: &str = "`dfs quota` sets, clears and lists quotas, and `dfs count 
 const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it runs, or `kill` that process; the data is kept";
 
 /// Commands that people know from HDFS and elsewhere, and what there is instead.
-const ADVICE: [(&str, &str); 10] = [
+const ADVICE: [(&str, &str); 13] = [
     ("down", STOPPING),
     ("stop", STOPPING),
     (
@@ -61,10 +61,13 @@ const ADVICE: [(&str, &str); 10] = [
     ("setQuota", QUOTAS),
     ("setSpaceQuota", QUOTAS),
     ("clrQuota", QUOTAS),
+    ("ec", STORAGE),
+    ("storagepolicies", STORAGE),
+    ("mover", STORAGE),
 ];
 
 const FSCK: &str = "`dfs fsck` lists the files that are at risk, and the console shows where a file's replicas are";
-const NO_CODES: &str = "there is no erasure coding; `dfs stat` shows how many replicas a file has";
+const STORAGE: &str = "`dfs storage` sets and shows erasure codes and storage classes";
 
 /// Options of its commands that ask for what is not here.
 const ADVICE_ON_OPTIONS: [(&str, &str, &str); 7] = [
@@ -72,9 +75,9 @@ const ADVICE_ON_OPTIONS: [(&str, &str, &str); 7] = [
     ("fsck", "-blocks", FSCK),
     ("fsck", "-locations", FSCK),
     ("count", "-u", QUOTAS),
-    ("count", "-t", "there are no storage types"),
-    ("count", "-e", NO_CODES),
-    ("ls", "-e", NO_CODES),
+    ("count", "-t", STORAGE),
+    ("count", "-e", STORAGE),
+    ("ls", "-e", STORAGE),
 ];
 
 /// What to say to somebody who types what only other programs have.

@@ -72,6 +72,10 @@ pub use cairn_protocol::messages::quota::{
 pub use cairn_protocol::messages::snapshot::{
     SnapshotInfo, SnapshotListing, SnapshotPeriod, SnapshotSchedule, SnapshottableDirectory,
 };
+pub use cairn_protocol::messages::storage::{
+    Code, ConversionState, EffectivePolicy, FaultTolerance, Layout, LayoutAssessment, StorageClass,
+    StoragePolicy, StorageStatus, StorageUsage,
+};
 pub use cairn_protocol::messages::trash::{TrashEntry, TrashPage};
 pub use cairn_protocol::net::Tls;
 pub use cairn_protocol::space::SpaceBreakdown;

@@ -139,9 +139,9 @@ pub struct Counts {
     inodes: u64,
     chunks: u64,
     chunks_open: u64,
-    /// Chunks with too few live replicas, but at least one.
+    /// Chunks with too few live replicas, but at least one, and degraded stripes.
     chunks_under_replicated: u64,
-    /// Chunks with no live replica.
+    /// Chunks with no live replica, and unreadable stripes.
     chunks_unavailable: u64,
     /// Chunks with committed bytes that no replica holds.
     chunks_lossy: u64,

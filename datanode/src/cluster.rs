@@ -28,6 +28,7 @@ pub(crate) struct Known {
     pub identity: Identity,
     pub keys: KeyRing,
     pub settings: ClusterSettings,
+    pub namenodes: Vec<String>,
     /// The cluster's time when `heard` was.
     time_ms: u64,
     heard: Instant,
@@ -102,6 +103,7 @@ impl Cluster {
             identity,
             keys,
             settings: directions.settings.clone(),
+            namenodes: directions.namenodes.clone(),
             time_ms: directions.time_ms,
             heard: Instant::now(),
         }));

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cairn_protocol::messages::storage::StorageClass;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use cairn_daemon::config::{ByteSize, GatewaySettings, duration, preflight};
@@ -41,6 +42,8 @@ pub struct DatanodeConfig {
     pub disk_timeout: Duration,
     /// Failure domain of this machine, like `/room2/rack1`. Default `/default`.
     pub rack: String,
+    /// Storage class of all volumes: `ssd` or `hdd`. New data prefers `ssd`. Default `hdd`.
+    pub class: String,
     /// Name of this machine: replicas of a chunk go to different ones. Empty: its host name.
     pub host: String,
     /// Time between heartbeats. 100 ms to 30 s, default 1 s.
@@ -91,6 +94,7 @@ impl Default for DatanodeConfig {
             reserve: ByteSize::gib(1),
             disk_timeout: Duration::from_secs(30),
             rack: "/default".to_owned(),
+            class: "hdd".to_owned(),
             host: String::new(),
             heartbeat_interval: Duration::from_secs(1),
             write_streams_max: 4096,
@@ -141,6 +145,12 @@ impl DatanodeConfig {
             return bad(format!(
                 "`reserve` is {}, at least {RESERVE_MIN} must stay free",
                 self.reserve
+            ));
+        }
+        if self.class.parse::<StorageClass>().is_err() {
+            return bad(format!(
+                "`class` is {:?}: it must be ssd or hdd",
+                self.class
             ));
         }
         if !self.rack.starts_with('/') || self.rack.len() > 255 {
@@ -379,7 +389,7 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_named() {
         type Change = fn(&mut DatanodeConfig);
-        let cases: [(&str, Change); 20] = [
+        let cases: [(&str, Change); 21] = [
             ("both set", |c| {
                 c.scrub_rate = Some(ByteSize::mib(1));
                 c.scrub_rate_per_volume = c.scrub_rate;
@@ -406,6 +416,7 @@ mod tests {
                 c.disk_timeout = std::time::Duration::from_millis(500)
             }),
             ("`rack`", |c| c.rack = "rack1".into()),
+            ("`class`", |c| c.class = "nvme".into()),
             ("`reads_max` is 0", |c| c.reads_max = 0),
             ("`http`: `x` is not host:port", |c| c.http = "x".into()),
             ("`gateway.connections_max`", |c| {

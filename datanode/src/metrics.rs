@@ -20,6 +20,8 @@ pub(crate) struct Metrics {
     read: Counter,
     reads: Counter,
     copied: Counter,
+    encoded: Counter,
+    decoded: Counter,
     scrubbed: Counter,
     bad_blocks: Counter,
     full_windows: Counter,
@@ -38,6 +40,12 @@ impl Metrics {
             read: registry.counter("read", "bytes", "Bytes of replicas sent to readers"),
             reads: registry.counter("reads", "", "Reads served"),
             copied: registry.counter("copied", "bytes", "Bytes copied from other datanodes"),
+            encoded: registry.counter("encoded", "bytes", "Bytes of data encoded into stripes"),
+            decoded: registry.counter(
+                "decoded",
+                "bytes",
+                "Bytes of fragments decoded for reads and rebuilds",
+            ),
             scrubbed: registry.counter("scrubbed", "bytes", "Bytes of sealed replicas verified"),
             bad_blocks: registry.counter(
                 "bad_blocks",
@@ -102,6 +110,14 @@ impl Metrics {
 
     pub(crate) fn copied(&self, bytes: usize) {
         self.copied.inc_by(bytes as u64);
+    }
+
+    pub(crate) fn encoded(&self, bytes: u64) {
+        self.encoded.inc_by(bytes);
+    }
+
+    pub(crate) fn decoded(&self, bytes: usize) {
+        self.decoded.inc_by(bytes as u64);
     }
 
     pub(crate) fn scrubbed(&self, bytes: u64) {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_protocol::messages::storage::StorageClass;
 use futures::future::join_all;
 use rand::RngCore;
 use rand::rngs::StdRng;
@@ -36,7 +37,7 @@ use crate::metrics::Metrics;
 use crate::replicas::Replicas;
 use crate::report::{Commands, Introduction, Leader, Reporter, Reports};
 use crate::scrubber::Scrubber;
-use crate::transfer::{self, Budget, Copies, ReadQueue, Transfer};
+use crate::transfer::{self, Budget, Copies, Decoder, Encoder, ReadQueue, Transfer};
 use crate::volumes::Volumes;
 
 /// Time between syncs of open replicas until the cluster has said, and bounds for what it says.
@@ -228,6 +229,7 @@ impl Parts {
         let commands = Commands::new(
             transfer.clone(),
             copies,
+            Encoder::new(transfer.clone(), peers.expecting(Role::Datanode)),
             config.disk_timeout,
             introduction.boot_nonce.clone(),
         );
@@ -256,7 +258,7 @@ impl Parts {
             volumes,
             tls,
             scrubber,
-            peers: _,
+            peers,
         } = self;
         let (replicas, cluster) = (transfer.replicas.clone(), Arc::clone(&transfer.cluster));
         tasks.component("replica sync", |stop| {
@@ -265,7 +267,9 @@ impl Parts {
         tasks.component("scrubber", |stop| scrubber.run(rng, stop));
         // Heartbeats invite work, so they end when the shutdown begins. Namenodes of the same process stop answering then, too.
         tasks.component("heartbeat", |_| reporter.run(tasks.shutdown_token()));
+        let namenodes = Leader::new(peers.expecting(Role::Namenode), config.namenodes.clone());
         let service = Arc::new(DatanodeService {
+            decoder: Decoder::new(&transfer, peers.expecting(Role::Datanode), namenodes),
             transfer,
             commands,
             volumes,
@@ -349,6 +353,7 @@ fn introduction(config: &DatanodeConfig, port: u16, mut rng: StdRng) -> Introduc
         address,
         host: host(config),
         rack: config.rack.clone(),
+        is_ssd: config.class.parse() == Ok(StorageClass::Ssd),
         boot_nonce,
     }
 }
@@ -408,6 +413,7 @@ fn refuse(peer: &Peer, method: u16, role: Role) -> RpcError {
 
 /// Answers connections.
 struct DatanodeService {
+    decoder: Decoder,
     transfer: Transfer,
     commands: Commands,
     volumes: Arc<Volumes>,
@@ -430,14 +436,14 @@ impl Service for DatanodeService {
         }
         match method {
             Some(Method::ReadReplica) => {
-                let read = transfer::read(&self.transfer, &request).await;
+                let read = transfer::read(&self.transfer, &self.decoder, &request).await;
                 let read = read.inspect_err(|failure| transfer::audit(peer, "read", failure))?;
                 // Its token was good.
                 peer.standing.prove();
                 Ok(read)
             }
             Some(Method::ReadRanges) => {
-                let read = transfer::read_ranges(&self.transfer, &request).await;
+                let read = transfer::read_ranges(&self.transfer, &self.decoder, &request).await;
                 let read = read.inspect_err(|failure| transfer::audit(peer, "read", failure))?;
                 peer.standing.prove();
                 Ok(read)

@@ -9,7 +9,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} chunks have no live replica: files cannot be read"
+          summary: "{{ $value }} chunks have no live replica, or too few fragments: files cannot be read"
           description: "Start the dead datanodes (dfs status names them). Data that is still unavailable then is damaged: dfs fsck names the files."
       - alert: CairnDataLost
         expr: max(dfs_namenode_cluster_chunks_lossy) > 0
@@ -37,23 +37,30 @@ groups:
         for: 15m
         labels: {severity: warn}
         annotations:
-          summary: "{{ $value }} chunks have fewer replicas than they should, for a quarter of an hour"
-          description: "Re-replication is automatic if enough datanodes are available; the first page of the console says how long that takes."
+          summary: "{{ $value }} chunks have fewer replicas or fragments than they should, for a quarter of an hour"
+          description: "Repair is automatic if enough datanodes are available; the first page of the console says how long that takes."
       # What is written while a datanode is away for maintenance may have to wait for it, unless another one is dead.
       - alert: CairnRepairStands
         expr: max(dfs_namenode_cluster_chunks_under_replicated) > 0 and max(max_over_time(dfs_namenode_cluster_copies_running[10m])) == 0 and (max(dfs_namenode_cluster_datanodes_away) == 0 or max(dfs_namenode_cluster_datanodes_dead) > 0) unless max(dfs_namenode_cluster_chunks_delayed) >= max(dfs_namenode_cluster_chunks_under_replicated)
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} chunks lack replicas, and no copy is running: another failure may lose data"
+          summary: "{{ $value }} chunks lack replicas or fragments, and no copy is running: another failure may lose data"
           description: "There are too few datanodes, or they are full. Start the dead ones, or add some; dfs status says which."
       - alert: CairnChunksMisplaced
-        expr: max(dfs_namenode_cluster_chunks_misplaced) > 0
+        expr: max(dfs_namenode_cluster_chunks_misplaced - dfs_namenode_cluster_stripes_misplaced or dfs_namenode_cluster_chunks_misplaced) > 0
         for: 1h
         labels: {severity: warn}
         annotations:
           summary: "{{ $value }} chunks have their replicas in too few racks"
           description: "dfs status shows the time left. Raise background_bandwidth (dfs admin settings), or add space to the other racks."
+      - alert: CairnStripesMisplaced
+        expr: max(dfs_namenode_cluster_stripes_misplaced) > 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} stripes have too many fragments on one datanode, host or rack, and survive fewer failures"
+          description: "rs-K-M needs K + M datanodes with space, and at most M fragments on a host or rack. Start or add datanodes, or choose a narrower code (dfs storage set)."
       - alert: CairnBackgroundWorkStalled
         expr: max by (kind) (dfs_namenode_cluster_job_backlog_bytes) > 0 and on () max(dfs_namenode_cluster_job_bytes_per_second) == 0 and on () max(dfs_namenode_cluster_paused) == 0
         for: 1h

@@ -21,6 +21,7 @@ import { duration, el, facts, setText, size, table } from "./elements.js";
  * @property {number | null} oldest_unscrubbed_ms
  * @property {boolean} scanning
  * @property {number} bandwidth
+ * @property {Record<string, number>} storage
  */
 
 /** @type {{ title: string, kind?: string, of: (job: Job) => string }[]} */
@@ -34,11 +35,23 @@ const JOBS = [
   { title: "Failed", kind: "number wide", of: (job) => job.failed.toLocaleString() },
 ];
 
+/** @type {Record<string, (storage: Background["storage"]) => string>} */
+const CODING = {
+  "Stripes": (it) => it.stripes.toLocaleString(),
+  "Degraded stripes": (it) => it.stripes_degraded.toLocaleString(),
+  "Misplaced stripes": (it) => it.stripes_misplaced.toLocaleString(),
+  "Unreadable stripes": (it) => it.stripes_unreadable.toLocaleString(),
+  "Erasure-coded data": (it) => size(it.coded_bytes),
+  "Estimated space saved": (it) => size(it.saved_bytes),
+};
+
 export function backgroundSection() {
   const jobs = table("Background jobs", JOBS, (/** @type {Job} */ job) => job.kind);
   const summary = facts(["Misplaced chunks", "Delayed repairs", "Pending reports", "Oldest unscrubbed replica", "Bandwidth per datanode"]);
+  const coding = facts(Object.keys(CODING));
+  const coded = el("div", {}, coding.node);
   const note = el("p", { class: "quiet" });
-  const node = el("div", { hidden: true }, jobs.node, note, summary.node);
+  const node = el("div", { hidden: true }, jobs.node, note, summary.node, coded);
 
   /** @param {Background | null} background */
   function show(background) {
@@ -51,6 +64,8 @@ export function backgroundSection() {
     summary.set("Pending reports", background.reports_pending.toLocaleString());
     summary.set("Oldest unscrubbed replica", age === null ? "–" : duration(age / 1000));
     summary.set("Bandwidth per datanode", `${size(background.bandwidth)}/s`);
+    coded.hidden = !background.storage.stripes;
+    for (const [name, of] of Object.entries(CODING)) coding.set(name, of(background.storage));
     setText(note, background.scanning ? "The leader is still scanning chunks: counts may be too low." : "");
   }
 

@@ -258,13 +258,19 @@ function replica(one) {
   return el("li", {}, `datanode ${one.datanode}, ${one.address}, rack ${one.rack || "–"} `, el("span", { class: `state ${kind}` }, word));
 }
 
+function locations(chunk) {
+  const text = chunk.fragment
+    ? "a fragment of an erasure-coded stripe, read from its holder or decoded by another of these datanodes"
+    : `${chunk.sealed ? "sealed" : "open"}, epoch ${chunk.epoch}, with ${counted(chunk.replicas.length, "replica", "replicas")}`;
+  return [`; the chunk is ${text}:`, el("ul", {}, (chunk.fragment ? chunk.sources : chunk.replicas).map(replica))];
+}
+
 function extent(one, chunks) {
   const chunk = chunks.get(one.chunk);
   return el("li", {},
     `bytes ${one.offset.toLocaleString()} to ${(one.offset + one.length - 1).toLocaleString()} (${size(one.length)}) are in chunk `,
-    el("code", {}, one.chunk), ` from ${one.offset_in_chunk.toLocaleString()}, CRC32C `, el("code", {}, one.crc32c),
-    chunk ? [`; the chunk is ${chunk.sealed ? "sealed" : "open"}, epoch ${chunk.epoch}, with ${counted(chunk.replicas.length, "replica", "replicas")}:`,
-      el("ul", {}, chunk.replicas.map(replica))] : null);
+    el("code", {}, one.chunk), ` from ${one.offset_in_chunk.toLocaleString()}`, one.crc_known ? [", CRC32C ", el("code", {}, one.crc32c)] : null,
+    chunk ? locations(chunk) : null);
 }
 
 function extentLines(details) {

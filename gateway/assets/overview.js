@@ -59,6 +59,12 @@ function showDisks(node) {
   ask(`Disks of datanode ${node.id}`, list, []);
 }
 
+function storageClass(node) {
+  const ssd = known.status.background?.ssd_datanodes;
+  if (!ssd) return "–";
+  return ssd.includes(node.id) ? "ssd" : "hdd";
+}
+
 function datanodeState(node) {
   if (!node.alive) return node.state === "not known" ? "warned" : "bad";
   return node.state === "in service" && !troubled(node) && !node.ahead ? "good" : "warned";
@@ -117,6 +123,7 @@ const DATANODES = [
   { title: "Writes", kind: "number wide", of: (node) => String(node.write_streams) },
   { title: "Copies", kind: "number wide", of: (node) => String(node.copies) },
   { title: "Rack", kind: "wide", of: (node) => node.rack },
+  { title: "Class", kind: "wide", of: storageClass },
   ...SOFTWARE,
   {
     title: "Disks",

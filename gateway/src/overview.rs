@@ -178,8 +178,17 @@ fn safety(view: &View, wanted: u32) -> SafetyLine {
             };
             let mut repair = repair(status, view.mended_in, wanted);
             let misplaced = view.background.as_ref().map_or(0, |it| it.chunks_misplaced);
+            let stripes = view
+                .background
+                .as_ref()
+                .map_or(0, |it| it.storage.stripes_misplaced);
             if repair.state == RepairState::None && misplaced > 0 {
-                repair = Repair::waiting("Replicas move automatically if other racks have space.");
+                repair = Repair::waiting(match stripes {
+                    0 => "Replicas move automatically if other racks have space.",
+                    _ => {
+                        "Fragments move automatically if enough datanodes, hosts and racks have space."
+                    }
+                });
             }
             (level, verdict.text, repair)
         }
@@ -382,7 +391,7 @@ fn missing(status: &StatusReply, mended_in: Option<Duration>, wanted: u32, dead:
     }
     if unplaceable > 0 {
         return Repair::person(format!(
-            "{start}, or lower the replication (dfs setrep): {takers}, and {} no datanode for another replica.",
+            "{start}, or lower the replication (dfs setrep) unless the files are erasure-coded: {takers}, and {} no datanode for another replica.",
             counted(unplaceable, "chunk has", "chunks have")
         ));
     }

@@ -113,6 +113,35 @@ impl Backup {
         self.manifest.cluster.0[..8] == other.manifest.cluster.0[..8]
     }
 
+    /// A newer backup beside this one, if it shows that the cluster converts data and no longer
+    /// keeps the originals for this one. Blocks.
+    pub fn superseded_by(&self, now_ms: u64) -> anyhow::Result<Option<Self>> {
+        let path = self.path.canonicalize()?;
+        let siblings = path
+            .parent()
+            .and_then(|it| Self::list(it).ok())
+            .unwrap_or_default()
+            .0;
+        let is_newer =
+            |it: &Self| it.is_related(self) && it.manifest.time_ms > self.manifest.time_ms;
+        // A damaged newer backup is the usual reason to choose an older one.
+        let cluster_of = |it: &Self| Store::cluster_of(&it.path.join(STATE_NAME)).ok().flatten();
+        let mut newer = siblings.into_iter().rev().filter(is_newer);
+        let Some((cluster, newest)) = newer.find_map(|it| Some((cluster_of(&it)?, it))) else {
+            return Ok(None);
+        };
+        let Some(own) = cluster_of(self).and_then(|it| it.holds.last().copied()) else {
+            return Ok(None);
+        };
+        let is_held = cluster
+            .holds
+            .iter()
+            .any(|it| it.backup == own.backup && it.expires_ms > now_ms);
+        let converts =
+            cluster.storage().policy_count > 0 || cluster.storage().converted_ms >= own.begun_ms;
+        Ok((converts && !is_held).then_some(newest))
+    }
+
     /// The size of its files.
     pub fn bytes(&self) -> u64 {
         self.manifest.files.iter().map(|file| file.length).sum()

@@ -5,6 +5,7 @@ mod chunks;
 mod files;
 mod leased_files;
 mod names;
+mod stripes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +17,11 @@ use cairn_protocol::{ErrorCode, Failure};
 use self::budget::Budget;
 pub(crate) use self::files::files_page;
 pub(crate) use self::leased_files::leased_files_page;
+pub(crate) use self::stripes::stripe_that_needs;
 use crate::namespace::invariants;
 use crate::redundancy::{Condition, Place, Redundancy, Standing};
-use crate::store::records::{ChunkRecord, ChunkState};
+use crate::spread::Domains;
+use crate::store::records::{ChunkRecord, ChunkState, ReplicaRecord};
 use crate::store::{Read, StoreError};
 
 /// Records of one page unless the caller says otherwise, and at most.
@@ -42,27 +45,29 @@ pub(crate) struct Evidence {
     pub places: BTreeMap<DatanodeId, (DatanodeAdminState, Place)>,
     /// The number of racks that can take replicas.
     pub rack_count: usize,
+    pub domains: Domains,
 }
 
 impl Evidence {
     fn redundancy(&self, record: &ChunkRecord) -> Redundancy {
-        let conditions = record.replicas.iter().map(|replica| {
-            let id = DatanodeId(replica.datanode);
-            let standing = if self.failed.contains(&Incarnation(replica.incarnation)) {
-                Standing::Failed
-            } else if self.alive.contains(&id) {
-                Standing::Unconfirmed
-            } else {
-                Standing::Away
-            };
-            let (admin, place) = self.places.get(&id).copied().unwrap_or_default();
-            Condition {
-                standing,
-                admin,
-                place,
-            }
-        });
-        Redundancy::of(record, conditions)
+        Redundancy::of(record, record.replicas.iter().map(|it| self.condition(it)))
+    }
+
+    fn condition(&self, replica: &ReplicaRecord) -> Condition {
+        let id = DatanodeId(replica.datanode);
+        let standing = if self.failed.contains(&Incarnation(replica.incarnation)) {
+            Standing::Failed
+        } else if self.alive.contains(&id) {
+            Standing::Unconfirmed
+        } else {
+            Standing::Away
+        };
+        let (admin, place) = self.places.get(&id).copied().unwrap_or_default();
+        Condition {
+            standing,
+            admin,
+            place,
+        }
     }
 }
 

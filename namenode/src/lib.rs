@@ -34,6 +34,7 @@ mod redundancy;
 mod removal;
 pub mod server;
 mod service;
+mod spread;
 pub mod store;
 
 pub use config::NamenodeConfig;

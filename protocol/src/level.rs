@@ -33,8 +33,11 @@ pub const SCALE: u32 = 10;
 /// Adds the rules of HDFS for times, attributes and checksum types, and the retiring of names.
 pub const HADOOP: u32 = 11;
 
+/// Adds storage policies: erasure coding and storage classes.
+pub const STORAGE: u32 = 12;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = HADOOP;
+pub const SUPPORTED: u32 = STORAGE;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

@@ -66,6 +66,14 @@ methods! {
     Share = 211;
     /// Waits for recalls of those delegations, and renews their lease.
     Recalls = 212;
+    /// Sets or removes the storage policy of a directory.
+    SetStoragePolicy = 290;
+    /// The storage policy that applies to a path.
+    GetStoragePolicy = 291;
+    /// One page of the layouts of a directory's files.
+    StorageUsage = 292;
+    /// `Layout` → `LayoutAssessment`.
+    AssessLayout = 293;
 
     // Datanode to namenode.
     /// First contact of a datanode's life.
@@ -74,6 +82,8 @@ methods! {
     Heartbeat = 31;
     /// One page of all replicas that a datanode holds.
     ReplicaReport = 32;
+    /// Where the fragments of a stripe are. Any member answers.
+    LocateStripe = 294;
 
     // Namenode to datanode.
     /// Seal, delete, copy, sync or verify replicas.

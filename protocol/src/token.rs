@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! 0   version     u8   1
-//! 1   kind        u8   1 read, 2 append, 3 instruct
+//! 1   kind        u8   1 read, 2 append, 3 instruct, 4 decode (with the fields of read)
 //! 2   reserved    u16  0
 //! 4   key id      u32
 //! 8   chunk       u64  (instruct: 0)
@@ -90,6 +90,13 @@ pub enum GrantKind {
         /// How many bytes.
         len: u64,
     },
+    /// Like `Read`, for a fragment. A datanode that lacks the fragment fetches or decodes the bytes.
+    Decode {
+        /// First byte.
+        offset: u64,
+        /// How many bytes.
+        len: u64,
+    },
     /// Append as the writer of `epoch`, to a replica that is `start` bytes long.
     Append {
         /// The chunk's current epoch.
@@ -106,6 +113,11 @@ pub enum GrantKind {
     },
 }
 
+/// Whether a token is for a fragment of a coded chunk. This does not verify it.
+pub fn is_for_fragment(token: &[u8]) -> bool {
+    token.starts_with(&[VERSION, 4])
+}
+
 /// What a token says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
@@ -120,10 +132,14 @@ pub struct Grant {
 impl Grant {
     /// True if `len` bytes from `offset` of `chunk` may be read.
     pub fn covers_read(&self, chunk: ChunkId, offset: u64, len: u64) -> bool {
-        let GrantKind::Read {
+        let (GrantKind::Read {
             offset: first,
             len: granted,
-        } = self.kind
+        }
+        | GrantKind::Decode {
+            offset: first,
+            len: granted,
+        }) = self.kind
         else {
             return false;
         };
@@ -149,6 +165,7 @@ impl Grant {
             GrantKind::Read { offset, len } => (1, offset, len),
             GrantKind::Append { epoch, start } => (2, epoch.0, start),
             GrantKind::Instruct { datanode, term } => (3, datanode.0, term),
+            GrantKind::Decode { offset, len } => (4, offset, len),
         };
         let mut bytes = Vec::with_capacity(TOKEN_BYTES);
         bytes.put_u8(VERSION);
@@ -180,6 +197,10 @@ impl Grant {
             3 => GrantKind::Instruct {
                 datanode: DatanodeId(first),
                 term: second,
+            },
+            4 => GrantKind::Decode {
+                offset: first,
+                len: second,
             },
             _ => return None,
         };

@@ -1,6 +1,7 @@
 //! The generated cluster as a pure function of its size, shared by the stored state and the fakes.
 //!
-//! Datanode and chunk ids count from 1, and the indexes of files and directories from 0.
+//! Datanode and chunk ids count from 1, and the indexes of files and directories from 0. The
+//! replicated chunks come first. Each coded chunk is followed by its fragments.
 
 use std::fmt;
 use std::ops::Range;
@@ -11,11 +12,15 @@ use cairn_namenode::store::records::ExtentRecord;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::query::rendezvous_weight as hash;
+use cairn_protocol::messages::storage::Code;
+use cairn_protocol::messages::stripe::Stripe;
 
 pub const CLUSTER_ID: [u8; 16] = *b"bench-scale-test";
 pub const CHUNK_BYTES: u64 = 128 << 20;
 pub const REPLICATION: u32 = 3;
-pub const EPOCH: u64 = 1;
+pub const CODE: Code = Code { data: 6, parity: 3 };
+const FRAGMENTS: u64 = (CODE.data + CODE.parity) as u64;
+pub const EPOCH: u64 = cairn_protocol::stripe::FRAGMENT_EPOCH;
 pub const RACK_DATANODES: u64 = 5;
 const DIRECTORY_FILES: u64 = 1000;
 
@@ -25,26 +30,77 @@ pub struct Size {
     pub mounts: u64,
     pub chunks: u64,
     pub files: u64,
+    /// How many of the chunks are coded.
+    pub stripes: u64,
 }
 
 impl Size {
-    /// The datanodes that hold a generated chunk: a pseudorandom one in each of three racks.
-    pub fn holders(self, chunk: u64) -> [u64; REPLICATION as usize] {
+    /// Codes half of the chunks, rounded so that no directory has files of both layouts.
+    pub fn half_coded(self) -> Self {
+        let stripes = self.chunks - (self.chunks / 2).next_multiple_of(DIRECTORY_FILES);
+        Self { stripes, ..self }
+    }
+
+    fn replicated_chunks(self) -> u64 {
+        self.chunks - self.stripes
+    }
+
+    /// The id of the chunk at an index that does not count fragments.
+    fn chunk_id(self, index: u64) -> u64 {
+        1 + index + index.saturating_sub(self.replicated_chunks()) * FRAGMENTS
+    }
+
+    pub fn next_chunk(self) -> u64 {
+        self.chunk_id(self.chunks)
+    }
+
+    pub fn replica_count(self) -> u64 {
+        self.replicated_chunks() * u64::from(REPLICATION) + self.stripes * FRAGMENTS
+    }
+
+    /// The stripe of a generated coded chunk or fragment.
+    pub fn stripe(self, chunk: u64) -> Option<Stripe> {
+        let offset = chunk.checked_sub(self.replicated_chunks() + 1)?;
+        (chunk < self.next_chunk()).then_some(Stripe {
+            chunk: chunk - offset % (FRAGMENTS + 1),
+            code: CODE,
+            length: CHUNK_BYTES,
+            trailer_crc: 1,
+        })
+    }
+
+    pub fn replica_len(self, chunk: u64) -> u64 {
+        self.stripe(chunk)
+            .map_or(CHUNK_BYTES, |it| it.fragment_len())
+    }
+
+    /// The datanodes that hold a generated chunk. A stripe has three fragments in each of three
+    /// racks, so that after the loss of a rack it is more urgent than any replicated chunk.
+    pub fn holders(self, chunk: u64) -> Vec<u64> {
+        let Some(stripe) = self.stripe(chunk) else {
+            return self.in_three_racks(chunk, 0).to_vec();
+        };
+        let index = stripe.index_of(chunk.into());
+        Vec::from_iter(index.map(|it| self.in_three_racks(stripe.chunk, it as u64 / 3)[it % 3]))
+    }
+
+    /// A pseudorandom datanode in each of three racks. Another `shift` gives others of these racks.
+    fn in_three_racks(self, chunk: u64, shift: u64) -> [u64; 3] {
         let racks = self.datanodes / RACK_DATANODES;
         let first = hash(chunk, 0) % racks;
         let step = 1 + hash(chunk, 1) % ((racks - 1) / 2);
         [0, 1, 2].map(|index| {
             let rack = (first + index * step) % racks;
-            1 + rack * RACK_DATANODES + hash(chunk, 2 + index) % RACK_DATANODES
+            1 + rack * RACK_DATANODES + hash(chunk, 2 + index).wrapping_add(shift) % RACK_DATANODES
         })
     }
 
     /// The ascending chunk ids of each datanode.
     pub fn chunks_by_datanode(self) -> Vec<Vec<u32>> {
         let mut lists = vec![Vec::new(); self.datanodes as usize];
-        for chunk in 1..=self.chunks {
+        for chunk in 1..self.next_chunk() {
             for datanode in self.holders(chunk) {
-                lists[datanode as usize - 1].push(chunk as u32);
+                lists[datanode as usize - 1].push(u32::try_from(chunk).expect("ids fit 32 bits"));
             }
         }
         lists
@@ -52,13 +108,18 @@ impl Size {
 
     /// Consecutive, as in a cluster that has allocated nothing else.
     pub fn incarnation(self, chunk: u64, datanode: u64) -> u64 {
+        let replicated = self.replicated_chunks();
+        if let Some(offset) = chunk.checked_sub(replicated + 1) {
+            return replicated * u64::from(REPLICATION) + offset - offset / (FRAGMENTS + 1);
+        }
         let earlier = self
-            .holders(chunk)
+            .in_three_racks(chunk, 0)
             .into_iter()
             .take_while(|it| *it != datanode);
         (chunk - 1) * u64::from(REPLICATION) + 1 + earlier.count() as u64
     }
 
+    /// The chunk must be replicated.
     pub fn first_file(self, chunk: u64) -> u64 {
         (chunk - 1) * (self.files / self.chunks)
     }
@@ -76,7 +137,7 @@ impl Size {
         };
         ExtentRecord {
             offset_in_file: 0,
-            chunk: 1 + file / count,
+            chunk: self.chunk_id(file / count),
             offset_in_chunk: end - length,
             length,
             crc32c: Some(hash(file, 0) as u32),
@@ -150,6 +211,7 @@ impl FromStr for Size {
             mounts,
             chunks,
             files,
+            stripes: 0,
         })
     }
 }
@@ -171,8 +233,8 @@ impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} datanodes, {} mounts, {} chunks, {} files",
-            self.datanodes, self.mounts, self.chunks, self.files
+            "{} datanodes, {} mounts, {} chunks ({} coded), {} files",
+            self.datanodes, self.mounts, self.chunks, self.stripes, self.files
         )
     }
 }

@@ -37,6 +37,11 @@ async fn main() -> Result<ExitCode> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut reports = Vec::new();
     for &size in &options.size {
+        let size = if options.coded {
+            size.half_coded()
+        } else {
+            size
+        };
         println!("\n{size}");
         let mut report = Report::default();
         // Cancelling the run drops the cluster, which kills its namenodes.

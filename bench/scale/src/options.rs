@@ -25,6 +25,9 @@ pub struct Options {
     #[arg(long, value_name = "DATANODES,MOUNTS,CHUNKS,FILES")]
     #[arg(default_values = ["100,500,1M,5M", "1000,5000,10M,50M"])]
     pub size: Vec<Size>,
+    /// Code half of the chunks with rs-6-3.
+    #[arg(long, conflicts_with = "level")]
+    pub coded: bool,
     /// The scenarios to run, in order.
     #[arg(long, value_delimiter = ',')]
     #[arg(default_value = "election,requests,failover,compaction,rack,balance,follower")]

@@ -9,12 +9,14 @@ use cairn_protocol::messages::datanode::{
 };
 use tokio::time::Instant;
 
-use crate::layout::{CHUNK_BYTES, EPOCH, Size};
+use crate::layout::{EPOCH, Size};
 
 const VOLUMES: u64 = 12;
 
 pub struct Replicas {
     pub capacity_bytes: u64,
+    /// How many fragments it began to decode. A rebuild takes as long as any other copy.
+    pub rebuilds: u64,
     size: Size,
     datanode: u64,
     copy_time: Duration,
@@ -32,15 +34,20 @@ impl Replicas {
     /// A datanode that is half full.
     pub fn new(size: Size, datanode: u64, generated: Vec<u32>, copy_time: Duration) -> Self {
         let count = generated.len() as u64;
+        let used_bytes = generated
+            .iter()
+            .map(|it| size.replica_len((*it).into()))
+            .sum();
         Self {
-            capacity_bytes: 2 * count * CHUNK_BYTES,
+            capacity_bytes: 2 * used_bytes,
+            rebuilds: 0,
             size,
             datanode,
             copy_time,
             generated,
             overlay: BTreeMap::new(),
             copies: VecDeque::new(),
-            used_bytes: count * CHUNK_BYTES,
+            used_bytes,
             count,
         }
     }
@@ -120,6 +127,7 @@ impl Replicas {
             instruction.kind.as_ref().ok_or(ErrorCode::Malformed)?,
             self.get(chunk),
         ) {
+            (InstructionKind::Encode(_), _) => return Err(ErrorCode::NotSupported),
             (InstructionKind::Delete(_), held) => {
                 self.copies.retain(|(_, copy)| !is_meant(copy));
                 if held.as_ref().is_some_and(is_meant) {
@@ -129,6 +137,11 @@ impl Replicas {
             (_, Some(held)) if !is_meant(&held) => return Err(ErrorCode::PreconditionFailed),
             (InstructionKind::Copy(copy), None) => {
                 if !self.copies.iter().any(|(_, copy)| is_meant(copy)) {
+                    let is_local = copy
+                        .sources
+                        .iter()
+                        .any(|it| it.datanode.datanode == self.datanode);
+                    self.rebuilds += u64::from(is_local && self.size.stripe(chunk).is_some());
                     let state = sealed(chunk, incarnation, copy.epoch, copy.length);
                     self.copies
                         .push_back((Instant::now() + self.copy_time, state));
@@ -154,7 +167,7 @@ impl Replicas {
             chunk,
             self.size.incarnation(chunk, self.datanode),
             EPOCH,
-            CHUNK_BYTES,
+            self.size.replica_len(chunk),
         )
     }
 }

@@ -9,8 +9,9 @@ use cairn_protocol::ids::{DatanodeId, InodeId};
 use cairn_protocol::messages::background::BackgroundSettings;
 use cairn_protocol::messages::common::{ClusterSettings, InodeKind};
 use cairn_protocol::messages::quota::Totals;
+use cairn_protocol::messages::storage::{Layout, StorageClass, StoragePolicy};
 
-use crate::layout::{self, CHUNK_BYTES, CLUSTER_ID, REPLICATION, Size};
+use crate::layout::{self, CHUNK_BYTES, CLUSTER_ID, CODE, REPLICATION, Size};
 use crate::options::Options;
 
 /// States up to this size are checked against all invariants, which validates the generator.
@@ -82,8 +83,8 @@ impl InitialState<'_> {
     fn write_counters(&self, txn: &mut Txn) {
         let (size, cluster) = (self.size, txn.cluster_mut());
         cluster.next_inode = size.file_inode(size.files).0;
-        cluster.next_chunk = size.chunks + 1;
-        cluster.next_incarnation = size.chunks * u64::from(crate::layout::REPLICATION) + 1;
+        cluster.next_chunk = size.next_chunk();
+        cluster.next_incarnation = size.replica_count() + 1;
         cluster.next_datanode = size.datanodes + 1;
         cluster.file_count = size.files;
         cluster.directory_count += size.directories();
@@ -91,6 +92,12 @@ impl InitialState<'_> {
         cluster.chunk_count = size.chunks;
         cluster.chunk_bytes = size.chunks * CHUNK_BYTES;
         cluster.live_bytes = cluster.chunk_bytes;
+        if let Some(stripe) = size.stripe(size.next_chunk() - 1) {
+            let storage = cluster.storage_mut();
+            storage.stripes = size.stripes;
+            storage.coded_bytes = size.stripes * stripe.length;
+            storage.fragment_bytes = size.stripes * stripe.stored_bytes();
+        }
     }
 
     fn write_directories(&self, txn: &mut Txn) -> Result<()> {
@@ -98,19 +105,29 @@ impl InitialState<'_> {
         // Files fill the chunks in order, so the bytes of a range of files are a difference.
         let position = |file| {
             let extent = self.size.extent(file);
-            extent.chunk * CHUNK_BYTES + extent.offset_in_chunk
+            file / (self.size.files / self.size.chunks) * CHUNK_BYTES + extent.offset_in_chunk
         };
         for directory in 0..self.size.directories() {
             let (id, files) = (
                 layout::directory_inode(directory),
                 self.size.files_in(directory),
             );
-            let record = InodeRecord {
+            let mut record = InodeRecord {
                 nlink: 2,
                 parent: InodeId::ROOT.0,
                 entry_count: files.end - files.start,
                 ..root.clone()
             };
+            if self
+                .size
+                .stripe(self.size.extent(files.start).chunk)
+                .is_some()
+            {
+                let layout = Layout::new(Some(CODE), StorageClass::Any);
+                let policy = StoragePolicy::new(layout, StoragePolicy::DEFAULT_DELAY);
+                record.storage_policy = Some(Box::new(policy));
+                txn.cluster_mut().storage_mut().policy_count += 1;
+            }
             store::inode::put_unnoticed(txn, id, &record);
             let entry = DirentRecord {
                 inode: id.0,

@@ -28,8 +28,8 @@ const CREATED_NS: u64 = 1_700_000_000_000_000_000;
 /// The table files of a size, which are built unless `directory` has them.
 pub fn cached(directory: &Path, size: Size, report: &mut Report) -> Result<Vec<PathBuf>> {
     let name = format!(
-        "tables-v{VERSION}-{}-{}-{}",
-        size.datanodes, size.chunks, size.files
+        "tables-v{VERSION}-{}-{}-{}-{}",
+        size.datanodes, size.chunks, size.stripes, size.files
     );
     let cache = directory.join(name);
     if !cache.exists() {
@@ -61,7 +61,7 @@ fn build(directory: &Path, size: Size) -> Result<()> {
     let kinds: [(Rows, u64, u64); 5] = [
         (Generator::inodes, size.files, TABLE_ROWS),
         (Generator::dirents, size.files, TABLE_ROWS),
-        (Generator::chunks, size.chunks, TABLE_ROWS),
+        (Generator::chunks, size.next_chunk() - 1, TABLE_ROWS),
         (Generator::chunk_uses, size.files, TABLE_ROWS),
         (Generator::replicas, size.datanodes, table_datanodes),
     ];
@@ -134,24 +134,34 @@ impl Generator {
 
     fn chunks(&self, indexes: Range<u64>, put: &mut PutRow<'_>) -> Result<(), StoreError> {
         for id in indexes.map(|index| index + 1) {
-            let replicas = self.size.holders(id).map(|datanode| ReplicaRecord {
-                datanode,
-                incarnation: self.size.incarnation(id, datanode),
-            });
-            let record = ChunkRecord {
+            let replicas = self
+                .size
+                .holders(id)
+                .into_iter()
+                .map(|datanode| ReplicaRecord {
+                    datanode,
+                    incarnation: self.size.incarnation(id, datanode),
+                });
+            let stripe = self.size.stripe(id);
+            let parent = stripe.map(|it| it.chunk).filter(|it| *it != id);
+            let length = parent.map_or(CHUNK_BYTES, |_| self.size.replica_len(id));
+            let mut record = ChunkRecord {
                 state: ChunkState::Sealed as i32,
                 epoch: EPOCH,
-                length: CHUNK_BYTES,
-                live_bytes: CHUNK_BYTES,
-                synced_length: CHUNK_BYTES,
-                capacity: CHUNK_BYTES,
-                replication: REPLICATION,
-                replicas: replicas.to_vec(),
-                longest_use: self.size.extent(0).length,
-                created_ns: CREATED_NS,
-                settled_ns: CREATED_NS,
+                length,
+                synced_length: length,
+                capacity: length,
+                replication: stripe.map_or(REPLICATION, |_| 1),
+                replicas: replicas.collect(),
+                parent,
                 ..ChunkRecord::default()
             };
+            if parent.is_none() {
+                record.stripe = stripe;
+                record.live_bytes = length;
+                record.longest_use = self.size.extent(0).length;
+                (record.created_ns, record.settled_ns) = (CREATED_NS, CREATED_NS);
+            }
             put(&chunk::encode(id.into()), &record.encode_to_vec())?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use cairn_protocol::messages::admin::DatanodeAdminState;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::status::print_datanodes;
+use super::status::{print_datanodes, print_ssd_datanodes};
 use super::with_session;
 use crate::arguments::Global;
 use crate::output::print_json;
@@ -155,8 +155,8 @@ async fn warn(session: &Session, leaving: &str) {
 }
 
 async fn list(session: &mut Session, json: bool) -> anyhow::Result<()> {
-    let status = session.fs.status().await?;
-    let datanodes = &status.datanodes;
+    let report = session.fs.cluster_report(Vec::new()).await?;
+    let datanodes = &report.status.datanodes;
     if json {
         let list = Vec::from_iter(datanodes.iter().map(status::Datanode::from));
         print_json(&mut session.out, &json!(list))?;
@@ -164,7 +164,8 @@ async fn list(session: &mut Session, json: bool) -> anyhow::Result<()> {
         writeln!(session.out, "no datanode has ever registered")?;
     } else {
         print_datanodes(&mut session.out, datanodes)?;
-        if let Some(why) = cannot_leave(&status) {
+        print_ssd_datanodes(&mut session.out, report.background.as_ref(), usize::MAX)?;
+        if let Some(why) = cannot_leave(&report.status) {
             writeln!(session.out, "{why}")?;
         }
     }

@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use super::status::losses;
+use super::status::{losses, stripe_counts};
 use super::without_links;
 use crate::output::{JsonArray, escape, is_directory, json_name, size_with_unit};
 use crate::paths::is_below;
@@ -22,7 +22,8 @@ use crate::session::{Ending, Session, complain};
 ///
 /// This command changes nothing; the cluster repairs itself automatically. Only the superuser can
 /// run it. The exit status is 1 if data is lost or the metadata is inconsistent. Replicas that are
-/// being restored, or are in too few racks, are reported, but are not an error.
+/// being restored, or are in too few racks, are reported, but are not an error. Neither are
+/// erasure-coded stripes that are `degraded` (readable, but short of fragments) or `misplaced`.
 #[derive(Debug, Args)]
 pub(crate) struct Fsck {
     /// Print a JSON object.
@@ -174,6 +175,13 @@ impl Fsck {
             // The object was begun above.
             writeln!(session.out, ", {}", rest.trim_start_matches('{'))?;
         } else {
+            // The leader counts stripes only for the whole cluster, and an older one not at all.
+            if !part.as_ref().is_some_and(|part| part.is_checked_alone)
+                && let Ok(status) = session.fs.background_status().await
+                && status.storage.stripes > 0
+            {
+                writeln!(session.out, "{}", stripe_counts(&status.storage))?;
+            }
             let checked = part.map_or_else(|| totals.checked(), |part| part.checked());
             writeln!(session.out, "{checked} checked: {}", totals.verdict())?;
         }

@@ -42,6 +42,7 @@ pub(crate) mod setrep;
 pub(crate) mod snapshot;
 pub(crate) mod stat;
 pub(crate) mod status;
+pub(crate) mod storage;
 pub(crate) mod tail;
 pub(crate) mod test;
 pub(crate) mod text;
@@ -236,6 +237,7 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         Command::Mkdir(mkdir) => mkdir.run(session).await?,
         Command::Mv(mv) => mv.run(session).await?,
         Command::Put(put) => put.run(session).await?,
+        Command::Storage(storage) => storage.run(session).await?,
         Command::Quota(quota) => quota.run(session).await?,
         Command::Readlink(readlink) => readlink.run(session).await?,
         Command::Rm(rm) => rm.run(session).await?,

@@ -11,6 +11,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::query::ChunkLocation;
+use cairn_protocol::token::is_for_fragment;
 use clap::Args;
 use tokio::time::sleep;
 
@@ -178,7 +179,12 @@ impl Setrep {
                 page => page?,
             };
             let enough = |chunk: &ChunkLocation| chunk.datanodes.len() >= self.replication as usize;
-            if !page.chunks.iter().all(enough) {
+            // Coded data has no replicas. It gets them when it leaves its policy.
+            let replicated = page.extents.iter().filter(|it| !is_for_fragment(&it.token));
+            if !replicated
+                .filter_map(|it| page.chunks.get(it.chunk_index as usize))
+                .all(enough)
+            {
                 return Ok(false);
             }
             match page.extents.last() {

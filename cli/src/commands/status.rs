@@ -3,6 +3,7 @@
 mod background;
 mod maintenance;
 mod racks;
+mod storage;
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -22,6 +23,7 @@ use crate::session::Session;
 
 pub(crate) use maintenance::losses;
 use maintenance::software;
+pub(crate) use storage::{print_ssd_datanodes, stripe_counts};
 
 /// An election takes a second or two.
 const LEADER_PATIENCE: Duration = Duration::from_secs(5);
@@ -102,6 +104,7 @@ fn print(
     print_counts(out, &status.counts, space)?;
     maintenance::print(out, status)?;
     if let Some(background) = background {
+        storage::print_stripes(out, &background.storage)?;
         background::print(out, background)?;
     }
     writeln!(out, "\nNamenodes")?;
@@ -110,11 +113,13 @@ fn print(
         return writeln!(out, "\nDatanodes\n  none has ever registered");
     }
     if status.datanodes.len() > LISTED_MAX {
-        return racks::print(out, &status.datanodes);
+        racks::print(out, &status.datanodes)?;
+    } else {
+        // Right after a write the space is still that of before, under a verdict that counts the write.
+        writeln!(out, "\nDatanodes (space as of each one's last heartbeat)")?;
+        print_datanodes(out, &status.datanodes)?;
     }
-    // Right after a write the space is still that of before, under a verdict that counts the write.
-    writeln!(out, "\nDatanodes (space as of each one's last heartbeat)")?;
-    print_datanodes(out, &status.datanodes)
+    print_ssd_datanodes(out, background, LISTED_MAX)
 }
 
 fn print_counts(
@@ -432,6 +437,37 @@ mod tests {
         let json = as_json(&status(), Some(&background), Default::default());
         assert_eq!(json["safe"], false);
         assert_eq!(json["background"]["jobs"][0]["seconds_left"], 90);
+    }
+
+    #[test]
+    fn stripes_and_ssd_datanodes_are_printed_only_if_there_are_any() {
+        let mut background = BackgroundStatus::default();
+        let text = printed(&status(), Some(&background));
+        assert!(!text.contains("stripe") && !text.contains("ssd"), "{text}");
+        let storage = &mut background.storage;
+        (
+            storage.stripes,
+            storage.stripes_degraded,
+            storage.stripes_misplaced,
+        ) = (9, 2, 1);
+        (
+            storage.coded_bytes,
+            storage.fragment_bytes,
+            storage.saved_bytes,
+        ) = (100, 140, 160);
+        background.ssd_datanodes = (1..=22).collect();
+        let text = printed(&status(), Some(&background));
+        for part in [
+            "9 stripes: 2 degraded, 1 misplaced, 0 unreadable",
+            "100 B stored in 140 B, about 160 B less",
+            "ssd: 1, 2, ",
+            "20 and 2 more",
+        ] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+        let json = as_json(&status(), Some(&background), Default::default());
+        assert_eq!(json["background"]["storage"]["saved_bytes"], 160);
+        assert_eq!(json["background"]["ssd_datanodes"][21], 22);
     }
 
     #[test]

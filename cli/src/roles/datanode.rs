@@ -41,6 +41,9 @@ pub(crate) struct DatanodeRole {
     /// Failure domain. Overrides `rack`.
     #[arg(long, value_name = "/RACK")]
     rack: Option<String>,
+    /// Storage class: ssd or hdd. Overrides `class`.
+    #[arg(long)]
+    class: Option<String>,
     /// Move the volumes to a cluster that `dfs namenode recover` made from theirs. Needed once.
     #[arg(long)]
     adopt: bool,
@@ -79,6 +82,9 @@ impl DatanodeRole {
         }
         if let Some(rack) = &self.rack {
             settings.rack.clone_from(rack);
+        }
+        if let Some(class) = &self.class {
+            settings.class.clone_from(class);
         }
         settings.adopt = self.adopt;
         settings.validate().context(match &self.config {

@@ -45,6 +45,7 @@ mod snapshots;
 mod space;
 pub(crate) mod staged_object;
 pub(crate) mod status;
+mod storage;
 pub(crate) mod summary;
 pub(crate) mod tokens;
 pub(crate) mod trash;

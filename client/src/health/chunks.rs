@@ -2,13 +2,59 @@
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, StatusReply};
 use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::storage::StorageStatus;
 
 use super::datanodes::{datanodes_in_service, is_missed, just_elected};
 use super::faults;
 use super::warnings::warnings;
 use super::wording::{all_chunks, all_datanodes, counted, part};
 
-pub(super) fn lost(status: &StatusReply) -> Option<String> {
+/// Describes `total` chunks, of which `stripes` are coded. Each kind has a singular and a plural phrase.
+fn by_layout(
+    status: &StatusReply,
+    storage: &StorageStatus,
+    (total, of_chunks): (u64, [&str; 2]),
+    (stripes, of_stripes): (u64, [&str; 2]),
+) -> String {
+    let kinds = [
+        (total.saturating_sub(stripes), all_chunks(status), of_chunks),
+        (
+            stripes,
+            counted(storage.stripes, "stripe", "stripes"),
+            of_stripes,
+        ),
+    ];
+    let present = kinds.into_iter().filter(|(count, ..)| *count > 0);
+    Vec::from_iter(present.map(|(count, all, [one, many])| part(count, &all, one, many)))
+        .join(", and ")
+}
+
+pub(super) fn unavailable(status: &StatusReply, storage: &StorageStatus) -> String {
+    let replicas = ["has no live replica", "have no live replica"];
+    let fragments = ["has too few live fragments", "have too few live fragments"];
+    by_layout(
+        status,
+        storage,
+        (status.counts.chunks_unavailable, replicas),
+        (storage.stripes_unreadable, fragments),
+    )
+}
+
+fn under_replicated(status: &StatusReply, storage: &StorageStatus) -> String {
+    let replicas = [
+        "has fewer replicas than it should",
+        "have fewer replicas than they should",
+    ];
+    let fragments = ["lacks fragments", "lack fragments"];
+    by_layout(
+        status,
+        storage,
+        (status.counts.chunks_under_replicated, replicas),
+        (storage.stripes_degraded, fragments),
+    )
+}
+
+pub(super) fn lost(status: &StatusReply, storage: &StorageStatus) -> Option<String> {
     let counts = &status.counts;
     if just_elected(status) {
         return None;
@@ -31,13 +77,8 @@ pub(super) fn lost(status: &StatusReply) -> Option<String> {
             ),
         };
         return Some(format!(
-            "DATA UNAVAILABLE: {} no live replica{way_out}.",
-            part(
-                counts.chunks_unavailable,
-                &all_chunks(status),
-                "has",
-                "have"
-            )
+            "DATA UNAVAILABLE: {}{way_out}.",
+            unavailable(status, storage)
         ));
     }
     if counts.chunks_lossy > 0 {
@@ -58,7 +99,7 @@ pub(super) fn lost(status: &StatusReply) -> Option<String> {
     })
 }
 
-pub(super) fn incomplete(status: &StatusReply) -> Option<String> {
+pub(super) fn incomplete(status: &StatusReply, storage: &StorageStatus) -> Option<String> {
     let counts = &status.counts;
     if just_elected(status) {
         return Some(
@@ -75,14 +116,9 @@ pub(super) fn incomplete(status: &StatusReply) -> Option<String> {
         };
         return Some(format!(
             "{readable}; {}, {} running.{}{}",
-            part(
-                counts.chunks_under_replicated,
-                &all_chunks(status),
-                "has fewer replicas than it should",
-                "have fewer replicas than they should",
-            ),
+            under_replicated(status, storage),
             counted(counts.copies_running, "copy is", "copies are"),
-            unplaceable(status),
+            unplaceable(status, storage),
             warnings(status)
         ));
     }
@@ -107,9 +143,22 @@ pub(super) fn incomplete(status: &StatusReply) -> Option<String> {
 
 pub(super) fn misplaced(status: &StatusReply, background: &BackgroundStatus) -> Option<String> {
     let count = background.chunks_misplaced;
+    let storage = &background.storage;
+    let replicas = [
+        "is misplaced, with replicas in too few racks",
+        "are misplaced, with replicas in too few racks",
+    ];
+    let fragments = [
+        "is misplaced, with too many fragments on one datanode, host or rack",
+        "are misplaced, with too many fragments on one datanode, host or rack",
+    ];
     (count > 0).then(|| {
-        part(count, &all_chunks(status), "is", "are")
-            + " misplaced, with replicas in too few racks."
+        by_layout(
+            status,
+            storage,
+            (count, replicas),
+            (storage.stripes_misplaced, fragments),
+        ) + "."
     })
 }
 
@@ -144,7 +193,7 @@ pub fn cannot_leave(status: &StatusReply) -> Option<String> {
     }
     Some(format!(
         "Datanode {} cannot be decommissioned yet: for {staying} of {} no datanode can take another replica, with {} in service; add datanodes, \
-         lower the replication (dfs setrep), or cancel (dfs datanode recommission {}).",
+         lower the replication (dfs setrep) or narrow any erasure code (dfs storage set), or cancel (dfs datanode recommission {}).",
         leaving.join(", "),
         all_chunks(status),
         datanodes_in_service(status),
@@ -153,7 +202,7 @@ pub fn cannot_leave(status: &StatusReply) -> Option<String> {
 }
 
 /// What copying does not mend, with a space before it; empty if there is nothing of that kind.
-fn unplaceable(status: &StatusReply) -> String {
+fn unplaceable(status: &StatusReply, storage: &StorageStatus) -> String {
     let count = status.counts.chunks_unplaceable;
     if count == 0 {
         return String::new();
@@ -164,8 +213,16 @@ fn unplaceable(status: &StatusReply) -> String {
     } else {
         ""
     };
+    let (what, remedy) = match storage.stripes_degraded {
+        0 => ("replica", "lower the replication (dfs setrep)"),
+        stripes if stripes >= status.counts.chunks_under_replicated => ("fragment", "free space"),
+        _ => (
+            "replica or fragment",
+            "lower the replication (dfs setrep) of files that are not erasure-coded",
+        ),
+    };
     format!(
-        " For {count} of them no datanode can take another replica, with {} in service: {start}add datanodes, or lower the replication (dfs setrep).",
+        " For {count} of them no datanode can take another {what}, with {} in service: {start}add datanodes, or {remedy}.",
         datanodes_in_service(status)
     )
 }

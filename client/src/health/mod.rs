@@ -18,10 +18,9 @@ pub use self::datanodes::{
 pub use self::namenodes::has_quorum;
 pub use self::wording::counted;
 
-use self::chunks::{delayed, incomplete, lost, misplaced};
+use self::chunks::{delayed, incomplete, lost, misplaced, unavailable};
 use self::namenodes::{no_quorum, no_room, time_is_ahead};
 use self::warnings::warnings;
-use self::wording::all_chunks;
 
 /// The cluster's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,13 +60,11 @@ pub fn verdict_with_background(
     let mut verdict = data_verdict(status, background);
     if let Some((safety, text)) = faults::overriding(status) {
         verdict.safety = verdict.safety.max(safety);
+        let storage = background.map(|it| it.storage).unwrap_or_default();
         verdict.text = match status.counts.chunks_unavailable {
             _ if !has_quorum(status) => format!("{} {text}", verdict.text),
             0 => text,
-            count => format!(
-                "{text} {count} of {} have no live replica.",
-                all_chunks(status)
-            ),
+            _ => format!("{text} {}.", unavailable(status, &storage)),
         };
     }
     for (safety, text) in faults::additional(status) {
@@ -90,7 +87,8 @@ fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> 
     if let Some(text) = no_quorum(status) {
         return judged(Safety::Bad, text);
     }
-    if let Some(text) = lost(status) {
+    let storage = background.map(|it| it.storage).unwrap_or_default();
+    if let Some(text) = lost(status, &storage) {
         let is_heard = |one: &DatanodeStatus| one.alive && !one.late;
         // One damaged file must not hide what else is to be done.
         let stops = cannot_write(status).filter(|_| status.datanodes.iter().any(is_heard));
@@ -102,7 +100,7 @@ fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> 
         return judged(Safety::Bad, text);
     }
     let misplaced = background.and_then(|it| misplaced(status, it));
-    let mut verdict = match (incomplete(status), misplaced) {
+    let mut verdict = match (incomplete(status, &storage), misplaced) {
         (Some(text), misplaced) => {
             let all = [Some(text), background.and_then(delayed), misplaced];
             judged(

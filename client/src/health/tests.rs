@@ -1,9 +1,10 @@
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
 };
+use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::datanode::VolumeReport;
 
-use super::{Safety, has_quorum, verdict};
+use super::{Safety, has_quorum, verdict, verdict_with_background};
 
 fn status() -> StatusReply {
     let mut status = StatusReply::default();
@@ -276,4 +277,52 @@ fn data_is_not_called_safe_before_the_datanodes_have_reported() {
         let verdict = super::verdict_with_background(&status(), Some(&background));
         assert_eq!((verdict.safety, verdict.all_replicas), expected);
     }
+}
+
+#[test]
+fn stripes_are_described_apart_from_replicated_chunks() {
+    let (mut status, mut background) = (status(), BackgroundStatus::default());
+    let check = |status: &StatusReply, background: &BackgroundStatus, present, absent| {
+        let text = verdict_with_background(status, Some(background)).text;
+        assert!(text.contains(present) && !text.contains(absent), "{text}");
+    };
+    background.storage.stripes = 4;
+    (
+        background.chunks_misplaced,
+        background.storage.stripes_misplaced,
+    ) = (1, 1);
+    check(
+        &status,
+        &background,
+        "1 of 4 stripes is misplaced",
+        "too few racks",
+    );
+    (
+        status.counts.chunks_under_replicated,
+        status.counts.chunks_unplaceable,
+    ) = (2, 2);
+    background.storage.stripes_degraded = 2;
+    check(
+        &status,
+        &background,
+        "2 of 4 stripes lack fragments",
+        "replica",
+    );
+    status.counts.chunks_under_replicated = 5;
+    check(
+        &status,
+        &background,
+        "3 of 10 chunks have fewer replicas than they should, and 2 of 4 stripes",
+        "5 of",
+    );
+    (
+        status.counts.chunks_unavailable,
+        background.storage.stripes_unreadable,
+    ) = (1, 1);
+    check(
+        &status,
+        &background,
+        "DATA UNAVAILABLE: 1 of 4 stripes has too few live fragments",
+        "no live replica",
+    );
 }

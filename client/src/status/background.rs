@@ -1,6 +1,7 @@
 //! The part of the status document about background work.
 
 use cairn_protocol::messages::background::{BackgroundStatus, JobStatus};
+use cairn_protocol::messages::storage::StorageStatus;
 use serde::Serialize;
 
 /// The work that moves replicas in the background.
@@ -9,7 +10,7 @@ use serde::Serialize;
 pub(super) struct Background {
     /// Each kind of job, in order of priority.
     jobs: Vec<BackgroundJob>,
-    /// Chunks with enough replicas, but in fewer racks than they could be.
+    /// Chunks with enough replicas, but in fewer racks than they could be, and misplaced stripes.
     chunks_misplaced: u64,
     /// Chunks whose repair waits for a dead datanode to return.
     chunks_delayed: u64,
@@ -22,13 +23,35 @@ pub(super) struct Background {
     scanning: bool,
     /// The limit for each datanode, in bytes per second.
     bandwidth: u64,
+    storage: CodedStorage,
+    /// The ids of the datanodes whose storage class is `ssd`.
+    ssd_datanodes: Vec<u64>,
+}
+
+/// The erasure-coded data. A stripe also counts as one chunk.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+struct CodedStorage {
+    stripes: u64,
+    /// Readable stripes that lack a fragment. Part of `chunks_under_replicated`.
+    stripes_degraded: u64,
+    /// Stripes with too many fragments on one datanode, host or rack. Part of `chunks_misplaced`.
+    stripes_misplaced: u64,
+    /// Stripes with too few live fragments to decode. Part of `chunks_unavailable`.
+    stripes_unreadable: u64,
+    /// The data in all stripes, without parity.
+    coded_bytes: u64,
+    /// The size of their fragments, with parity.
+    fragment_bytes: u64,
+    /// An estimate: how much more the data would take at the default replication.
+    saved_bytes: u64,
 }
 
 /// One kind of background job. Totals count from the leader's election.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 struct BackgroundJob {
-    /// `repair`, `salvage`, `spread`, `compaction` or `balance`. Later releases may add others.
+    /// `repair`, `salvage`, `spread`, `compaction`, `balance` or `conversion`. Later releases may add others.
     kind: String,
     /// Chunks that still need this work, including those in progress.
     backlog_chunks: u64,
@@ -55,6 +78,22 @@ impl From<&BackgroundStatus> for Background {
             oldest_unscrubbed_ms: status.oldest_unscrubbed_ms,
             scanning: status.is_scanning,
             bandwidth: status.settings.bandwidth(),
+            storage: status.storage.into(),
+            ssd_datanodes: status.ssd_datanodes.clone(),
+        }
+    }
+}
+
+impl From<StorageStatus> for CodedStorage {
+    fn from(storage: StorageStatus) -> Self {
+        Self {
+            stripes: storage.stripes,
+            stripes_degraded: storage.stripes_degraded,
+            stripes_misplaced: storage.stripes_misplaced,
+            stripes_unreadable: storage.stripes_unreadable,
+            coded_bytes: storage.coded_bytes,
+            fragment_bytes: storage.fragment_bytes,
+            saved_bytes: storage.saved_bytes,
         }
     }
 }

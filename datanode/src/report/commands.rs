@@ -1,7 +1,8 @@
-//! Instructions from the leader: seal, delete, copy, sync, verify. Each is idempotent and names the incarnation that is
+//! Instructions from the leader: seal, delete, copy, sync, verify, encode. Each but the last is idempotent and names the incarnation that is
 //! meant; any other is left alone. A leader whose term is over is refused, so that its late orders do nothing.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
@@ -16,7 +17,7 @@ use cairn_protocol::messages::datanode::{
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::turns::{Turn, Turns};
-use crate::transfer::{Copies, CopyOrder, CopySource, Piece, Transfer};
+use crate::transfer::{Copies, CopyOrder, CopySource, Encoder, Piece, Transfer};
 
 /// Instructions in one request.
 const INSTRUCTIONS_MAX: usize = 256;
@@ -43,6 +44,7 @@ const PIECE_SOURCES_MAX: usize = 256;
 pub(crate) struct Commands {
     transfer: Transfer,
     copies: Copies,
+    encoder: Arc<Encoder>,
     turns: Turns,
     disk_timeout: Duration,
     boot_nonce: Vec<u8>,
@@ -53,6 +55,7 @@ impl Commands {
     pub(crate) fn new(
         transfer: Transfer,
         copies: Copies,
+        encoder: Encoder,
         disk_timeout: Duration,
         boot_nonce: Vec<u8>,
     ) -> Self {
@@ -60,6 +63,7 @@ impl Commands {
             transfer,
             copies,
             turns: Turns::default(),
+            encoder: Arc::new(encoder),
             disk_timeout,
             boot_nonce,
         }
@@ -96,11 +100,12 @@ impl Commands {
             ChunkId(instruction.chunk),
             Incarnation(instruction.incarnation),
         );
-        let result = self.carry_out(chunk, incarnation, instruction).await;
+        let result = self.carry_out(term, chunk, incarnation, instruction).await;
         if let Err(failure) = &result {
             tracing::debug!(%chunk, %incarnation, error = %failure, "instruction failed");
         }
         Ok(InstructResult {
+            trailer_crc: result.as_ref().ok().copied().flatten(),
             hanging: result.is_err() && self.transfer.replicas.is_hanging(chunk),
             failure: result.err().map(Into::into),
             state: self.transfer.replicas.find(chunk),
@@ -156,12 +161,14 @@ impl Commands {
         self.transfer.cluster.accept_term(request.term)
     }
 
+    /// Only `Encode` has a result: the CRC of the trailer.
     async fn carry_out(
         &self,
+        term: u64,
         chunk: ChunkId,
         incarnation: Incarnation,
         instruction: Instruction,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<u32>, Failure> {
         let Some(kind) = instruction.kind else {
             return Err(Failure::new(
                 ErrorCode::Malformed,
@@ -169,7 +176,10 @@ impl Commands {
             ));
         };
         let replicas = &self.transfer.replicas;
-        match kind {
+        let result = match kind {
+            InstructionKind::Encode(order) => {
+                return Box::pin(self.encoder.encode(term, &order)).await.map(Some);
+            }
             InstructionKind::Copy(copy) => self.copy(chunk, incarnation, copy),
             InstructionKind::Verify(VerifyReplica {}) => self.verify(chunk, incarnation).await,
             InstructionKind::Seal(SealReplica { epoch, length }) => {
@@ -198,7 +208,8 @@ impl Commands {
                 let sync = replicas.sync(chunk, incarnation, through, turn);
                 self.answer(chunk, sync).await
             }
-        }
+        };
+        result.map(|()| None)
     }
 
     /// Success means that the copy is there or is being made; the state in the reply, or the next heartbeat, tells.

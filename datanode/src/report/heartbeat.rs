@@ -55,6 +55,7 @@ pub(crate) struct Introduction {
     pub hdfs_data_address: String,
     pub host: String,
     pub rack: String,
+    pub is_ssd: bool,
     /// 16 random bytes of this process.
     pub boot_nonce: Vec<u8>,
 }
@@ -136,6 +137,7 @@ impl Reporter {
             hdfs_data_address,
             host,
             rack,
+            is_ssd,
             boot_nonce,
         } = self.introduction.clone();
         let request = RegisterDatanodeRequest {
@@ -148,6 +150,7 @@ impl Reporter {
             address,
             host,
             rack,
+            is_ssd,
             local_socket: String::new(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             boot_nonce,

@@ -18,6 +18,7 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 const NAMENODES_MAX: usize = 64;
 
 /// Calls to whoever leads.
+#[derive(Clone)]
 pub(crate) struct Leader {
     peers: Peers,
     /// From the configuration: kept, since what the cluster says may be out of date after a long absence.

@@ -91,7 +91,7 @@ pub(super) async fn open(
 }
 
 /// What a reply or acknowledgement says of a failure; `None` if it has none.
-fn stated_failure(datanode: u64, code: u32, message: String) -> Option<StreamFailure> {
+pub(super) fn stated_failure(datanode: u64, code: u32, message: String) -> Option<StreamFailure> {
     if datanode == 0 && code == 0 {
         return None;
     }

@@ -6,11 +6,14 @@
 //! budget       the memory of streams           locate      for readers on the same machine
 //! sender       reads                            read_queue  their way to the disks       copy        replicas made from other datanodes' replicas
 //! ranges       reads of many ranges at once     probe       how long a stream has waited for its disk
+//! erasure      encoding and decoding            checksummed bytes with their blocks
 //! ```
 
 mod budget;
+mod checksummed;
 mod copy;
 mod downstream;
+mod erasure;
 mod locate;
 mod open_write;
 mod packet;
@@ -35,6 +38,7 @@ use crate::replicas::Replicas;
 pub(crate) use budget::Budget;
 pub(crate) use copy::{Copies, CopyOrder, CopySource, Piece};
 pub(crate) use downstream::downstream_options;
+pub(crate) use erasure::{Decoder, Encoder};
 pub(crate) use locate::locate;
 pub(crate) use open_write::serve as serve_write;
 pub(crate) use packet::Packet;

@@ -12,8 +12,9 @@ use cairn_protocol::messages::transfer::{ReadRanges, ReadRangesReply};
 use cairn_protocol::rpc::{Reply, Request};
 use cairn_protocol::{ErrorCode, Failure};
 
-use super::Transfer;
-use super::sender::{authorize, cut, mismatch};
+use super::checksummed::Checksummed;
+use super::sender::{authorize, cut, mismatch, must_decode};
+use super::{Decoder, Transfer};
 use crate::chunk_store::BlockChecksum;
 use crate::replicas::{Blocks, Replicas};
 
@@ -21,8 +22,12 @@ use crate::replicas::{Blocks, Replicas};
 const GAP_BYTES_MAX: u64 = 16 << 10;
 
 /// Answers `ReadRanges`.
-pub(crate) async fn read_ranges(transfer: &Transfer, request: &Request) -> Result<Reply, Failure> {
-    let result = serve(transfer, request).await;
+pub(crate) async fn read_ranges(
+    transfer: &Transfer,
+    decoder: &Decoder,
+    request: &Request,
+) -> Result<Reply, Failure> {
+    let result = serve(transfer, decoder, request).await;
     match &result {
         Ok(reply) => transfer.metrics.read(reply.payload.len()),
         Err(failure) => transfer.metrics.read_failed(failure),
@@ -30,7 +35,11 @@ pub(crate) async fn read_ranges(transfer: &Transfer, request: &Request) -> Resul
     result
 }
 
-async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure> {
+async fn serve(
+    transfer: &Transfer,
+    decoder: &Decoder,
+    request: &Request,
+) -> Result<Reply, Failure> {
     let request: ReadRanges = request.decode()?;
     let count = request.ranges.len();
     let bytes: u64 = request.ranges.iter().map(|it| u64::from(it.length)).sum();
@@ -47,10 +56,24 @@ async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure>
     let chunk = ChunkId(request.chunk);
     let known = transfer.cluster.known()?;
     let mut ranges = Vec::with_capacity(count);
+    let mut is_decoded = true;
     for range in &request.ranges {
-        authorize(&known, &range.token, chunk, range.offset, range.length)?;
+        let grant = authorize(&known, &range.token, chunk, range.offset, range.length)?;
+        is_decoded = is_decoded && must_decode(transfer, &grant);
         // Cannot overflow: the grant covers it.
         ranges.push(range.offset..range.offset + u64::from(range.length));
+    }
+    if is_decoded {
+        let Checksummed {
+            payload,
+            lengths,
+            crcs,
+        } = Checksummed::new(Box::pin(decoder.read(chunk, &ranges)).await?);
+        let header = ReadRangesReply {
+            block_lengths: lengths,
+            block_crcs: crcs,
+        };
+        return Ok(Reply::new(&header).with_payload(payload));
     }
     let read = move |replicas: &Replicas| read_blocking(replicas, chunk, &ranges);
     match transfer.reads.run(chunk, count, bytes, read).await? {

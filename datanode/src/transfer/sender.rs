@@ -15,14 +15,19 @@ use cairn_protocol::rpc::{Reply, Request};
 use cairn_protocol::token::{Grant, GrantKind};
 use cairn_protocol::{ErrorCode, Failure};
 
-use super::Transfer;
+use super::checksummed::Checksummed;
+use super::{Decoder, Transfer};
 use crate::chunk_store::BlockChecksum;
 use crate::cluster::Known;
 use crate::replicas::Blocks;
 
 /// Answers `ReadReplica`.
-pub(crate) async fn read(transfer: &Transfer, request: &Request) -> Result<Reply, Failure> {
-    let result = serve(transfer, request).await;
+pub(crate) async fn read(
+    transfer: &Transfer,
+    decoder: &Decoder,
+    request: &Request,
+) -> Result<Reply, Failure> {
+    let result = serve(transfer, decoder, request).await;
     match &result {
         Ok(reply) => transfer.metrics.read(reply.payload.len()),
         Err(failure) => transfer.metrics.read_failed(failure),
@@ -30,7 +35,11 @@ pub(crate) async fn read(transfer: &Transfer, request: &Request) -> Result<Reply
     result
 }
 
-async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure> {
+async fn serve(
+    transfer: &Transfer,
+    decoder: &Decoder,
+    request: &Request,
+) -> Result<Reply, Failure> {
     let request: ReadReplica = request.decode()?;
     if request.length == 0 || request.length as usize > BUFFER_BYTES {
         let text = format!(
@@ -50,6 +59,20 @@ async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure>
     )?;
     // Cannot overflow: the grant covers it.
     let range = request.offset..request.offset + u64::from(request.length);
+    if must_decode(transfer, &grant) {
+        let Checksummed {
+            payload,
+            lengths,
+            crcs,
+        } = Checksummed::new(Box::pin(decoder.read(chunk, &[range])).await?);
+        let reply = ReadReply {
+            offset: request.offset,
+            block_lengths: lengths,
+            block_crcs: crcs,
+            recomputed: true,
+        };
+        return Ok(Reply::new(&reply).with_payload(payload));
+    }
     let found = transfer.reads.read(chunk, range).await?;
     let cut = cut(found, granted(&grant));
     let Cut {
@@ -68,6 +91,15 @@ async fn serve(transfer: &Transfer, request: &Request) -> Result<Reply, Failure>
         recomputed,
     };
     Ok(Reply::new(&reply).with_payload(bytes))
+}
+
+/// Whether the grant is for a fragment of which this datanode has no intact replica.
+pub(super) fn must_decode(transfer: &Transfer, grant: &Grant) -> bool {
+    matches!(grant.kind, GrantKind::Decode { .. })
+        && transfer
+            .replicas
+            .find(grant.chunk)
+            .is_none_or(|it| it.bad || it.gone || !it.sealed)
 }
 
 /// Verifies that a token allows a read.
@@ -98,7 +130,9 @@ pub(super) async fn mismatch(transfer: &Transfer, chunk: ChunkId, block: BlockCh
 
 fn granted(grant: &Grant) -> Range<u64> {
     match grant.kind {
-        GrantKind::Read { offset, len } => offset..offset.saturating_add(len),
+        GrantKind::Read { offset, len } | GrantKind::Decode { offset, len } => {
+            offset..offset.saturating_add(len)
+        }
         _ => 0..0,
     }
 }

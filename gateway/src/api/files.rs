@@ -10,6 +10,7 @@ use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::{ChunkLocation, LocatedExtents};
 use cairn_protocol::snapshot::export_inode;
+use cairn_protocol::token::is_for_fragment;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -154,6 +155,8 @@ struct Extent {
     offset_in_chunk: u64,
     /// CRC32C of these bytes.
     crc32c: String,
+    /// False if `crc32c` is meaningless, because this is only a part of a stored extent.
+    crc_known: bool,
 }
 
 /// A chunk that the file's bytes are in.
@@ -163,7 +166,12 @@ struct Chunk {
     /// Whether the chunk is immutable.
     sealed: bool,
     epoch: u64,
+    /// Whether this is a fragment of an erasure-coded stripe.
+    fragment: bool,
+    /// Empty for a fragment.
     replicas: Vec<Replica>,
+    /// Only for a fragment: its holder and datanodes that can decode it. A healthy holder is first.
+    sources: Vec<Replica>,
 }
 
 /// A copy of a chunk on a datanode.
@@ -238,6 +246,7 @@ fn extents(located: &LocatedExtents) -> Vec<Extent> {
         chunk: chunk_id(extent.chunk),
         offset_in_chunk: extent.offset_in_chunk,
         crc32c: format!("{:08x}", extent.crc32c),
+        crc_known: extent.crc_known,
     });
     described.collect()
 }
@@ -247,7 +256,9 @@ fn described(
     located: &LocatedExtents,
     alive: &BTreeMap<u64, bool>,
 ) -> Chunk {
-    let replicas = chunk.datanodes.iter().map(|id| {
+    let mut extents = located.extents.iter();
+    let fragment = extents.any(|it| it.extent.chunk == chunk.chunk && is_for_fragment(&it.token));
+    let datanodes = chunk.datanodes.iter().map(|id| {
         let known = located.datanodes.iter().find(|known| known.datanode == *id);
         Replica {
             datanode: *id,
@@ -257,11 +268,14 @@ fn described(
             bad: chunk.bad.contains(id),
         }
     });
+    let (sources, replicas) = datanodes.partition(|_| fragment);
     Chunk {
         id: chunk_id(chunk.chunk),
         sealed: chunk.sealed,
         epoch: chunk.epoch,
-        replicas: replicas.collect(),
+        fragment,
+        replicas,
+        sources,
     }
 }
 

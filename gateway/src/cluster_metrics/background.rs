@@ -35,7 +35,7 @@ impl BackgroundMetrics {
             gauge(
                 "chunks_misplaced",
                 "",
-                "Chunks with enough replicas, but in too few racks",
+                "Chunks with enough replicas, but in too few racks, and misplaced stripes",
                 |it| Some(it.chunks_misplaced),
             ),
             gauge(
@@ -61,6 +61,48 @@ impl BackgroundMetrics {
                 "seconds",
                 "Longest time that a replica has gone without a scrub",
                 |it| it.oldest_unscrubbed_ms.map(|ms| ms / 1000),
+            ),
+            gauge("stripes", "", "Erasure-coded chunks", |it| {
+                Some(it.storage.stripes)
+            }),
+            gauge(
+                "stripes_degraded",
+                "",
+                "Readable stripes that lack a fragment; part of chunks_under_replicated",
+                |it| Some(it.storage.stripes_degraded),
+            ),
+            gauge(
+                "stripes_misplaced",
+                "",
+                "Stripes with too many fragments on one datanode, host or rack; part of chunks_misplaced",
+                |it| Some(it.storage.stripes_misplaced),
+            ),
+            gauge(
+                "stripes_unreadable",
+                "",
+                "Stripes with too few live fragments to decode; part of chunks_unavailable",
+                |it| Some(it.storage.stripes_unreadable),
+            ),
+            gauge("coded", "bytes", "Data in stripes, without parity", |it| {
+                Some(it.storage.coded_bytes)
+            }),
+            gauge(
+                "fragment",
+                "bytes",
+                "Size of the fragments of all stripes, with parity",
+                |it| Some(it.storage.fragment_bytes),
+            ),
+            gauge(
+                "saved",
+                "bytes",
+                "Space that erasure coding saves, estimated at the default replication",
+                |it| Some(it.storage.saved_bytes),
+            ),
+            gauge(
+                "datanodes_ssd",
+                "",
+                "Datanodes of storage class ssd",
+                |it| Some(it.ssd_datanodes.len() as u64),
             ),
         ];
         let of_jobs = vec![

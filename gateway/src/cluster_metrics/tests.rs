@@ -190,3 +190,29 @@ fn misplaced_chunks_degrade_the_health_and_a_stalled_job_has_no_time_left() {
         );
     }
 }
+
+#[test]
+fn stripes_and_their_space_are_exported() {
+    let (exporter, mut background) = (Exporter::new(), BackgroundStatus::default());
+    let it = &mut background.storage;
+    (it.stripes, it.stripes_degraded) = (9, 1);
+    (it.stripes_misplaced, it.stripes_unreadable) = (2, 3);
+    (it.coded_bytes, it.fragment_bytes, it.saved_bytes) = (10, 14, 16);
+    background.ssd_datanodes = vec![7, 8];
+    let (space, stored) = Default::default();
+    exporter
+        .metrics
+        .seen(&cluster(), Some(&background), &space, stored);
+    for (name, value) in [
+        ("stripes", 9),
+        ("stripes_degraded", 1),
+        ("stripes_misplaced", 2),
+        ("stripes_unreadable", 3),
+        ("coded_bytes", 10),
+        ("fragment_bytes", 14),
+        ("saved_bytes", 16),
+        ("datanodes_ssd", 2),
+    ] {
+        assert_eq!(exporter.value(name), Some(value), "{name}");
+    }
+}

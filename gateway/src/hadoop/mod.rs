@@ -10,7 +10,7 @@
 //! | `status` | file statuses and listings |
 //! | `names` | mkdirs, both renames, delete, symbolic links |
 //! | `content` | create, append, truncate and concat, with their leases |
-//! | `policies` | storage and erasure coding policies |
+//! | `policies`, `erasure_coding` | storage and erasure coding policies |
 //! | `replication` | files with more replicas than there are datanodes |
 //! | `quota` | limits on names and space |
 //! | `attributes`, `acl`, `xattrs` | metadata of one file |
@@ -21,6 +21,7 @@ mod attributes;
 pub(crate) mod checksum;
 mod content;
 pub(crate) mod crc;
+pub(crate) mod erasure_coding;
 mod exception;
 mod names;
 pub(crate) mod policies;

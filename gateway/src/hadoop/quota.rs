@@ -3,6 +3,7 @@
 use cairn_client::{Attributes, ContentSummary, InodeId, InodeKind, LimitChange};
 use cairn_protocol::ErrorCode;
 
+use super::erasure_coding::policy_name;
 use super::{Exception, Refusal, Result, User, shown};
 
 /// `HdfsConstants.QUOTA_DONT_SET`.
@@ -15,12 +16,13 @@ pub(crate) struct Summary {
     pub(crate) totals: ContentSummary,
     pub(crate) name_quota: i64,
     pub(crate) space_quota: i64,
-    pub(crate) erasure_coding_policy: &'static str,
+    pub(crate) erasure_coding_policy: String,
 }
 
 impl User {
     pub(crate) async fn summary(&self, path: &[u8]) -> Result<Summary> {
-        let top = self.stat(path).await?;
+        let (top, code) = tokio::join!(self.stat(path), self.erasure_coding_policy(path));
+        let top = top?;
         let is_directory = top.kind() == InodeKind::Directory;
         let usage = match is_directory {
             true => self.fs.usage(path, false).await,
@@ -56,7 +58,11 @@ impl User {
             totals,
             name_quota: quota.names.map_or(unlimited, u64::cast_signed),
             space_quota: quota.space.map_or(NO_QUOTA, u64::cast_signed),
-            erasure_coding_policy: if is_directory { "" } else { "Replicated" },
+            erasure_coding_policy: match code? {
+                Some(code) => policy_name(code),
+                None if is_directory => String::new(),
+                None => "Replicated".to_owned(),
+            },
         })
     }
 

@@ -16,7 +16,8 @@
 //! | `cluster` | defaults, space, storage policies |
 //! | `tokens` | delegation tokens |
 //! | `snapshots` | snapshots and their differences |
-//! | `absent` | what Cairn has not: erasure coding, storage types |
+//! | `erasure_coding` | erasure coding policies |
+//! | `absent` | refusals of storage types |
 //!
 //! Nothing is held while a body is read or written. Answers are those of Hadoop 3.
 
@@ -28,6 +29,7 @@ mod checksum;
 mod cluster;
 mod content;
 mod download;
+mod erasure_coding;
 mod locations;
 mod names;
 mod open_upload;
@@ -253,18 +255,19 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
         Operation::GetSnapshotDiffListing => snapshots::diff_listing(call).await,
         Operation::GetSnapshotList => snapshots::list(call).await,
         Operation::GetSnapshottableDirectoryList => snapshots::directories(call).await,
-        Operation::GetErasureCodingPolicies => absent::erasure_coding_policies(),
-        Operation::GetErasureCodingCodecs => absent::erasure_coding_codecs(),
+        Operation::GetErasureCodingPolicies => erasure_coding::list(call),
+        Operation::GetErasureCodingCodecs => erasure_coding::codecs(),
         Operation::GetDelegationToken => tokens::get(call).await,
         Operation::RenewDelegationToken => tokens::renew(call).await,
         Operation::CancelDelegationToken => tokens::cancel(call).await,
-        Operation::GetErasureCodingPolicy => absent::erasure_coding_policy(call).await,
-        Operation::SetErasureCodingPolicy => absent::set_erasure_coding_policy(call).await,
-        Operation::UnsetErasureCodingPolicy => absent::unset_erasure_coding_policy(call).await,
-        Operation::EnableErasureCodingPolicy
-        | Operation::DisableErasureCodingPolicy
-        | Operation::SatisfyStoragePolicy
-        | Operation::SetQuotaByStorageType => absent::refuse(call).await,
+        Operation::GetErasureCodingPolicy => erasure_coding::get(call).await,
+        Operation::SetErasureCodingPolicy => erasure_coding::set(call).await,
+        Operation::UnsetErasureCodingPolicy => erasure_coding::unset(call).await,
+        Operation::EnableErasureCodingPolicy => erasure_coding::enable(call),
+        Operation::DisableErasureCodingPolicy => erasure_coding::disable(),
+        Operation::SatisfyStoragePolicy | Operation::SetQuotaByStorageType => {
+            absent::refuse(call).await
+        }
     }
 }
 

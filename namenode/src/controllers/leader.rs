@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, try_join};
 
 use super::chunks::{Chunks, census, examine, instruct};
 use super::datanodes::{Datanodes, liveness};
-use super::jobs::{Jobs, scheduler};
+use super::jobs::{Jobs, convert, scheduler};
 use super::namespace::{Housekeeping, holds, keys, link_scan, reclaim, snapshots, trash, usage};
 use super::sessions::lock_waits::LockWaits;
 use super::sessions::{Sessions, expiry, leases};
@@ -37,6 +37,9 @@ pub(super) const LOOPS: &[(&str, Loop)] = &[
     }),
     ("controllers-examine", |it| Box::pin(it.examine())),
     ("controllers-jobs", |it| Box::pin(scheduler::run(&it.jobs))),
+    ("controllers-conversion", |it| {
+        Box::pin(convert::walk::run(&it.jobs))
+    }),
     ("controllers-link-scan", |it| {
         Box::pin(link_scan::run(&it.term))
     }),

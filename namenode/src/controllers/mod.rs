@@ -8,7 +8,7 @@
 //! status      counts and datanodes for the status, evidence for fsck, the order of replicas
 //! leader      the owners of one term's soft state
 //! namespace/  trash, usage, snapshots, reclaim, token keys, backup holds
-//! jobs/       the scheduler of repair, salvage, spread, compaction and balancing
+//! jobs/       the scheduler of repair, salvage, spread, compaction, balancing and conversion
 //! chunks/     what each chunk needs; reports, allocation, sync, deletion
 //! sessions/   the expiry of sessions and leases; lock waits
 //! datanodes/  registry, liveness, placement, outbox

@@ -4,30 +4,37 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, MapId};
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, SpaceReply};
 use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::storage::{StorageClass, StorageStatus};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::space::SpaceBreakdown;
 use rand::Rng;
 
 use super::chunks::decide::Health;
-use super::chunks::tracker::{Queue, Tally};
+use super::chunks::tracker::{Queue, Tally, Tracker};
 use super::datanodes::datanode::address;
+use super::datanodes::registry::Registry;
 use super::jobs::JobKind;
 use super::leader::Leader;
 use super::namespace::trash_overcount::trash_overcount;
 use super::term::settings;
 use crate::fsck::Evidence;
 use crate::redundancy::Standing;
-use crate::store::records::{ClusterRecord, ReplicaRecord};
-use crate::store::{Read, StoreError, datanode, dead_map, detached, orphan};
+use crate::store::records::{ChunkRecord, ClusterRecord, ReplicaRecord};
+use crate::store::{Read, StoreError, chunk, datanode, dead_map, detached, orphan};
 
 /// The rank of failed replicas, after all others.
-const FAILED: u8 = 3;
+const FAILED: u8 = 4;
+const AWAY: u8 = 3;
+/// The rank of a datanode that must fetch or decode a fragment.
+const DECODER: u8 = 2;
 /// What waits to be swept is counted up to this; a display needs no more.
 const SWEEPING_MAX: u64 = 10_000;
 
 /// The replicas of a chunk in the order in which readers should try them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ReplicaOrder {
+    /// The chunk is a fragment, and the list includes datanodes that can decode it.
+    pub is_fragment: bool,
     /// Best first, and shuffled among equals for clients that do not choose by themselves.
     pub datanodes: Vec<DatanodeId>,
     /// So many at the start are equally good.
@@ -39,27 +46,79 @@ pub struct ReplicaOrder {
 pub(super) fn order_replicas(leader: &Leader, replicas: &[ReplicaRecord]) -> ReplicaOrder {
     let mut ranked: Vec<(u8, u32, DatanodeId)> = leader.datanodes.with(|registry| {
         let mut rng = leader.term.rng();
-        let rank = |replica: &ReplicaRecord| {
-            let id = DatanodeId(replica.datanode);
-            let rank = match registry.condition(replica).standing {
-                Standing::Failed => FAILED,
-                Standing::Away => 2,
-                Standing::Unconfirmed => {
-                    u8::from(!registry.get(id).is_some_and(|it| it.is_alive()))
-                }
-                Standing::Good => 0,
-            };
-            (rank, rng.random(), id)
-        };
-        replicas.iter().map(rank).collect()
+        replicas
+            .iter()
+            .map(|it| (rank(registry, it), rng.random(), it.datanode.into()))
+            .collect()
     });
     ranked.sort_unstable();
     let best = ranked.first().map(|it| it.0);
     ReplicaOrder {
+        is_fragment: false,
         preferred_count: ranked.partition_point(|it| Some(it.0) == best),
         usable_count: ranked.partition_point(|it| it.0 != FAILED),
         datanodes: ranked.into_iter().map(|it| it.2).collect(),
     }
+}
+
+/// Lower is better.
+fn rank(registry: &Registry, replica: &ReplicaRecord) -> u8 {
+    match registry.condition(replica).standing {
+        Standing::Failed => FAILED,
+        Standing::Away => AWAY,
+        Standing::Unconfirmed => u8::from(
+            !registry
+                .get(replica.datanode.into())
+                .is_some_and(|it| it.is_alive()),
+        ),
+        Standing::Good => 0,
+    }
+}
+
+/// The holders of a fragment, and M other datanodes of its stripe. So one of them is alive while the
+/// stripe is readable, even if no failure has been noticed yet.
+pub(super) fn order_fragment(
+    leader: Option<&Leader>,
+    reader: &impl Read,
+    id: ChunkId,
+    record: &ChunkRecord,
+) -> Result<ReplicaOrder, StoreError> {
+    let rank = |it: &ReplicaRecord| {
+        leader.map_or(0, |leader| {
+            leader.datanodes.with(|registry| rank(registry, it))
+        })
+    };
+    let parent = chunk::get(reader, record.parent.unwrap_or_default().into())?;
+    let parent = parent.unwrap_or_default();
+    let stripe = parent.stripe.unwrap_or_default();
+    let mut ranked = Vec::from_iter(record.replicas.iter().map(|it| (rank(it), it.datanode)));
+    // `setrep -w` of Hadoop and of older releases waits until the list is as long as the replication.
+    let replication = parent.replication as usize;
+    let count = replication.max(ranked.len() + stripe.code.parity as usize);
+    let later = stripe.fragments().filter(|it| *it > id);
+    let mut others = later.chain(stripe.fragments().filter(|it| *it < id));
+    while ranked.len() < count
+        && let Some(other) = others.next()
+    {
+        let replicas = chunk::get(reader, other)?.unwrap_or_default().replicas;
+        let decoder = replicas
+            .iter()
+            .find(|it| rank(it) != AWAY && ranked.iter().all(|known| known.1 != it.datanode));
+        ranked.extend(decoder.map(|it| (DECODER, it.datanode)));
+    }
+    if replication > stripe.code.width() {
+        datanode::scan(reader, DatanodeId(0), &mut |id, _| {
+            ranked.extend(ranked.iter().all(|it| it.1 != id.0).then_some((AWAY, id.0)));
+            Ok(ranked.len() < replication)
+        })?;
+    }
+    ranked.sort_by_key(|it| it.0);
+    Ok(ReplicaOrder {
+        is_fragment: true,
+        preferred_count: 1,
+        usable_count: ranked.partition_point(|it| it.0 != FAILED),
+        datanodes: ranked.into_iter().map(|it| it.1.into()).collect(),
+    })
 }
 
 pub(super) fn fsck_evidence(leader: &Leader) -> Evidence {
@@ -70,6 +129,7 @@ pub(super) fn fsck_evidence(leader: &Leader) -> Evidence {
                 .queued(Queue::Rescue, ChunkId(0))
                 .collect(),
             rack_count: registry.topology().rack_count,
+            domains: registry.topology().domains,
             ..Evidence::default()
         };
         for datanode in registry.iter() {
@@ -161,11 +221,18 @@ pub(super) fn counts(leader: Option<&Leader>, reader: &impl Read) -> ClusterCoun
 
 pub(super) fn background(leader: &Leader) -> Result<BackgroundStatus, StoreError> {
     let mut status = BackgroundStatus::default();
-    status.settings = leader.term.cluster()?.background.unwrap_or_default();
+    let cluster = leader.term.cluster()?;
+    status.settings = cluster.background.unwrap_or_default();
     status.jobs = JobKind::ALL.map(|kind| leader.jobs.status(kind)).into();
     leader.chunks.with(|inventory, registry| {
         status.chunks_misplaced = inventory.tracker.total(Tally::Misplaced).chunks;
         status.chunks_delayed = inventory.tracker.total(Tally::Delayed).chunks;
+        status.storage = storage(&cluster, &inventory.tracker);
+        status.ssd_datanodes = registry
+            .iter()
+            .filter(|it| it.class() == StorageClass::Ssd)
+            .map(|it| it.id().0)
+            .collect();
         status.is_scanning = inventory.agenda.is_scanning() || registry.has_events();
         for datanode in registry.iter().filter(|it| !it.is_dead()) {
             status.reports_pending +=
@@ -176,6 +243,26 @@ pub(super) fn background(leader: &Leader) -> Result<BackgroundStatus, StoreError
         }
     });
     Ok(status)
+}
+
+fn storage(cluster: &ClusterRecord, tracker: &Tracker) -> StorageStatus {
+    let (mut status, record) = (StorageStatus::default(), cluster.storage());
+    let replication = cluster.settings.as_ref().map_or(0, |it| it.replication);
+    status.stripes = record.stripes;
+    status.stripes_degraded = tracker.total(Tally::StripeHealth(Health::Under)).chunks;
+    status.stripes_misplaced = tracker.total(Tally::MisplacedStripes).chunks;
+    status.stripes_unreadable = tracker
+        .total(Tally::StripeHealth(Health::Unavailable))
+        .chunks;
+    status.coded_bytes = record.coded_bytes;
+    status.fragment_bytes = record.fragment_bytes;
+    status.saved_bytes =
+        (record.coded_bytes * u64::from(replication)).saturating_sub(record.fragment_bytes);
+    status.newest_backup = record
+        .newest_backup
+        .filter(|_| record.policy_count > 0 || record.converted_ms > 0);
+    status.reclaimed_ms = record.reclaimed_ms;
+    status
 }
 
 fn held_bytes(leader: &Leader) -> u64 {

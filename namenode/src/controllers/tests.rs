@@ -94,6 +94,7 @@ impl Service for FakeDatanode {
         let results = request.instructions.iter().map(|order| {
             let failure = replicas.obey(order).err();
             InstructResult {
+                trailer_crc: None,
                 failure: failure.map(|code| Failure::from(code).into()),
                 hanging: replicas.hanging,
                 state: replicas.by_chunk.get(&order.chunk).cloned(),

@@ -2,6 +2,7 @@
 //! so a page may end in the middle of that.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use cairn_protocol::ids::{ChunkId, InodeId};
 use cairn_protocol::messages::admin::{FsckProblem, FsckReply};
@@ -9,9 +10,9 @@ use cairn_protocol::snapshot::is_read_only;
 
 use super::budget::Budget;
 use super::names::{self, FileName};
-use super::{Evidence, PASS_REPLICAS, loss, replica_problem};
+use super::{Evidence, PASS_REPLICAS, loss, replica_problem, stripes};
 use crate::store::records::ChunkRecord;
-use crate::store::{Read, StoreError, chunk, chunk_use};
+use crate::store::{Read, StoreError, chunk, chunk_use, stripe};
 
 /// Files of one chunk that are named.
 const FILES_MAX: u64 = 1_000;
@@ -84,7 +85,7 @@ pub(super) fn page(
             return Ok(false);
         }
         page.budget.step();
-        page.reply.chunks += 1;
+        page.reply.chunks += u64::from(!record.is_fragment());
         Ok(true)
     })?;
     Ok(page.reply)
@@ -105,9 +106,24 @@ impl<R: Read> Page<'_, R> {
         if record.live_bytes == 0 {
             return Ok(true);
         }
+        if let Some(records) = stripe::of(self.read, record)? {
+            let Some(found) = stripes::check(&records, self.evidence) else {
+                return Ok(true);
+            };
+            if self.name_files || found.problem.severe {
+                let is_done =
+                    self.report_per_file(id, |range| found.affects(range), found.problem.clone())?;
+                if is_done && found.problem.severe && self.position.named == 0 {
+                    self.report(found.for_survivor());
+                }
+                return Ok(is_done);
+            }
+            self.report(found.problem);
+            return Ok(true);
+        }
         if !self.position.is_past_loss {
             if let Some(problem) = loss(id, record)
-                && !self.report_per_file(id, record.held_length(), problem)?
+                && !self.report_per_file(id, |range| range.end > record.held_length(), problem)?
             {
                 return Ok(false);
             }
@@ -119,24 +135,24 @@ impl<R: Read> Page<'_, R> {
         if let Some(problem) = replica_problem(id, record, self.evidence) {
             // During a salvage it is not yet known which files are lost.
             if self.name_files || (problem.severe && !self.evidence.rescued.contains(&id)) {
-                return self.report_per_file(id, 0, problem);
+                return self.report_per_file(id, |_| true, problem);
             }
             self.report(problem);
         }
         Ok(true)
     }
 
-    /// Reports the problem for each file that uses bytes of the chunk from `start` on. False if
+    /// Reports the problem for each file that uses an affected range of the chunk. False if
     /// the page ends first.
     fn report_per_file(
         &mut self,
         id: ChunkId,
-        start: u64,
+        affects: impl Fn(Range<u64>) -> bool,
         problem: FsckProblem,
     ) -> Result<bool, StoreError> {
         let (mut owners, mut is_cut) = (BTreeSet::new(), false);
         chunk_use::scan(self.read, id, 0, &mut |chunk_use| {
-            if chunk_use.end() > start {
+            if affects(chunk_use.offset_in_chunk..chunk_use.end()) {
                 owners.insert(chunk_use.owner);
             }
             is_cut = owners.len() as u64 == FILES_MAX;

@@ -5,10 +5,10 @@ use cairn_protocol::messages::admin::{FileProblem, FsckFilesReply, FsckProblem};
 use cairn_protocol::snapshot::is_read_only;
 
 use super::budget::Budget;
-use super::{Evidence, LIMIT_DEFAULT, loss, replica_problem, violation};
+use super::{Evidence, LIMIT_DEFAULT, loss, replica_problem, stripes, violation};
 use crate::namespace::invariants::check_file_record;
 use crate::store::records::ExtentRecord;
-use crate::store::{Read, SnapshotReader, StoreError, chunk, extent, inode};
+use crate::store::{Read, SnapshotReader, StoreError, chunk, extent, inode, stripe};
 
 /// One page, which starts at `offset` in the first file.
 pub(crate) fn files_page(
@@ -101,6 +101,16 @@ impl<R: Read> Page<'_, R> {
             return Ok(());
         };
         let end = extent.offset_in_chunk.saturating_add(extent.length);
+        if let Some(records) = stripe::of(self.read, &record)? {
+            match stripes::check(&records, self.evidence) {
+                Some(found) if found.affects(extent.offset_in_chunk..end) => {
+                    self.report(file, found.problem)
+                }
+                Some(found) => self.report(file, found.for_survivor()),
+                None => {}
+            }
+            return Ok(());
+        }
         let lost = loss(id, &record).filter(|_| end > record.held_length());
         for problem in lost
             .into_iter()

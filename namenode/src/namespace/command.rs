@@ -7,6 +7,7 @@ use cairn_protocol::messages::background::BackgroundSettings;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::operation::Operation;
 use cairn_protocol::messages::snapshot::SnapshotPeriod;
+use cairn_protocol::messages::storage::{Code, StorageClass, StoragePolicy};
 use cairn_protocol::messages::trash::DeletionOrigin;
 
 /// One Raft entry: concurrent commands packed together by the leader (group commit).
@@ -29,7 +30,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -138,6 +139,57 @@ pub enum CommandKind {
     RequestFlush(RequestFlush),
     #[prost(message, tag = "191")]
     SetBackgroundSettings(SetBackgroundSettings),
+    #[prost(message, tag = "290")]
+    SetStoragePolicy(SetStoragePolicy),
+    #[prost(message, tag = "291")]
+    AllocateStripe(AllocateStripe),
+    #[prost(message, tag = "292")]
+    SealStripe(SealStripe),
+}
+
+/// Sets or removes the storage policy of a directory.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetStoragePolicy {
+    /// Must own the directory, or be the superuser.
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    /// The directory.
+    #[prost(bytes = "vec", tag = "2")]
+    pub path: Vec<u8>,
+    /// Absent to remove it.
+    #[prost(message, optional, tag = "3")]
+    pub policy: Option<StoragePolicy>,
+}
+
+/// Creates an empty coded chunk and its fragments. The outcome's id is that of the chunk.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AllocateStripe {
+    /// The code.
+    #[prost(message, required, tag = "1")]
+    pub code: Code,
+    /// The length that the chunk will have.
+    #[prost(uint64, tag = "2")]
+    pub length: u64,
+    /// The datanode of each fragment.
+    #[prost(uint64, repeated, tag = "3")]
+    pub datanodes: Vec<u64>,
+    /// The class of these datanodes.
+    #[prost(enumeration = "StorageClass", tag = "4")]
+    pub class: i32,
+}
+
+/// Every fragment of a new stripe is durable, so files may use it (I15).
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SealStripe {
+    /// The coded chunk.
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
+    /// The CRC32C of the trailer.
+    #[prost(uint32, tag = "2")]
+    pub trailer_crc: u32,
+    /// The incarnation of each fragment that confirmed its seal.
+    #[prost(uint64, repeated, tag = "3")]
+    pub confirmed: Vec<u64>,
 }
 
 /// Changes the limits of background work.
@@ -656,6 +708,12 @@ pub struct AllocateCompactionChunk {
     /// Where.
     #[prost(uint64, repeated, tag = "2")]
     pub datanodes: Vec<u64>,
+    /// The class of these datanodes. Level 12.
+    #[prost(enumeration = "StorageClass", tag = "3")]
+    pub class: i32,
+    /// The least capacity, for extents from before `chunk_size` was lowered. Level 12.
+    #[prost(uint64, tag = "4")]
+    pub capacity: u64,
 }
 
 /// Raises the feature level (ADR 11). It never decreases.
@@ -683,6 +741,9 @@ pub struct EndBackup {
     /// How long the complete backup holds its chunks. Absent: the hold is released.
     #[prost(uint64, optional, tag = "2")]
     pub hold_ms: Option<u64>,
+    /// The operator releases the hold, so converted chunks are not kept either. Level 12.
+    #[prost(bool, tag = "3")]
+    pub releases_converted: bool,
 }
 
 /// Pauses or resumes deletion, repair and balancing.

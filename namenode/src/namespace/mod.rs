@@ -22,6 +22,7 @@
 //! locks      advisory locks on ranges (I10)
 //! snapshot   read-only versions of directories (I14)
 //! replication a file's wish for replicas reaches its chunks
+//! storage_policy  which layout the bytes of a file should have
 //! ops        what clients ask for; internal: what only the leader proposes; read: queries
 //! ```
 
@@ -54,6 +55,7 @@ mod retry;
 mod retry_cache;
 mod shared;
 mod snapshot;
+pub(crate) mod storage_policy;
 mod trash;
 mod tree;
 mod usage;
@@ -71,10 +73,12 @@ pub use internal::recount::recount;
 pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub(crate) use quota::tree_entering_quota;
 pub use reach::check_reach;
+pub(crate) use read::storage::{StoragePage, effective_policy, storage_page};
 pub use read::{
     Interest, Onlooker, PurgeGain, check_remove_tree, find_name, list_trash, query,
     retain_reachable,
 };
+pub(crate) use replication::wanted_by;
 pub use shared::{is_shareable, is_shared_by_others};
 pub(crate) use snapshot::history::owner_of_map;
 pub use snapshot::prune::plan as plan_prune;

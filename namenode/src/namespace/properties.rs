@@ -95,6 +95,7 @@ impl CommandKind {
     /// its log, so the leader must not propose it earlier. `RaiseLevel` is the exception: its proposer asks all members first.
     pub fn level(&self) -> u32 {
         match self {
+            Self::EndBackup(it) if it.releases_converted => level::STORAGE,
             Self::BeginBackup(_)
             | Self::EndBackup(_)
             | Self::SetPaused(_)
@@ -114,6 +115,12 @@ impl CommandKind {
             Self::ExpireTrash(it) if it.is_early => level::RESTORES,
             Self::ExpireTrash(_) => level::TRASH,
             Self::SetBackgroundSettings(_) => level::SCALE,
+            Self::AllocateCompactionChunk(it) if it.class != 0 || it.capacity != 0 => {
+                level::STORAGE
+            }
+            Self::SetStoragePolicy(_) | Self::AllocateStripe(_) | Self::SealStripe(_) => {
+                level::STORAGE
+            }
             Self::Client(client) => {
                 let of_options = if client.clearance.is_some() {
                     level::SCALE

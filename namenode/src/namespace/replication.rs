@@ -125,7 +125,7 @@ fn wish_for(
 }
 
 /// The replicas that the file behind a use asks for, now or in a snapshot; 0 for a map that is only waiting for the sweep.
-fn wanted_by(read: &impl Read, owner: UseOwner) -> Result<u32, StoreError> {
+pub(crate) fn wanted_by(read: &impl Read, owner: UseOwner) -> Result<u32, StoreError> {
     let of_inode =
         |id| Ok::<_, StoreError>(store::inode::get(read, id)?.map_or(0, |it| it.replication));
     match owner {

@@ -1,8 +1,8 @@
 //! Founding, membership, the states of datanodes, and fsck.
 
 use cairn_protocol::messages::admin::{
-    AddNamenodeRequest, AdminReply, FoundClusterReply, FoundClusterRequest, FsckFilesRequest,
-    FsckRequest, GreetReply, RemoveNamenodeRequest, SetDatanodeStateRequest,
+    AddNamenodeRequest, AdminReply, DatanodeAdminState, FoundClusterReply, FoundClusterRequest,
+    FsckFilesRequest, FsckRequest, GreetReply, RemoveNamenodeRequest, SetDatanodeStateRequest,
     TransferLeadershipRequest,
 };
 use cairn_protocol::messages::common::Caller;
@@ -214,6 +214,10 @@ impl NamenodeService {
         } = request.decode()?;
         self.require_superuser(principal, caller, "change a datanode's state")
             .await?;
+        let _turn = match !forget && state == DatanodeAdminState::Maintenance as i32 {
+            true => Some(self.admit_maintenance(datanode.into()).await?),
+            false => None,
+        };
         let command = if forget {
             CommandKind::ForgetDatanode(ForgetDatanode { datanode })
         } else {

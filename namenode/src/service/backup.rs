@@ -99,6 +99,7 @@ impl NamenodeService {
                 let release = EndBackup {
                     backup,
                     hold_ms: None,
+                    releases_converted: false,
                 };
                 let _ = self.commit(CommandKind::EndBackup(release)).await;
                 return Err(internal(error));
@@ -157,8 +158,14 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "end a backup")
             .await?;
         self.exports.lock().remove(&backup);
-        self.commit(CommandKind::EndBackup(EndBackup { backup, hold_ms }))
-            .await?;
+        let releases_converted =
+            hold_ms.is_none() && self.has_level(cairn_protocol::level::STORAGE)?;
+        self.commit(CommandKind::EndBackup(EndBackup {
+            backup,
+            hold_ms,
+            releases_converted,
+        }))
+        .await?;
         Ok(Reply::new(&AdminReply {}))
     }
 }

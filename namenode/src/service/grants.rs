@@ -1,14 +1,18 @@
 //! Tokens and addresses: what answers need besides replicated state.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch};
 use cairn_protocol::limits::HEADER_BYTES_MAX;
-use cairn_protocol::messages::common::DatanodeAddress;
-use cairn_protocol::messages::datanode::{ClusterDirections, RangeDigest, TokenKeyMessage};
+use cairn_protocol::messages::common::{DatanodeAddress, ReplicaTarget};
+use cairn_protocol::messages::datanode::{
+    ClusterDirections, CopySource, RangeDigest, TokenKeyMessage,
+};
 use cairn_protocol::messages::operation::ChunkGrant;
 use cairn_protocol::messages::query::{LocatedExtents, LocatedFiles};
+use cairn_protocol::messages::stripe::StripeLocation;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::token::{self, Grant, GrantKind};
 use prost::Message;
@@ -18,6 +22,7 @@ use crate::consensus::clock::ClusterClock;
 use crate::controllers::ReplicaOrder;
 use crate::keys::key_ring;
 use crate::store::records::{ClusterRecord, DatanodeRecord};
+use crate::store::stripe::StripeRecords;
 use crate::store::{Read, StoreError, datanode};
 
 /// How long a token to read is good. Clients ask again in time; revoking a right takes this long.
@@ -120,18 +125,37 @@ pub(super) fn complete_extents(
     read: &impl Read,
     clock: &ClusterClock,
     located: &mut LocatedExtents,
-    order: impl Fn(ChunkId) -> Result<Option<ReplicaOrder>, StoreError>,
+    mut order: impl FnMut(ChunkId) -> Result<Option<ReplicaOrder>, StoreError>,
 ) -> Result<(), RpcError> {
     let cluster = read.cluster_record().map_err(internal)?;
     let now_ms = cluster_time_ms(clock, &cluster);
     let keys = key_ring(&cluster, now_ms)?;
     let expires_at_ms = now_ms + READ_TOKEN_LIFE_MS;
     located.expires_at_ms = expires_at_ms;
+    let (mut addresses, mut fragments) = (BTreeMap::new(), BTreeSet::new());
+    for chunk in &mut located.chunks {
+        // A follower knows nothing against any replica.
+        chunk.preferred_count = chunk.datanodes.len() as u32;
+        if let Some(order) = order(ChunkId(chunk.chunk)).map_err(internal)? {
+            chunk.datanodes = order.datanodes.iter().map(|id| id.0).collect();
+            chunk.bad = chunk.datanodes[order.usable_count..].to_vec();
+            chunk.preferred_count = order.preferred_count as u32;
+            fragments.extend(order.is_fragment.then_some(chunk.chunk));
+        }
+        for id in &chunk.datanodes {
+            if !addresses.contains_key(id)
+                && let Some(address) = address_of(read, DatanodeId(*id)).map_err(internal)?
+            {
+                addresses.insert(*id, address);
+            }
+        }
+    }
     for one in &mut located.extents {
         let extent = &one.extent;
-        let kind = GrantKind::Read {
-            offset: extent.offset_in_chunk,
-            len: extent.length,
+        let (offset, len) = (extent.offset_in_chunk, extent.length);
+        let kind = match fragments.contains(&extent.chunk) {
+            true => GrantKind::Decode { offset, len },
+            false => GrantKind::Read { offset, len },
         };
         one.token = token::mint(
             &keys,
@@ -141,23 +165,6 @@ pub(super) fn complete_extents(
                 expires_at_ms,
             },
         );
-    }
-    let mut addresses = BTreeMap::new();
-    for chunk in &mut located.chunks {
-        // A follower knows nothing against any replica.
-        chunk.preferred_count = chunk.datanodes.len() as u32;
-        if let Some(order) = order(ChunkId(chunk.chunk)).map_err(internal)? {
-            chunk.datanodes = order.datanodes.iter().map(|id| id.0).collect();
-            chunk.bad = chunk.datanodes[order.usable_count..].to_vec();
-            chunk.preferred_count = order.preferred_count as u32;
-        }
-        for id in &chunk.datanodes {
-            if !addresses.contains_key(id)
-                && let Some(address) = address_of(read, DatanodeId(*id)).map_err(internal)?
-            {
-                addresses.insert(*id, address);
-            }
-        }
     }
     located.datanodes = addresses.into_values().collect();
     Ok(())
@@ -171,8 +178,14 @@ pub(super) fn complete_files(
     order: impl Fn(ChunkId) -> Result<Option<ReplicaOrder>, StoreError>,
 ) -> Result<(), RpcError> {
     let (mut count, mut bytes) = (0, 0);
+    // Small files share their chunks.
+    let mut orders = BTreeMap::new();
+    let mut order = |id| match orders.entry(id) {
+        Entry::Occupied(known) => Ok(Option::clone(known.get())),
+        Entry::Vacant(unknown) => Ok(unknown.insert(order(id)?).clone()),
+    };
     for file in &mut located.files {
-        complete_extents(read, clock, file, &order)?;
+        complete_extents(read, clock, file, &mut order)?;
         bytes += file.encoded_len();
         // The other half leaves ample room for inode handles.
         if bytes > HEADER_BYTES_MAX / 2 {
@@ -182,4 +195,43 @@ pub(super) fn complete_files(
     }
     located.files.truncate(count);
     Ok(())
+}
+
+/// The fragments of a stripe for a datanode. Its tokens permit no decoding, so reads cannot loop.
+pub(super) fn locate_stripe(
+    read: &impl Read,
+    clock: &ClusterClock,
+    records: &StripeRecords,
+) -> Result<StripeLocation, RpcError> {
+    let cluster = read.cluster_record().map_err(internal)?;
+    let now_ms = cluster_time_ms(clock, &cluster);
+    let keys = key_ring(&cluster, now_ms)?;
+    let mut fragments = Vec::new();
+    for (chunk, record) in records.iter() {
+        let mut sources = Vec::new();
+        for replica in record.replicas.iter().rev() {
+            let datanode = address_of(read, replica.datanode.into()).map_err(internal)?;
+            sources.extend(datanode.map(|datanode| ReplicaTarget {
+                datanode,
+                incarnation: replica.incarnation,
+            }));
+        }
+        let grant = Grant {
+            chunk,
+            kind: GrantKind::Read {
+                offset: 0,
+                len: record.length,
+            },
+            expires_at_ms: now_ms + READ_TOKEN_LIFE_MS,
+        };
+        fragments.push(CopySource {
+            chunk: chunk.0,
+            sources,
+            token: token::mint(&keys, &grant),
+        });
+    }
+    Ok(StripeLocation {
+        stripe: records.stripe,
+        fragments,
+    })
 }

@@ -37,7 +37,7 @@ impl NamenodeService {
     }
 
     /// All datanodes. Fails with a retryable error while some may still register with this leader.
-    fn settled_datanodes(&self) -> Result<Vec<DatanodeStatus>, RpcError> {
+    pub(super) fn settled_datanodes(&self) -> Result<Vec<DatanodeStatus>, RpcError> {
         let datanodes = self.controllers.datanode_statuses().map_err(internal)?;
         let is_awaited =
             |it: &DatanodeStatus| it.heartbeat_age_ms == u64::MAX && it.silent_ms < REGISTRATION_MS;

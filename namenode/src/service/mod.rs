@@ -30,6 +30,7 @@ mod slow;
 mod snapshots;
 mod status;
 mod status_frame;
+mod storage;
 mod subscriptions;
 mod synced_files;
 mod tokens;
@@ -116,6 +117,8 @@ pub(crate) struct NamenodeService {
     certificates: watch::Receiver<Option<CertificateExpiry>>,
     /// Held from reading the settings until their change is applied.
     changing_settings: tokio::sync::Mutex<()>,
+    /// Held from the check of a maintenance until it is applied, so that two do not count on each other.
+    entering_maintenance: tokio::sync::Mutex<()>,
     address: String,
     hdfs: HdfsAddresses,
     gateway_ports: Vec<u32>,
@@ -154,6 +157,7 @@ impl NamenodeService {
             exports: parts.exports,
             certificates: parts.certificates,
             changing_settings: tokio::sync::Mutex::default(),
+            entering_maintenance: tokio::sync::Mutex::default(),
             address: parts.address,
             hdfs: parts.hdfs,
             gateway_ports: parts.gateway_ports,
@@ -251,6 +255,11 @@ impl NamenodeService {
             Method::RegisterNames => self.register_names(principal, request).await,
             Method::RetireName => self.retire_name(principal, request).await,
             Method::RegisterDatanode => self.register_datanode(peer, request).await,
+            Method::SetStoragePolicy => self.set_storage_policy(principal, request).await,
+            Method::GetStoragePolicy => self.storage_policy(principal, request).await,
+            Method::StorageUsage => self.storage_usage(principal, request).await,
+            Method::AssessLayout => self.assess_layout(&request),
+            Method::LocateStripe => self.locate_stripe(request).await,
             Method::Heartbeat => self.heartbeat(request),
             Method::ReplicaReport => self.replica_report(request).await,
             Method::FoundCluster => self.found_cluster(principal, request).await,
@@ -329,6 +338,7 @@ impl Service for NamenodeService {
         [
             Method::FindName,
             Method::Fsck,
+            Method::StorageUsage,
             Method::FsckFiles,
             Method::ListLeasedFiles,
             Method::ListTrash,

@@ -71,9 +71,10 @@ fn token_wanted() -> RpcError {
 /// The role without whose certificate a method is refused.
 fn needed_role(method: Method) -> Option<Role> {
     match method {
-        Method::RegisterDatanode | Method::Heartbeat | Method::ReplicaReport => {
-            Some(Role::Datanode)
-        }
+        Method::RegisterDatanode
+        | Method::Heartbeat
+        | Method::ReplicaReport
+        | Method::LocateStripe => Some(Role::Datanode),
         Method::Greet
         | Method::RaftAppend
         | Method::RaftVote
@@ -296,6 +297,7 @@ impl NamenodeService {
                 | Method::ChangeToken
                 | Method::RegisterNames
                 | Method::RetireName
+                | Method::SetStoragePolicy
         );
         if !denied && !is_change {
             return;

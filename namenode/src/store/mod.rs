@@ -51,6 +51,7 @@ pub mod session_lock;
 pub mod session_nonce;
 pub mod snapshot;
 pub mod snapshottable;
+pub mod stripe;
 pub mod token_of_user;
 pub mod trash;
 pub mod usage;

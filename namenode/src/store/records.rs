@@ -1,10 +1,14 @@
 //! The values of the tables (prost; field numbers are an on-disk format). Keys are in the file of each key kind.
 
+use cairn_protocol::messages::stripe::Stripe;
+
+use super::stripe::StorageRecord;
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::backup::BackupHold;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::lease::Lease;
 use cairn_protocol::messages::lock::LockMode;
+use cairn_protocol::messages::storage::{Layout, StorageClass, StoragePolicy};
 
 /// One extent, inline in an inode or as a value of the extent table.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -168,6 +172,9 @@ pub struct InodeRecord {
     /// The version at which a file without an object record got its content; 0 for `version`. Level 9.
     #[prost(uint64, tag = "150")]
     pub content_version: u64,
+    /// The storage policy of this directory. Level 12.
+    #[prost(message, optional, boxed, tag = "290")]
+    pub storage_policy: Option<Box<StoragePolicy>>,
 }
 
 /// One grant of a shared delegation.
@@ -297,16 +304,42 @@ pub struct ChunkRecord {
     /// The part of `live_bytes` that only snapshots use; exact unless the chunk is listed as overcounted. Level 7.
     #[prost(uint64, tag = "45")]
     pub snapshot_bytes: u64,
+    /// Present in a coded chunk, which has uses but no replicas. Level 12.
+    #[prost(message, optional, tag = "17")]
+    pub stripe: Option<Stripe>,
+    /// In a fragment, which has a replica but no uses: the id of its coded chunk. Level 12.
+    #[prost(uint64, optional, tag = "18")]
+    pub parent: Option<u64>,
+    /// The class that it was converted to. Level 12.
+    #[prost(enumeration = "StorageClass", tag = "19")]
+    pub class: i32,
+    /// Some of its bytes were moved to a chunk with another layout. Level 12.
+    #[prost(bool, tag = "20")]
+    pub is_converted: bool,
 }
 
 impl ChunkRecord {
+    /// How its bytes are stored.
+    pub fn layout(&self) -> Layout {
+        Layout::new(self.stripe.map(|it| it.code), self.class())
+    }
+
+    /// Whether it is a fragment of a coded chunk.
+    pub fn is_fragment(&self) -> bool {
+        self.parent.is_some()
+    }
+
     /// How long its replicas are to be once it is sealed: the committed length, without what is lost.
     pub fn held_length(&self) -> u64 {
         self.length.saturating_sub(self.lost_bytes)
     }
 
-    /// Whether no file uses this chunk any more, but one of these backups may.
-    pub fn is_held(&self, id: ChunkId, holds: &[BackupHold]) -> bool {
+    /// Whether no file uses this chunk any more, but a backup may.
+    pub fn is_held(&self, id: ChunkId, cluster: &ClusterRecord) -> bool {
+        let newest = cluster
+            .storage()
+            .newest_backup
+            .filter(|_| self.is_converted);
         let unused_since_ms = self.settled_ns / 1_000_000;
         let covers = |hold: &BackupHold| {
             unused_since_ms >= hold.begun_ms && hold.chunk_limit.is_none_or(|limit| id.0 < limit)
@@ -314,7 +347,8 @@ impl ChunkRecord {
         self.state() == ChunkState::Sealed
             && self.live_bytes == 0
             && self.length > 0
-            && holds.iter().any(covers)
+            && !self.is_fragment()
+            && cluster.holds.iter().chain(&newest).any(covers)
     }
 }
 
@@ -567,9 +601,22 @@ pub struct ClusterRecord {
     /// Absent until the operator changes one of them. Level 10.
     #[prost(message, optional, tag = "190")]
     pub background: Option<cairn_protocol::messages::background::BackgroundSettings>,
+    /// Absent before the first storage policy or backup. Level 12.
+    #[prost(message, optional, tag = "290")]
+    pub storage: Option<StorageRecord>,
 }
 
 impl ClusterRecord {
+    /// The counters of storage policies.
+    pub fn storage(&self) -> StorageRecord {
+        self.storage.unwrap_or_default()
+    }
+
+    /// The same, to be changed.
+    pub fn storage_mut(&mut self) -> &mut StorageRecord {
+        self.storage.get_or_insert_default()
+    }
+
     /// Whether the cluster is read-only until an operator ends its recovery.
     pub fn is_recovering(&self) -> bool {
         self.recovery.as_ref().is_some_and(|it| it.in_progress)

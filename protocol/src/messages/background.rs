@@ -19,7 +19,7 @@ pub struct BackgroundSettings {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct JobStatus {
-    /// `repair`, `salvage`, `spread`, `compaction` or `balance`. Later releases may add others.
+    /// `repair`, `salvage`, `spread`, `compaction`, `balance` or `conversion`. Later releases may add others.
     #[prost(string, tag = "1")]
     pub kind: String,
     /// Chunks that still need this work, including those in progress. An estimate for `balance`.
@@ -78,4 +78,10 @@ pub struct BackgroundStatus {
     /// The leader has chunks left to scan, so its counts may be too low.
     #[prost(bool, tag = "7")]
     pub is_scanning: bool,
+    /// The coded data.
+    #[prost(message, required, tag = "8")]
+    pub storage: super::storage::StorageStatus,
+    /// The ids of the datanodes whose storage class is `ssd`.
+    #[prost(uint64, repeated, tag = "9")]
+    pub ssd_datanodes: Vec<u64>,
 }

@@ -127,6 +127,9 @@ pub struct RegisterDatanodeRequest {
     /// `host:port` of its HDFS data port; empty if it has none.
     #[prost(string, tag = "15")]
     pub hdfs_data_address: String,
+    /// Its storage class is `ssd`.
+    #[prost(bool, tag = "290")]
+    pub is_ssd: bool,
 }
 
 /// Key for tokens.
@@ -342,7 +345,7 @@ pub struct Instruction {
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
     /// What to do.
-    #[prost(oneof = "InstructionKind", tags = "10, 11, 12, 13, 14")]
+    #[prost(oneof = "InstructionKind", tags = "10, 11, 12, 13, 14, 15")]
     pub kind: Option<InstructionKind>,
 }
 
@@ -360,6 +363,8 @@ pub enum InstructionKind {
     Sync(SyncReplica),
     #[prost(message, tag = "14")]
     Verify(VerifyReplica),
+    #[prost(message, tag = "15")]
+    Encode(super::stripe::EncodeStripe),
 }
 
 /// Cut to the length, fsync, seal.
@@ -463,6 +468,9 @@ pub struct InstructResult {
     /// It failed while the disk of the replica does not answer.
     #[prost(bool, tag = "3")]
     pub hanging: bool,
+    /// After `Encode`: the CRC32C of the trailer.
+    #[prost(fixed32, optional, tag = "290")]
+    pub trailer_crc: Option<u32>,
 }
 
 #[cfg(test)]

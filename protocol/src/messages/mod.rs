@@ -21,6 +21,8 @@ pub mod quota;
 pub mod session;
 pub mod snapshot;
 pub mod status_page;
+pub mod storage;
+pub mod stripe;
 pub mod transfer;
 pub mod trash;
 pub mod user_token;

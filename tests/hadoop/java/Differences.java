@@ -23,7 +23,7 @@ final class Differences {
       new Field(Rule.IGNORED, "DatanodeInfo\\.(lastUpdateMonotonic|lastBlockReport.*)"),
       // Cairn's block tokens name the file, so they exist without security too.
       new Field(Rule.IGNORED, "LocatedBlock\\.blockToken"),
-      // Cairn has one storage policy, no erasure coding, and its own limit on snapshots.
+      // Cairn has one storage policy, and its own erasure coding policies and limit on snapshots.
       new Field(Rule.IGNORED, ".*\\.(policies|replicationFallbackPolicy|ecPolicies|codec|snapshot_quota)|ECTopologyVerifierResult.*"),
       // Cairn also marks an ACL in the mode, where Hadoop 2's clients look for it.
       new Field(Rule.MODE, "FsPermission\\.perm"),
@@ -73,7 +73,6 @@ final class Differences {
       new Difference("rename2", "IOException .* under source", OTHER_FAULT),
       new Difference(".*", "SnapshotAccessControlException", "FileNotFoundException"),
       new Difference("concat", "SnapshotException", "HadoopIllegalArgumentException"),
-      new Difference("setErasureCodingPolicy", "ok", "HadoopIllegalArgumentException"),
       // These change nothing. If they did, the trees would differ.
       new Difference("setOwner", "AccessControlException .*does not belong", "ok"),
       new Difference("rename", "AccessControlException", "true"),

@@ -72,6 +72,10 @@ pub struct ClusterOptions {
     pub http: Option<GatewaySettings>,
     /// The feature level at which the cluster is founded.
     pub founding_level: u32,
+    /// Changes the configuration of the datanode with this index.
+    pub configure_datanode: fn(usize, &mut DatanodeConfig),
+    /// Disks in memory for single datanodes, by index.
+    pub own_disks: Vec<SimDisk>,
 }
 
 impl ClusterOptions {
@@ -106,6 +110,8 @@ impl Default for ClusterOptions {
             scrub_rate: ByteSize::new(0),
             controllers: eager_controllers(),
             http: None,
+            configure_datanode: |_, _| {},
+            own_disks: Vec::new(),
             founding_level: cairn_protocol::level::SUPPORTED,
         }
     }
@@ -325,12 +331,18 @@ impl MiniCluster {
     /// Starts a datanode, or one that was killed. It may come back at another port.
     pub async fn start_datanode(&mut self, index: usize) -> anyhow::Result<()> {
         let mut config = self.datanode_config(index);
+        (self.options.configure_datanode)(index, &mut config);
         let listening = http::listen(&self.options).await?;
         let http = listening.as_ref().map(|listening| listening.bound());
         config.http = http.map_or_else(String::new, |bound| bound.to_string());
         let tasks = Tasks::new();
         let rng = StdRng::seed_from_u64(self.rng.next_u64());
-        let disk: Arc<dyn Disk> = match &self.options.datanode_disk {
+        let disk: Arc<dyn Disk> = match self
+            .options
+            .own_disks
+            .get(index)
+            .or(self.options.datanode_disk.as_ref())
+        {
             Some(disk) => Arc::new(disk.clone()),
             None => Arc::new(RealDisk),
         };

@@ -84,7 +84,9 @@ impl MiniCluster {
         self.until("fsck finds nothing", async || {
             let problems = self.fsck(client).await?;
             let heals = |problem: &String| {
-                problem.starts_with("under-replicated") || problem.starts_with("unavailable")
+                ["under-replicated", "degraded", "unavailable"]
+                    .iter()
+                    .any(|kind| problem.starts_with(kind))
             };
             if !problems.iter().all(heals) {
                 broken = Some(problems);
@@ -205,7 +207,7 @@ impl MiniCluster {
             let mut expected: BTreeMap<usize, BTreeSet<ChunkId>> = BTreeMap::new();
             for (id, record) in self.chunks().await? {
                 ensure!(
-                    record.replicas.len() == record.replication as usize,
+                    record.stripe.is_some() || record.replicas.len() == record.replication as usize,
                     "chunk {id} has {} replicas of {}",
                     record.replicas.len(),
                     record.replication

@@ -1,7 +1,7 @@
 //! The simulated machines: what runs on them, their disks, and what can be done to them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,8 +21,9 @@ use cairn_namenode::consensus::types::Runtime;
 use cairn_namenode::controllers::ControllerOptions;
 use cairn_namenode::store::Store;
 use cairn_namenode::{Doors, Namenode, NamenodeConfig};
-use cairn_protocol::ids::NamenodeId;
+use cairn_protocol::ids::{ChunkId, NamenodeId};
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::stripe::Stripe;
 use futures::FutureExt;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -113,8 +114,10 @@ pub(crate) struct Cluster {
     pub(crate) rng: StdRng,
     /// Datanodes that lost power, in order: what was written before may be lost on them.
     pub(crate) power_losses: Rc<RefCell<Vec<usize>>>,
-    /// Data files of which one replica was damaged.
-    pub(crate) rotten: BTreeSet<String>,
+    /// Chunks of which one replica was damaged.
+    pub(crate) damaged: BTreeSet<ChunkId>,
+    /// All stripes that the coding drill has seen.
+    pub(crate) stripes: BTreeMap<ChunkId, Stripe>,
     /// Datanodes one of whose disks has failed, and which.
     pub(crate) failed_disks: BTreeSet<(usize, PathBuf)>,
     /// The namenode whose place the spare one has taken, once it has.
@@ -148,7 +151,8 @@ impl Cluster {
             trace,
             rng,
             power_losses: Rc::default(),
-            rotten: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            stripes: BTreeMap::new(),
             failed_disks: BTreeSet::new(),
             replaced: Rc::default(),
             recycled: Arc::default(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_daemon::disk::Disk;
 use cairn_daemon::disk::sim::SimDisk;
-use cairn_protocol::ids::NamenodeId;
+use cairn_protocol::ids::{ChunkId, NamenodeId};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -414,21 +414,21 @@ impl Cluster {
         self.power_losses.borrow_mut().push(index);
     }
 
-    /// Flips a bit in one replica on this datanode, of a chunk of which no other replica was damaged.
+    /// Flips a bit in one replica on this datanode, of a chunk that tolerates it.
     /// Whether there was one.
     pub(crate) fn rot(&mut self, index: usize) -> bool {
         let disk = self.datanodes[index].disk.clone();
         let files = data_files(&disk);
         let whole = files
             .into_iter()
-            .filter(|(path, _)| !self.rotten.contains(&chunk_of(path)));
+            .filter(|(path, _)| self.may_damage(chunk_of(path)));
         let whole: Vec<_> = whole.collect();
         if whole.is_empty() {
             return false;
         }
         let (path, len) = whole[self.rng.random_range(0..whole.len())].clone();
         let offset = self.rng.random_range(0..len);
-        self.rotten.insert(chunk_of(&path));
+        self.damaged.insert(chunk_of(&path));
         let flipped = disk.flip_bit(&path, offset);
         let (name, path) = (&self.datanodes[index].name, path.display());
         self.trace.event(format!(
@@ -489,10 +489,10 @@ fn volume_path(volume: usize) -> PathBuf {
     PathBuf::from(format!("/volume-{volume}"))
 }
 
-fn chunk_of(path: &Path) -> String {
-    path.file_name()
-        .map(|name| name.to_string_lossy().into_owned())
-        .unwrap_or_default()
+/// The chunk of a data file.
+pub(crate) fn chunk_of(path: &Path) -> ChunkId {
+    let name = path.file_stem().unwrap_or_default().to_string_lossy();
+    ChunkId(u64::from_str_radix(&name, 16).expect("a data file is named after its chunk"))
 }
 
 /// Data files with something in them, with their lengths.

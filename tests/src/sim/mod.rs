@@ -8,7 +8,7 @@
 //! options    how large and how fast a cluster is, from the seed
 //! cluster    hosts, disks, and what can be done to them
 //! faults     what goes wrong when, from the seed
-//! drills     faults of several steps: a rollback, a damaged table, an upgrade
+//! drills     faults of several steps: a rollback, a damaged table, an upgrade, erasure coding
 //! image      copies of a namenode's directories
 //! workload   what clients do; model: what they may rely on
 //! held       holders of delegated directories and those who visit them
@@ -17,6 +17,7 @@
 //! checks     invariants of the state of each namenode, as it runs
 //! verify     after healing: everything acknowledged is there, the cluster is whole again
 //! spread     after healing: replicas are in as many racks as possible
+//! stripes    destroys fragments; after healing: all are intact, and none is leaked
 //! run        one seed from founding to verdict
 //! scenarios  named histories that random seeds may take long to find
 //! recycling  counts log segments that live again
@@ -37,6 +38,7 @@ mod recycling;
 mod run;
 mod scenarios;
 mod spread;
+mod stripes;
 mod trace;
 mod verify;
 mod workload;

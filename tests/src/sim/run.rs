@@ -14,13 +14,14 @@ use super::cluster::{Cluster, connect};
 use super::drills::{Coverage, Drills};
 use super::faults::{self, Fault};
 use super::held::{self, Held, Holder, Visitor};
-use super::model::{ClientModel, Models};
+use super::model::{ClientModel, FileModel, Models};
 use super::options::Options;
 use super::scenarios::keep_lying;
 use super::spread;
 use super::trace::Trace;
 use super::verify::Verifier;
 use super::workload::{RECORDS, Worker};
+use crate::harness::content;
 
 /// How long faults happen.
 const FAULTS_FOR: Duration = Duration::from_secs(9);
@@ -32,6 +33,9 @@ const SEEDS_PER_HELD: u64 = 4;
 
 /// How many seeds there are for one that has caching readers.
 const SEEDS_PER_CACHING: u64 = 3;
+
+/// A file of this size is enough for a stripe, whatever the chunk size.
+const ARCHIVE_BYTES: usize = 1_100_000;
 
 /// How a run ended.
 #[derive(Debug)]
@@ -88,6 +92,11 @@ pub fn run_seed(seed: u64, held: bool) -> Report {
     let mut operations = StdRng::seed_from_u64(seed ^ 0xD211_1500);
     let mut more_faults = faults::draw_slow_links(&mut operations, FAULTS_FOR);
     let mut drills = Drills::draw(&mut operations, &mut options, FAULTS_FOR);
+    // Five is coprime to the other periods, so coding meets holders and caching readers too.
+    if matches!(seed % 5, 0 | 2) {
+        let coding = StdRng::seed_from_u64(seed ^ 0xC_0DED);
+        drills.add_coding(coding, &mut options, FAULTS_FOR);
+    }
     trace.event(format!("seed {seed}: {options:?}"));
     match Cluster::new(seed, options, trace.clone()) {
         Ok(mut cluster) => {
@@ -132,6 +141,9 @@ fn run(
     };
     let clients = rng.random_range(2..=3);
     prepare(cluster, &models, clients)?;
+    if drills.has_coding() {
+        write_archive(cluster, &models)?;
+    }
     let stop = Rc::new(Cell::new(false));
     let mut names = client_names(clients);
     if let Some(mut rng) = caching_rng {
@@ -208,6 +220,24 @@ fn prepare(cluster: &mut Cluster, models: &Models, clients: usize) -> anyhow::Re
         });
     }
     cluster.run_clients(Duration::from_secs(30), "setup")
+}
+
+/// Gives the first client a file to convert, in case faults keep it from writing enough.
+fn write_archive(cluster: &mut Cluster, models: &Models) -> anyhow::Result<()> {
+    let (path, bytes) = ("/c0/archive", content(1, ARCHIVE_BYTES));
+    let mut file = FileModel::new(bytes.to_vec(), 0);
+    file.synced(&[]);
+    models.clients.borrow_mut()[0]
+        .files
+        .insert(path.to_owned(), file);
+    let config = cluster.client_config("archive-setup");
+    cluster.client("archive-setup", async move {
+        let fs = connect(&config, 10).await?;
+        fs.write_file(path, bytes, &Default::default()).await?;
+        fs.sync(path).await?;
+        Ok(fs.close().await?)
+    });
+    cluster.run_clients(Duration::from_secs(30), "writing the archive")
 }
 
 fn client_names(clients: usize) -> Vec<String> {
@@ -293,9 +323,12 @@ fn suffer(
     let more = more_faults.into_iter();
     schedule.extend(more.map(|(after, fault)| (start + after, fault)));
     schedule.sort_by_key(|(at, _)| *at);
+    let has_rot = schedule
+        .iter()
+        .any(|(_, it)| matches!(it, Fault::BitRot(_)));
     let mut schedule = schedule.into_iter().peekable();
     let mut next_check = start;
-    drills.begin_at(start);
+    drills.begin_at(cluster, start, has_rot);
     while cluster.now() < end {
         cluster.step();
         while let Some((_, fault)) = schedule.next_if(|(at, _)| *at <= cluster.now()) {

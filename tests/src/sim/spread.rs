@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cairn_namenode::store::{chunk, datanode};
+use cairn_namenode::store::stripe::StripeRecords;
+use cairn_namenode::store::{chunk, datanode, stripe};
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::admin::DatanodeAdminState;
 
@@ -30,7 +31,7 @@ pub(crate) fn wait_until_restored(cluster: &mut Cluster) -> anyhow::Result<()> {
     }
 }
 
-/// Describes each chunk in use that is in fewer racks than it could be.
+/// Describes each chunk in use that is in fewer racks than it could be, and each crowded stripe.
 pub(crate) fn misplaced(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
     cluster.run_until(RESTORED_WITHIN, "a leader", |it, _| it.leader().is_some())?;
     let store = cluster.leader().and_then(|leader| cluster.store(leader));
@@ -47,6 +48,14 @@ pub(crate) fn misplaced(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
     let power_losses = BTreeSet::from_iter(cluster.power_losses.borrow().clone()).len();
     let mut chunks = Vec::new();
     chunk::scan(&snapshot, ChunkId(0), &mut |id, record| {
+        if record.live_bytes > 0
+            && let Some(records) = stripe::of(&snapshot, &record)?
+        {
+            if !is_spread(&records, &racks) {
+                chunks.push(format!("stripe {id} is crowded or incomplete"));
+            }
+            return Ok(true);
+        }
         // Power losses may have destroyed every replica of unsynced data, leaving nothing to copy.
         let may_be_lost = power_losses >= 2 && record.synced_length < record.length;
         let replicas = record.replicas.iter();
@@ -58,4 +67,14 @@ pub(crate) fn misplaced(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
         Ok(true)
     })?;
     Ok(chunks)
+}
+
+/// Whether each fragment has its own datanode, with at most M in any one of several racks.
+fn is_spread(records: &StripeRecords, racks: &BTreeMap<u64, String>) -> bool {
+    let code = records.stripe.code;
+    let replicas = records.fragments.iter().filter_map(|it| it.replicas.last());
+    let holders = BTreeMap::from_iter(replicas.filter_map(|it| racks.get_key_value(&it.datanode)));
+    let fits = |rack| holders.values().filter(|it| **it == rack).count() <= code.parity as usize;
+    let has_one_rack = BTreeSet::from_iter(racks.values()).len() == 1;
+    holders.len() == code.width() && (has_one_rack || racks.values().all(fits))
 }

@@ -10,6 +10,7 @@ mod bad_input;
 mod corruption;
 mod datanode_loss;
 mod delegations;
+mod erasure;
 mod files;
 mod forged_raft;
 mod fragmented;

@@ -11,6 +11,7 @@ mod console;
 mod copies;
 mod docs;
 mod drills;
+mod erasure;
 mod failures;
 mod fingers;
 mod guards;

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, POLL_INTERVAL};
-use crate::layout::{self, RACK_DATANODES, REPLICATION};
+use crate::layout::{self, CODE, RACK_DATANODES, REPLICATION};
 use crate::report::{Goal, Report};
 use crate::session::Session;
 
@@ -79,6 +79,15 @@ pub async fn rack(cluster: &mut Cluster, report: &mut Report) -> Result<()> {
         cluster.namenodes.declared_deaths()? >= deaths + rack.len(),
         "the logs do not show the rack's datanodes as dead, so false deaths cannot be counted"
     );
+    if cluster.size.stripes > 0 {
+        let rebuilds: u64 = cluster
+            .datanodes
+            .iter()
+            .map(|it| it.replicas().rebuilds)
+            .sum();
+        ensure!(rebuilds > 0, "no fragment was rebuilt");
+        report.add("repair: rebuilds started", rebuilds as f64, Goal::None);
+    }
     let returned = Instant::now();
     rack.iter().for_each(|datanode| datanode.restart());
     cluster.wait_verified().await?;
@@ -147,8 +156,8 @@ async fn check_placement(cluster: &Cluster, report: &mut Report, name: &str) {
     report.add(&figure, count_misplaced(cluster) as f64, Goal::AtMost(0.0));
 }
 
-/// Counts the chunks that do not have exactly three replicas in three racks, by what the fakes hold
-/// and not by the leader's account. Unchanged chunks are placed correctly by construction.
+/// Counts the misplaced chunks by what the fakes hold, and not by the leader's account. Unchanged
+/// chunks are placed correctly by construction.
 fn count_misplaced(cluster: &Cluster) -> usize {
     let mut changed: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     for datanode in cluster.datanodes.iter() {
@@ -156,17 +165,39 @@ fn count_misplaced(cluster: &Cluster) -> usize {
             changed.entry(chunk).or_default().insert(datanode.id);
         }
     }
-    changed.retain(|&chunk, holders| {
-        holders.extend(cluster.size.holders(chunk));
-        holders.retain(|id| {
+    let holders = |chunk| {
+        let mut ids = changed.get(&chunk).cloned().unwrap_or_default();
+        ids.extend(cluster.size.holders(chunk));
+        ids.retain(|id| {
             cluster.datanodes[*id as usize - 1]
                 .replicas()
                 .get(chunk)
                 .is_some()
         });
-        let racks = BTreeSet::from_iter(holders.iter().copied().map(layout::rack));
-        // Compaction leaves chunks without any replica.
-        !holders.is_empty() && [holders.len(), racks.len()] != [REPLICATION as usize; 2]
-    });
-    changed.len()
+        ids
+    };
+    let is_placed = |chunk| match cluster.size.stripe(chunk) {
+        Some(stripe) => {
+            is_stripe_placed(&Vec::from_iter(stripe.fragments().map(|it| holders(it.0))))
+        }
+        None => are_replicas_placed(&holders(chunk)),
+    };
+    changed.keys().filter(|chunk| !is_placed(**chunk)).count()
+}
+
+/// Three replicas in three racks, or none, as compaction leaves its sources.
+fn are_replicas_placed(holders: &BTreeSet<u64>) -> bool {
+    let racks = BTreeSet::from_iter(holders.iter().copied().map(layout::rack));
+    holders.is_empty() || [holders.len(), racks.len()] == [REPLICATION as usize; 2]
+}
+
+/// Each fragment once, on a datanode of its own, and at most M of them in a rack.
+fn is_stripe_placed(holders: &[BTreeSet<u64>]) -> bool {
+    let datanodes = BTreeSet::from_iter(holders.iter().flatten().copied());
+    let racks = Vec::from_iter(datanodes.iter().copied().map(layout::rack));
+    holders.iter().all(|it| it.len() == 1)
+        && datanodes.len() == holders.len()
+        && racks
+            .chunk_by(u64::eq)
+            .all(|it| it.len() <= CODE.parity as usize)
 }

@@ -2,10 +2,11 @@
 
 use std::io::Write;
 
+use cairn_client::{ErrorCode, StorageStatus};
 use clap::Args;
 
 use crate::output::{Align, Table, time_to_minute};
-use crate::session::Session;
+use crate::session::{Session, complain};
 
 /// List the backups whose data the cluster keeps, or release their holds.
 #[derive(Debug, Args)]
@@ -19,8 +20,18 @@ pub(super) struct Holds {
 impl Holds {
     pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         let holds = session.fs.status_summary().await?.holds;
+        let storage = match session.fs.background_status().await {
+            Err(error) if error.code() == ErrorCode::NotSupported => StorageStatus::default(),
+            status => status?.storage,
+        };
+        let newest = storage.newest_backup;
+        let expired = newest.filter(|newest| holds.iter().all(|it| it.backup != newest.backup));
         for backup in &self.release {
-            if holds.iter().any(|hold| hold.backup == *backup) {
+            if holds
+                .iter()
+                .chain(&expired)
+                .any(|hold| hold.backup == *backup)
+            {
                 session.fs.end_backup(*backup, None).await?;
                 writeln!(session.out, "released {backup}")?;
             } else {
@@ -32,8 +43,8 @@ impl Holds {
         }
         let mut table = Table::new(&[Align::Right, Align::Left, Align::Left, Align::Left]);
         table.row(["ID", "BEGUN", "HELD UNTIL", "STATE"].map(str::to_owned));
+        let time = |ms: u64| time_to_minute(ms.saturating_mul(1_000_000));
         for hold in holds {
-            let time = |ms: u64| time_to_minute(ms.saturating_mul(1_000_000));
             let state = hold.chunk_limit.map_or("unfinished", |_| "complete");
             table.row([
                 hold.backup.to_string(),
@@ -42,6 +53,28 @@ impl Holds {
                 state.to_owned(),
             ]);
         }
-        Ok(table.print(&mut session.out, "  ")?)
+        if let Some(hold) = expired {
+            table.row([
+                hold.backup.to_string(),
+                time(hold.begun_ms),
+                "the next backup".to_owned(),
+                "converted data only".to_owned(),
+            ]);
+        }
+        table.print(&mut session.out, "  ")?;
+        if let Some(newest) = newest {
+            complain(format_args!(
+                "the originals of converted data are kept for backup {} until a newer one is complete; an older \
+backup stops restoring converted files when its hold ends",
+                newest.backup
+            ));
+        }
+        if storage.reclaimed_ms > 0 {
+            complain(format_args!(
+                "backups up to {} that are not listed no longer restore the files that were converted after them",
+                time(storage.reclaimed_ms)
+            ));
+        }
+        Ok(())
     }
 }

@@ -4,7 +4,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use cairn_client::counted;
+use cairn_daemon::clock::Clock;
 use cairn_namenode::NamenodeConfig;
+use cairn_namenode::backup::Backup;
 use cairn_namenode::recovery::recover;
 use cairn_protocol::config;
 use clap::Args;
@@ -31,6 +33,9 @@ pub(super) struct Recover {
     /// Address at which other processes will reach the namenode. Overrides `advertise`.
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "config")]
     advertise: Option<String>,
+    /// Use an older backup even though files that were converted since may be unreadable.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Recover {
@@ -43,6 +48,17 @@ impl Recover {
         let advertise = self.advertise.or(settings.advertise);
         settings.advertise = advertise.filter(|address| !address.is_empty());
         settings.validate()?;
+        if !self.force
+            && let Ok(Some(backup)) = Backup::find(&self.source)
+            && let Some(newer) = backup.superseded_by(Clock::system().now_ns() / 1_000_000)?
+        {
+            anyhow::bail!(
+                "the hold of {} has ended, so files that a storage policy has converted since may be unreadable. \
+Nothing was changed: use {}, or accept the loss with --force",
+                backup.path.display(),
+                newer.path.display()
+            );
+        }
         let recovered = recover(&self.source, &settings).await?;
         let (term, index) = recovered.last_entry;
         writeln!(

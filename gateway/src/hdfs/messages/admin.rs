@@ -84,11 +84,4 @@ messages! {
     CorruptFilesReply {
         1 required message page: CorruptFiles,
     }
-    TopologyResult {
-        1 required string message: String,
-        2 required bool is_supported: bool,
-    }
-    TopologyReply {
-        1 required message result: TopologyResult,
-    }
 }

@@ -24,6 +24,7 @@ macro_rules! messages {
 
 pub(super) mod admin;
 pub(super) mod common;
+pub(super) mod erasure_coding;
 pub(super) mod namenode;
 pub(super) mod rpc;
 pub(super) mod snapshots;

@@ -1,6 +1,8 @@
 //! Calls about the cluster, and plain answers to the probes for features that Cairn lacks.
 
+use cairn_client::StorageStatus;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::admin::ClusterCounts;
 use cairn_protocol::names::UNREGISTERED_ID;
 
 use super::call::Call;
@@ -42,7 +44,7 @@ pub(super) async fn fs_stats(call: &mut Call, (): ()) -> Result<FsStatsReply> {
         .statfs()
         .await
         .map_err(|error| call.user.fail(error))?;
-    let blocks = replicated_stats(call, ()).await?;
+    let blocks = block_stats(&call.gateways().await?.status.counts);
     Ok(FsStatsReply {
         capacity: space.capacity_bytes,
         used: space.used_bytes,
@@ -55,20 +57,38 @@ pub(super) async fn fs_stats(call: &mut Call, (): ()) -> Result<FsStatsReply> {
 }
 
 /// Counts chunks, as `/jmx` does. The leader does not count missing chunks by their replication.
-pub(super) async fn replicated_stats(call: &mut Call, (): ()) -> Result<ReplicatedStatsReply> {
-    let counts = &call.gateways().await?.status.counts;
-    Ok(ReplicatedStatsReply {
+fn block_stats(counts: &ClusterCounts) -> ReplicatedStatsReply {
+    ReplicatedStatsReply {
         under_replicated: counts.chunks_under_replicated,
         corrupt: counts.chunks_lossy,
         missing: counts.chunks_unavailable + counts.chunks_lossy,
         pending_deletion: counts.chunks_dead,
         ..ReplicatedStatsReply::default()
+    }
+}
+
+pub(super) async fn replicated_stats(call: &mut Call, (): ()) -> Result<ReplicatedStatsReply> {
+    let coded = erasure_coded_stats(call, ()).await?;
+    let status = call.user.gateway_fs.status_summary().await;
+    let all = block_stats(&status.map_err(|error| call.user.fail(error))?.counts);
+    Ok(ReplicatedStatsReply {
+        under_replicated: all.under_replicated.saturating_sub(coded.low_redundancy),
+        missing: all.missing.saturating_sub(coded.missing),
+        ..all
     })
 }
 
-/// Nothing is erasure-coded.
-pub(super) async fn erasure_coded_stats(_: &mut Call, (): ()) -> Result<ErasureCodedStatsReply> {
-    Ok(ErasureCodedStatsReply::default())
+/// Counts stripes. An older leader has none.
+pub(super) async fn erasure_coded_stats(call: &mut Call, (): ()) -> Result<ErasureCodedStatsReply> {
+    let storage = match call.user.gateway_fs.background_status().await {
+        Err(error) if error.code() == ErrorCode::NotSupported => StorageStatus::default(),
+        result => result.map_err(|error| call.user.fail(error))?.storage,
+    };
+    Ok(ErasureCodedStatsReply {
+        low_redundancy: storage.stripes_degraded,
+        missing: storage.stripes_unreadable,
+        ..ErasureCodedStatsReply::default()
+    })
 }
 
 pub(super) async fn safe_mode(_: &mut Call, action: NumberMessage) -> Result<BooleanReply> {
@@ -117,7 +137,7 @@ pub(super) async fn empty_page(_: &mut Call, (): ()) -> Result<EmptyPageReply> {
     Ok(EmptyPageReply { has_more: false })
 }
 
-/// An empty answer: there is no such key, token, zone, policy or codec, no datanode is marked as slow, and
+/// An empty answer: there is no such key, token or zone, no datanode is marked as slow, and
 /// every read is linearizable. Gateways report bad replicas themselves.
 pub(super) async fn nothing(_: &mut Call, (): ()) -> Result<()> {
     Ok(())

@@ -7,8 +7,8 @@ use prost::Message;
 
 use super::call::Call;
 use super::{
-    batched_listing, cluster, datanode_report, file_reports, metadata, names, policies, query,
-    snapshots, summary, unserved, write,
+    batched_listing, cluster, datanode_report, erasure_coding, file_reports, metadata, names,
+    policies, query, snapshots, summary, unserved, write,
 };
 use crate::hadoop::{Exception, Refusal, Result};
 use crate::hdfs::connection::decode;
@@ -110,18 +110,19 @@ methods! {
     "getStoragePolicy" Query policies::storage,
     "setStoragePolicy" Query policies::set_storage,
     "unsetStoragePolicy" Query policies::unset_storage,
-    "getErasureCodingPolicy" Query policies::erasure_coding,
-    "setErasureCodingPolicy" Query policies::set_erasure_coding,
-    "unsetErasureCodingPolicy" Query policies::unset_erasure_coding,
-    "getECTopologyResultForPolicies" Query policies::topology,
-    "getErasureCodingCodecs" Query cluster::nothing,
+    "getErasureCodingPolicies" Query erasure_coding::list,
+    "getErasureCodingCodecs" Query erasure_coding::codecs,
+    "enableErasureCodingPolicy" Query erasure_coding::enable,
+    "getErasureCodingPolicy" Query erasure_coding::get,
+    "setErasureCodingPolicy" Change erasure_coding::set,
+    "unsetErasureCodingPolicy" Change erasure_coding::unset,
+    "getECTopologyResultForPolicies" Query erasure_coding::topology,
     "listCachePools" Query cluster::empty_page,
     "listCacheDirectives" Query cluster::empty_page,
     "listEncryptionZones" Query cluster::empty_page,
     "listReencryptionStatus" Query cluster::empty_page,
     "getEnclosingRoot" Query cluster::enclosing_root,
     "getEZForPath" Query cluster::nothing,
-    "getErasureCodingPolicies" Query cluster::nothing,
     "allowSnapshot" Change snapshots::allow,
     "disallowSnapshot" Change snapshots::disallow,
     "createSnapshot" Change snapshots::create,

@@ -10,6 +10,7 @@ mod batched_listing;
 mod call;
 mod cluster;
 mod datanode_report;
+mod erasure_coding;
 mod file_reports;
 mod metadata;
 mod methods;

@@ -1,10 +1,9 @@
-//! Calls about storage and erasure coding policies.
+//! Calls about storage policies.
 
 use super::call::Call;
 use crate::hadoop::Result;
-use crate::hadoop::policies::{HOT, HOT_ID, no_erasure_coding};
+use crate::hadoop::policies::{HOT, HOT_ID};
 use crate::hdfs::block::DISK;
-use crate::hdfs::messages::admin::{NameList, TopologyReply, TopologyResult};
 use crate::hdfs::messages::namenode::{
     PathRequest, PathTextRequest, StoragePoliciesReply, StoragePolicy, StorageTypes,
 };
@@ -40,34 +39,4 @@ pub(super) async fn set_storage(call: &mut Call, request: PathTextRequest) -> Re
 pub(super) async fn unset_storage(call: &mut Call, request: PathRequest) -> Result<()> {
     let path = &*call.path(&request.path).await?;
     call.user.set_storage_policy(path, HOT).await
-}
-
-/// A reply without a policy means replication.
-pub(super) async fn erasure_coding(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = &*call.path(&request.path).await?;
-    call.user.check_policy_access(path).await
-}
-
-pub(super) async fn set_erasure_coding(call: &mut Call, request: PathTextRequest) -> Result<()> {
-    let path = &*call.path(&request.path).await?;
-    call.user
-        .set_erasure_coding_policy(path, &request.text)
-        .await
-}
-
-pub(super) async fn unset_erasure_coding(call: &mut Call, request: PathRequest) -> Result<()> {
-    let path = &*call.path(&request.path).await?;
-    call.user.unset_erasure_coding_policy(path).await
-}
-
-/// Whether there are enough racks for these policies; without any, for the enabled ones.
-pub(super) async fn topology(_: &mut Call, policies: NameList) -> Result<TopologyReply> {
-    if let Some(name) = policies.names.first() {
-        return Err(no_erasure_coding(name));
-    }
-    let result = TopologyResult {
-        message: "No erasure coding policy is given: Cairn only replicates".to_owned(),
-        is_supported: true,
-    };
-    Ok(TopologyReply { result })
 }

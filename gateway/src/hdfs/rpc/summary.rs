@@ -19,7 +19,7 @@ pub(super) async fn content_summary(
         quota: found.name_quota.cast_unsigned(),
         space: found.totals.space,
         space_quota: found.space_quota.cast_unsigned(),
-        erasure_coding_policy: Some(found.erasure_coding_policy.to_owned()),
+        erasure_coding_policy: Some(found.erasure_coding_policy),
     };
     Ok(ContentSummaryReply { summary })
 }

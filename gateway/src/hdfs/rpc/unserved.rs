@@ -3,6 +3,7 @@
 //! The class is always `RpcNoSuchMethodException`. An older HDFS sends that too, so it is the one
 //! that callers of optional methods expect.
 
+use crate::hadoop::erasure_coding::FIXED_POLICIES;
 use crate::hadoop::{Exception, Refusal};
 use crate::hdfs::messages::rpc::MethodHeader;
 
@@ -39,7 +40,7 @@ fn method_advice(method: &str) -> Option<&'static str> {
         "renewDelegationToken" | "cancelDelegationToken" => {
             "hdfs:// has no tokens; for those of WebHDFS, use `dfs token renew` or `dfs token revoke`"
         }
-        "satisfyStoragePolicy" => "every file already has the only storage policy, HOT",
+        "satisfyStoragePolicy" => "data moves automatically; see `dfs storage status`",
         "addCacheDirective"
         | "modifyCacheDirective"
         | "removeCacheDirective"
@@ -49,11 +50,8 @@ fn method_advice(method: &str) -> Option<&'static str> {
         "createEncryptionZone" | "reencryptEncryptionZone" => {
             "Cairn has no encryption zones; encrypt the disks of the nodes"
         }
-        "addErasureCodingPolicies"
-        | "removeErasureCodingPolicy"
-        | "enableErasureCodingPolicy"
-        | "disableErasureCodingPolicy" => {
-            "Cairn has no erasure coding; `dfs setrep` sets the number of replicas"
+        "addErasureCodingPolicies" | "removeErasureCodingPolicy" | "disableErasureCodingPolicy" => {
+            FIXED_POLICIES
         }
         _ => return None,
     })

@@ -40,7 +40,9 @@ pub(super) async fn create(call: &mut Call, request: CreateRequest) -> Result<St
         .erasure_coding_policy
         .is_some_and(|name| !["", "replication"].contains(&name.as_str()))
     {
-        return Err(Refusal::unsupported("erasure coding is not supported"));
+        return Err(Refusal::unsupported(
+            "a file cannot have its own erasure coding policy: set one on its directory",
+        ));
     }
     if request.flags & CREATE == 0 {
         // Without this flag, the file must exist.

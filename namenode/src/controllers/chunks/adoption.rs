@@ -65,7 +65,8 @@ impl Adoption {
         if !state.sealed && state.length > record.held_length() {
             self.longer.insert((id, datanode));
         }
-        let is_needed = record.live_bytes > 0 || record.is_held(id, &cluster.holds);
+        let is_needed =
+            record.is_fragment() || record.live_bytes > 0 || record.is_held(id, cluster);
         if !is_needed || namespace::adopted(record, command(datanode, state)).is_none() {
             return false;
         }

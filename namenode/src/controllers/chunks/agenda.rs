@@ -12,6 +12,7 @@ use roaring::RoaringTreemap;
 use tokio::time::Instant;
 
 use crate::controllers::datanodes::registry::Event;
+use crate::store::records::ClusterRecord;
 
 /// What a chunk can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +53,8 @@ pub(crate) struct Agenda {
     /// The lowest number of racks from which the cluster has grown since the last census began.
     fewest_racks: Option<usize>,
     replication_max: u32,
+    /// The limits on the spread of stripes have changed since the last census began.
+    has_new_domains: bool,
     /// What the current step has taken and not examined yet.
     has_assignment: bool,
     has_assigned_scan: bool,
@@ -111,13 +114,22 @@ impl Agenda {
             Event::NewRack(before) => {
                 self.fewest_racks = Some(self.fewest_racks.map_or(before, |it| it.min(before)))
             }
+            Event::NewDomains => self.has_new_domains = true,
             Event::Chunk(chunk) => self.touch(chunk),
         }
     }
 
-    pub(super) fn set_holds(&mut self, holds: &[BackupHold]) {
+    pub(super) fn set_cluster(&mut self, cluster: &ClusterRecord) {
+        self.has_new_domains &= cluster.storage().stripes > 0;
+        let holds = Vec::from_iter(
+            cluster
+                .holds
+                .iter()
+                .copied()
+                .chain(cluster.storage().newest_backup),
+        );
         if self.holds != holds {
-            self.holds = holds.to_vec();
+            self.holds = holds;
             self.fire(Trigger::Holds);
         }
     }
@@ -128,12 +140,15 @@ impl Agenda {
 
     /// Whether a chunk that was spread over all racks may now be in too few.
     pub(super) fn is_census_due(&self) -> bool {
-        self.fewest_racks
-            .is_some_and(|racks| racks.max(1) < self.replication_max as usize)
+        self.has_new_domains
+            || self
+                .fewest_racks
+                .is_some_and(|racks| racks.max(1) < self.replication_max as usize)
     }
 
     pub(super) fn begin_census(&mut self) {
         (self.is_census_done, self.fewest_racks) = (false, None);
+        self.has_new_domains = false;
     }
 
     pub(super) fn end_census(&mut self) {

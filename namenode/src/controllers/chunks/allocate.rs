@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
+use cairn_protocol::messages::storage::StorageClass;
 use cairn_protocol::rpc::RpcError;
 use rand::rngs::StdRng;
 
@@ -144,6 +145,7 @@ impl Writer<'_> {
         let requirements = Requirements {
             free_bytes: &|it| self.free_bytes(it),
             is_busy: &|_| false,
+            class: StorageClass::Ssd,
         };
         choose(registry, count, self.host, &requirements, rng).or_else(|_| {
             // The datanodes that registered first may happen to be the full ones.

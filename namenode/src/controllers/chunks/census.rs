@@ -11,6 +11,7 @@ use cairn_daemon::blocking;
 use cairn_protocol::digest::sealed_replica;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::datanode::RangeDigest;
+use cairn_protocol::messages::storage::Code;
 use roaring::RoaringTreemap;
 
 use super::Chunks;
@@ -18,6 +19,7 @@ use super::decide::is_sparse;
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::report::ExpectedRange;
 use crate::redundancy::{Condition, Redundancy, Standing};
+use crate::spread::{Domains, Site};
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
 use crate::store::{Read, StoreError, chunk};
 
@@ -73,6 +75,9 @@ struct Holder {
 pub(super) struct Census {
     holders: BTreeMap<DatanodeId, Holder>,
     rack_count: usize,
+    domains: Domains,
+    /// The code of the last coded chunk, and the sites of its fragments so far.
+    stripe: (Code, Vec<Site>),
     next: u64,
     /// Later chunks are examined when they are created.
     end: u64,
@@ -106,6 +111,8 @@ impl Census {
             holders: holders.collect(),
             rack_count: registry.topology().rack_count,
             next: 0,
+            domains: registry.topology().domains,
+            stripe: Default::default(),
             end: cluster.next_chunk,
             range_len: with_digests.then_some(cluster.chunk_count / RANGE_COUNT + 1),
             range_start: 0,
@@ -131,15 +138,27 @@ impl Census {
             conditions.clear();
             self.add(id, &record, &mut conditions);
             if !self.is_sound(&record, &conditions) {
-                suspects.insert(id.0);
+                suspects.insert(record.parent.unwrap_or(id.0));
             }
             Ok(true)
         })?;
         Ok(suspects)
     }
 
-    fn is_sound(&self, record: &ChunkRecord, conditions: &[Condition]) -> bool {
+    fn is_sound(&mut self, record: &ChunkRecord, conditions: &[Condition]) -> bool {
+        let (code, sites) = &mut self.stripe;
+        if let Some(stripe) = record.stripe {
+            *code = stripe.code;
+            sites.clear();
+            return record.live_bytes > 0 && !is_sparse(record);
+        }
         let redundancy = Redundancy::of(record, conditions.iter().copied());
+        if record.is_fragment() && redundancy.is_exact() {
+            let site = (record.replicas[0].datanode.into(), conditions[0].place);
+            let is_spread = self.domains.excess(*code, site, sites).is_zero();
+            sites.push(site);
+            return is_spread;
+        }
         record.state() == ChunkState::Sealed
             && record.live_bytes > 0
             && !is_sparse(record)
@@ -166,6 +185,9 @@ impl Census {
                 holder.incarnations.push(replica.incarnation);
                 holder.has_unsealed |= record.state() != ChunkState::Sealed;
             }
+        }
+        if record.is_fragment() {
+            return;
         }
         self.count += 1;
         self.replication_max = self.replication_max.max(record.replication);

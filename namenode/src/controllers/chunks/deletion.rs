@@ -13,11 +13,13 @@ use tokio::time::Instant;
 use super::Inventory;
 use super::examine::Context;
 use super::proposal::{Proposal, replica_pairs};
+use super::stripe::StripeView;
 use super::view::{redundancy, views};
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::{ReplicaId, TOKEN_LIFE};
 use crate::namespace::command::AddReplica;
 use crate::store::records::{ChunkRecord, ChunkState};
+use crate::store::stripe::StripeRecords;
 
 /// Limits the reconsideration of postponed deletions to about 10,000 a second.
 const DELAY_MICROS_PER_REPLICA: u64 = 100;
@@ -74,11 +76,12 @@ impl Inventory {
         context: &Context<'_>,
         replica: ReplicaId,
         record: Option<&ChunkRecord>,
+        stripe: Option<&StripeRecords>,
     ) -> Option<Proposal> {
         if self.transfers.contains(replica) {
             return None;
         }
-        match judge(registry, context, replica, record) {
+        match judge(registry, context, replica, record, stripe) {
             Outcome::Keep => {}
             Outcome::Postpone => self
                 .deletions
@@ -151,6 +154,7 @@ fn judge(
     context: &Context<'_>,
     replica: ReplicaId,
     record: Option<&ChunkRecord>,
+    stripe: Option<&StripeRecords>,
 ) -> Outcome {
     // A dead datanode reports the replica again when it returns.
     let Some(datanode) = registry.get(replica.datanode).filter(|it| !it.is_dead()) else {
@@ -175,10 +179,13 @@ fn judge(
     let redundancy = redundancy(record, &views(registry, record));
     let is_safe = match datanode.evidence().was_verified(replica.incarnation) {
         true => redundancy.surplus().is_some(),
-        false => redundancy.is_repairable(),
+        false => {
+            redundancy.is_repairable()
+                || stripe.is_some_and(|it| StripeView::new(registry, it).is_repairable())
+        }
     };
-    let is_unused =
-        record.live_bytes == 0 && !record.is_held(replica.chunk, &context.cluster.holds);
+    let (id, used) = stripe.map_or((replica.chunk, record), |it| (it.id(), &it.parent));
+    let is_unused = used.live_bytes == 0 && !used.is_held(id, context.cluster);
     if is_unused || is_safe {
         return Outcome::Delete;
     }

@@ -3,7 +3,7 @@
 //! This loop alone removes replicas from records and decides deletions. It awaits its proposals
 //! before it reads again, so it never counts a replica that it has removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::controllers::term::Term;
 use crate::namespace::command::DeclareLost;
 use crate::redundancy::Standing;
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
+use crate::store::stripe::{self, StripeRecords};
 use crate::store::{Read, StoreError, chunk, replica};
 
 /// Scans pause while this many instructions wait. Deletions pause at half of it.
@@ -62,6 +63,8 @@ pub(super) struct Records {
     pub cluster: ClusterRecord,
     chunks: Vec<(ChunkId, Option<ChunkRecord>)>,
     deletions: Vec<(ReplicaId, Option<ChunkRecord>)>,
+    /// The stripes that any of these belong to.
+    stripes: BTreeMap<u64, StripeRecords>,
     rest_of_scan: Option<(DatanodeId, ChunkId)>,
 }
 
@@ -92,10 +95,27 @@ impl Records {
         let deletions = deletions
             .into_iter()
             .map(|it| Ok((it, chunk::get(reader, it.chunk)?)));
+        let mut chunks: Vec<_> = chunks.collect::<Result<_, StoreError>>()?;
+        let deletions: Vec<_> = deletions.collect::<Result<_, StoreError>>()?;
+        let mut stripes = BTreeMap::new();
+        for record in chunks
+            .iter()
+            .flat_map(|it| &it.1)
+            .chain(deletions.iter().flat_map(|it| &it.1))
+        {
+            if record.parent.is_none_or(|id| !stripes.contains_key(&id)) {
+                stripes.extend(stripe::of(reader, record)?.map(|it| (it.stripe.chunk, it)));
+            }
+        }
+        chunks.retain(|it| {
+            it.1.as_ref()
+                .is_none_or(|it| it.stripe.is_none() && !it.is_fragment())
+        });
         Ok(Self {
             cluster: reader.cluster_record()?,
-            chunks: chunks.collect::<Result<_, StoreError>>()?,
-            deletions: deletions.collect::<Result<_, StoreError>>()?,
+            chunks,
+            deletions,
+            stripes,
             rest_of_scan,
         })
     }
@@ -151,7 +171,10 @@ async fn step(chunks: &Chunks) -> Result<bool, StoreError> {
 
 /// The bytes that rewriting the chunk would write, on all replicas together.
 pub(crate) fn rewrite_bytes(record: &ChunkRecord) -> u32 {
-    let bytes = record.live_bytes.saturating_mul(record.replication.into());
+    let bytes = match record.stripe {
+        Some(it) => record.live_bytes * it.code.width() as u64 / u64::from(it.code.data),
+        None => record.live_bytes.saturating_mul(record.replication.into()),
+    };
     bytes.try_into().unwrap_or(u32::MAX)
 }
 
@@ -176,7 +199,7 @@ impl Inventory {
         if has_recovered || !is_halted {
             self.agenda.fire(Trigger::Resumption);
         }
-        self.agenda.set_holds(&cluster.holds);
+        self.agenda.set_cluster(cluster);
         self.agenda.retry_targets(now, options.no_target_after);
         let waiting = registry.outbox().count();
         let deletions = match is_halted || waiting >= OUTBOX_MAX / 2 {
@@ -198,7 +221,7 @@ impl Inventory {
         records: &Records,
         unresponsive: &BTreeSet<SessionId>,
     ) -> Vec<Proposal> {
-        self.agenda.set_holds(&context.cluster.holds);
+        self.agenda.set_cluster(context.cluster);
         let mut proposals = Vec::new();
         for &(id, ref record) in &records.chunks {
             let Some(record) = record else {
@@ -219,8 +242,20 @@ impl Inventory {
                 proposals.extend(self.examine(registry, context, (id, record), is_abandoned));
             }
         }
+        for stripe in records.stripes.values() {
+            proposals.extend(self.examine_stripe(registry, context, stripe));
+        }
         for (replica, record) in &records.deletions {
-            proposals.extend(self.consider_deletion(registry, context, *replica, record.as_ref()));
+            let stripe = record
+                .as_ref()
+                .and_then(|it| records.stripes.get(&it.parent?));
+            proposals.extend(self.consider_deletion(
+                registry,
+                context,
+                *replica,
+                record.as_ref(),
+                stripe,
+            ));
         }
         self.agenda.complete(records.rest_of_scan);
         proposals
@@ -244,7 +279,7 @@ impl Inventory {
             is_seal_due: false,
             no_target: has_failed && count_targets(registry, record, 1) == 0,
             is_uncopyable: self.tracker.get(id).is_uncopyable,
-            held: record.is_held(id, &context.cluster.holds),
+            held: record.is_held(id, context.cluster),
             rack_count: registry.topology().rack_count,
             awaited: awaited.count(),
             origin: self.transfers.origin(id),
@@ -347,7 +382,12 @@ impl Inventory {
 
     /// Sealing continues during a pause, because writers depend on it. It truncates replicas, so it
     /// waits if the metadata may be older than they are. A copy only joins a queue.
-    fn is_allowed_while_halted(&self, registry: &Registry, id: ChunkId, action: Action) -> bool {
+    pub(super) fn is_allowed_while_halted(
+        &self,
+        registry: &Registry,
+        id: ChunkId,
+        action: Action,
+    ) -> bool {
         let is_stale = registry.topology().ahead.is_some();
         match action {
             Action::Seal => !is_stale,
@@ -386,11 +426,8 @@ impl Inventory {
             length: record.length.try_into().unwrap_or(u32::MAX),
             rewrite_bytes: rewrite_bytes(record),
             copy,
-            stage: match (before.stage, copy) {
-                (CopyStage::Running, _) => CopyStage::Running,
-                (_, Some(_)) => CopyStage::Queued,
-                (_, None) => CopyStage::Idle,
-            },
+            stage: before.stage.next(copy),
+            is_coded: false,
             is_unplaceable: before.is_unplaceable
                 && (copy.is_some() || record.state() != ChunkState::Sealed),
             blocks_decommission: before.blocks_decommission && copy.is_some(),
@@ -433,7 +470,7 @@ fn has_other_rack(registry: &Registry, record: &ChunkRecord, views: &[ReplicaVie
 }
 
 /// Queues the instruction for an action, or returns its proposal. Jobs find theirs in the tracker.
-fn perform(
+pub(super) fn perform(
     registry: &mut Registry,
     (chunk, record): (ChunkId, &ChunkRecord),
     action: Action,

@@ -11,10 +11,12 @@ pub(super) mod census;
 pub(super) mod decide;
 mod deletion;
 pub(super) mod examine;
+mod examine_stripe;
 pub(super) mod instruct;
 mod proposal;
 mod reconcile;
 pub(super) mod reports;
+pub(super) mod stripe;
 pub(super) mod sync;
 #[cfg(test)]
 mod tests;

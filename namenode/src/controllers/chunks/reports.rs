@@ -194,7 +194,8 @@ impl Inventory {
             && let Some(record) = record
         {
             match meaning {
-                Meaning::Verified if !self.tracker.contains(chunk) => {}
+                Meaning::Verified
+                    if !self.tracker.contains(record.parent.map_or(chunk, ChunkId)) => {}
                 // The datanode holds something else in the place of a listed replica, if any.
                 Meaning::Unlisted | Meaning::Foreign => {
                     self.suspect_missing(registry, datanode, chunk, record)

@@ -187,6 +187,7 @@ impl World {
                 InstructionKind::Sync(_) => "sync",
                 InstructionKind::Verify(_) => "verify",
                 InstructionKind::Copy(_) => "copy",
+                InstructionKind::Encode(_) => "encode",
             });
             orders.entry(bundle.datanode.0).or_default().extend(names);
             self.registry.outbox().complete(&bundle);

@@ -23,6 +23,8 @@ pub(crate) struct Entry {
     /// For lack of a target, it keeps a datanode from leaving.
     pub blocks_decommission: bool,
     pub is_misplaced: bool,
+    /// It is coded, and this entry stands for its fragments too.
+    pub is_coded: bool,
     /// Its repair waits for a dead datanode.
     pub is_delayed: bool,
     pub has_unconfirmed: bool,
@@ -45,12 +47,25 @@ pub(crate) enum CopyStage {
     Running,
 }
 
+impl CopyStage {
+    /// The stage after an examination that found this need for a copy.
+    pub fn next(self, copy: Option<Urgency>) -> Self {
+        match (self, copy) {
+            (Self::Running, _) => Self::Running,
+            (_, Some(_)) => Self::Queued,
+            (_, None) => Self::Idle,
+        }
+    }
+}
+
 /// A set of chunks that jobs or fsck iterate over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Queue {
     Copy(Urgency),
     Salvage,
     Compaction,
+    /// The unused chunks that no backup holds.
+    Dead,
     /// The unavailable chunks whose intact bytes are still being moved.
     Rescue,
 }
@@ -59,6 +74,8 @@ pub(crate) enum Queue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tally {
     Health(Health),
+    StripeHealth(Health),
+    MisplacedStripes,
     Repair,
     Salvage,
     Misplaced,
@@ -90,6 +107,7 @@ impl Entry {
                 .map(Queue::Copy),
             self.needs_salvage.then_some(Queue::Salvage),
             self.is_sparse.then_some(Queue::Compaction),
+            (self.health == Health::Dead).then_some(Queue::Dead),
             (is_rescued || is_copied).then_some(Queue::Rescue),
         ];
         queues.into_iter().flatten()
@@ -110,6 +128,16 @@ impl Entry {
             (self.is_misplaced, Tally::Misplaced, self.length),
             (self.is_sparse, Tally::Sparse, self.rewrite_bytes),
             (self.is_delayed, Tally::Delayed, 0),
+            (
+                self.is_coded && self.health != Health::Well,
+                Tally::StripeHealth(self.health),
+                0,
+            ),
+            (
+                self.is_coded && self.is_misplaced,
+                Tally::MisplacedStripes,
+                0,
+            ),
             (is_unplaceable, Tally::Unplaceable, 0),
             (self.blocks_decommission, Tally::BlocksDecommission, 0),
         ];
@@ -122,6 +150,7 @@ impl Entry {
     fn needs_attention(&self) -> bool {
         Self {
             length: 0,
+            is_coded: false,
             rewrite_bytes: 0,
             ..*self
         } != Self::default()

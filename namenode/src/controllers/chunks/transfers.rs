@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::datanode::{ReplicaState, SealReplica};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::controllers::datanodes::ReplicaId;
 use crate::store::records::ChunkRecord;
@@ -18,6 +19,8 @@ pub(crate) struct Transfers {
     rewrites: BTreeMap<ChunkId, usize>,
     /// The datanode that each moving chunk should leave.
     origins: BTreeMap<ChunkId, DatanodeId>,
+    /// The fragments whose copy failed, each with the time of its next attempt.
+    retries: BTreeMap<ChunkId, Instant>,
 }
 
 impl Transfers {
@@ -50,6 +53,20 @@ impl Transfers {
         }
     }
 
+    /// Lets the other fragments of the stripe go first until `retry`.
+    pub fn postpone(&mut self, fragment: ChunkId, retry: Instant) {
+        let now = Instant::now();
+        self.retries.retain(|_, retry| now < *retry);
+        self.retries.insert(fragment, retry);
+    }
+
+    pub fn postponed_until(&self, fragment: ChunkId, now: Instant) -> Option<Instant> {
+        self.retries
+            .get(&fragment)
+            .copied()
+            .filter(|retry| now < *retry)
+    }
+
     pub fn begin_rewrite(&mut self, next_chunk: ChunkId) {
         *self.rewrites.entry(next_chunk).or_default() += 1;
     }
@@ -60,9 +77,18 @@ impl Transfers {
         }
     }
 
+    /// No running rewrite fills a chunk below this id.
+    pub fn lowest_filling(&self) -> ChunkId {
+        self.rewrites
+            .keys()
+            .next()
+            .copied()
+            .unwrap_or(ChunkId(u64::MAX))
+    }
+
     /// Whether a running rewrite may have allocated the chunk.
     pub fn may_be_filling(&self, id: ChunkId, record: &ChunkRecord) -> bool {
-        record.compaction && self.rewrites.range(..=id).next().is_some()
+        record.compaction && id >= self.lowest_filling()
     }
 
     /// Names the datanode that should lose its replica once the chunk has one too many.

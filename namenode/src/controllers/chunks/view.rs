@@ -6,6 +6,7 @@ use cairn_protocol::messages::common::ReplicaTarget;
 use crate::controllers::datanodes::datanode::{Datanode, address};
 use crate::controllers::datanodes::registry::Registry;
 use crate::redundancy::{Condition, Place, Redundancy, Standing};
+use crate::spread::Site;
 use crate::store::records::{ChunkRecord, ReplicaRecord};
 
 /// A listed replica.
@@ -29,6 +30,10 @@ pub(crate) struct ReplicaView {
 }
 
 impl ReplicaView {
+    pub fn site(&self) -> Site {
+        (self.datanode, self.condition.place)
+    }
+
     pub fn is(&self, standing: Standing) -> bool {
         self.condition.standing == standing
     }

@@ -6,12 +6,14 @@ use cairn_protocol::ids::{DatanodeId, Incarnation};
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus};
 use cairn_protocol::messages::common::{CertificateExpiry, DatanodeAddress};
 use cairn_protocol::messages::datanode::{Traffic, VolumeReport, VolumeSpace};
+use cairn_protocol::messages::storage::StorageClass;
 use tokio::time::Instant;
 
 use super::evidence::ReplicaEvidence;
 use super::report::ReportProgress;
 use super::space::{Space, usable_bytes};
 use crate::redundancy::{Condition, Place};
+use crate::spread::Site;
 use crate::store::records::DatanodeRecord;
 
 /// Promised bytes that weigh as much as an open stream.
@@ -30,6 +32,7 @@ pub(super) struct Process {
     pub level: u32,
     /// It holds a chunk that the metadata never allocated.
     pub is_ahead: bool,
+    pub is_ssd: bool,
     pub hdfs_data_address: String,
     pub certificates: Option<CertificateExpiry>,
     pub traffic: Option<Traffic>,
@@ -94,6 +97,17 @@ impl Datanode {
         self.place
     }
 
+    pub fn site(&self) -> Site {
+        (self.id, self.place)
+    }
+
+    pub fn class(&self) -> StorageClass {
+        match self.process.as_ref().is_some_and(|it| it.is_ssd) {
+            true => StorageClass::Ssd,
+            false => StorageClass::Hdd,
+        }
+    }
+
     pub fn space(&self) -> &Space {
         &self.space
     }
@@ -127,6 +141,17 @@ impl Datanode {
     /// Whether it is dead, and repair that is not urgent still waits for its return.
     pub fn is_awaited(&self) -> bool {
         self.liveness == Liveness::Awaited && self.is_in_service()
+    }
+
+    /// Identifies its process while it is alive.
+    pub fn live_process(&self) -> Option<&[u8]> {
+        Some(
+            &self
+                .process
+                .as_ref()
+                .filter(|_| !self.is_dead())?
+                .boot_nonce,
+        )
     }
 
     pub fn silence(&self, now: Instant) -> Duration {

@@ -5,6 +5,7 @@
 mod admission;
 pub(super) mod datanode;
 pub(super) mod evidence;
+pub(super) mod layouts;
 pub(super) mod liveness;
 pub(super) mod outbox;
 pub(super) mod placement;

@@ -1,9 +1,10 @@
-//! Chooses datanodes for replicas: by rack first, then by host, then by free space and load.
+//! Chooses datanodes for replicas: by rack first, then by host and class, then by free space and load.
 //!
 //! A large cluster is sampled. Only if the sample holds no ideal datanode are all of them compared,
 //! so sampling never worsens the spread.
 
 use cairn_protocol::ids::DatanodeId;
+use cairn_protocol::messages::storage::StorageClass;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -30,6 +31,8 @@ pub(crate) struct Requirements<'a> {
     /// The datanode's free bytes, or `None` if it is not eligible.
     pub free_bytes: &'a dyn Fn(&Datanode) -> Option<u64>,
     pub is_busy: &'a dyn Fn(&Datanode) -> bool,
+    /// The class to prefer among equally good places.
+    pub class: StorageClass,
 }
 
 /// Chooses `count` datanodes in pipeline order, the first one on `host` if possible.
@@ -43,12 +46,13 @@ pub(crate) fn choose(
     let (mut chosen, mut places) = (Vec::new(), Vec::new());
     let local = registry
         .targets_on(host)
+        .filter(|it| requirements.has_class(registry, it))
         .filter_map(|it| requirements.candidate(it));
     let mut local = draw(&Vec::from_iter(local), rng);
     while chosen.len() < count {
         let others = Requirements {
             free_bytes: &|it| (requirements.free_bytes)(it).filter(|_| !chosen.contains(&it.id)),
-            is_busy: requirements.is_busy,
+            ..*requirements
         };
         let next = match local.take() {
             Some(local) => local,
@@ -72,7 +76,15 @@ pub(crate) fn choose_next<'a>(
         let eligible = registry
             .targets()
             .filter(|it| (requirements.free_bytes)(it).is_some());
-        let eligible = Vec::from_iter(eligible.map(|it| (it.place.crowding(places), it)));
+        let eligible = Vec::from_iter(eligible.map(|it| {
+            (
+                (
+                    it.place.crowding(places),
+                    !requirements.has_class(registry, it),
+                ),
+                it,
+            )
+        }));
         let least = eligible
             .iter()
             .map(|it| it.0)
@@ -88,6 +100,13 @@ pub(crate) fn choose_next<'a>(
 type Candidate<'a> = (&'a Datanode, u64);
 
 impl Requirements<'_> {
+    /// In a cluster with one class, every datanode has the preferred one.
+    fn has_class(&self, registry: &Registry, datanode: &Datanode) -> bool {
+        let topology = registry.topology();
+        [0, topology.targets.len()].contains(&topology.ssd_count)
+            || self.class.admits(datanode.class())
+    }
+
     fn candidate<'a>(&self, datanode: &'a Datanode) -> Option<Candidate<'a>> {
         let free_bytes = (self.free_bytes)(datanode)?;
         (!(self.is_busy)(datanode)).then_some((datanode, free_bytes))
@@ -111,7 +130,7 @@ fn sample<'a>(
     let ideal = (racks.map(in_rack).min().unwrap_or(0), 0);
     (0..SAMPLES_MAX)
         .filter_map(|_| registry.get(topology.targets.choose(rng)?.1))
-        .filter(|it| it.place.crowding(places) == ideal)
+        .filter(|it| it.place.crowding(places) == ideal && requirements.has_class(registry, it))
         .filter_map(|it| requirements.candidate(it))
         .take(CANDIDATES)
         .collect()

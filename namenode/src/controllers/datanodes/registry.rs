@@ -11,6 +11,7 @@ use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::datanode::{
     HeartbeatRequest, RangeDigest, RegisterDatanodeRequest, ReplicaReportRequest,
 };
+use cairn_protocol::messages::storage::StorageClass;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, level};
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use super::report::ExpectedRange;
 use super::space::Space;
 use super::topology::{ClusterSpace, Topology};
 use crate::redundancy::{Condition, Place, Standing};
-use crate::store::records::{ClusterRecord, DatanodeRecord, ReplicaRecord};
+use crate::store::records::{ChunkRecord, ClusterRecord, DatanodeRecord, ReplicaRecord};
 
 /// Concurrent full reports. More would only make each of them miss its timeout.
 pub(super) const REPORTS_MAX: usize = 16;
@@ -47,6 +48,8 @@ pub(crate) enum Event {
     NewTarget,
     /// The number of racks has grown from this one.
     NewRack(usize),
+    /// The limits on the spread of stripes have changed.
+    NewDomains,
     /// The chunk must be examined again.
     Chunk(ChunkId),
 }
@@ -133,6 +136,25 @@ impl Registry {
         }
     }
 
+    /// The class that further replicas of a chunk prefer: the one that it was converted to, or else
+    /// the one that it is on.
+    pub fn class_for(&self, record: &ChunkRecord) -> StorageClass {
+        let is_on_ssd = |it: &ReplicaRecord| {
+            self.get(it.datanode.into())
+                .is_some_and(|it| it.class() == StorageClass::Ssd)
+        };
+        match record.class() {
+            StorageClass::Any
+                if 2 * record.replicas.iter().filter(|it| is_on_ssd(it)).count()
+                    > record.replicas.len() =>
+            {
+                StorageClass::Ssd
+            }
+            StorageClass::Any => StorageClass::Hdd,
+            class => class,
+        }
+    }
+
     /// Whether deletion and all jobs must wait: in a pause, in recovery, or with stale metadata.
     pub fn is_halted(&self, cluster: &ClusterRecord) -> bool {
         cluster.paused || cluster.is_recovering() || self.topology.ahead.is_some()
@@ -180,6 +202,9 @@ impl Registry {
         }
         if self.topology.rack_count > before.rack_count {
             self.events.push(Event::NewRack(before.rack_count));
+        }
+        if self.topology.domains != before.domains {
+            self.events.extend([Event::NewDomains, Event::NewTarget]);
         }
         self.space = None;
     }
@@ -248,6 +273,7 @@ impl Registry {
             boot_nonce: request.boot_nonce.clone(),
             volumes: request.volumes.clone(),
             level: level::reported(request.level),
+            is_ssd: request.is_ssd,
             is_ahead,
             hdfs_data_address: request.hdfs_data_address.clone(),
             ..Process::default()

@@ -11,6 +11,10 @@ const RESERVE_DIVISOR: u64 = 50;
 /// A datanode with less than this part of its capacity available is nearly full.
 const NEARLY_FULL_DIVISOR: u64 = 8;
 
+/// The low-water mark of a datanode is this part of the space that it can use, up to the maximum.
+const MARK_DIVISOR: u64 = 10;
+const MARK_BYTES_MAX: u64 = 32 << 30;
+
 /// The space of one datanode, summed once per heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Space {
@@ -82,6 +86,18 @@ impl Space {
             .max(self.copy_bytes.saturating_sub(MARGIN_BYTES))
     }
 
+    /// The originals of converted data stay for a while, so conversion leaves space for writers,
+    /// and must not cause a purge of the trash.
+    pub fn free_for_conversion(&self, chunk_size: u64, has_trash: bool) -> u64 {
+        let mark = low_water_mark(&self.total);
+        let kept = if has_trash {
+            mark + GRANT_BYTES_MIN
+        } else {
+            (mark / 4).max(GRANT_BYTES_MIN)
+        };
+        unreserved_bytes(&self.total, chunk_size).saturating_sub(kept)
+    }
+
     /// Promises shrink later grants but never refuse one: few writers use all of theirs, and the
     /// datanode stops a writer that overfills it.
     pub fn free_for_writer(&self, chunk_size: u64) -> u64 {
@@ -94,6 +110,12 @@ impl Space {
 /// What writers leave free: one chunk, and up to 16 on large datanodes.
 pub(crate) fn reserve_bytes(capacity: u64, chunk_size: u64) -> u64 {
     (capacity / RESERVE_DIVISOR).clamp(chunk_size, chunk_size.saturating_mul(16))
+}
+
+/// With less unreserved space than this, the trash is purged early.
+pub(crate) fn low_water_mark(space: &VolumeSpace) -> u64 {
+    let usable = space.used_bytes.saturating_add(space.available_bytes);
+    (usable / MARK_DIVISOR).clamp(2 * GRANT_BYTES_MIN, MARK_BYTES_MAX)
 }
 
 pub(crate) fn unreserved_bytes(space: &VolumeSpace, chunk_size: u64) -> u64 {

@@ -25,6 +25,7 @@ use crate::store::records::{DatanodeRecord, ReplicaRecord};
 const DEAD_AFTER: Duration = Duration::from_secs(30);
 const FIRST: DatanodeId = DatanodeId(1);
 const ANY: Requirements<'static> = Requirements {
+    class: cairn_protocol::messages::storage::StorageClass::Any,
     free_bytes: &|_| Some(1),
     is_busy: &|_| false,
 };

@@ -7,9 +7,11 @@ use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::DatanodeAdminState;
 use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::datanode::VolumeSpace;
+use cairn_protocol::messages::storage::StorageClass;
 
 use super::datanode::Datanode;
 use super::space::{placeable_bytes, unreserved_bytes, usable_bytes};
+use crate::spread::Domains;
 
 pub(crate) const REPLICATION_MAX: usize = 16;
 
@@ -25,6 +27,10 @@ pub(crate) struct Topology {
     /// The racks that chunks should spread over: those of `targets` and `unregistered`.
     pub rack_count: usize,
     pub alive_count: usize,
+    /// The failure domains that stripes spread over.
+    pub domains: Domains,
+    /// Those of `targets` whose class is `ssd`.
+    pub ssd_count: usize,
     /// The intended size of the cluster: all datanodes that are not decommissioned.
     pub member_count: usize,
     /// A datanode whose chunks prove that the metadata was restored from an older copy.
@@ -39,6 +45,7 @@ impl Topology {
             if datanode.takes_replicas() {
                 topology.targets.push((datanode.place.host, id));
                 topology.target_racks.insert(datanode.place.rack);
+                topology.ssd_count += usize::from(datanode.class() == StorageClass::Ssd);
             } else if datanode.is_in_service() && !datanode.is_dead() && !datanode.is_alive() {
                 topology.unregistered.push(id);
                 other_racks.insert(datanode.place.rack);
@@ -51,6 +58,10 @@ impl Topology {
             }
         }
         topology.targets.sort_unstable();
+        let members = datanodes
+            .values()
+            .filter(|it| it.admin_state() != DatanodeAdminState::Decommissioned);
+        topology.domains = Domains::of(members.map(Datanode::place));
         topology.rack_count = topology.target_racks.union(&other_racks).count();
         topology
     }

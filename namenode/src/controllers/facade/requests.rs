@@ -15,17 +15,21 @@ use cairn_protocol::messages::maintenance::RecoveryStatus;
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::messages::snapshot::FlushedRequest;
+use cairn_protocol::messages::storage::{Layout, LayoutAssessment, StorageUsagePage};
 use cairn_protocol::rpc::RpcError;
 use tokio::time::Instant;
 
 use super::Controllers;
 use crate::controllers::chunks::{allocate, reports, sync};
+use crate::controllers::datanodes::layouts;
 use crate::controllers::datanodes::liveness;
+use crate::controllers::jobs::convert;
 use crate::controllers::namespace::{keys, trash, usage};
 use crate::controllers::sessions::{expiry, lock_waits};
 use crate::controllers::status::{self, ReplicaOrder};
 use crate::controllers::term::internal;
 use crate::fsck::Evidence;
+use crate::namespace::StoragePage;
 use crate::namespace::command::Placement;
 use crate::namespace::locks::Wish;
 use crate::store::records::ClusterRecord;
@@ -111,17 +115,47 @@ impl Controllers {
         }
     }
 
-    /// The order in which a client should try a chunk's replicas; `None` on a follower.
+    /// The order in which a client should try a chunk's replicas. A follower has one only for a fragment.
     pub fn order_replicas(
         &self,
         reader: &impl Read,
         id: ChunkId,
     ) -> Result<Option<ReplicaOrder>, StoreError> {
-        let Ok(leader) = self.leader() else {
-            return Ok(None);
-        };
-        let record = chunk::get(reader, id)?.unwrap_or_default();
-        Ok(Some(status::order_replicas(&leader, &record.replicas)))
+        let (leader, record) = (
+            self.leader().ok(),
+            chunk::get(reader, id)?.unwrap_or_default(),
+        );
+        if record.is_fragment() {
+            return status::order_fragment(leader.as_deref(), reader, id, &record).map(Some);
+        }
+        Ok(leader.map(|leader| status::order_replicas(&leader, &record.replicas)))
+    }
+}
+
+/// Storage policies.
+impl Controllers {
+    /// Whether the layout can be placed, and what it survives.
+    pub fn assess_layout(&self, layout: Layout) -> Result<LayoutAssessment, RpcError> {
+        let leader = self.leader()?;
+        let settings = leader
+            .term
+            .cluster()
+            .map_err(internal)?
+            .settings
+            .unwrap_or_default();
+        leader.datanodes.with(|registry| {
+            registry.await_registrations(&BTreeSet::new(), true)?;
+            Ok(layouts::assess(registry, layout, settings.replication))
+        })
+    }
+
+    /// Sums a page's bytes by layout. Blocks.
+    pub(crate) fn storage_usage(
+        &self,
+        reader: &impl Read,
+        page: StoragePage,
+    ) -> Result<StorageUsagePage, RpcError> {
+        convert::usage::summarize(&self.leader()?.jobs, reader, page).map_err(internal)
     }
 }
 

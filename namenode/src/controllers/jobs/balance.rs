@@ -14,12 +14,14 @@ use super::pass::{CHUNKS_MAX, MISSES_MAX, Pass};
 use super::replicate::CopyOrder;
 use super::slots::Link;
 use crate::controllers::chunks::Inventory;
+use crate::controllers::chunks::stripe::StripeView;
 use crate::controllers::chunks::tracker::Amount;
 use crate::controllers::chunks::view::{redundancy, space_for_copy, views};
 use crate::controllers::datanodes::datanode::Datanode;
 use crate::controllers::datanodes::placement::Refusal;
 use crate::controllers::datanodes::registry::Registry;
 use crate::store::records::{ChunkRecord, ChunkState};
+use crate::store::stripe::{self, StripeRecords};
 use crate::store::{StoreError, chunk, replica};
 
 /// A datanode is skipped for a while after this many chunks that cannot move.
@@ -205,8 +207,16 @@ impl Balancer {
         let (mut refusal, limit) = (Refusal::NoTarget, *immovable + IMMOVABLE_MAX);
         replica::scan(pass.reader, origin, start, &mut |id| {
             let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+            let stripe = stripe::of(pass.reader, &record)?;
             match pass.chunks.with(|inventory, registry| {
-                self.plan_one(pass, (inventory, registry), (id, &record), origin, targets)
+                self.plan_one(
+                    pass,
+                    (inventory, registry),
+                    (id, &record),
+                    stripe.as_ref(),
+                    origin,
+                    targets,
+                )
             }) {
                 Ok(copy) => moves.push(Move { copy, origin }),
                 Err(Refusal::NoTarget) => *immovable += 1,
@@ -224,6 +234,7 @@ impl Balancer {
         pass: &mut Pass<'_>,
         (inventory, registry): (&mut Inventory, &Registry),
         (id, record): (ChunkId, &ChunkRecord),
+        stripe: Option<&StripeRecords>,
         origin: DatanodeId,
         targets: &[DatanodeId],
     ) -> Result<CopyOrder, Refusal> {
@@ -231,8 +242,11 @@ impl Balancer {
             return Err(Refusal::Busy);
         }
         let views = views(registry, record);
-        let is_plain =
-            record.state() == ChunkState::Sealed && inventory.tracker.get(id).is_movable();
+        let tracked = stripe.map_or(id, StripeRecords::id);
+        let stripe = stripe.map(|it| StripeView::new(registry, it));
+        let is_plain = record.state() == ChunkState::Sealed
+            && inventory.tracker.get(tracked).is_movable()
+            && stripe.as_ref().is_none_or(StripeView::is_exact);
         if !is_plain || !redundancy(record, &views).is_exact() {
             return Err(Refusal::NoTarget);
         }
@@ -244,8 +258,23 @@ impl Balancer {
             self.origin_fill(origin, 0),
             self.origin_fill(origin, length),
         );
+        let siblings = stripe.and_then(|it| {
+            Some((
+                it.records.stripe.code,
+                it.sites_beside(it.records.stripe.index_of(id)?),
+            ))
+        });
+        let keeps_spread = |it: &Datanode| match &siblings {
+            Some((code, sites)) => registry
+                .topology()
+                .domains
+                .excess(*code, it.site(), sites)
+                .is_zero(),
+            None => it.place().crowding(&others) <= origin.place().crowding(&others),
+        };
         let is_suitable = |it: &&Datanode| {
-            it.place().crowding(&others) <= origin.place().crowding(&others)
+            it.class() == origin.class()
+                && keeps_spread(it)
                 && it.takes_replicas()
                 && space_for_copy(it, record).is_some()
                 && self.target_fill(it, 0) + self.tolerance < before
@@ -273,7 +302,7 @@ impl Balancer {
             self.used_bytes(target).1.saturating_add(length),
             pass.context.now,
         );
-        inventory.transfers.set_origin(id, origin.id());
+        inventory.transfers.set_origin(tracked, origin.id());
         Ok(CopyOrder::start(
             pass,
             inventory,

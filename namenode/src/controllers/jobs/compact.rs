@@ -10,8 +10,10 @@ use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::datanode::CopyPiece;
 use tokio::time::Instant;
 
+use super::convert::Conversions;
 use super::pass::{CHUNKS_MAX, MISSES_MAX, Pass};
-use super::rewrite::{Claims, PIECES_MAX, RETRY_DELAY, Rewrite, Source, copy_piece, live_pieces};
+use super::rewrite::{Claims, PIECES_MAX, RETRY_DELAY, Rewrite, copy_piece, live_pieces};
+use super::source::Source;
 use super::{JobError, Jobs};
 use crate::controllers::chunks::Inventory;
 use crate::controllers::chunks::decide::is_sparse;
@@ -19,6 +21,7 @@ use crate::controllers::chunks::examine::rewrite_bytes;
 use crate::controllers::chunks::tracker::{Amount, Queue};
 use crate::controllers::chunks::view::views;
 use crate::controllers::datanodes::datanode::Datanode;
+use crate::controllers::datanodes::layouts::obstacle;
 use crate::controllers::datanodes::placement::{Refusal, Requirements, choose};
 use crate::controllers::datanodes::registry::Registry;
 use crate::redundancy::Standing;
@@ -43,33 +46,49 @@ pub(super) struct Compactor {
     /// The current round skipped a chunk whose datanodes were busy.
     has_skipped: bool,
     paused_until: Option<Instant>,
+    /// The sources of failed jobs.
     claims: Claims,
 }
 
 impl Compactor {
-    pub fn plan(&mut self, pass: &mut Pass<'_>) -> Result<Vec<Rewrite>, StoreError> {
+    pub fn plan(
+        &mut self,
+        pass: &mut Pass<'_>,
+        conversions: &Conversions,
+    ) -> Result<Vec<Rewrite>, StoreError> {
         let now = pass.context.now;
         if self.paused_until.is_some_and(|until| now < until) {
             return Ok(Vec::new());
         }
         let queued = pass.queued(Queue::Compaction, self.cursor);
-        // One draft for each replication.
-        let mut drafts = BTreeMap::<u32, Draft>::new();
+        // One draft for each replication and class.
+        let mut drafts = BTreeMap::<(u32, i32), Draft>::new();
         let (mut jobs, mut misses) = (Vec::new(), 0);
         for &id in &queued {
             self.cursor = ChunkId(id.0 + 1);
-            if self.claims.contains(id) {
+            if self.claims.contains(id) || conversions.is_claimed(id) {
                 continue;
             }
             let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+            if record.stripe.is_some() && is_sparse(&record) {
+                if pass
+                    .chunks
+                    .datanodes
+                    .with(|registry| obstacle(registry, record.layout(), 0).is_none())
+                {
+                    conversions.nominate(id);
+                }
+                continue;
+            }
+            let key = (record.replication, record.class);
             let is_full = |it: &Draft| {
                 it.free_bytes < record.live_bytes || it.rewrite.sources.len() == SOURCES_MAX
             };
-            if is_sparse(&record) && drafts.get(&record.replication).is_some_and(is_full) {
+            if is_sparse(&record) && drafts.get(&key).is_some_and(is_full) {
                 jobs.extend(
                     drafts
-                        .remove(&record.replication)
-                        .and_then(|it| self.start(pass, it)),
+                        .remove(&key)
+                        .and_then(|it| self.start(pass, conversions, it)),
                 );
             }
             match pass.chunks.with(|inventory, registry| {
@@ -83,7 +102,11 @@ impl Compactor {
                 break;
             }
         }
-        jobs.extend(drafts.into_values().filter_map(|it| self.start(pass, it)));
+        jobs.extend(
+            drafts
+                .into_values()
+                .filter_map(|it| self.start(pass, conversions, it)),
+        );
         pass.is_blocked |= self.has_skipped;
         if misses < MISSES_MAX && queued.len() < CHUNKS_MAX {
             self.cursor = ChunkId(0);
@@ -98,22 +121,33 @@ impl Compactor {
     }
 
     /// Takes the slots, unless the draft of another replication has taken them.
-    fn start(&mut self, pass: &mut Pass<'_>, Draft { rewrite, .. }: Draft) -> Option<Rewrite> {
+    fn start(
+        &mut self,
+        pass: &mut Pass<'_>,
+        conversions: &Conversions,
+        Draft { rewrite, .. }: Draft,
+    ) -> Option<Rewrite> {
         let reservation = rewrite.reservation();
-        if reservation.keys().any(|link| pass.is_busy(*link)) {
+        if reservation.keys().any(|link| pass.is_busy(*link))
+            || !conversions.claim(rewrite.sources.iter().map(|it| it.chunk))
+        {
             self.has_skipped = true;
             return None;
         }
         pass.reserve(&reservation);
-        rewrite
-            .sources
-            .iter()
-            .for_each(|it| self.claims.claim(it.chunk));
+
         Some(rewrite)
     }
 
-    pub fn finish(&mut self, rewrite: &Rewrite, done: Option<Amount>, now: Instant) {
+    pub fn finish(
+        &mut self,
+        conversions: &Conversions,
+        rewrite: &Rewrite,
+        done: Option<Amount>,
+        now: Instant,
+    ) {
         for source in &rewrite.sources {
+            conversions.release(source.chunk);
             self.claims
                 .release(source.chunk, done.is_none().then_some(now + RETRY_DELAY));
         }
@@ -129,7 +163,7 @@ fn add(
     pass: &Pass<'_>,
     (inventory, registry): (&mut Inventory, &Registry),
     (chunk, record): (ChunkId, ChunkRecord),
-    drafts: &mut BTreeMap<u32, Draft>,
+    drafts: &mut BTreeMap<(u32, i32), Draft>,
 ) -> Result<(), Refusal> {
     if !is_sparse(&record) {
         // Apply does not report a chunk that gains live bytes.
@@ -156,17 +190,17 @@ fn add(
             .iter()
             .filter(|it| it.askable && it.is(Standing::Good)),
     )?;
-    let mut draft = match drafts.remove(&record.replication) {
+    let key = (record.replication, record.class);
+    let mut draft = match drafts.remove(&key) {
         Some(draft) => draft,
         None => begin(pass, registry, &record)?,
     };
     draft.free_bytes -= record.live_bytes;
-    draft.rewrite.sources.push(Source {
-        chunk,
-        record,
-        replicas,
-    });
-    drafts.insert(draft.rewrite.replication, draft);
+    draft
+        .rewrite
+        .sources
+        .push(Source::replicated(chunk, record, replicas));
+    drafts.insert(key, draft);
     Ok(())
 }
 
@@ -182,6 +216,7 @@ fn begin(pass: &Pass<'_>, registry: &Registry, first: &ChunkRecord) -> Result<Dr
     // All replicas may end up on one disk.
     let free = |it: &Datanode| it.space().free_for_compaction() / u64::from(replication.max(1));
     let requirements = Requirements {
+        class: registry.class_for(first),
         free_bytes: &|it| Some(free(it)).filter(|free| live_bytes <= chunk_size.min(*free)),
         is_busy: &|it| pass.is_target_busy(it.id(), live_bytes, free(it)),
     };
@@ -198,6 +233,7 @@ fn begin(pass: &Pass<'_>, registry: &Registry, first: &ChunkRecord) -> Result<Dr
         .fold(chunk_size, u64::min);
     Ok(Draft {
         rewrite: Rewrite {
+            layout: first.layout(),
             replication,
             targets,
             sources: Vec::new(),

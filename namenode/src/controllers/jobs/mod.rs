@@ -5,13 +5,17 @@
 
 mod balance;
 mod compact;
+pub(super) mod convert;
+mod encode;
 mod pass;
 mod progress;
+mod rebuild;
 mod replicate;
 mod rewrite;
 mod salvage;
 pub(super) mod scheduler;
 mod slots;
+mod source;
 mod transfer;
 
 use std::sync::{Arc, Mutex};
@@ -52,6 +56,7 @@ pub(crate) struct Jobs {
     /// No other lock is taken while this one is held.
     progress: Mutex<progress::Progress>,
     proposals: Semaphore,
+    pub conversions: convert::Conversions,
 }
 
 impl Jobs {
@@ -59,6 +64,7 @@ impl Jobs {
         Self {
             chunks,
             progress: Mutex::default(),
+            conversions: convert::Conversions::default(),
             proposals: Semaphore::new(PROPOSALS_MAX),
         }
     }
@@ -71,6 +77,11 @@ impl Jobs {
             JobKind::Spread => Tally::Misplaced,
             JobKind::Compaction => Tally::Sparse,
             JobKind::Balance => return status,
+            JobKind::Conversion => {
+                let backlog = self.conversions.with(|queue| queue.backlog());
+                (status.backlog_chunks, status.backlog_bytes) = (backlog.chunks, backlog.bytes);
+                return status;
+            }
         };
         let backlog = self
             .chunks

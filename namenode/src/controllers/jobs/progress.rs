@@ -19,15 +19,17 @@ pub(crate) enum JobKind {
     Spread,
     Compaction,
     Balance,
+    Conversion,
 }
 
 impl JobKind {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Repair,
         Self::Salvage,
         Self::Spread,
         Self::Compaction,
         Self::Balance,
+        Self::Conversion,
     ];
 
     pub fn name(self) -> &'static str {
@@ -37,6 +39,7 @@ impl JobKind {
             Self::Spread => "spread",
             Self::Compaction => "compaction",
             Self::Balance => "balance",
+            Self::Conversion => "conversion",
         }
     }
 }

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::common::ReplicaTarget;
-use cairn_protocol::messages::datanode::{CopyReplica, SealReplica};
+use cairn_protocol::messages::datanode::{CopyReplica, InstructionKind, SealReplica};
 use cairn_protocol::token::GrantKind;
 use tokio::time::Instant;
 
 use super::pass::{CHUNKS_MAX, MISSES_MAX, Pass, link_from};
 use super::slots::{Link, Reservation};
 use super::transfer::Transfer;
-use super::{JobError, Jobs};
+use super::{JobError, Jobs, rebuild};
 use crate::controllers::chunks::decide::{Action, Urgency};
 use crate::controllers::chunks::tracker::{Amount, CopyStage, Queue};
 use crate::controllers::chunks::view::{
@@ -27,7 +27,10 @@ use crate::controllers::datanodes::registry::Registry;
 use crate::namespace::command::{AddReplica, BeginCopy, CommandKind};
 use crate::redundancy::Standing;
 use crate::store::records::ChunkRecord;
-use crate::store::{StoreError, chunk};
+use crate::store::{StoreError, chunk, stripe};
+
+/// A fragment that could not be decoded waits this many times as long as after other failures.
+const UNDECODABLE_RETRIES: u32 = 24;
 
 /// Plans the copies of queued chunks.
 #[derive(Debug, Default)]
@@ -48,8 +51,10 @@ impl Replicator {
             *cursor = ChunkId(id.0 + 1);
             // A chunk that is gone needs nothing, like an empty one.
             let record = chunk::get(pass.reader, id)?.unwrap_or_default();
-            match pass.chunks.with(|inventory, registry| {
-                plan_one(pass, inventory, registry, (id, &record), urgency)
+            let stripe = stripe::of(pass.reader, &record)?;
+            match pass.chunks.with(|inventory, registry| match &stripe {
+                Some(stripe) => rebuild::plan(pass, inventory, registry, stripe, urgency),
+                None => plan_one(pass, inventory, registry, (id, &record), urgency),
             }) {
                 Ok(order) => {
                     orders.push(order);
@@ -129,6 +134,7 @@ fn route(
     let sources = pass.sources(registry, readable)?;
     let places = staying_places(views);
     let requirements = Requirements {
+        class: registry.class_for(record),
         free_bytes: &|it| {
             let helps = urgency != Urgency::Spread || it.place().crowding(&places).0 == 0;
             space_for_copy(it, record).filter(|_| helps)
@@ -162,33 +168,54 @@ pub(super) struct CopyOrder {
     pub length: u64,
     epoch: u64,
     sources: Vec<ReplicaTarget>,
+    /// The coded chunk, if this is a fragment.
+    parent: Option<ChunkId>,
+    reservation: Reservation,
 }
 
 impl CopyOrder {
     pub fn start(
         pass: &mut Pass<'_>,
         inventory: &mut Inventory,
-        (chunk, record): (ChunkId, &ChunkRecord),
+        chunk: (ChunkId, &ChunkRecord),
         sources: Vec<ReplicaTarget>,
         target: DatanodeId,
     ) -> Self {
+        let links = [link_from(&sources[0]), Link::To(target)];
+        let reservation = Reservation::from(links.map(|link| (link, chunk.1.held_length())));
+        Self::start_with(pass, inventory, chunk, sources, target, reservation)
+    }
+
+    pub fn start_with(
+        pass: &mut Pass<'_>,
+        inventory: &mut Inventory,
+        (chunk, record): (ChunkId, &ChunkRecord),
+        sources: Vec<ReplicaTarget>,
+        target: DatanodeId,
+        reservation: Reservation,
+    ) -> Self {
+        pass.reserve(&reservation);
         let order = Self {
             chunk,
             target,
             length: record.held_length(),
             epoch: record.epoch,
             sources,
+            parent: record.parent.map(ChunkId),
+            reservation,
         };
-        pass.reserve(&order.reservation());
         inventory
             .tracker
-            .update(chunk, |entry| entry.stage = CopyStage::Running);
+            .update(order.tracked(), |entry| entry.stage = CopyStage::Running);
         order
     }
 
+    fn tracked(&self) -> ChunkId {
+        self.parent.unwrap_or(self.chunk)
+    }
+
     pub fn reservation(&self) -> Reservation {
-        let links = [link_from(&self.sources[0]), Link::To(self.target)];
-        Reservation::from(links.map(|link| (link, self.length)))
+        self.reservation.clone()
     }
 
     pub async fn perform(&self, jobs: &Jobs) -> Result<Amount, JobError> {
@@ -200,14 +227,24 @@ impl CopyOrder {
             }
         }
         jobs.chunks.with(|inventory, _| {
-            inventory.tracker.update(self.chunk, |entry| {
+            let is_unreadable = matches!(result, Err(JobError::Unreadable(_)));
+            inventory.tracker.update(self.tracked(), |entry| {
                 entry.stage = CopyStage::Idle;
-                entry.is_uncopyable |= matches!(result, Err(JobError::Unreadable(_)));
+                entry.is_uncopyable |= is_unreadable && self.parent.is_none();
             });
-            let retry = Instant::now() + jobs.chunks.term.options.retry_after;
-            match result {
-                Ok(()) => inventory.agenda.touch(self.chunk),
-                Err(_) => inventory.agenda.touch_at(retry, self.chunk),
+            let (now, delay) = (Instant::now(), jobs.chunks.term.options.retry_after);
+            match (&result, self.parent) {
+                (Ok(()), _) => inventory.agenda.touch(self.tracked()),
+                (Err(_), None) => inventory.agenda.touch_at(now + delay, self.chunk),
+                (Err(_), Some(parent)) => {
+                    let delay = if is_unreadable {
+                        delay * UNDECODABLE_RETRIES
+                    } else {
+                        delay
+                    };
+                    inventory.transfers.postpone(self.chunk, now + delay);
+                    inventory.agenda.touch(parent);
+                }
             }
         });
         result.map(|()| Amount {
@@ -260,17 +297,18 @@ impl CopyOrder {
     ) -> Result<(), JobError> {
         let term = &jobs.chunks.term;
         let instruction = || {
-            let grant = GrantKind::Read {
-                offset: 0,
-                len: self.length,
+            let (offset, len) = (0, self.length);
+            let grant = match self.parent {
+                Some(_) => GrantKind::Decode { offset, len },
+                None => GrantKind::Read { offset, len },
             };
-            Ok(CopyReplica {
+            Ok(InstructionKind::Copy(CopyReplica {
                 epoch: self.epoch,
                 length: self.length,
                 sources: self.sources.clone(),
                 token: term.mint(self.chunk, grant, term.options.copy_timeout)?,
                 ..CopyReplica::default()
-            })
+            }))
         };
         transfer.run(term.options.copy_poll, instruction).await?;
         let record = chunk::get(&term.store().snapshot(), self.chunk)?;

@@ -5,6 +5,8 @@
 //! 3. `AdvanceSynced` and `SealOpenChunk`.
 //! 4. `Repoint` for each piece: a compare-and-swap of each use.
 //!
+//! For a coded chunk, `encode` replaces the first three steps.
+//!
 //! It can stop anywhere. A use points to the old bytes until the new ones are on all disks, and a
 //! chunk without uses is reclaimed after its grace period, in which readers still find it.
 
@@ -13,15 +15,16 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cairn_protocol::ids::{ChunkId, DatanodeId};
-use cairn_protocol::messages::common::ReplicaTarget;
-use cairn_protocol::messages::datanode::{CopyPiece, CopyReplica, CopySource, SealReplica};
+use cairn_protocol::level;
+use cairn_protocol::messages::datanode::{CopyPiece, CopyReplica, InstructionKind, SealReplica};
+use cairn_protocol::messages::storage::Layout;
 use cairn_protocol::rpc::RpcError;
-use cairn_protocol::token::GrantKind;
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
-use super::pass::link_from;
+use super::encode::write_stripe;
 use super::slots::{Link, Reservation};
+use super::source::{Source, to_wire};
 use super::transfer::Transfer;
 use super::{JobError, Jobs};
 use crate::controllers::chunks::replica_pairs;
@@ -75,18 +78,11 @@ impl Claims {
     }
 }
 
-/// A chunk to be emptied.
-#[derive(Clone, Debug)]
-pub(super) struct Source {
-    pub chunk: ChunkId,
-    pub record: ChunkRecord,
-    /// Those that can be read, at least one.
-    pub replicas: Vec<ReplicaTarget>,
-}
-
 /// A rewrite that has its slots.
 #[derive(Clone, Debug)]
 pub(super) struct Rewrite {
+    pub layout: Layout,
+    /// Ignored for a coded layout.
     pub replication: u32,
     pub targets: Vec<DatanodeId>,
     pub sources: Vec<Source>,
@@ -122,17 +118,39 @@ pub(super) fn copy_piece(source_index: u32, piece: &Piece) -> CopyPiece {
     }
 }
 
+/// About how much each target stores of `bytes`.
+pub(super) fn target_bytes(layout: Layout, bytes: u64) -> u64 {
+    bytes.div_ceil(layout.code.map_or(1, |it| it.data.into()))
+}
+
 impl Rewrite {
     pub fn reservation(&self) -> Reservation {
         let mut reservation = Reservation::new();
-        for source in &self.sources {
-            for target in &self.targets {
-                for link in [link_from(&source.replicas[0]), Link::To(*target)] {
-                    *reservation.entry(link).or_default() += source.record.live_bytes;
-                }
+        let mut add = |link, bytes| *reservation.entry(link).or_default() += bytes;
+        let (bytes, count) = (
+            self.sources.iter().map(|it| it.bytes).sum(),
+            self.targets.len() as u64,
+        );
+        let share = target_bytes(self.layout, bytes);
+        self.targets.iter().for_each(|it| add(Link::To(*it), share));
+        // Each target of replicas reads the sources itself. For a stripe, only the encoder does.
+        let encoder = self.layout.code.map(|_| Link::From(self.encoder()));
+        for (link, bytes) in self.sources.iter().flat_map(Source::links) {
+            match encoder {
+                None => add(link, bytes * count),
+                Some(encoder) if encoder != link => add(link, bytes),
+                Some(_) => {}
             }
         }
+        encoder
+            .into_iter()
+            .for_each(|link| add(link, share * count));
         reservation
+    }
+
+    /// The datanode that writes a stripe. It reads the first source from its own disk.
+    pub fn encoder(&self) -> DatanodeId {
+        self.sources[0].first_replica().datanode.datanode.into()
     }
 
     /// Moves the pieces, and returns the bytes written on all targets together.
@@ -150,10 +168,12 @@ impl Rewrite {
                 .for_each(|chunk| inventory.agenda.touch(*chunk));
         });
         match &result {
-            Ok(chunk) => tracing::info!(%chunk, sources, bytes, "compacted"),
-            Err(error) => tracing::warn!(sources, bytes, reason = %error, "compaction abandoned"),
+            Ok(chunk) => tracing::info!(%chunk, sources, bytes, layout = %self.layout, "compacted"),
+            Err(error) => {
+                tracing::warn!(sources, bytes, layout = %self.layout, reason = %error, "compaction abandoned")
+            }
         }
-        result.map(|_| bytes * self.targets.len() as u64)
+        result.map(|_| target_bytes(self.layout, bytes) * self.targets.len() as u64)
     }
 
     async fn move_pieces(
@@ -162,21 +182,10 @@ impl Rewrite {
         pieces: &[CopyPiece],
         length: u64,
     ) -> Result<ChunkId, JobError> {
-        let allocate = CommandKind::AllocateCompactionChunk(AllocateCompactionChunk {
-            replication: self.replication,
-            datanodes: self.targets.iter().map(|id| id.0).collect(),
-        });
-        let id = ChunkId(jobs.commit(allocate).await?.id);
-        let record = chunk::get(&jobs.chunks.term.store().snapshot(), id)?;
-        let record = record.ok_or_else(|| JobError::Other("the new chunk is gone".to_owned()))?;
-        let filled = self.fill(jobs, (id, &record), pieces, length).await;
-        // After a failure it is sealed empty, and reclaimed.
-        let seal = SealOpenChunk {
-            chunk: id.0,
-            epoch: record.epoch,
+        let id = match self.layout.code {
+            Some(code) => write_stripe(jobs, self, code, pieces, length).await?,
+            None => self.write_replicas(jobs, pieces, length).await?,
         };
-        jobs.commit(CommandKind::SealOpenChunk(seal)).await?;
-        filled?;
         let mut target_offset = 0;
         for batch in pieces.chunks(REPOINTS_AT_ONCE) {
             let mut repoints = Vec::new();
@@ -197,6 +206,32 @@ impl Rewrite {
         Ok(id)
     }
 
+    async fn write_replicas(
+        &self,
+        jobs: &Jobs,
+        pieces: &[CopyPiece],
+        length: u64,
+    ) -> Result<ChunkId, JobError> {
+        let has_capacity = jobs.chunks.term.cluster()?.feature_level >= level::STORAGE;
+        let allocate = CommandKind::AllocateCompactionChunk(AllocateCompactionChunk {
+            replication: self.replication,
+            class: self.layout.class,
+            capacity: if has_capacity { length } else { 0 },
+            datanodes: self.targets.iter().map(|id| id.0).collect(),
+        });
+        let id = ChunkId(jobs.commit(allocate).await?.id);
+        let record = chunk::get(&jobs.chunks.term.store().snapshot(), id)?;
+        let record = record.ok_or_else(|| JobError::Other("the new chunk is gone".to_owned()))?;
+        let filled = self.fill(jobs, (id, &record), pieces, length).await;
+        // After a failure it is sealed empty, and reclaimed.
+        let seal = SealOpenChunk {
+            chunk: id.0,
+            epoch: record.epoch,
+        };
+        jobs.commit(CommandKind::SealOpenChunk(seal)).await?;
+        filled.map(|()| id)
+    }
+
     async fn fill(
         &self,
         jobs: &Jobs,
@@ -212,7 +247,10 @@ impl Rewrite {
         for replica in &record.replicas {
             let mut transfer =
                 Transfer::begin(&jobs.chunks, ReplicaId::listed(id, replica), seal.clone());
-            let instruction = move || self.instruction(&jobs.chunks.term, seal, pieces);
+            let instruction = move || {
+                self.instruction(&jobs.chunks.term, seal, pieces)
+                    .map(InstructionKind::Copy)
+            };
             transfers.push(async move { transfer.run(FIRST_POLL, instruction).await });
         }
         try_join_all(transfers).await?;
@@ -232,22 +270,12 @@ impl Rewrite {
         seal: &SealReplica,
         pieces: &[CopyPiece],
     ) -> Result<CopyReplica, RpcError> {
-        let sources = self.sources.iter().map(|source| {
-            let grant = GrantKind::Read {
-                offset: 0,
-                len: source.record.length,
-            };
-            Ok(CopySource {
-                chunk: source.chunk.0,
-                sources: source.replicas.clone(),
-                token: term.mint(source.chunk, grant, term.options.copy_timeout)?,
-            })
-        });
+        let (pieces, piece_sources) = to_wire(term, &self.sources, pieces)?;
         Ok(CopyReplica {
             epoch: seal.epoch,
             length: seal.length,
-            pieces: pieces.to_vec(),
-            piece_sources: sources.collect::<Result<_, RpcError>>()?,
+            pieces,
+            piece_sources,
             ..CopyReplica::default()
         })
     }

@@ -2,6 +2,8 @@
 //!
 //! A datanode holds at most one replica of a chunk, so the bytes move into new chunks. If no
 //! replica has some of them, the rest is found by bisection. The affected files stay behind.
+//!
+//! A stripe that cannot be rebuilt is emptied into replicas, once no file uses its missing parts.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,20 +11,23 @@ use std::time::Duration;
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::ChunkId;
+use cairn_protocol::messages::storage::Layout;
 use tokio::time::Instant;
 
 use super::pass::{MISSES_MAX, Pass};
 use super::rewrite::{
-    Claims, PIECES_MAX, Piece, RETRY_DELAY, Rewrite, Source, USES_MAX, copy_piece, live_pieces,
+    Claims, PIECES_MAX, Piece, RETRY_DELAY, Rewrite, USES_MAX, copy_piece, live_pieces,
 };
+use super::source::Source;
 use super::{JobError, Jobs};
+use crate::controllers::chunks::stripe::StripeView;
 use crate::controllers::chunks::tracker::{Amount, Queue};
 use crate::controllers::chunks::view::views;
 use crate::controllers::datanodes::datanode::Datanode;
 use crate::controllers::datanodes::placement::{Refusal, Requirements, choose};
 use crate::controllers::datanodes::registry::Registry;
 use crate::store::records::ChunkRecord;
-use crate::store::{Read, StoreError, chunk, chunk_use};
+use crate::store::{Read, StoreError, chunk, chunk_use, stripe};
 
 /// The rewrites of one job: enough for dozens of gaps among thousands of files.
 const ATTEMPTS_MAX: usize = 512;
@@ -46,10 +51,11 @@ impl Salvager {
                 continue;
             }
             let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+            let source = source(pass, id, record)?;
             match pass
                 .chunks
                 .datanodes
-                .with(|registry| plan_one(pass, registry, id, record))
+                .with(|registry| plan_one(pass, registry, source?))
             {
                 Ok(rewrite) => {
                     pass.reserve(&rewrite.reservation());
@@ -78,24 +84,54 @@ impl Salvager {
     }
 }
 
-fn plan_one(
+fn source(
     pass: &Pass<'_>,
-    registry: &Registry,
     chunk: ChunkId,
     record: ChunkRecord,
-) -> Result<Rewrite, Refusal> {
-    let views = views(registry, &record);
-    let replicas = pass.sources(
-        registry,
-        views.iter().filter(|it| it.askable && it.is_salvageable()),
-    )?;
+) -> Result<Result<Source, Refusal>, StoreError> {
+    let datanodes = &pass.chunks.datanodes;
+    let Some(stripe) = stripe::of(pass.reader, &record)? else {
+        let replicas = datanodes.with(|registry| {
+            pass.sources(
+                registry,
+                views(registry, &record)
+                    .iter()
+                    .filter(|it| it.askable && it.is_salvageable()),
+            )
+        });
+        return Ok(replicas.map(|it| Source::replicated(chunk, record, it)));
+    };
+    let mut is_used = false;
+    for missing in datanodes
+        .with(|registry| StripeView::new(registry, &stripe))
+        .missing_ranges()
+    {
+        chunk_use::scan(
+            pass.reader,
+            chunk,
+            missing.start.saturating_sub(record.longest_use),
+            &mut |it| {
+                is_used |= it.offset_in_chunk < missing.end && it.end() > missing.start;
+                Ok(!is_used && it.offset_in_chunk < missing.end)
+            },
+        )?;
+    }
+    Ok(if is_used {
+        Err(Refusal::NoTarget)
+    } else {
+        datanodes.with(|registry| Source::coded(registry, &stripe))
+    })
+}
+
+fn plan_one(pass: &Pass<'_>, registry: &Registry, source: Source) -> Result<Rewrite, Refusal> {
     let ChunkRecord {
         replication,
         live_bytes,
         ..
-    } = record;
+    } = source.record;
     let free = |it: &Datanode| it.space().free_for_compaction();
     let requirements = Requirements {
+        class: registry.class_for(&source.record),
         free_bytes: &|it| Some(free(it)).filter(|free| *free >= live_bytes),
         is_busy: &|it| pass.is_target_busy(it.id(), live_bytes, free(it)),
     };
@@ -114,13 +150,10 @@ fn plan_one(
         &mut pass.chunks.term.rng(),
     )?;
     Ok(Rewrite {
+        layout: Layout::new(None, source.record.class()),
         replication,
         targets,
-        sources: vec![Source {
-            chunk,
-            record,
-            replicas,
-        }],
+        sources: vec![source],
     })
 }
 

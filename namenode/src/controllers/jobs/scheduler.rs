@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::balance::{Balancer, Move};
 use super::compact::Compactor;
+use super::convert::{self, Conversion};
 use super::pass::Pass;
 use super::replicate::{CopyOrder, Replicator};
 use super::rewrite::Rewrite;
@@ -35,6 +36,7 @@ enum Job {
     Spread(CopyOrder),
     Compaction(Rewrite),
     Balance(Move),
+    Conversion(Conversion),
 }
 
 impl Job {
@@ -45,6 +47,7 @@ impl Job {
             Self::Spread(_) => JobKind::Spread,
             Self::Compaction(_) => JobKind::Compaction,
             Self::Balance(_) => JobKind::Balance,
+            Self::Conversion(_) => JobKind::Conversion,
         }
     }
 
@@ -54,6 +57,7 @@ impl Job {
                 copy.reservation()
             }
             Self::Salvage(rewrite) | Self::Compaction(rewrite) => rewrite.reservation(),
+            Self::Conversion(it) => it.rewrite.reservation(),
         }
     }
 
@@ -74,6 +78,7 @@ impl Job {
             }
             Self::Salvage(rewrite) => salvage::perform(jobs, rewrite).await,
             Self::Compaction(rewrite) => compact::perform(jobs, rewrite).await,
+            Self::Conversion(it) => it.perform(jobs).await,
         };
         (self, result)
     }
@@ -102,6 +107,7 @@ pub(crate) async fn run(jobs: &Jobs) -> Result<Infallible, StoreError> {
                 biased;
                 Some((job, result)) = running.next() => scheduler.finish(jobs, &job, result)?,
                 () = sleep_until(due) => break,
+                () = jobs.conversions.wait_ready(), if due > earliest => {}
                 () = jobs.chunks.wait_queued(), if due > earliest => {}
             }
             due = earliest;
@@ -147,11 +153,13 @@ impl Scheduler {
         }
         let spreads = self.replicator.plan(pass.next_turn(), Urgency::Spread)?;
         planned.extend(spreads.into_iter().map(Job::Spread));
-        let compactions = self.compactor.plan(pass.next_turn())?;
+        let compactions = self.compactor.plan(pass.next_turn(), &jobs.conversions)?;
         planned.extend(compactions.into_iter().map(Job::Compaction));
         let moves = self.balancer.plan(pass.next_turn())?;
         planned.extend(moves.into_iter().map(Job::Balance));
 
+        let conversions = convert::plan(pass.next_turn(), &jobs.conversions)?;
+        planned.extend(conversions.into_iter().map(Job::Conversion));
         let mut progress = lock(&jobs.progress);
         progress.set_backlog(JobKind::Balance, self.balancer.backlog());
         planned
@@ -180,17 +188,21 @@ impl Scheduler {
         };
         let now = Instant::now();
         // A failed job keeps its charge, or a datanode that fails quickly would attract all jobs.
+        // So does a copy, which for a rebuild receives more than it writes.
+        let is_copy = matches!(job, Job::Repair(_) | Job::Spread(_) | Job::Balance(_));
         self.slots.release(
             job.reservation(),
-            done.map_or(u64::MAX, |it| it.bytes),
+            done.filter(|_| !is_copy).map_or(u64::MAX, |it| it.bytes),
             job.weight(),
             now,
         );
         lock(&jobs.progress).finish(job.kind(), done, now);
         match job {
-            Job::Repair(_) | Job::Spread(_) => {}
+            Job::Repair(_) | Job::Spread(_) | Job::Conversion(_) => {}
             Job::Salvage(rewrite) => self.salvager.finish(rewrite, done, now),
-            Job::Compaction(rewrite) => self.compactor.finish(rewrite, done, now),
+            Job::Compaction(rewrite) => {
+                self.compactor.finish(&jobs.conversions, rewrite, done, now)
+            }
             Job::Balance(finished) => self.balancer.finish(finished, now),
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_protocol::messages::datanode::{CopyReplica, InstructionKind, SealReplica};
+use cairn_protocol::messages::datanode::{InstructionKind, SealReplica};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::sync::watch;
@@ -45,13 +45,13 @@ impl<'a> Transfer<'a> {
     pub async fn run(
         &mut self,
         mut poll: Duration,
-        instruction: impl Fn() -> Result<CopyReplica, RpcError>,
+        instruction: impl Fn() -> Result<InstructionKind, RpcError>,
     ) -> Result<(), JobError> {
         let (chunks, replica) = (self.chunks, self.replica);
         let (datanode, options) = (replica.datanode, &chunks.term.options);
         let deadline = Instant::now() + options.copy_timeout;
         while Instant::now() < deadline {
-            let kind = InstructionKind::Copy(instruction()?);
+            let kind = instruction()?;
             let result = chunks
                 .datanodes
                 .instruct_one(replica, kind)

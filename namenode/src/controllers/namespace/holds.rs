@@ -16,6 +16,7 @@ pub(crate) async fn release_expired(term: &Term, datanodes: &Datanodes) -> Resul
         let release = CommandKind::EndBackup(EndBackup {
             backup: hold.backup,
             hold_ms: None,
+            releases_converted: false,
         });
         if term.try_commit(release).await {
             tracing::info!(backup = hold.backup, "backup hold expired");

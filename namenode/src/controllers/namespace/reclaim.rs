@@ -9,6 +9,7 @@ use cairn_protocol::ids::{ChunkId, InodeId, MapId};
 use futures::future::join_all;
 
 use crate::controllers::chunks::Chunks;
+use crate::controllers::chunks::tracker::Queue;
 use crate::controllers::datanodes::ReplicaId;
 use crate::controllers::term::{NS_PER_MS, settings};
 use crate::namespace;
@@ -57,13 +58,17 @@ async fn step(chunks: &Chunks, walks: &mut Walks) -> Result<bool, StoreError> {
         let now_ns = chunks.term.now_ns(&snapshot.cluster_record()?);
         let sweeps = needs_sweep(&snapshot, now_ns, &mut walks.orphan)?;
         let limit = chunks.term.options.drop_limit;
-        let dead = settled(&snapshot, now_ns, limit, &mut walks.chunk)?;
+        // The table of dead chunks also lists the held ones, of which a conversion makes millions.
+        let unheld = chunks.with(|it, _| {
+            Vec::from_iter(it.tracker.queued(Queue::Dead, walks.chunk).take(LOOK_MAX))
+        });
+        let dead = settled(&snapshot, &unheld, now_ns, limit, &mut walks.chunk)?;
         (sweeps, dead, generous(&snapshot, now_ns)?)
     };
     let is_full = dead.len() == chunks.term.options.drop_limit;
     let drops = dead
         .into_iter()
-        .map(|(id, record)| drop_chunk(chunks, id, record));
+        .map(|(id, record, replicas)| drop_chunk(chunks, id, record, replicas));
     // If every proposal fails, as when Raft has stopped, the next step must not follow at once.
     let dropped_any = join_all(drops).await.contains(&true);
     if let Some(chunk) = generous {
@@ -173,33 +178,50 @@ fn needs_sweep(reader: &impl Read, now_ns: u64, walk: &mut InodeId) -> Result<bo
 /// Dead chunks whose grace is over, and that no backup holds.
 fn settled(
     reader: &impl Read,
+    candidates: &[ChunkId],
     now_ns: u64,
     limit: usize,
     walk: &mut ChunkId,
-) -> Result<Vec<(ChunkId, ChunkRecord)>, StoreError> {
+) -> Result<Vec<(ChunkId, ChunkRecord, Vec<ReplicaId>)>, StoreError> {
     let grace_ns = settings(reader)?.reclaim_grace_ms.saturating_mul(NS_PER_MS);
-    let holds = reader.cluster_record()?.holds;
+    let cluster = reader.cluster_record()?;
     let mut settled = Vec::new();
     let mut looks = 0;
     let mut next = ChunkId(0);
-    dead_chunk::scan(reader, *walk, &mut |id| {
+    for &id in candidates {
         looks += 1;
         next = ChunkId(id.0.saturating_add(1));
         if let Some(record) = chunk::get(reader, id)?
             && record.settled_ns.saturating_add(grace_ns) <= now_ns
-            && !record.is_held(id, &holds)
+            && dead_chunk::contains(reader, id)?
+            && !record.is_held(id, &cluster)
         {
-            settled.push((id, record));
+            let stripe = crate::store::stripe::of(reader, &record)?;
+            let records = stripe
+                .iter()
+                .flat_map(|it| it.iter())
+                .chain([(id, &record)]);
+            let replicas = records
+                .flat_map(|(id, it)| it.replicas.iter().map(move |it| ReplicaId::listed(id, it)))
+                .collect();
+            settled.push((id, record, replicas));
         }
-        Ok(looks < LOOK_MAX && settled.len() < limit)
-    })?;
+        if settled.len() == limit {
+            break;
+        }
+    }
     let ended = looks < LOOK_MAX && settled.len() < limit;
     *walk = if ended { ChunkId(0) } else { next };
     Ok(settled)
 }
 
 /// True if the chunk was dropped.
-async fn drop_chunk(chunks: &Chunks, id: ChunkId, record: ChunkRecord) -> bool {
+async fn drop_chunk(
+    chunks: &Chunks,
+    id: ChunkId,
+    record: ChunkRecord,
+    replicas: Vec<ReplicaId>,
+) -> bool {
     // A rewrite seals its chunk before it moves the first use there, which can outlast a short grace.
     if chunks.with(|inventory, _| inventory.transfers.may_be_filling(id, &record)) {
         return false;
@@ -212,8 +234,8 @@ async fn drop_chunk(chunks: &Chunks, id: ChunkId, record: ChunkRecord) -> bool {
         return false;
     }
     chunks.with(|inventory, _| {
-        for replica in &record.replicas {
-            inventory.deletions.push(ReplicaId::listed(id, replica));
+        for replica in replicas {
+            inventory.deletions.push(replica);
         }
     });
     true
@@ -252,8 +274,15 @@ mod tests {
         }
         txn.commit(AppliedState::default()).unwrap();
         let at = |now_ns, limit, walk: &mut ChunkId| -> Vec<u64> {
-            let found = settled(&store.snapshot(), now_ns, limit, walk).unwrap();
-            found.iter().map(|(id, _)| id.0).collect()
+            let found = settled(
+                &store.snapshot(),
+                &Vec::from_iter((walk.0..100).map(ChunkId)),
+                now_ns,
+                limit,
+                walk,
+            )
+            .unwrap();
+            found.iter().map(|(id, ..)| id.0).collect()
         };
         let mut walk = ChunkId(0);
         assert!(at(999_999, 9, &mut walk).is_empty());

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Housekeeping;
 use crate::controllers::datanodes::registry::Registry;
-use crate::controllers::datanodes::space::{GRANT_BYTES_MIN, reserve_bytes};
+use crate::controllers::datanodes::space::{low_water_mark, reserve_bytes};
 use crate::controllers::term::{NS_PER_MS, lock};
 use crate::namespace::command::{CommandKind, ExpireTrash};
 use crate::namespace::{PurgeGain, trash_retention_ms};
@@ -26,9 +26,6 @@ use crate::store::{Read, StoreError, detached, trash};
 const STEP_ENTRIES: usize = 256;
 /// Entries that one step examines for files to purge early.
 const SCANNED_MAX: usize = 4096;
-/// The low-water mark of a datanode is this part of the space that it can use, up to the maximum.
-const MARK_DIVISOR: u64 = 10;
-const MARK_BYTES_MAX: u64 = 32 << 30;
 /// The time for the sweep to release what was purged, before the shortage is judged again.
 const SWEEP_DELAY: Duration = Duration::from_secs(2);
 /// Allows for sealing, compaction and heartbeats, on top of the grace.
@@ -258,9 +255,7 @@ impl TrashProgress {
             .filter(|space| space.capacity_bytes > 0)
             .map(|space| {
                 let reserve = reserve_bytes(space.capacity_bytes, settings.chunk_size);
-                let usable = space.used_bytes.saturating_add(space.available_bytes);
-                let mark = (usable / MARK_DIVISOR).clamp(2 * GRANT_BYTES_MIN, MARK_BYTES_MAX);
-                (reserve + mark).saturating_sub(space.available_bytes)
+                (reserve + low_water_mark(&space)).saturating_sub(space.available_bytes)
             })
             .collect();
         shortages.sort_unstable();

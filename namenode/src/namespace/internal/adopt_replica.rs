@@ -35,6 +35,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: AdoptReplica) -> Result<Outcome, OpError
 /// The record after the adoption; `None` if the replica is of no use, or if the record already agrees with it.
 pub fn adopted(chunk: &ChunkRecord, replica: AdoptReplica) -> Option<ChunkRecord> {
     let is_usable = chunk.state() == ChunkState::Sealed
+        && chunk.stripe.is_none()
         && replica.incarnation != 0
         && replica.epoch >= chunk.epoch
         && (chunk.held_length()..=chunk.capacity).contains(&replica.length);

@@ -2,6 +2,7 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::SessionId;
+use cairn_protocol::stripe::LENGTH_MAX;
 
 use super::done;
 use crate::namespace::chunks::{self, NewChunk};
@@ -27,6 +28,9 @@ pub(super) fn apply(
         replication,
         datanodes: &cmd.datanodes,
     };
-    let (id, _) = chunks::create(txn, ctx.stamp, &new)?;
+    let (id, mut chunk) = chunks::create(txn, ctx.stamp, &new)?;
+    chunk.class = cmd.class;
+    chunk.capacity = chunk.capacity.max(cmd.capacity.min(LENGTH_MAX));
+    crate::store::chunk::put(txn, id, &chunk);
     Ok(done(id.0, false))
 }

@@ -47,6 +47,15 @@ pub(super) fn apply(txn: &mut Txn, cmd: &BeginRecovery, ctx: &Context) -> Result
         hold.chunk_limit = Some(cluster.next_chunk);
         hold.expires_ms = ctx.stamp.time_ms().saturating_add(RESTORED_HOLD_MS);
     }
+    // In a survivor, an unfinished backup may never have been written, so it replaces no complete one.
+    match cluster
+        .storage
+        .as_mut()
+        .and_then(|it| it.newest_backup.as_mut())
+    {
+        Some(newest) => newest.chunk_limit = Some(cluster.next_chunk),
+        None => super::end_backup::note_newest(cluster),
+    }
     // No cluster allocates more than one id per microsecond.
     for counter in [
         &mut cluster.next_chunk,

@@ -16,7 +16,10 @@ use crate::store::{self, Txn};
 pub(super) fn apply(txn: &mut Txn, cmd: &DeclareLost) -> Result<Outcome, OpError> {
     let id = ChunkId(cmd.chunk);
     let mut chunk = chunks::load(txn, id)?;
-    let sealed_so = chunk.state() == ChunkState::Sealed && chunk.epoch == cmd.epoch;
+    let sealed_so = chunk.state() == ChunkState::Sealed
+        && chunk.epoch == cmd.epoch
+        && chunk.stripe.is_none()
+        && !chunk.is_fragment();
     if !sealed_so || cmd.held_length == 0 || cmd.held_length >= chunk.held_length() {
         let message = format!(
             "chunk {} is not sealed at epoch {} with replicas of more than {} bytes",

@@ -10,6 +10,7 @@ use crate::namespace::command::{DropChunk, Outcome};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::store::records::ChunkState;
+use crate::store::stripe::StripeRecords;
 use crate::store::{self, Txn};
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -23,7 +24,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &DropChunk, ctx: &Context) -> Result<Out
     let until_ns = chunk
         .settled_ns
         .saturating_add(grace_ms.saturating_mul(NS_PER_MS));
-    let dead = chunk.state() == ChunkState::Sealed && chunk.live_bytes == 0;
+    let dead = chunk.state() == ChunkState::Sealed && chunk.live_bytes == 0 && !chunk.is_fragment();
     if !dead || ctx.stamp.time_ns < until_ns {
         let message = format!(
             "chunk {} has {} live bytes, or is not sealed, or its grace is not over",
@@ -32,12 +33,19 @@ pub(super) fn apply(txn: &mut Txn, cmd: &DropChunk, ctx: &Context) -> Result<Out
         return Err(OpError::new(ErrorCode::PreconditionFailed, message));
     }
     let cluster = txn.cluster();
-    if cluster.paused || cluster.is_recovering() || chunk.is_held(id, &cluster.holds) {
+    if cluster.paused || cluster.is_recovering() || chunk.is_held(id, cluster) {
         let message = format!("deletion is paused, or a backup holds chunk {id}");
         return Err(OpError::new(ErrorCode::PreconditionFailed, message));
     }
     for replica in &chunk.replicas {
         chunks::remove_replica_row(txn, replica.datanode.into(), id)?;
+    }
+    if let Some(records) = store::stripe::of(txn, &chunk)? {
+        drop_fragments(txn, &records)?;
+    }
+    if chunk.is_converted {
+        let storage = txn.cluster_mut().storage_mut();
+        storage.reclaimed_ms = storage.reclaimed_ms.max(chunk.settled_ns / NS_PER_MS);
     }
     store::dead_chunk::delete(txn, id);
     store::generous_chunk::delete(txn, id);
@@ -48,4 +56,22 @@ pub(super) fn apply(txn: &mut Txn, cmd: &DropChunk, ctx: &Context) -> Result<Out
     cluster.chunk_bytes = cluster.chunk_bytes.saturating_sub(chunk.length);
     txn.touched_chunk(id);
     Ok(done(0, false))
+}
+
+fn drop_fragments(txn: &mut Txn, records: &StripeRecords) -> Result<(), OpError> {
+    for (id, fragment) in records.iter() {
+        for replica in &fragment.replicas {
+            chunks::remove_replica_row(txn, replica.datanode.into(), id)?;
+        }
+        store::chunk::delete(txn, id);
+    }
+    if records.parent.length > 0 {
+        let storage = txn.cluster_mut().storage_mut();
+        storage.stripes = storage.stripes.saturating_sub(1);
+        storage.coded_bytes = storage.coded_bytes.saturating_sub(records.stripe.length);
+        storage.fragment_bytes = storage
+            .fragment_bytes
+            .saturating_sub(records.stripe.stored_bytes());
+    }
+    Ok(())
 }

@@ -11,6 +11,7 @@ mod adopt_datanode;
 pub(super) mod adopt_replica;
 mod advance_synced;
 mod allocate_compaction_chunk;
+mod allocate_stripe;
 mod begin_backup;
 mod begin_copy;
 pub(super) mod begin_recovery;
@@ -38,10 +39,12 @@ mod retire_name;
 mod revoke_shared;
 mod rotate_keys;
 mod seal_open_chunk;
+mod seal_stripe;
 mod set_background_settings;
 mod set_datanode_state;
 mod set_paused;
 mod set_settings;
+mod set_storage_policy;
 mod settle_replication;
 mod snapshots;
 mod sweep;
@@ -89,6 +92,9 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::AllocateCompactionChunk(cmd) => {
             allocate_compaction_chunk::apply(txn, cmd, ctx)
         }
+        CommandKind::SetStoragePolicy(cmd) => set_storage_policy::apply(txn, cmd),
+        CommandKind::AllocateStripe(cmd) => allocate_stripe::apply(txn, cmd, ctx),
+        CommandKind::SealStripe(cmd) => seal_stripe::apply(txn, cmd, ctx),
         CommandKind::DeclareLost(cmd) => declare_lost::apply(txn, cmd),
         CommandKind::IssueUserToken(cmd) => issue_user_token::apply(txn, cmd, ctx),
         CommandKind::ChangeUserToken(cmd) => change_user_token::apply(txn, cmd, ctx),

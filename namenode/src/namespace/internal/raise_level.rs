@@ -24,6 +24,9 @@ pub(super) fn apply(txn: &mut Txn, cmd: RaiseLevel) -> Result<Outcome, OpError> 
     }
     if cmd.level > txn.cluster().feature_level {
         txn.cluster_mut().feature_level = cmd.level;
+        if cmd.level >= level::STORAGE {
+            super::end_backup::migrate_newest(txn.cluster_mut());
+        }
         if cmd.level >= level::QUOTAS {
             // A new cluster needs no more than this step.
             links::scan(txn, 1)?;

@@ -12,6 +12,7 @@ use crate::namespace::command::{Outcome, Repoint};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::extents::STEP_EXTENTS_MAX;
+use crate::namespace::replication::wanted_by;
 use crate::store::chunk_use::{ChunkUse, UseOwner};
 use crate::store::records::{ChunkRecord, ChunkState, ExtentRecord};
 use crate::store::{self, Read, StoreError, Txn};
@@ -27,7 +28,8 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Repoint, ctx: &Context) -> Result<Outco
     let limit = (cmd.limit as usize).clamp(1, STEP_EXTENTS_MAX);
     let (uses, more) = uses_inside(txn, cmd, limit)?;
     if !uses.is_empty() {
-        inherit_replication(txn, cmd)?;
+        inherit_replication(txn, cmd, &uses)?;
+        note_conversion(txn, cmd, ctx)?;
     }
     for chunk_use in &uses {
         repoint(txn, cmd, ctx, chunk_use)?;
@@ -44,7 +46,7 @@ fn check(read: &impl Read, cmd: &Repoint) -> Result<(), OpError> {
     let source_fits = source.state() == ChunkState::Sealed
         && source_end.is_some_and(|end| end <= source.length)
         && source_id != target_id;
-    let target_fits = target_end.is_some_and(|end| end <= holds(&target));
+    let target_fits = !target.is_fragment() && target_end.is_some_and(|end| end <= holds(&target));
     if source_fits && target_fits {
         return Ok(());
     }
@@ -56,12 +58,32 @@ fn check(read: &impl Read, cmd: &Repoint) -> Result<(), OpError> {
 }
 
 /// The target was planned with what was asked of the source then; by now a file may have asked for more.
-fn inherit_replication(txn: &mut Txn, cmd: &Repoint) -> Result<(), OpError> {
+fn inherit_replication(txn: &mut Txn, cmd: &Repoint, uses: &[ChunkUse]) -> Result<(), OpError> {
     let target_id = ChunkId(cmd.target_chunk);
-    let asked = chunks::load(txn, ChunkId(cmd.source_chunk))?.replication;
+    let source = chunks::load(txn, ChunkId(cmd.source_chunk))?;
+    let mut asked = source.replication;
+    if source.stripe.is_some() {
+        // A stripe mixes files of any replication, and each gets its own back.
+        asked = 0;
+        for chunk_use in uses {
+            asked = asked.max(wanted_by(txn, chunk_use.owner)?);
+        }
+    }
     let mut target = chunks::load(txn, target_id)?;
     chunks::raise_replication(txn, target_id, &mut target, asked);
     store::chunk::put(txn, target_id, &target);
+    Ok(())
+}
+
+/// Marks a source whose bytes change their layout, so that the newest backup holds it.
+fn note_conversion(txn: &mut Txn, cmd: &Repoint, ctx: &Context) -> Result<(), OpError> {
+    let id = ChunkId(cmd.source_chunk);
+    let mut source = chunks::load(txn, id)?;
+    if source.layout() != chunks::load(txn, ChunkId(cmd.target_chunk))?.layout() {
+        source.is_converted = true;
+        store::chunk::put(txn, id, &source);
+        txn.cluster_mut().storage_mut().converted_ms = ctx.stamp.time_ms();
+    }
     Ok(())
 }
 

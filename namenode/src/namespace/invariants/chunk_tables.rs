@@ -86,7 +86,7 @@ fn check_chunk(
 ) -> Result<(), StoreError> {
     page.chunks += 1;
     let state = chunk.state();
-    let dead = state == ChunkState::Sealed && chunk.live_bytes == 0;
+    let dead = state == ChunkState::Sealed && chunk.live_bytes == 0 && !chunk.is_fragment();
     let listed = store::open_chunk::contains(read, chunk.writer.into(), id)?
         == (state == ChunkState::Open)
         && store::idle_chunk::contains(read, chunk.replication, id)? == (state == ChunkState::Idle)
@@ -113,7 +113,31 @@ fn check_chunk(
             page.problem("I5", message);
         }
     }
+    if !fits_stripe(read, id, chunk)? {
+        page.problem("I15", format!("chunk {id} contradicts its stripe"));
+    }
     check_live_bytes(read, id, chunk, page)
+}
+
+fn fits_stripe(read: &impl Read, id: ChunkId, chunk: &ChunkRecord) -> Result<bool, StoreError> {
+    if let Some(parent) = chunk.parent {
+        let stripe = store::chunk::get(read, parent.into())?.and_then(|it| it.stripe);
+        let length = stripe
+            .filter(|it| it.index_of(id).is_some())
+            .map(|it| it.fragment_len());
+        return Ok(length == Some(chunk.held_length())
+            && chunk.replication == 1
+            && chunk.live_bytes == 0);
+    }
+    let Some(stripe) = chunk.stripe else {
+        return Ok(true);
+    };
+    for fragment in stripe.fragments() {
+        if store::chunk::get(read, fragment)?.is_none_or(|it| it.parent != Some(id.0)) {
+            return Ok(false);
+        }
+    }
+    Ok(chunk.replicas.is_empty() && [0, stripe.length].contains(&chunk.held_length()))
 }
 
 /// Distinct bytes of the uses, and the bounds by which apply finds overlaps.

@@ -22,7 +22,7 @@ use crate::store::{Read, SnapshotReader, StoreError};
 /// Something that must not be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// `I2` to `I5`, `I7`, `I10` to `I14`.
+    /// `I2` to `I5`, `I7`, `I10` to `I15`.
     pub invariant: &'static str,
     /// What is wrong.
     pub message: String,

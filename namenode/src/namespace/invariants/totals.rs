@@ -100,12 +100,30 @@ fn check_cluster(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
         Ok(true)
     })?;
     let (mut chunks, mut live, mut bytes) = (0, 0, 0);
+    let mut coded = (0, 0, 0);
     store::chunk::scan(read, ChunkId(0), &mut |_, chunk| {
+        if chunk.is_fragment() {
+            return Ok(true);
+        }
+        if let Some(stripe) = chunk.stripe.filter(|_| chunk.length > 0) {
+            coded = (
+                coded.0 + 1,
+                coded.1 + stripe.length,
+                coded.2 + stripe.stored_bytes(),
+            );
+        }
         chunks += 1;
         live += chunk.live_bytes;
         bytes += chunk.length;
         Ok(true)
     })?;
+    let storage = cluster.storage();
+    if coded != (storage.stripes, storage.coded_bytes, storage.fragment_bytes) {
+        page.problem(
+            "I15",
+            format!("stripes and their bytes are {coded:?}, counted {storage:?}"),
+        );
+    }
     let found = [inodes, files, directories, chunks, live, bytes];
     let counted = [
         cluster.inode_count,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::common::{Caller, Extent};
 use cairn_protocol::messages::query::{ChunkLocation, Extents, LocatedExtent, LocatedExtents};
+use cairn_protocol::messages::stripe::Stripe;
 
 use crate::namespace::error::OpError;
 use crate::namespace::permission::READ;
@@ -43,54 +44,102 @@ pub(super) fn query(
         changed_by: node.inode.changed_by,
         ..LocatedExtents::default()
     };
-    let mut indexes = BTreeMap::new();
+    let mut locator = Locator::default();
     for extent in found
         .iter()
         .filter_map(|extent| extents::part(extent, &range))
     {
-        let chunk_index = if query.without_locations {
-            0
+        if query.without_locations {
+            answer.extents.push(LocatedExtent {
+                extent: to_wire(&extent),
+                ..LocatedExtent::default()
+            });
         } else {
-            locate(read, extent.chunk.into(), &mut indexes, &mut answer.chunks)?
-        };
-        let token = Vec::new();
-        answer.extents.push(LocatedExtent {
-            extent: to_wire(&extent),
-            token,
-            chunk_index,
-        });
+            locator.add(read, extent, limit, &mut answer)?;
+        }
     }
     Ok(answer)
 }
 
-/// The index of a chunk in the answer, where each chunk is once.
-fn locate(
-    read: &impl Read,
-    id: ChunkId,
-    indexes: &mut BTreeMap<ChunkId, u32>,
-    chunks: &mut Vec<ChunkLocation>,
-) -> Result<u32, StoreError> {
-    if let Some(index) = indexes.get(&id) {
-        return Ok(*index);
+/// The chunks of one answer, each of which is read once.
+#[derive(Default)]
+struct Locator {
+    indexes: BTreeMap<u64, u32>,
+    stripes: BTreeMap<u64, Stripe>,
+}
+
+impl Locator {
+    /// Adds an extent, or for a coded chunk its parts in the fragments, up to `limit` in all.
+    fn add(
+        &mut self,
+        read: &impl Read,
+        extent: ExtentRecord,
+        limit: usize,
+        answer: &mut LocatedExtents,
+    ) -> Result<(), StoreError> {
+        if answer.extents.len() == limit {
+            answer.more = true;
+            return Ok(());
+        }
+        self.load(read, extent.chunk.into(), &mut answer.chunks)?;
+        let Some(&stripe) = self.stripes.get(&extent.chunk) else {
+            answer.extents.push(LocatedExtent {
+                extent: to_wire(&extent),
+                token: Vec::new(),
+                chunk_index: self.indexes[&extent.chunk],
+            });
+            return Ok(());
+        };
+        let mut offset_in_file = extent.offset_in_file;
+        for (index, range) in
+            stripe.split(extent.offset_in_chunk..extent.offset_in_chunk + extent.length)
+        {
+            let length = range.end - range.start;
+            let part = ExtentRecord {
+                offset_in_file,
+                chunk: stripe.fragment(index).0,
+                offset_in_chunk: range.start,
+                length,
+                crc32c: extent.crc32c.filter(|_| length == extent.length),
+            };
+            self.add(read, part, limit, answer)?;
+            offset_in_file += length;
+        }
+        Ok(())
     }
-    let chunk = store::chunk::get(read, id)?.ok_or_else(|| {
-        StoreError::Inconsistent(format!("an extent names chunk {id}, which is gone (I3)"))
-    })?;
-    let index = u32::try_from(chunks.len()).expect("at most as many as extents in one answer");
-    chunks.push(ChunkLocation {
-        chunk: id.0,
-        datanodes: chunk
-            .replicas
-            .iter()
-            .map(|replica| replica.datanode)
-            .collect(),
-        sealed: chunk.state() == ChunkState::Sealed,
-        epoch: chunk.epoch,
-        bad: Vec::new(),
-        preferred_count: 0,
-    });
-    indexes.insert(id, index);
-    Ok(index)
+
+    fn load(
+        &mut self,
+        read: &impl Read,
+        id: ChunkId,
+        chunks: &mut Vec<ChunkLocation>,
+    ) -> Result<(), StoreError> {
+        if self.indexes.contains_key(&id.0) || self.stripes.contains_key(&id.0) {
+            return Ok(());
+        }
+        let chunk = store::chunk::get(read, id)?.ok_or_else(|| {
+            StoreError::Inconsistent(format!("an extent names chunk {id}, which is gone (I3)"))
+        })?;
+        if let Some(stripe) = chunk.stripe {
+            self.stripes.insert(id.0, stripe);
+            return Ok(());
+        }
+        let index = u32::try_from(chunks.len()).expect("at most as many as extents in one answer");
+        chunks.push(ChunkLocation {
+            chunk: id.0,
+            datanodes: chunk
+                .replicas
+                .iter()
+                .map(|replica| replica.datanode)
+                .collect(),
+            sealed: chunk.state() == ChunkState::Sealed,
+            epoch: chunk.epoch,
+            bad: Vec::new(),
+            preferred_count: 0,
+        });
+        self.indexes.insert(id.0, index);
+        Ok(())
+    }
 }
 
 fn to_wire(extent: &ExtentRecord) -> Extent {

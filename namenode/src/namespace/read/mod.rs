@@ -23,6 +23,7 @@ mod snapshots;
 mod stat;
 mod stat_object;
 mod statfs;
+pub(super) mod storage;
 mod trash;
 mod usage;
 mod xattr;

@@ -99,6 +99,7 @@ fn looks_the_same(key: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<bool, St
             lease: None,
             snapshottable: false,
             snapshots_below: 0,
+            storage_policy: None,
             ..record
         })
     };

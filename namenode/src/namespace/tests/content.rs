@@ -489,6 +489,7 @@ impl Model {
         let make = AllocateCompactionChunk {
             replication: 3,
             datanodes: vec![1, 2, 3],
+            ..Default::default()
         };
         let target = self
             .cluster

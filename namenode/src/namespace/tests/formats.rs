@@ -202,6 +202,7 @@ fn commands_of_the_leader_have_these_bytes() {
             hex(&AllocateCompactionChunk {
                 replication: 1,
                 datanodes: vec![2],
+                ..Default::default()
             }),
             "0801120102",
         ),

@@ -57,6 +57,7 @@ fn open_chunk(world: &mut World) -> u64 {
     let allocate = AllocateCompactionChunk {
         replication: 1,
         datanodes: vec![1],
+        ..Default::default()
     };
     let chunk = run(world, CommandKind::AllocateCompactionChunk(allocate)).unwrap();
     let synced = AdvanceSynced {
@@ -127,7 +128,13 @@ fn a_hold_keeps_exactly_the_chunks_that_existed_during_the_backup() {
     assert_eq!(drop_chunk(&mut world, during), REFUSED);
     assert_eq!(cluster(&world).last_backup_ms, 0);
 
-    let end = |hold_ms| CommandKind::EndBackup(EndBackup { backup, hold_ms });
+    let end = |hold_ms| {
+        CommandKind::EndBackup(EndBackup {
+            releases_converted: false,
+            backup,
+            hold_ms,
+        })
+    };
     run(&mut world, end(Some(1000))).unwrap();
     assert_eq!(
         cluster(&world).last_backup_ms,

@@ -15,6 +15,7 @@ mod formats;
 mod leases;
 mod level_10;
 mod level_11;
+mod level_12;
 mod level_2;
 mod level_3;
 mod links;

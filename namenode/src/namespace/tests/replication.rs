@@ -103,6 +103,7 @@ fn a_wish_for_more_that_comes_while_a_chunk_is_compacted_reaches_the_copy() {
     let make = AllocateCompactionChunk {
         replication: 3,
         datanodes: vec![1, 2, 3],
+        ..Default::default()
     };
     let make = CommandKind::AllocateCompactionChunk(make);
     let target = cluster.world.command(make).id;

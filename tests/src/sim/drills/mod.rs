@@ -1,5 +1,6 @@
 //! Faults and procedures that take several steps, each of which waits for the cluster. They run beside a seed's other faults.
 
+mod coding;
 mod damage;
 mod rollback;
 mod upgrade;
@@ -7,9 +8,11 @@ mod upgrade;
 use std::time::Duration;
 
 use anyhow::Context;
+use cairn_namenode::store::Store;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use self::coding::Coding;
 use self::damage::Damage;
 use self::rollback::Rollback;
 use self::upgrade::Upgrade;
@@ -37,6 +40,7 @@ pub(crate) struct Drills {
     rollback: Option<Rollback>,
     damage: Option<Damage>,
     upgrade: Option<Upgrade>,
+    coding: Option<Coding>,
     /// When the faults began.
     start: Duration,
 }
@@ -54,18 +58,34 @@ impl Drills {
             rollback: (unsound == Some(0)).then(|| Rollback::draw(rng, options, window)),
             damage: (unsound == Some(1)).then(|| Damage::draw(rng, options, window)),
             upgrade,
+            coding: None,
             start: Duration::ZERO,
         }
     }
 
+    /// Adds erasure coding, which may change the datanodes and their racks.
+    pub(crate) fn add_coding(&mut self, rng: StdRng, options: &mut Options, window: Duration) {
+        self.coding = Some(Coding::draw(rng, options, window));
+    }
+
+    pub(crate) fn has_coding(&self) -> bool {
+        self.coding.is_some()
+    }
+
     /// Sets the time from which the drills count.
-    pub(crate) fn begin_at(&mut self, start: Duration) {
+    pub(crate) fn begin_at(&mut self, cluster: &mut Cluster, start: Duration, has_rot: bool) {
         self.start = start;
+        if let Some(coding) = &mut self.coding {
+            coding.begin(cluster, has_rot);
+        }
     }
 
     /// Takes the steps that are due. Call it after every tick.
     pub(crate) fn advance(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
         let elapsed = cluster.now().saturating_sub(self.start);
+        if let Some(coding) = &mut self.coding {
+            coding.advance(cluster, elapsed).context("coding")?;
+        }
         if let Some(rollback) = &mut self.rollback {
             rollback.advance(cluster, elapsed).context("rollback")?;
         }
@@ -92,7 +112,10 @@ impl Drills {
     }
 
     /// The final checks, once the cluster has repaired itself.
-    pub(crate) fn verify(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
+    pub(crate) fn verify(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
+        if let Some(coding) = &mut self.coding {
+            coding.verify(cluster)?;
+        }
         self.upgrade
             .as_mut()
             .map_or(Ok(()), |it| it.verify(cluster))
@@ -105,6 +128,12 @@ impl Drills {
             held: self.upgrade.as_ref().map_or(0, Upgrade::held_count),
         }
     }
+}
+
+/// The store of the sound namenode that has applied the most.
+fn newest_store(cluster: &Cluster) -> Option<std::sync::Arc<Store>> {
+    let sound = (0..cluster.namenodes.len()).filter(|it| !cluster.namenodes[*it].is_damaged.get());
+    cluster.store(sound.max_by_key(|it| cluster.applied(*it))?)
 }
 
 /// Repeats an operator's request until it succeeds. Faults can make any request fail.

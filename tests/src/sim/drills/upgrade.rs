@@ -8,23 +8,21 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cairn_client::{ClusterConfig, FileSystem};
-use cairn_namenode::store::records::ChunkRecord;
-use cairn_namenode::store::{Read, Store, chunk};
+use cairn_namenode::store::{Read, Store};
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::level;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 
-use super::insist;
+use super::{insist, newest_store};
 use crate::sim::cluster::Cluster;
+use crate::sim::stripes::chunks;
 use crate::sim::trace::Trace;
 
 /// Longer than all jumps of the clocks together, so the hold lasts to the end of the run.
 const HOLD: Duration = Duration::from_secs(7 * 24 * 3600);
 const CHECK_EVERY: Duration = Duration::from_millis(20);
-
-type Chunks = BTreeMap<ChunkId, ChunkRecord>;
 
 pub(super) struct Upgrade {
     at: Duration,
@@ -129,11 +127,12 @@ impl Upgrade {
         let losses = BTreeSet::from_iter(cluster.power_losses.borrow().clone()).len();
         for (id, record) in chunks(&store)? {
             if self.needed.contains(&id) {
-                let is_stored = lengths.get(&id) >= Some(&record.length);
-                ensure!(
-                    is_stored || losses >= 2,
-                    "I9: held chunk {id} has no replica"
-                );
+                let has = |id, length| lengths.get(&id) >= Some(&length);
+                let is_stored = match record.stripe {
+                    Some(stripe) => stripe.fragments().all(|it| has(it, stripe.fragment_len())),
+                    None => has(id, record.length) || losses >= 2,
+                };
+                ensure!(is_stored, "I9: held chunk {id} has no replica");
                 self.held_count += usize::from(record.live_bytes == 0);
             }
         }
@@ -156,19 +155,4 @@ async fn operate(config: &ClusterConfig, pause: Duration, trace: &Trace) -> anyh
     insist(async || fs.set_paused(false).await).await;
     trace.event("resumed");
     Ok(())
-}
-
-/// The store of the sound namenode that has applied the most.
-fn newest_store(cluster: &Cluster) -> Option<std::sync::Arc<Store>> {
-    let sound = (0..cluster.namenodes.len()).filter(|it| !cluster.namenodes[*it].is_damaged.get());
-    cluster.store(sound.max_by_key(|it| cluster.applied(*it))?)
-}
-
-fn chunks(store: &Store) -> anyhow::Result<Chunks> {
-    let mut all = Chunks::new();
-    chunk::scan(&store.snapshot(), ChunkId(0), &mut |id, record| {
-        all.insert(id, record);
-        Ok(true)
-    })?;
-    Ok(all)
 }

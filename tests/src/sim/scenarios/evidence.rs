@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail, ensure};
 use cairn_namenode::consensus::state::State;
+use cairn_namenode::store::Read;
 use cairn_namenode::store::records::ChunkRecord;
-use cairn_namenode::store::{Read, chunk};
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::common::{Caller, Location};
 use cairn_protocol::messages::query::{Extents, QueryKind, QueryResult};
 use futures::FutureExt;
 
 use super::stage::Stage;
+use crate::sim::stripes::chunks;
 
 /// A replica as it lies on a datanode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,16 +47,7 @@ impl Stage {
     /// All chunks as the leader knows them.
     pub(super) fn chunks(&mut self) -> anyhow::Result<BTreeMap<ChunkId, ChunkRecord>> {
         let leader = self.leader()?;
-        self.state_of(leader, |state| {
-            let store = state.store();
-            let mut all = BTreeMap::new();
-            let mut keep = |id, record| {
-                all.insert(id, record);
-                Ok(true)
-            };
-            chunk::scan(&store.snapshot(), ChunkId(0), &mut keep)?;
-            Ok(all)
-        })
+        self.state_of(leader, |state| chunks(&state.store()))
     }
 
     /// The chunk that a file of one chunk uses, as the leader knows it.

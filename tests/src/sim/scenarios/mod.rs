@@ -2,6 +2,7 @@
 
 mod acknowledging;
 mod consensus;
+mod conversion;
 mod crossing;
 mod evidence;
 mod fencing;
@@ -21,6 +22,7 @@ mod write_leases;
 
 use std::time::Duration;
 
+use self::conversion::Victim;
 pub(crate) use self::liar::keep_lying;
 use self::stage::Stage;
 use super::options::Options;
@@ -150,6 +152,19 @@ const SCENARIOS: &[Scenario] = &[
         options: scheduler::options,
         story: scheduler::parallel_compaction,
     },
+    plain("conversion-loses-the-leader", |stage| {
+        conversion::interrupt(stage, Victim::Leader)
+    }),
+    plain("conversion-loses-the-encoder", |stage| {
+        conversion::interrupt(stage, Victim::Encoder)
+    }),
+    plain("conversion-loses-a-holder", |stage| {
+        conversion::interrupt(stage, Victim::Holder)
+    }),
+    plain("conversion-loses-all-power", |stage| {
+        conversion::interrupt(stage, Victim::Power)
+    }),
+    plain("fragments-are-rebuilt", conversion::rebuild),
 ];
 
 /// The seed of what a scenario leaves open, unless another one is asked for.

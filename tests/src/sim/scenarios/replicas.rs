@@ -336,7 +336,7 @@ fn write_synced(stage: &mut Stage, path: &str, seed: u64, len: usize) -> anyhow:
     write_with(stage, path, content(seed, len), options)
 }
 
-fn write_with(
+pub(super) fn write_with(
     stage: &mut Stage,
     path: &str,
     bytes: Bytes,

@@ -1,6 +1,7 @@
 //! WebHDFS against a cluster in this process: each operation, as clients written for Hadoop see it.
 
 mod conventions;
+mod erasure_coding;
 mod names;
 mod quotas;
 mod redirects;

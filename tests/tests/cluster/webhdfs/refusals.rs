@@ -96,7 +96,7 @@ async fn what_cairn_has_not_is_never_a_success() {
         ),
         (
             Method::PUT,
-            "SETECPOLICY&ecpolicy=RS-6-3-1024k",
+            "SETECPOLICY&ecpolicy=XOR-2-1-1024k",
             400,
             "HadoopIllegalArgumentException",
         ),
@@ -144,14 +144,6 @@ async fn what_cairn_has_not_is_never_a_success() {
         web.get("/?op=GETSNAPSHOTTABLEDIRECTORYLIST").await,
         json!({ "SnapshottableDirectoryList": null })
     );
-    assert_eq!(
-        web.get("/?op=GETECPOLICIES").await["ErasureCodingPolicies"]["ErasureCodingPolicy"],
-        json!([])
-    );
-    web.put("/d?op=MKDIRS").await;
-    web.put("/d?op=SETECPOLICY&ecpolicy=replication").await;
-    assert_eq!(web.get("/d?op=GETECPOLICY").await, json!(null));
-    web.post("/d?op=UNSETECPOLICY").await;
     for (query, status) in [
         ("ugi=a", 200),
         ("ugi=a&listcorruptfileblocks=1", 501),

@@ -122,6 +122,7 @@ async function facts(page) {
   await reads(fact(page, "Feature level"), String(status.level));
   await reads(fact(page, "Last backup"), "never");
   await reads(fact(page, "Mode"), "normal");
+  is(await fact(page, "Degraded stripes").isVisible(), false, "stripes without erasure coding");
   await firstRow(page, "Datanodes", { State: "in service", Heartbeat: "now", Writes: "0", Copies: "0", Version: version, Disks: String(volumes.length) });
   await reads(fact(page, "Term"), /^[1-9]\d*$/);
   for (const name of ["Capacity", "Available"]) await reads(fact(page, name), /^[\d.]+ .iB$/);
@@ -140,7 +141,8 @@ async function troubles() {
   status.namenodes.forEach((node, index) => Object.assign(node, { reachable: true, matched_index: index ? 100 : 93 }));
   status.datanodes = Array.from({ length: 200 }, (_, id) => ({ ...status.datanodes[0], id, rack: `/<r${id % 5}>`, alive: true, state: "in service", volumes: [] }));
   const job = { kind: "spread", backlog_chunks: 3, backlog_bytes: 900, running: 1, failed: 0, bytes_per_second: 10, seconds_left: 90 };
-  Object.assign(status.background, { jobs: [job], chunks_misplaced: 3 });
+  Object.assign(status.background, { jobs: [job], chunks_misplaced: 3, ssd_datanodes: [199] });
+  Object.assign(status.background.storage, { stripes: 9, stripes_degraded: 2, saved_bytes: 160 });
   const volumes = [{ path: "/data/2", failed: true, reason: "I/O error" }];
   Object.assign(status.datanodes[199], { heartbeat_age_ms: 8000, write_streams: 5, copies: 2, volumes });
   const samples = [100, 200, 250].map((used_bytes, index) => ({ time_ms: time_ms + index * 60000, used_bytes }));
@@ -151,7 +153,7 @@ async function troubles() {
   await tell(told);
   await reads(page.locator("#safety.warned"), "Re-replication is running. About 1 min 30 s to go.");
   await firstRow(page, "Namenodes", { Lag: "7 entries" });
-  await firstRow(page, "Datanodes", { Id: "199", Heartbeat: "8 s ago", Writes: "5", Copies: "2", Disks: "1 of 1 unhealthy" });
+  await firstRow(page, "Datanodes", { Id: "199", Class: "ssd", Heartbeat: "8 s ago", Writes: "5", Copies: "2", Disks: "1 of 1 unhealthy" });
   await firstRow(page, "Slow requests", { Took: "3 s", Operation: "OPEN", Path: "/slow", User: "root" });
   for (const [name, text] of Object.entries({ Term: "41", Used: "250 B", "Full in": "2 h" })) is(await fact(page, name).textContent(), text, name);
   for (const name of ["25.0 % used", /^Used space from 100 B at .* to 250 B now$/]) await page.getByRole("img", { name }).waitFor();
@@ -164,6 +166,8 @@ async function troubles() {
   is(await rows(page, "Datanodes").count(), 200, "datanodes");
   await firstRow(page, "Background jobs", { Job: "spread", Backlog: "900 B", Rate: "10 B/s", "Time left": "1 min 30 s" });
   is(await fact(page, "Misplaced chunks").textContent(), "3", "misplaced chunks");
+  await reads(fact(page, "Degraded stripes"), "2");
+  await reads(fact(page, "Estimated space saved"), "160 B");
   await firstRow(page, "Racks", { Rack: "/<r4>", Datanodes: "40", State: "1 degraded" });
   await page.getByRole("button", { name: "/<r2>" }).click();
   is(await rows(page, "Datanodes").count(), 40, "datanodes of one rack");
@@ -287,6 +291,7 @@ async function moves() {
     const json = await (await route.fetch()).json();
     looks += 1;
     json.chunks[0].replicas[0].address = `elsewhere:${looks}`;
+    if (looks === 2) Object.assign(json.chunks[0], { fragment: true, sources: json.chunks[0].replicas, replicas: [] });
     await route.fulfill({ json });
   });
   async function hears(...counts) {
@@ -303,6 +308,7 @@ async function moves() {
   await page.clock.runFor(6000);
   await hears(5);
   await page.getByText("elsewhere:2").waitFor();
+  await page.getByText("a fragment of an erasure-coded stripe").waitFor();
   is(asked.join(), "/api/v1/files/details,/api/v1/files/details", "requests for moved replicas");
   await page.context().close();
 }

@@ -5,6 +5,8 @@
 //! numbered case in the design of the protocol where a client could break.
 
 mod clients;
+mod coded_tree;
+mod erasure_coding;
 mod failures;
 mod java;
 mod real;

@@ -62,8 +62,8 @@ fn probes_are_answered_and_refusals_name_the_command() {
         ("refreshNodes", message(), "`dfs datanode decommission`"),
         (
             "setErasureCodingPolicy",
-            path("/").bytes(2, "RS-6-3-1024k"),
-            "only replicates",
+            path("/").bytes(2, "XOR-2-1-1024k"),
+            "rs-K-M",
         ),
         ("getDatanodeReport", message().int(1, 9), "type 9"),
     ] {

@@ -172,6 +172,7 @@ impl Site {
             AllocateCompactionChunk {
                 replication: record.replication,
                 datanodes: vec![1, 2, 3],
+                ..Default::default()
             },
         ));
         self.disks.insert(target, self.disks[&source].clone());

@@ -1,0 +1,197 @@
+//! Turns ready batches into jobs, within the limits of the scheduler.
+
+use cairn_protocol::ids::{ChunkId, DatanodeId};
+use cairn_protocol::messages::storage::StorageClass;
+use tokio::time::Instant;
+
+use super::queue::{Batch, Conversions, Deferral};
+use super::survey::Target;
+use crate::controllers::chunks::tracker::Amount;
+use crate::controllers::chunks::view::views;
+use crate::controllers::datanodes::datanode::Datanode;
+use crate::controllers::datanodes::layouts::choose_stripe;
+use crate::controllers::datanodes::placement::{Refusal, Requirements, choose};
+use crate::controllers::datanodes::registry::Registry;
+use crate::controllers::jobs::pass::{MISSES_MAX, Pass};
+use crate::controllers::jobs::rewrite::{Rewrite, target_bytes};
+use crate::controllers::jobs::source::Source;
+use crate::controllers::jobs::{JobError, Jobs};
+use crate::redundancy::Standing;
+use crate::store::{StoreError, chunk, stripe};
+
+/// The sources of a failed job wait this many times as long as a failed copy, because each attempt
+/// leaves a chunk behind for the grace period.
+const FAILURE_RETRIES: u32 = 6;
+
+/// A batch that has its slots.
+pub(in crate::controllers::jobs) struct Conversion {
+    pub rewrite: Rewrite,
+    batch: Batch,
+}
+
+enum Placement {
+    Ready(Rewrite),
+    Busy,
+    Deferred(Deferral),
+}
+
+pub(in crate::controllers::jobs) fn plan(
+    pass: &mut Pass<'_>,
+    conversions: &Conversions,
+) -> Result<Vec<Conversion>, StoreError> {
+    let (mut jobs, mut misses) = (Vec::new(), 0);
+    for _ in 0..conversions.with(|queue| queue.ready.len()) {
+        let Some(batch) =
+            conversions.with(|queue| queue.ready.pop_front_if(|_| misses < MISSES_MAX))
+        else {
+            break;
+        };
+        if batch.policy_changes != pass.context.cluster.storage().policy_changes {
+            conversions.with(|queue| queue.release(&batch));
+            continue;
+        }
+        match place(pass, &batch)? {
+            Placement::Ready(rewrite) => {
+                pass.reserve(&rewrite.reservation());
+                conversions
+                    .with(|queue| batch.sources.iter().for_each(|it| queue.defer(it.0, None)));
+                conversions.drained.notify_one();
+                jobs.push(Conversion { rewrite, batch });
+            }
+            Placement::Busy => {
+                (pass.is_blocked, misses) = (true, misses + 1);
+                conversions.with(|queue| queue.ready.push_back(batch));
+            }
+            Placement::Deferred(reason) => {
+                conversions.with(|queue| queue.abandon(&batch, reason, None))
+            }
+        }
+    }
+    Ok(jobs)
+}
+
+fn place(pass: &Pass<'_>, batch: &Batch) -> Result<Placement, StoreError> {
+    let mut sources = Vec::new();
+    for &(chunk, bytes) in &batch.sources {
+        match locate(pass, chunk)? {
+            Ok(mut source) => {
+                source.bytes = bytes;
+                sources.push(source);
+            }
+            Err(Refusal::Busy) => return Ok(Placement::Busy),
+            Err(Refusal::NoTarget) => return Ok(Placement::Deferred(Deferral::Failed)),
+        }
+    }
+    let Target {
+        layout,
+        replication,
+    } = batch.target;
+    let is_compaction = sources.iter().all(|it| it.record.layout() == layout);
+    let targets = match pass
+        .chunks
+        .datanodes
+        .with(|registry| choose_targets(pass, registry, batch, is_compaction))
+    {
+        Ok(targets) => targets,
+        Err(Refusal::Busy) => return Ok(Placement::Busy),
+        Err(Refusal::NoTarget) => return Ok(Placement::Deferred(Deferral::NoSpace)),
+    };
+    let rewrite = Rewrite {
+        layout,
+        replication,
+        targets,
+        sources,
+    };
+    let is_busy = rewrite.reservation().keys().any(|link| pass.is_busy(*link));
+    Ok(if is_busy {
+        Placement::Busy
+    } else {
+        Placement::Ready(rewrite)
+    })
+}
+
+fn locate(pass: &Pass<'_>, id: ChunkId) -> Result<Result<Source, Refusal>, StoreError> {
+    let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+    let stripe = stripe::of(pass.reader, &record)?;
+    Ok(pass.chunks.datanodes.with(|registry| {
+        if let Some(stripe) = &stripe {
+            return Source::coded(registry, stripe);
+        }
+        let views = views(registry, &record);
+        match pass.sources(registry, views.iter().filter(|it| it.is(Standing::Good))) {
+            // It was sealed a moment ago.
+            Err(_)
+                if record.live_bytes > 0 && views.iter().any(|it| it.is(Standing::Unconfirmed)) =>
+            {
+                Err(Refusal::Busy)
+            }
+            replicas => Ok(Source::replicated(id, record, replicas?)),
+        }
+    }))
+}
+
+fn choose_targets(
+    pass: &Pass<'_>,
+    registry: &Registry,
+    batch: &Batch,
+    is_compaction: bool,
+) -> Result<Vec<DatanodeId>, Refusal> {
+    let (
+        Target {
+            layout,
+            replication,
+        },
+        cluster,
+    ) = (batch.target, pass.context.cluster);
+    let settings = cluster.settings.clone().unwrap_or_default();
+    let bytes = target_bytes(layout, batch.bytes());
+    let free = |it: &Datanode| match is_compaction {
+        true => it.space().free_for_copy(),
+        false => it
+            .space()
+            .free_for_conversion(settings.chunk_size, cluster.trash_bytes > 0),
+    };
+    let has_class = |it: &Datanode| layout.class().admits(it.class());
+    let requirements = Requirements {
+        class: if layout.class() == StorageClass::Any {
+            StorageClass::Hdd
+        } else {
+            layout.class()
+        },
+        free_bytes: &|it| Some(free(it)).filter(|free| *free >= bytes && has_class(it)),
+        is_busy: &|it| pass.is_target_busy(it.id(), bytes, free(it)),
+    };
+    let rng = &mut pass.chunks.term.rng();
+    if let Some(code) = layout.code {
+        return choose_stripe(registry, code, &requirements, rng);
+    }
+    // A file may ask for more replicas than there are datanodes.
+    let possible = registry
+        .targets()
+        .filter(|it| has_class(it))
+        .take(replication as usize)
+        .count();
+    choose(
+        registry,
+        possible.max(replication.min(settings.replication) as usize),
+        "",
+        &requirements,
+        rng,
+    )
+}
+
+impl Conversion {
+    pub async fn perform(&self, jobs: &Jobs) -> Result<Amount, JobError> {
+        let result = self.rewrite.perform(jobs, &self.batch.pieces).await;
+        let retry = Instant::now() + jobs.chunks.term.options.retry_after * FAILURE_RETRIES;
+        jobs.conversions.with(|queue| match result {
+            Ok(_) => queue.release(&self.batch),
+            Err(_) => queue.abandon(&self.batch, Deferral::Failed, Some(retry)),
+        });
+        jobs.conversions.drained.notify_one();
+        result.map(|bytes| Amount {
+            chunks: self.batch.sources.len() as u64,
+            bytes,
+        })
+    }
+}

@@ -1,0 +1,152 @@
+//! The soft state that the walk and the scheduler share.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Mutex;
+
+use cairn_protocol::ids::ChunkId;
+use cairn_protocol::messages::datanode::CopyPiece;
+use roaring::RoaringTreemap;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::survey::Target;
+use crate::controllers::chunks::tracker::Amount;
+use crate::controllers::jobs::rewrite::Claims;
+use crate::controllers::term::lock;
+
+/// Why the last look at a chunk did not convert it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Deferral {
+    Shared,
+    TooSmall,
+    NoSpace,
+    Unreadable,
+    Failed,
+}
+
+/// The content of one new chunk.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub target: Target,
+    /// Each with the bytes that it contributes. They are claimed.
+    pub sources: Vec<(ChunkId, u64)>,
+    pub pieces: Vec<CopyPiece>,
+    /// The chunks and fragments that its instruction names.
+    pub input_count: usize,
+    /// It is converted however small it is.
+    pub must_move: bool,
+    /// The cluster's count when its first source was surveyed.
+    pub policy_changes: u64,
+}
+
+impl Batch {
+    pub fn bytes(&self) -> u64 {
+        self.sources.iter().map(|it| it.1).sum()
+    }
+}
+
+/// The chunks that wait for a conversion.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    /// All chunks that had bytes to move at their last survey.
+    pub(super) wanted: RoaringTreemap,
+    /// The sum over those surveys, which gives an average.
+    pub(super) surveyed: Amount,
+    /// Chunks to survey before their turn.
+    pub(super) nominated: BTreeSet<ChunkId>,
+    pub(super) ready: VecDeque<Batch>,
+    pub(super) claims: Claims,
+    pub(super) deferred: BTreeMap<Deferral, RoaringTreemap>,
+}
+
+impl Queue {
+    /// The bytes are an estimate.
+    pub fn backlog(&self) -> Amount {
+        let chunks = self.wanted.len();
+        Amount {
+            chunks,
+            bytes: chunks * (self.surveyed.bytes / self.surveyed.chunks.max(1)),
+        }
+    }
+
+    pub(super) fn deferral(&self, chunk: ChunkId) -> Option<Deferral> {
+        self.deferred
+            .iter()
+            .find(|it| it.1.contains(chunk.0))
+            .map(|it| *it.0)
+    }
+
+    pub(super) fn defer(&mut self, chunk: ChunkId, reason: Option<Deferral>) {
+        for chunks in self.deferred.values_mut() {
+            chunks.remove(chunk.0);
+        }
+        if let Some(reason) = reason {
+            self.deferred.entry(reason).or_default().insert(chunk.0);
+        }
+    }
+
+    /// Ends a batch, and has its sources surveyed again for what is left in them.
+    pub(super) fn release(&mut self, batch: &Batch) {
+        for &(chunk, _) in &batch.sources {
+            self.claims.release(chunk, None);
+            self.nominated.insert(chunk);
+        }
+    }
+
+    /// Leaves the sources of a batch to a later round.
+    pub(super) fn abandon(&mut self, batch: &Batch, reason: Deferral, not_before: Option<Instant>) {
+        for &(chunk, _) in &batch.sources {
+            self.claims.release(chunk, not_before);
+            self.defer(chunk, Some(reason));
+            if reason == Deferral::TooSmall {
+                self.wanted.remove(chunk.0);
+            }
+        }
+    }
+}
+
+/// The owner of the [`Queue`]. No other lock is taken while its lock is held.
+#[derive(Default)]
+pub(crate) struct Conversions {
+    queue: Mutex<Queue>,
+    /// Wakes the scheduler.
+    pub(super) filled: Notify,
+    /// Wakes the walk.
+    pub(super) drained: Notify,
+}
+
+impl Conversions {
+    pub fn with<T>(&self, work: impl FnOnce(&mut Queue) -> T) -> T {
+        work(&mut lock(&self.queue))
+    }
+
+    pub fn is_claimed(&self, chunk: ChunkId) -> bool {
+        self.with(|queue| queue.claims.contains(chunk))
+    }
+
+    /// Claims all of the chunks, or none. Compaction claims its sources here too: if both jobs copied
+    /// the same bytes, one copy would stay unused.
+    pub fn claim(&self, chunks: impl Iterator<Item = ChunkId> + Clone) -> bool {
+        self.with(|queue| {
+            let is_free = !chunks.clone().any(|it| queue.claims.contains(it));
+            chunks
+                .filter(|_| is_free)
+                .for_each(|it| queue.claims.claim(it));
+            is_free
+        })
+    }
+
+    pub fn release(&self, chunk: ChunkId) {
+        self.with(|queue| queue.claims.release(chunk, None));
+    }
+
+    /// Has the chunk surveyed soon.
+    pub fn nominate(&self, chunk: ChunkId) {
+        self.with(|queue| queue.nominated.insert(chunk));
+    }
+
+    /// Waits until a batch may be ready. Cancel-safe.
+    pub async fn wait_ready(&self) {
+        self.filled.notified().await;
+    }
+}

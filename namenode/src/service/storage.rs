@@ -1,0 +1,192 @@
+//! Serves storage policies, and the locations of stripes.
+
+use cairn_daemon::blocking;
+use cairn_protocol::ids::{DatanodeId, SessionId};
+use cairn_protocol::messages::admin::{AdminReply, DatanodeAdminState};
+use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::storage::{
+    GetStoragePolicyRequest, Layout, SetStoragePolicyRequest, StorageUsageRequest,
+};
+use cairn_protocol::messages::stripe::LocateStripeRequest;
+use cairn_protocol::rpc::{Reply, Request, RpcError};
+use cairn_protocol::{ErrorCode, level};
+use tokio::sync::MutexGuard;
+
+use super::client::op_error;
+use super::principal::Principal;
+use super::{NamenodeService, grants, internal, outcome_failure, recall};
+use crate::fsck;
+use crate::namespace::command::{CommandKind, SetStoragePolicy};
+use crate::namespace::{OpError, effective_policy, require_level, storage_page};
+use crate::store::{Read, Snapshot, chunk, stripe};
+
+impl NamenodeService {
+    pub(super) async fn set_storage_policy(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let SetStoragePolicyRequest {
+            caller,
+            path,
+            policy,
+        } = request.decode()?;
+        let caller = Caller {
+            session: 0,
+            ..self.caller(principal, caller).await?
+        };
+        let command = SetStoragePolicy {
+            caller: caller.clone(),
+            path: path.clone(),
+            policy,
+        };
+        // This keeps bad paths out of the log.
+        self.read_as_leader(move |read| {
+            let cluster = read.cluster_record()?;
+            require_level(&cluster, level::STORAGE)?;
+            if cluster.is_recovering() {
+                return Err(OpError::new(
+                    ErrorCode::NotPermitted,
+                    "the cluster is read-only until `dfs admin end-recovery`",
+                ));
+            }
+            effective_policy(read, &caller, &path)
+        })
+        .await?;
+        let until = recall::patience();
+        loop {
+            let outcome = self
+                .group
+                .propose(CommandKind::SetStoragePolicy(command.clone()))
+                .await?
+                .outcome;
+            match outcome_failure(&outcome) {
+                Some(failure) if failure.code == ErrorCode::Delegated => {
+                    self.recall(outcome.id.into(), SessionId(0), until).await?
+                }
+                Some(failure) => return Err(failure.into()),
+                None => break,
+            }
+        }
+        let (path, layout) = (
+            String::from_utf8_lossy(&command.path),
+            policy.map(|it| it.layout.to_string()),
+        );
+        tracing::info!(
+            ?path,
+            layout,
+            uid = command.caller.uid,
+            "storage policy changed"
+        );
+        Ok(Reply::new(&AdminReply {}))
+    }
+
+    pub(super) async fn storage_policy(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let GetStoragePolicyRequest { caller, path } = request.decode()?;
+        let caller = self.caller(principal, caller).await?;
+        let reply = self.read_as_leader(move |read| effective_policy(read, &caller, &path));
+        Ok(Reply::new(&reply.await?))
+    }
+
+    pub(super) fn assess_layout(&self, request: &Request) -> Result<Reply, RpcError> {
+        let layout: Layout = request.decode()?;
+        layout.check()?;
+        Ok(Reply::new(&self.controllers.assess_layout(layout)?))
+    }
+
+    pub(super) async fn storage_usage(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let mut request: StorageUsageRequest = request.decode()?;
+        request.caller = self.caller(principal, request.caller).await?;
+        let controllers = self.controllers.clone();
+        let page = self.read_as_leader(move |read| {
+            Ok(controllers.storage_usage(read, storage_page(read, &request)?))
+        });
+        Ok(Reply::new(&page.await??))
+    }
+
+    /// Runs a linearizable query, and recalls the delegations in its way.
+    async fn read_as_leader<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Snapshot<'_>) -> Result<T, OpError> + Clone + Send + 'static,
+    ) -> Result<T, RpcError> {
+        self.group.require_leader()?;
+        self.group.linearize().await?;
+        let until = recall::patience();
+        loop {
+            let (store, query) = (self.group.state().store(), query.clone());
+            match blocking(move || query(&store.snapshot())).await {
+                Err(OpError::Delegated(directory)) => {
+                    self.recall(directory, SessionId(0), until).await?
+                }
+                result => return result.map_err(op_error),
+            }
+        }
+    }
+
+    pub(super) async fn locate_stripe(&self, request: Request) -> Result<Reply, RpcError> {
+        let LocateStripeRequest { fragment } = request.decode()?;
+        self.group.linearize().await?;
+        let store = self.group.state().store();
+        let snapshot = store.snapshot();
+        let record = chunk::get(&snapshot, fragment.into())
+            .map_err(internal)?
+            .unwrap_or_default();
+        let records = stripe::of(&snapshot, &record).map_err(internal)?;
+        let records =
+            records.ok_or_else(|| RpcError::new(ErrorCode::NoReplica, "the stripe was deleted"))?;
+        Ok(Reply::new(&grants::locate_stripe(
+            &snapshot,
+            self.group.clock(),
+            &records,
+        )?))
+    }
+
+    /// Fails if a stripe would be unreadable without the datanode.
+    pub(super) async fn admit_maintenance(
+        &self,
+        datanode: DatanodeId,
+    ) -> Result<MutexGuard<'_, ()>, RpcError> {
+        let turn = self.entering_maintenance.lock().await;
+        let status = self.controllers.background_status()?;
+        if status.storage.stripes == 0 {
+            return Ok(turn);
+        }
+        let datanodes = self.settled_datanodes()?;
+        let is_first = datanodes
+            .iter()
+            .all(|it| it.state() != DatanodeAdminState::Maintenance);
+        let at_risk = status.storage.stripes_degraded
+            + status.storage.stripes_misplaced
+            + status.storage.stripes_unreadable;
+        // A client repeats its request if the scan takes long.
+        let is_repeated = datanodes.iter().any(|it| {
+            it.address.datanode == datanode.0 && it.state() == DatanodeAdminState::Maintenance
+        });
+        if is_repeated || is_first && at_risk == 0 && !status.is_scanning {
+            return Ok(turn);
+        }
+        let (store, evidence) = (
+            self.group.state().store(),
+            self.controllers.fsck_evidence()?,
+        );
+        let needed =
+            blocking(move || fsck::stripe_that_needs(&store.snapshot(), datanode, &evidence));
+        let Some(stripe) = needed.await.map_err(internal)? else {
+            return Ok(turn);
+        };
+        let message = format!(
+            "without datanode {datanode}, data in {} would have fewer than {} fragments: end the maintenance of \
+             other datanodes, or wait for the repair (dfs status)",
+            stripe.code, stripe.code.data
+        );
+        Err(RpcError::new(ErrorCode::PreconditionFailed, message))
+    }
+}
