@@ -11,7 +11,7 @@ OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
 	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
-	bench-scale bench-movement bench-straggler test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
+	bench-scale bench-movement bench-erasure bench-straggler test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -143,6 +143,11 @@ bench-scale: build ## Measures namenodes under 100 and 1,000 fake datanodes: mak
 
 bench-movement: build ## Measures repair, balancing and compaction beside a reader; needs root.
 	@$(ENV) unshare --mount python3 -B bench/movement.py --dfs $(RELEASE_DFS) $(ARGS)
+
+bench-erasure: build ## Measures erasure coding beside replication and SeaweedFS; needs root: make bench-erasure ARGS=--help
+	@bench/install seaweedfs >/dev/null
+	@$(ENV) TMPDIR=$${TMPDIR:-/dev/shm} unshare --net sh -c 'ip link set lo up && exec "$$@"' sh python3 -B bench/erasure.py \
+		--dfs "$${DFS:-$$CARGO_TARGET_DIR/release/dfs}" --weed "$$CAIRN_CACHE/bench/seaweedfs/env/bin/weed" $(ARGS)
 
 bench-straggler: build ## Measures a mount while one of five datanodes is slow or frozen; needs root.
 	@$(ENV) unshare --mount python3 -B bench/straggler.py --dfs $(RELEASE_DFS) $(ARGS)

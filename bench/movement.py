@@ -38,32 +38,36 @@ Progress = list[tuple[float, float]]
 class Cluster:
     """One namenode and its datanodes, which `cleanup` stops."""
 
+    namenode_settings = 'http = ""\n[cluster]\nchunk_size = "16 MiB"\ndatanode_dead_after = "5s"'
+
     def __init__(self, options: argparse.Namespace, cleanup: contextlib.ExitStack) -> None:
         self.options, self.cleanup = options, cleanup
-        self.root = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="cairn-movement-")))
+        self.root = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="cairn-bench-")))
         self.address = f"127.0.0.1:{options.port}"
         self.environment = {"CAIRN_CLUSTER": self.address, "CAIRN_USER": "0"}
         self.datanodes: list[subprocess.Popen[bytes]] = []
-        settings = '[cluster]\nchunk_size = "16 MiB"\ndatanode_dead_after = "5s"'
         self.namenode = self._start(
-            "namenode", options.port, f'directory = "{self.root}/namenode"\n{settings}'
+            "namenode", options.port, f'directory = "{self.root}/namenode"\n{self.namenode_settings}'
         )
         self.dfs("namenode", "found", self.address)
 
     def dfs(self, *arguments: str | Path) -> str:
         return processes.run([self.options.dfs, *arguments], TIMEOUT, self.environment)
 
-    def add_datanode(self) -> None:
-        number = len(self.datanodes) + 1
-        volume = self.root / f"volume-{number}"
+    def create_volume(self, volume: Path) -> None:
         volume.mkdir()
         processes.run(["mount", "-t", "tmpfs", "-o", f"size={self.options.mib * 2 + 128}m", "none", volume])
         self.cleanup.callback(processes.run, ["umount", volume])
+
+    def add_datanode(self) -> None:
+        number = len(self.datanodes) + 1
+        volume = self.root / f"volume-{number}"
+        self.create_volume(volume)
         # A host name of its own keeps the client from reading the volume directly.
         settings = (
             f'namenodes = ["{self.address}"]\nvolumes = ["{volume}"]\nreserve = "64 MiB"\nhost = "h{number}"'
         )
-        self.datanodes.append(self._start("datanode", self.options.port + number, settings))
+        self.datanodes.append(self._start("datanode", self.options.port + number, f'http = ""\n{settings}'))
         self.wait_for_datanodes()
 
     def wait_for_datanodes(self) -> None:
@@ -88,7 +92,7 @@ class Cluster:
 
     def _start(self, role: str, port: int, settings: str) -> subprocess.Popen[bytes]:
         config, address = self.root / f"{role}-{port}.toml", f"127.0.0.1:{port}"
-        config.write_text(f'listen = "{address}"\nadvertise = "{address}"\nhttp = ""\n{settings}\n')
+        config.write_text(f'listen = "{address}"\nadvertise = "{address}"\n{settings}\n')
         process = processes.start([self.options.dfs, role, "--config", config], config.with_suffix(".log"))
         self.cleanup.callback(processes.stop, process)
         return process
