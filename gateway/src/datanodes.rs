@@ -1,6 +1,6 @@
 //! Which datanode's gateway carries a transfer: one that holds the data, or any healthy one for writes.
 
-use crate::hdfs::reachability::Reachability;
+use crate::reachability::Reachability;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

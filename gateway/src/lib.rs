@@ -11,49 +11,41 @@
 //! | `/readyz` | 200 while the cluster answers |
 //! | `/jmx` | the beans of Hadoop's namenode, for monitoring that reads them |
 //!
+//! Imports point down this list, and the four protocols do not import each other.
+//!
 //! | module | what |
 //! |---|---|
-//! | `server` | builds and wires; routes |
-//! | `connections` | accepts connections, within limits |
-//! | `webhdfs`, `api` | operations |
+//! | `server` | builds and wires |
+//! | `http` | the routes and layers of the HTTP port; the console |
+//! | `webhdfs`, `api` | the operations on that port |
 //! | `hdfs` | Hadoop RPC and the data transfer protocol, on ports of their own |
 //! | `s3` | the S3 API, on a port of its own |
 //! | `hadoop` | Hadoop's rules, which `webhdfs` and `hdfs` share |
-//! | `console` | the page; what it shows comes from `overview`, `lookout`, `slow`, `status`, `traffic` |
-//! | `who`, `params`, `origin` | who asks, for what, and from which page |
+//! | `monitor` | the cluster's status and what is derived from it |
+//! | `request` | authentication, rate limit and audit, for all protocols |
+//! | `connections` | accepts connections, within limits |
 //! | `accounts` | user and group names; the command line uses it too |
-//! | `datanodes` | which datanode carries a transfer |
-//! | `fsck` | the reply to `hdfs fsck` |
-//! | `rates` | how often each user may ask |
-//! | `record`, `metrics`, `cluster_metrics`, `jmx`, `traced` | what is written down and told |
+//! | `datanodes`, `reachability` | which datanode carries a transfer |
+//! | `metrics`, `status`, `error` | counters and small shared definitions |
 
 mod accounts;
 mod api;
-mod cluster_metrics;
 mod connections;
-mod console;
 mod datanodes;
 mod error;
-mod fsck;
 mod hadoop;
 mod hdfs;
-mod jmx;
-mod lookout;
+mod http;
 mod metrics;
-mod origin;
-mod overview;
-mod params;
-mod rates;
-mod record;
+mod monitor;
+mod reachability;
+mod request;
 mod s3;
 mod server;
-mod slow;
 mod status;
-mod traced;
-mod traffic;
 mod webhdfs;
-mod who;
 
 pub use accounts::Accounts;
 pub use error::GatewayError;
-pub use server::{Gateway, GatewayOptions, HttpListener, Leads, Listeners};
+pub use request::{GatewayOptions, Leads};
+pub use server::{Gateway, HttpListener, Listeners};

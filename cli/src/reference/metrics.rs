@@ -10,12 +10,12 @@ const GROUPS: [(&str, &str, &str); 7] = [
     (
         "Cluster",
         "dfs_ROLE_cluster",
-        "gateway/src/cluster_metrics.rs",
+        "gateway/src/monitor/cluster_metrics.rs",
     ),
     (
         "Background work",
         "dfs_ROLE_cluster",
-        "gateway/src/cluster_metrics/background.rs",
+        "gateway/src/monitor/cluster_metrics/background.rs",
     ),
     ("Namenode", "dfs_namenode", "namenode/src/metrics.rs"),
     ("Datanode", "dfs_datanode", "datanode/src/metrics.rs"),

@@ -18,12 +18,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
+use super::ApiState;
 use super::problem::{Answer, Problem};
-use crate::params::Params;
-use crate::record::Notes;
-use crate::server::Shared;
-use crate::webhdfs::{DRAINED_BYTES_MAX, Refusal};
-use crate::who::{self, Who};
+use crate::request::{DRAINED_BYTES_MAX, Notes, Params, Who, auth};
 
 /// Of a request in JSON.
 const JSON_BYTES_MAX: usize = 4 << 20;
@@ -36,7 +33,7 @@ const NAME_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request with a user that is believed.
 pub(crate) struct Asker {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ApiState>,
     pub(crate) who: Who,
     /// The file system in the name of who asks.
     pub(crate) fs: FileSystem,
@@ -46,15 +43,15 @@ pub(crate) struct Asker {
     pub(crate) notes: Notes,
 }
 
-impl FromRequestParts<Arc<Shared>> for Asker {
+impl FromRequestParts<Arc<ApiState>> for Asker {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, shared: &Arc<Shared>) -> Answer<Self> {
+    async fn from_request_parts(parts: &mut Parts, shared: &Arc<ApiState>) -> Answer<Self> {
         let params = Params::parse(parts.uri.query().unwrap_or_default())?;
-        let who = who::authenticate(shared, &parts.headers, &params).await?;
+        let who = auth::authenticate(shared, &parts.headers, &params).await?;
         let notes = Notes::of(&parts.extensions);
         notes.user(&who.name);
-        admit(shared, &who)?;
+        shared.admit(&who)?;
         let fs = shared.fs().await?.on_behalf_of(who.caller.clone());
         Ok(Self {
             shared: Arc::clone(shared),
@@ -67,24 +64,18 @@ impl FromRequestParts<Arc<Shared>> for Asker {
     }
 }
 
-fn admit(shared: &Shared, who: &Who) -> Answer<()> {
-    let limit = shared.settings().requests_per_second_max;
-    let admitted = shared.rates().admit(who.caller.uid);
-    admitted.map_err(|_| Refusal::too_often(&who.name, limit).into())
-}
-
 /// Who looks at what needs no name, if they say who they are and that is believed.
 pub(crate) struct Onlooker {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ApiState>,
     pub(crate) who: Option<Who>,
 }
 
-impl FromRequestParts<Arc<Shared>> for Onlooker {
+impl FromRequestParts<Arc<ApiState>> for Onlooker {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, shared: &Arc<Shared>) -> Answer<Self> {
+    async fn from_request_parts(parts: &mut Parts, shared: &Arc<ApiState>) -> Answer<Self> {
         let params = Params::parse(parts.uri.query().unwrap_or_default())?;
-        let authenticated = who::authenticate(shared, &parts.headers, &params);
+        let authenticated = auth::authenticate(shared, &parts.headers, &params);
         let authenticated = if shared.wants_tokens() {
             Ok(authenticated.await)
         } else {
@@ -94,7 +85,7 @@ impl FromRequestParts<Arc<Shared>> for Onlooker {
             Ok(Ok(who)) => Some(who),
             // Somebody tries a token that is not good, or not any more.
             Ok(Err(refusal))
-                if who::has_token(&parts.headers, &params) && refusal.is_about_proof() =>
+                if auth::has_token(&parts.headers, &params) && refusal.is_unauthenticated() =>
             {
                 return Err(refusal.into());
             }
@@ -103,7 +94,7 @@ impl FromRequestParts<Arc<Shared>> for Onlooker {
         };
         if let Some(who) = &who {
             Notes::of(&parts.extensions).user(&who.name);
-            admit(shared, who)?;
+            shared.admit(who)?;
         }
         let shared = Arc::clone(shared);
         Ok(Self { shared, who })
@@ -141,10 +132,10 @@ impl Asker {
 /// A body of JSON.
 pub(crate) struct Told<T>(pub(crate) T);
 
-impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Told<T> {
+impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Told<T> {
     type Rejection = Problem;
 
-    async fn from_request(request: Request, shared: &Arc<Shared>) -> Answer<Self> {
+    async fn from_request(request: Request, shared: &Arc<ApiState>) -> Answer<Self> {
         let kind = request.headers().get(header::CONTENT_TYPE);
         if !kind.is_some_and(is_json) {
             return Err(Problem::media_type());
@@ -168,7 +159,7 @@ fn is_json(kind: &HeaderValue) -> bool {
 pub(crate) async fn whole_body(
     body: Body,
     limit: usize,
-    shared: &Shared,
+    shared: &ApiState,
 ) -> Answer<(Bytes, Option<OwnedSemaphorePermit>)> {
     let idle = shared.settings().idle_timeout;
     let deadline = Instant::now() + WHOLE_WITHIN;

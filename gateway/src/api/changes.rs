@@ -17,13 +17,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use utoipa::ToSchema;
 
+use super::ApiState;
 use super::asker::{Asker, Onlooker};
 use super::files::kind;
 use super::names::shown;
 use super::problem::{Answer, Problem, ReadProblems};
-use crate::overview;
-use crate::server::Shared;
-use crate::who::{Who, until_refused};
+use crate::monitor::overview;
+use crate::request::auth::{Who, until_refused};
 
 /// Feeds of one gateway at a time.
 const FEEDS_MAX: usize = 1024;
@@ -203,7 +203,7 @@ impl Feeds {
 
 /// A stream until the client goes, its token is good no more, or the gateway stops.
 fn feed(
-    shared: Arc<Shared>,
+    shared: Arc<ApiState>,
     who: Option<Who>,
     permit: OwnedSemaphorePermit,
     events: Events,
@@ -214,7 +214,7 @@ fn feed(
         Ok::<Event, std::convert::Infallible>(event)
     });
     let until = held.take_until(stop.cancelled_owned());
-    let until = until.take_until(until_refused(shared, who));
+    let until = until.take_until(until_refused(Arc::clone(&shared), who));
     let headers = [
         (header::CACHE_CONTROL, "no-store"),
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
@@ -279,7 +279,7 @@ fn events_of(sets: &[ChangeSet]) -> Vec<Event> {
 }
 
 /// Recent changes, and those that come.
-fn recent(shared: Arc<Shared>, who: Who) -> Events {
+fn recent(shared: Arc<ApiState>, who: Who) -> Events {
     let begun = stream::once(async move {
         let fs: FileSystem = loop {
             match shared.fs().await {
@@ -296,7 +296,7 @@ fn recent(shared: Arc<Shared>, who: Who) -> Events {
 }
 
 /// The overview, again and again.
-fn overviews(shared: Arc<Shared>, who: Option<Who>) -> Events {
+fn overviews(shared: Arc<ApiState>, who: Option<Who>) -> Events {
     let first = true;
     let told = stream::unfold((shared, who, first), |(shared, who, first)| async move {
         if !first {
@@ -315,7 +315,7 @@ mod tests {
     use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
 
     use super::{ANONYMOUS_FEEDS_MAX, Changes, Feeds};
-    use crate::who::Who;
+    use crate::request::Who;
 
     #[test]
     fn strangers_do_not_take_the_places_of_users() {

@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use super::asker::Onlooker;
 use super::problem::{Answer, ClusterProblems};
-use crate::lookout::{current_status, recent_status};
-use crate::overview::{self, Overview};
+use crate::monitor::lookout::{current_status, recent_status};
+use crate::monitor::overview::{self, Overview};
 
 /// A document that is out of date at once.
 fn fresh(document: impl Serialize) -> Response {

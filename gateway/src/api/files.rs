@@ -225,7 +225,7 @@ pub(super) async fn details(asker: Asker) -> Answer<Json<Details>> {
     let offset = offset.min(i64::MAX as u64);
     let length = length.min(i64::MAX as u64 - offset);
     let located = asker.fs.extents(path.as_slice(), offset, length).await?;
-    let alive = crate::overview::alive(&asker.shared).await;
+    let alive = crate::monitor::overview::alive(&asker.shared).await;
     let users = asker.owners(&[&located.attributes]).await?;
     let chunks = located.chunks.iter();
     Ok(Json(Details {

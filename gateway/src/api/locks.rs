@@ -18,11 +18,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use utoipa::ToSchema;
 
+use super::ApiState;
 use super::asker::{Asker, Told};
 use super::names::shown;
 use super::problem::{Answer, Problem, Problems, ReadProblems};
 use crate::error::GatewayError;
-use crate::server::Shared;
 
 /// Locks that one gateway holds for its clients.
 const LEASES_MAX: usize = 4096;
@@ -152,7 +152,7 @@ impl Leases {
 
     /// Lets go of what nobody renews, until `stop`.
     pub(crate) async fn keep(
-        shared: Arc<Shared>,
+        shared: Arc<ApiState>,
         stop: CancellationToken,
     ) -> Result<(), GatewayError> {
         loop {
@@ -199,7 +199,7 @@ impl Drop for Request<'_> {
 
 /// Lets go of a lock; on failure it is tried again after a while. In the gateway's own name: that of who took it may be good for
 /// nothing by now, and unlocking needs no right.
-async fn release(shared: &Shared, number: u64, lease: Lease) -> Result<(), Error> {
+async fn release(shared: &ApiState, number: u64, lease: Lease) -> Result<(), Error> {
     let released = match shared.fs().await {
         Ok(fs) => {
             let space = LockSpace::Posix;

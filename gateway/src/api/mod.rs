@@ -24,6 +24,7 @@ mod names;
 mod problem;
 mod records;
 mod snapshots;
+mod state;
 mod transactions;
 mod trash;
 mod usage;
@@ -39,8 +40,8 @@ use utoipa::{Modify, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::server::Shared;
 pub(crate) use problem::Problem;
+pub(crate) use state::ApiState;
 
 /// Where it begins.
 pub(crate) const PREFIX: &str = "/api/v1";
@@ -85,7 +86,7 @@ impl Modify for TokenSchemes {
 }
 
 /// The routes, and what they are.
-fn described() -> OpenApiRouter<Arc<Shared>> {
+fn described() -> OpenApiRouter<Arc<ApiState>> {
     let v1 = OpenApiRouter::new()
         .routes(routes!(cluster::status))
         .routes(routes!(cluster::namenodes))
@@ -110,7 +111,7 @@ fn described() -> OpenApiRouter<Arc<Shared>> {
 }
 
 /// Everything below [`PREFIX`].
-pub(crate) fn router() -> Router<Arc<Shared>> {
+pub(crate) fn router() -> Router<Arc<ApiState>> {
     let (router, document) = described().split_for_parts();
     let text: Arc<str> = document
         .to_json()

@@ -13,8 +13,8 @@ use utoipa::{IntoResponses, ToSchema};
 
 use super::locks::Holder;
 use crate::error::http_status;
-use crate::record::Outcome;
-use crate::webhdfs::{Exception, Refusal};
+use crate::monitor::lookout::NoStatus;
+use crate::request::{Outcome, Rejection};
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
@@ -96,23 +96,23 @@ impl From<Failure> for Problem {
     }
 }
 
-/// Of a request's parameters, and of who asks.
-impl From<Refusal> for Problem {
-    fn from(refusal: Refusal) -> Self {
-        let (status, code) = match refusal.exception {
-            Exception::Security | Exception::InvalidToken => {
-                (StatusCode::UNAUTHORIZED, "Unauthenticated")
-            }
-            Exception::AccessControl | Exception::Authorization => {
-                (StatusCode::FORBIDDEN, "PermissionDenied")
-            }
-            Exception::TooOften => (StatusCode::TOO_MANY_REQUESTS, "Overloaded"),
-            Exception::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "TooLarge"),
-            Exception::Retriable => (StatusCode::SERVICE_UNAVAILABLE, "Unavailable"),
-            _ => (StatusCode::BAD_REQUEST, "InvalidArgument"),
+impl From<Rejection> for Problem {
+    fn from(rejection: Rejection) -> Self {
+        let code = match &rejection {
+            Rejection::Unauthenticated(_) => ErrorCode::Unauthenticated,
+            Rejection::Impersonation { .. } => ErrorCode::PermissionDenied,
+            Rejection::Parameter { .. } => ErrorCode::InvalidArgument,
+            Rejection::TooOften { .. } => ErrorCode::Overloaded,
+            Rejection::Cluster(error) if error.code().is_retryable() => ErrorCode::Unavailable,
+            Rejection::Cluster(error) => error.code(),
         };
-        let error = refusal.message.replace("webhdfs parameter", "parameter");
-        Self::with(status, code.to_owned(), error)
+        Self::new(code, rejection.to_string())
+    }
+}
+
+impl From<NoStatus> for Problem {
+    fn from(NoStatus(cause): NoStatus) -> Self {
+        Self::new(ErrorCode::Unavailable, cause)
     }
 }
 

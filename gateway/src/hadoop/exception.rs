@@ -4,6 +4,8 @@ use cairn_client::Error;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::quota::{NAME_QUOTA, SPACE_QUOTA};
 
+use crate::request::Rejection;
+
 /// The exceptions that clients of HDFS know and we use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exception {
@@ -118,11 +120,10 @@ impl Refusal {
         Self::new(Exception::Standby, message)
     }
 
-    /// A user who asks too often.
-    pub(crate) fn too_often(user: &str, limit: u32) -> Self {
-        let message =
-            format!("{user} exceeds {limit} requests per second (gateway.requests_per_second_max)");
-        Self::new(Exception::TooOften, message)
+    /// A parameter that makes no sense, in Hadoop's words.
+    pub(crate) fn parameter(name: &str, why: impl std::fmt::Display) -> Self {
+        let message = format!("Invalid value for webhdfs parameter \"{name}\": {why}");
+        Self::new(Exception::IllegalArgument, message)
     }
 
     /// A body that is too long.
@@ -151,11 +152,6 @@ impl Refusal {
         )
     }
 
-    /// True if who asks is not believed; false also while nobody can say.
-    pub(crate) fn is_about_proof(&self) -> bool {
-        [Exception::Security, Exception::InvalidToken].contains(&self.exception)
-    }
-
     /// A failure of the file system, as `user` is told of it.
     pub(crate) fn of(error: &Error, user: &str) -> Self {
         if let Some(refusal) = super::snapshots::as_read_only(error) {
@@ -179,6 +175,19 @@ impl Refusal {
             _ => error.to_string(),
         };
         Self { exception, message }
+    }
+}
+
+impl From<Rejection> for Refusal {
+    fn from(rejection: Rejection) -> Self {
+        let exception = match &rejection {
+            Rejection::Unauthenticated(_) => Exception::Security,
+            Rejection::Impersonation { .. } => Exception::Authorization,
+            Rejection::TooOften { .. } => Exception::TooOften,
+            Rejection::Parameter { name, cause } => return Self::parameter(name, cause),
+            Rejection::Cluster(error) => return Self::of(error, ""),
+        };
+        Self::new(exception, rejection.to_string())
     }
 }
 

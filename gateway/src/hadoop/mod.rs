@@ -32,10 +32,11 @@ pub(crate) mod snapshot_diff;
 pub(crate) mod snapshots;
 mod space;
 mod status;
-pub(crate) mod token;
+
 mod user;
 mod xattrs;
 
+pub(crate) use crate::request::hadoop_token as token;
 pub(crate) use acl::AclChange;
 pub(crate) use attributes::check_replication;
 pub(crate) use content::{already_exists, exists_as_directory, lease_holder};

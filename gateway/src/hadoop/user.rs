@@ -9,7 +9,7 @@ use cairn_protocol::messages::common::{Attributes, Caller};
 use md5::{Digest, Md5};
 
 use super::{Refusal, Result};
-use crate::server::Shared;
+use crate::request::Shared;
 
 /// An authenticated user, for the duration of one request.
 #[derive(Clone)]

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::{rpc, transfer};
 use crate::connections::{ACCEPT_PAUSE, Places};
 use crate::error::GatewayError;
-use crate::server::Shared;
+use crate::hdfs::HdfsState;
 
 /// The least time between two warnings about refused connections.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ pub(crate) enum Port {
 }
 
 /// Serves until shutdown begins. Connections are then cut, which clients recover from.
-pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<Shared>) {
+pub(crate) async fn serve(listener: TcpListener, port: Port, shared: Arc<HdfsState>) {
     let stop = shared.tasks().shutdown_token();
     let metrics = &shared.metrics().hdfs;
     let places = Arc::new(Places::new(

@@ -11,7 +11,7 @@ use futures::future::join_all;
 
 use super::messages::common::{DatanodeId, DatanodeInfo};
 use crate::hadoop::{Result, User};
-use crate::server::Shared;
+use crate::request::Shared;
 
 /// Rounds of tests for one call.
 const TESTS_MAX: usize = 2;

@@ -17,9 +17,9 @@ mod connection;
 mod listener;
 mod locations;
 mod messages;
-pub(crate) mod reachability;
 mod rpc;
+mod state;
 mod transfer;
 
 pub(crate) use listener::{Port, serve};
-pub(crate) use transfer::Readers;
+pub(crate) use state::HdfsState;

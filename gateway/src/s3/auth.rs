@@ -20,8 +20,7 @@ use super::budget::Budget;
 use super::call::{Call, Verified, bucket_path};
 use super::claims::Claims;
 use super::error::translate;
-use crate::server::Shared;
-use crate::who::Who;
+use crate::request::{Shared, Who};
 
 const KEY_TTL: Duration = Duration::from_secs(10);
 const KEYS_MAX: usize = 1024;
@@ -158,7 +157,7 @@ impl S3Access for Authenticator {
             facts.user.clone_from(&who.name);
             facts.path = Some(path.clone());
         });
-        if shared.rates().admit(who.caller.uid).is_err() {
+        if shared.admit(&who).is_err() {
             return Err(s3_error!(
                 SlowDown,
                 "too many requests (gateway.requests_per_second_max)"

@@ -13,7 +13,7 @@ use super::claims::Claims;
 use super::error::translate;
 use super::front::Exchange;
 use super::guard::{Query, check_parameters, text};
-use crate::server::Shared;
+use crate::request::Shared;
 
 pub(super) type Object = Versioned<cairn_client::Object>;
 

@@ -13,7 +13,7 @@ use s3s::{S3Result, s3_error};
 use tokio::time::timeout;
 
 use crate::connections::body_patience;
-use crate::server::Shared;
+use crate::request::Shared;
 
 const DRAIN_MAX: Duration = Duration::from_secs(30);
 

@@ -26,8 +26,7 @@ use super::signature::Signature;
 use super::target::Target;
 use super::{response, xml};
 use crate::connections::{ClientAddress, bounded_head};
-use crate::record::Entry;
-use crate::server::Shared;
+use crate::request::{Entry, Shared};
 
 struct Front {
     shared: Arc<Shared>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::hadoop::User;
+use crate::request::{DRAINED_BYTES_MAX, Params, Shared, Who};
 use axum::Json;
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
@@ -18,9 +19,6 @@ use tokio::time::timeout;
 
 use super::{Exception, Operation, Refusal};
 use crate::connections::body_patience;
-use crate::params::Params;
-use crate::server::Shared;
-use crate::who::Who;
 
 /// What an operation comes to.
 pub(crate) type Answer = Result<Response, Refusal>;
@@ -28,6 +26,7 @@ pub(crate) type Answer = Result<Response, Refusal>;
 /// A request for an operation, understood and with a user that is believed.
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
+    pub(super) brief_tokens: Arc<super::BriefTokens>,
     pub(crate) operation: Operation,
     /// The file system in the name of who asks.
     pub(crate) fs: FileSystem,
@@ -126,9 +125,6 @@ pub(crate) struct Upload {
     begun: bool,
     ended: bool,
 }
-
-/// More of an unwanted body is not read: the connection is closed instead.
-pub(crate) const DRAINED_BYTES_MAX: usize = 64 << 20;
 
 impl Upload {
     pub(crate) fn new(body: Body, headers: &HeaderMap, settings: &GatewaySettings) -> Self {

@@ -12,7 +12,7 @@ use cairn_protocol::ids::DatanodeId;
 
 use super::redirect::{is_second_step, to_gateway};
 use super::{Answer, Call, Exception, Refusal};
-use crate::server::Shared;
+use crate::request::Shared;
 
 pub(super) async fn open(call: &Call) -> Answer {
     let offset = call.params.number("offset")?.unwrap_or(0);

@@ -47,33 +47,42 @@ mod xattrs;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::any;
 use cairn_daemon::config::GatewayFollower;
 use percent_encoding::percent_decode_str;
 
 use crate::connections::ClientAddress;
 use crate::error::GatewayError;
 use crate::hadoop::{AclChange, ReservedPath, User};
-use crate::params::Params;
-use crate::record::Notes;
-use crate::server::Shared;
-use crate::who::{self, Who};
+use crate::request::{Notes, Params, Shared, Who, auth};
 
-pub(crate) use crate::hadoop::token::parse_token;
 pub(crate) use crate::hadoop::{Exception, Refusal};
 use call::expect_path;
-pub(crate) use call::{Answer, Call, DRAINED_BYTES_MAX, Upload};
+pub(crate) use call::{Answer, Call, Upload};
 pub(crate) use operation::Operation;
 pub(crate) use redirect::Redirected;
-pub(crate) use tokens::BriefTokens;
+use tokens::BriefTokens;
 
 /// Where it begins.
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
 
 /// Answers every request below [`PREFIX`].
-pub(crate) async fn serve(State(shared): State<Arc<Shared>>, request: Request) -> Response {
+pub(crate) fn router<S>(shared: Arc<Shared>) -> Router<S> {
+    Router::new()
+        .route(PREFIX, any(serve))
+        .route("/webhdfs/v1/", any(serve))
+        .route("/webhdfs/v1/{*path}", any(serve))
+        .with_state((shared, Arc::default()))
+}
+
+async fn serve(
+    State((shared, brief_tokens)): State<(Arc<Shared>, Arc<BriefTokens>)>,
+    request: Request,
+) -> Response {
     let from = request.extensions().get::<ClientAddress>();
     // Tests of the router alone have no connection.
     let from = from.map_or(SocketAddr::from(([0; 4], 0)), |client| client.0);
@@ -84,8 +93,8 @@ pub(crate) async fn serve(State(shared): State<Arc<Shared>>, request: Request) -
     let mut response = match question {
         Ok(question) => {
             let has_token =
-                shared.wants_tokens() && who::has_token(&question.parts.headers, &question.params);
-            let answered = answer(&shared, question, &mut upload).await;
+                shared.wants_tokens() && auth::has_token(&question.parts.headers, &question.params);
+            let answered = answer(&shared, brief_tokens, question, &mut upload).await;
             answered.map_err(|refusal| {
                 if java && has_token {
                     refusal.for_java_token()
@@ -133,7 +142,7 @@ impl Question {
         if matches!(
             operation,
             Operation::RenewDelegationToken | Operation::CancelDelegationToken
-        ) && !who::has_token(&parts.headers, &params)
+        ) && !auth::has_token(&parts.headers, &params)
             && let Some(token) = params.text("token")
             && let Ok(bearer) = HeaderValue::from_str(&format!("Bearer {token}"))
         {
@@ -150,9 +159,14 @@ impl Question {
 }
 
 /// Who asks, and then what they ask for.
-async fn answer(shared: &Arc<Shared>, question: Question, upload: &mut Upload) -> Answer {
+async fn answer(
+    shared: &Arc<Shared>,
+    brief_tokens: Arc<BriefTokens>,
+    question: Question,
+    upload: &mut Upload,
+) -> Answer {
     let headers = &question.parts.headers;
-    let mut who = who::authenticate(shared, headers, &question.params).await?;
+    let mut who = auth::authenticate(shared, headers, &question.params).await?;
     Notes::of(&question.parts.extensions).user(&who.name);
     admit(shared, &question, &who)?;
     let mut user = User::new(shared, who.name.clone(), who.caller.clone()).await?;
@@ -176,6 +190,7 @@ async fn answer(shared: &Arc<Shared>, question: Question, upload: &mut Upload) -
     user.caller = who.caller.clone();
     user.fs = user.gateway_fs.on_behalf_of(who.caller.clone());
     let call = Call {
+        brief_tokens,
         fs: user.fs.clone(),
         shared: Arc::clone(shared),
         operation: question.operation,
@@ -274,12 +289,7 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
 /// Not too often, and not of a namenode that only follows where that matters.
 fn admit(shared: &Shared, question: &Question, who: &Who) -> Result<(), Refusal> {
     let settings = shared.settings();
-    if shared.rates().admit(who.caller.uid).is_err() {
-        return Err(Refusal::too_often(
-            &who.name,
-            settings.requests_per_second_max,
-        ));
-    }
+    shared.admit(who)?;
     if settings.follower == GatewayFollower::Standby && shared.leads() == Some(false) {
         return Err(Refusal::standby(question.operation.name()));
     }

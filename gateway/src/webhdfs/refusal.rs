@@ -49,12 +49,6 @@ impl Exception {
 }
 
 impl Refusal {
-    /// A parameter that makes no sense, in Hadoop's words.
-    pub(crate) fn parameter(name: &str, why: impl std::fmt::Display) -> Self {
-        let message = format!("Invalid value for webhdfs parameter \"{name}\": {why}");
-        Self::new(Exception::IllegalArgument, message)
-    }
-
     /// A token that was not accepted, in the one form that makes Java fetch another.
     pub(super) fn for_java_token(self) -> Self {
         if self.exception != Exception::Security {

@@ -57,7 +57,7 @@ pub(super) async fn brief(call: &Call) -> Result<UserToken, Refusal> {
     let caller = &call.who.caller;
     let key = (caller.token.clone(), call.who.name.clone(), caller.uid);
     // Held while it is asked for, so that many transfers that begin at once share one.
-    let mut kept = call.shared.brief_tokens().0.lock().await;
+    let mut kept = call.brief_tokens.0.lock().await;
     if let Some((issued_at, token)) = kept.get(&key)
         && issued_at.elapsed() < BRIEF_KEPT
     {

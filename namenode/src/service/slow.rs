@@ -1,4 +1,4 @@
-//! Changes that took long, for the console; what comes over HTTP its gateways tell (`gateway/src/slow.rs`).
+//! Changes that took long, for the console; what comes over HTTP its gateways tell (`gateway/src/monitor/slow.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

@@ -64,6 +64,24 @@ const CRATES: &[Crate] = &[
         facade: ("MountedFs", "fs"),
     },
     Crate {
+        folder: "gateway",
+        parent: "",
+        layers: &[
+            &["server"],
+            &["http"],
+            &["api"],
+            &["s3"],
+            &["hdfs"],
+            &["webhdfs"],
+            &["hadoop"],
+            &["monitor"],
+            &["request"],
+            &["accounts", "connections", "datanodes"],
+            &["error", "metrics", "reachability", "status"],
+        ],
+        facade: ("Gateway", "server"),
+    },
+    Crate {
         folder: "namenode",
         parent: "controllers",
         layers: &[

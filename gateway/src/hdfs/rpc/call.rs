@@ -13,16 +13,15 @@ use tokio::time::Instant;
 
 use super::methods::{Kind, METHODS, dispatch};
 use crate::hadoop::{Exception, Refusal, Result, User, shown};
+use crate::hdfs::HdfsState;
 use crate::hdfs::connection::decode;
 use crate::hdfs::locations::Gateways;
 use crate::hdfs::messages::rpc::{MethodHeader, RpcRequestHeader};
-use crate::record::Entry;
-use crate::server::Shared;
-use crate::who::{self, Who};
+use crate::request::{Entry, Who, auth};
 
 /// A call as it arrived.
 pub(super) struct Request {
-    shared: Arc<Shared>,
+    shared: Arc<HdfsState>,
     user: String,
     from: SocketAddr,
     method: MethodHeader,
@@ -34,6 +33,7 @@ pub(super) struct Request {
 
 /// What a method works with.
 pub(super) struct Call {
+    pub(super) state: Arc<HdfsState>,
     pub(super) user: User,
     pub(super) from: SocketAddr,
     /// The client is Hadoop's own, the only one that counts its retries.
@@ -88,7 +88,7 @@ impl Call {
 
 impl Request {
     pub(super) fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<HdfsState>,
         user: &str,
         from: SocketAddr,
         header: &RpcRequestHeader,
@@ -169,13 +169,8 @@ impl Request {
         if settings.follower == GatewayFollower::Standby && shared.leads() == Some(false) {
             return Err(Refusal::standby(name));
         }
-        let who = who::named(shared, self.user.clone()).await?;
-        if shared.rates().admit(who.caller.uid).is_err() {
-            return Err(Refusal::too_often(
-                &who.name,
-                settings.requests_per_second_max,
-            ));
-        }
+        let who = auth::named(shared, self.user.clone()).await?;
+        shared.admit(&who)?;
         let mut user = User::new(shared, who.name, who.caller).await?;
         if let Some(identity) = self.identity.as_ref().filter(|_| kind == Kind::Change) {
             // With the message in the key, a client that reuses its ids gets no other call's outcome.
@@ -186,6 +181,7 @@ impl Request {
             user.request_key = Some(key.finalize().into());
         }
         Ok(Call {
+            state: Arc::clone(shared),
             user,
             from: self.from,
             is_java: self.is_java,

@@ -13,7 +13,7 @@ use crate::hdfs::messages::admin::{
     StorageReportReply,
 };
 use crate::hdfs::messages::namenode::NumberMessage;
-use crate::lookout::recent_status;
+use crate::monitor::lookout::recent_status;
 
 /// `DatanodeReportTypeProto`.
 const ALL: u64 = 1;
@@ -60,7 +60,7 @@ async fn select<T>(
             return Err(Refusal::new(Exception::IllegalArgument, message));
         }
     };
-    let status = match recent_status(&call.user.shared).await {
+    let status = match recent_status(&call.state).await {
         Ok(status) if !status.local => status,
         // Only a leader knows which datanodes are alive, so wait for one.
         _ => {

@@ -38,7 +38,7 @@ use super::connection::{Input, decode, malformed, send};
 use super::messages::rpc::{ConnectionContext, RpcRequestHeader, RpcResponseHeader, SaslMessage};
 use crate::error::GatewayError;
 use crate::hadoop::{Exception, Refusal};
-use crate::server::Shared;
+use crate::hdfs::HdfsState;
 
 const VERSION: u8 = 9;
 
@@ -66,7 +66,7 @@ const FATAL_INVALID_HEADER: i32 = 12;
 
 /// Serves a connection to its end. Calls that have begun run to their end in any case.
 pub(super) async fn serve(
-    shared: &Arc<Shared>,
+    shared: &Arc<HdfsState>,
     stream: TcpStream,
     from: SocketAddr,
 ) -> io::Result<()> {
@@ -95,7 +95,7 @@ pub(super) async fn serve(
 }
 
 async fn receive(
-    shared: &Arc<Shared>,
+    shared: &Arc<HdfsState>,
     mut input: Input<impl AsyncRead + Unpin>,
     from: SocketAddr,
     responses: &mpsc::Sender<Vec<u8>>,

@@ -25,8 +25,8 @@ use super::connection::{Input, decode, delimited, malformed, send};
 use super::messages::common::BlockGrant;
 use super::messages::transfer::{BaseHeader, BlockReply, ERROR};
 use crate::hadoop::{Exception, Refusal, User};
-use crate::server::Shared;
-use crate::who;
+use crate::hdfs::HdfsState;
+use crate::request::auth;
 
 const VERSION: u16 = 28;
 
@@ -40,7 +40,7 @@ const TRANSFER_BLOCK: u8 = 86;
 const OPERATION_BYTES_MAX: usize = 64 << 10;
 
 struct Connection {
-    shared: Arc<Shared>,
+    shared: Arc<HdfsState>,
     input: Input<ReadHalf<TcpStream>>,
     output: WriteHalf<TcpStream>,
     /// The operation has been answered, so a failure can only close the connection.
@@ -65,7 +65,7 @@ impl From<Refusal> for Failure {
 }
 
 /// Serves operations until one fails, the client leaves, or shutdown begins.
-pub(super) async fn serve(shared: &Arc<Shared>, stream: TcpStream) -> io::Result<()> {
+pub(super) async fn serve(shared: &Arc<HdfsState>, stream: TcpStream) -> io::Result<()> {
     let (input, output) = tokio::io::split(stream);
     let input = Input::new(input, Arc::clone(shared.hdfs_frames()));
     let mut connection = Connection {
@@ -205,7 +205,7 @@ impl Connection {
                 ..Caller::default()
             },
             // The user had no id yet, or the namenode is of version 0.2.0.
-            None => who::named(&self.shared, grant.user.clone()).await?.caller,
+            None => auth::named(&self.shared, grant.user.clone()).await?.caller,
         };
         let user = User::new(&self.shared, grant.user.clone(), caller).await?;
         let block = Block::decode(&user.fs, &header.block)?;

@@ -89,6 +89,7 @@ impl Readers {
 /// A range of a file in pieces. All but the last are multiples of 512 bytes.
 struct Pieces<'a> {
     user: &'a User,
+    reading_ahead: Arc<Semaphore>,
     reader: Reader,
     left: Range<u64>,
     stream: Option<(ReadStream, OwnedSemaphorePermit)>,
@@ -104,7 +105,7 @@ impl Pieces<'_> {
             Some((stream, _)) => stream.next().await.map(Option::unwrap_or_default),
             None => {
                 let length = (end - start).min(PIECE_BYTES as u64);
-                let permits = Arc::clone(&self.user.shared.readers().reading_ahead);
+                let permits = Arc::clone(&self.reading_ahead);
                 self.stream = permits
                     .try_acquire_owned()
                     .ok()
@@ -157,6 +158,7 @@ impl Connection {
             .await?;
         let mut pieces = Pieces {
             user: &user,
+            reading_ahead: Arc::clone(&self.shared.readers().reading_ahead),
             reader,
             left: block.offset + offset..block.offset + end,
             stream: None,
@@ -210,6 +212,7 @@ impl Connection {
             .await?;
         let mut pieces = Pieces {
             user: &user,
+            reading_ahead: Arc::clone(&self.shared.readers().reading_ahead),
             reader,
             left: block.offset..block.end(),
             stream: None,

@@ -2,7 +2,7 @@
 
 use axum::http::{StatusCode, Uri};
 
-use crate::params::Params;
+use crate::request::Params;
 
 /// `hdfs fsck`, which sends `ugi`, prints the body only with status 200, and fails because of the
 /// last line. With `-list-corruptfileblocks` it would count each line as a block and ask forever.

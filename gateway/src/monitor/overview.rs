@@ -15,11 +15,11 @@ use cairn_protocol::messages::datanode::VolumeReport;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::lookout::{Peaks, SpaceSample, View, spread_permille};
-use crate::server::Shared;
-use crate::slow::SlowRequest;
-use crate::traffic::TrafficSample;
-use crate::who::Who;
+use super::Monitor;
+use crate::monitor::lookout::{Peaks, SpaceSample, View, spread_permille};
+use crate::monitor::slow::SlowRequest;
+use crate::monitor::traffic::TrafficSample;
+use crate::request::Who;
 
 /// The console's data.
 #[derive(Debug, Serialize, ToSchema)]
@@ -120,7 +120,7 @@ pub(crate) struct Work {
 }
 
 /// The document for somebody.
-pub(crate) async fn of(shared: &Shared, who: Option<&Who>) -> Overview {
+pub(crate) async fn of(shared: &Monitor, who: Option<&Who>) -> Overview {
     let view = shared.lookout().look(shared).await;
     let settings = shared.known_fs().map(|fs| fs.settings());
     let wanted = settings.map_or(0, |settings| settings.replication);
@@ -148,7 +148,7 @@ pub(crate) async fn of(shared: &Shared, who: Option<&Who>) -> Overview {
 }
 
 /// Which datanodes live, as last seen. Those of which that is not known are left out.
-pub(crate) async fn alive(shared: &Shared) -> BTreeMap<u64, bool> {
+pub(crate) async fn alive(shared: &Monitor) -> BTreeMap<u64, bool> {
     let view = shared.lookout().look(shared).await;
     let datanodes = view
         .status
@@ -162,7 +162,7 @@ pub(crate) async fn alive(shared: &Shared) -> BTreeMap<u64, bool> {
 }
 
 /// The last entry of the log that the leader had applied when it was last seen.
-pub(crate) async fn applied_index(shared: &Shared) -> u64 {
+pub(crate) async fn applied_index(shared: &Monitor) -> u64 {
     let view = shared.lookout().look(shared).await;
     view.status.map_or(0, |status| status.applied_index)
 }
@@ -519,7 +519,7 @@ mod tests {
     use cairn_protocol::messages::maintenance::RecoveryStatus;
 
     use super::{Level, RepairState, full_in, repair, safety, work};
-    use crate::lookout::{Peaks, SpaceSample, View};
+    use crate::monitor::lookout::{Peaks, SpaceSample, View};
 
     fn status(alive: usize, dead: usize) -> StatusReply {
         let mut status = StatusReply::default();

@@ -23,88 +23,88 @@ const ASSETS: [Asset; 16] = [
     Asset {
         path: "/",
         kind: HTML,
-        text: include_str!("../assets/index.html"),
+        text: include_str!("../../assets/index.html"),
     },
     Asset {
         path: "/console/style.css",
         kind: CSS,
-        text: include_str!("../assets/style.css"),
+        text: include_str!("../../assets/style.css"),
     },
     Asset {
         path: "/console/main.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/main.js"),
+        text: include_str!("../../assets/main.js"),
     },
     Asset {
         path: "/console/elements.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/elements.js"),
+        text: include_str!("../../assets/elements.js"),
     },
     Asset {
         path: "/console/server.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/server.js"),
+        text: include_str!("../../assets/server.js"),
     },
     Asset {
         path: "/console/overview.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/overview.js"),
+        text: include_str!("../../assets/overview.js"),
     },
     Asset {
         path: "/console/background.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/background.js"),
+        text: include_str!("../../assets/background.js"),
     },
     Asset {
         path: "/console/racks.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/racks.js"),
+        text: include_str!("../../assets/racks.js"),
     },
     Asset {
         path: "/console/traffic.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/traffic.js"),
+        text: include_str!("../../assets/traffic.js"),
     },
     Asset {
         path: "/console/maintenance.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/maintenance.js"),
+        text: include_str!("../../assets/maintenance.js"),
     },
     Asset {
         path: "/console/files.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/files.js"),
+        text: include_str!("../../assets/files.js"),
     },
     Asset {
         path: "/console/trash.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/trash.js"),
+        text: include_str!("../../assets/trash.js"),
     },
     Asset {
         path: "/console/space.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/space.js"),
+        text: include_str!("../../assets/space.js"),
     },
     Asset {
         path: "/console/snapshots.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/snapshots.js"),
+        text: include_str!("../../assets/snapshots.js"),
     },
     Asset {
         path: "/api/v1/",
         kind: HTML,
-        text: include_str!("../assets/api.html"),
+        text: include_str!("../../assets/api.html"),
     },
     Asset {
         path: "/console/api.js",
         kind: JAVASCRIPT,
-        text: include_str!("../assets/api.js"),
+        text: include_str!("../../assets/api.js"),
     },
 ];
 
 /// The pages and what they load.
 pub(crate) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    let icon = || async { serve("image/svg+xml", include_str!("../assets/icon.svg")) };
+    let icon = || async { serve("image/svg+xml", include_str!("../../assets/icon.svg")) };
     let router = Router::new().route("/console/icon.svg", get(icon));
     ASSETS.iter().fold(router, |router, asset| {
         router.route(asset.path, get(|| async { serve(asset.kind, asset.text) }))

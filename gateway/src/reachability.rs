@@ -18,14 +18,14 @@ const TIMEOUT_VALID_FOR: Duration = Duration::from_secs(30);
 pub(crate) struct Reachability(Mutex<BTreeMap<String, (bool, Instant)>>);
 
 impl Reachability {
-    pub(super) fn is_down(&self, address: &str) -> bool {
+    pub(crate) fn is_down(&self, address: &str) -> bool {
         self.lock()
             .get(address)
             .is_some_and(|&(is_up, until)| !is_up && Instant::now() < until)
     }
 
     /// Tests the port if that is due. Meanwhile, other callers get the previous result.
-    pub(super) async fn test(&self, address: &str) -> bool {
+    pub(crate) async fn test(&self, address: &str) -> bool {
         {
             let (mut results, now) = (self.lock(), Instant::now());
             let (is_up, until) = results.entry(address.to_owned()).or_insert((true, now));

@@ -4,28 +4,26 @@
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::{Extensions, Method, StatusCode, Uri};
+use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
-use cairn_client::Place;
 use cairn_daemon::audit::milliseconds;
 use percent_encoding::percent_decode_str;
-use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::connections::ClientAddress;
-use crate::params::Params;
-use crate::server::Shared;
-use crate::slow::{Asked, SLOW};
+use crate::monitor::Monitor;
+use crate::monitor::slow::{Asked, SLOW};
+use crate::request::{Entry, Notes, Outcome, Params, auth};
 use crate::webhdfs::{Exception, Operation, Redirected};
-use crate::{api, webhdfs, who};
+use crate::{api, webhdfs};
 
 /// Writes down what comes of a request.
 pub(crate) async fn recorded(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<Monitor>>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -36,13 +34,6 @@ pub(crate) async fn recorded(
     record.finish(&response);
     response
 }
-
-/// Why a request failed, as the audit log says it: an extension of answers that are no [`Exception`].
-#[derive(Clone)]
-pub(crate) struct Outcome(pub(crate) String);
-
-/// Of one line. A transaction may have a thousand operations.
-const DETAILS_BYTES_MAX: usize = 16 << 10;
 
 /// Parameters of WebHDFS that say what is to become of a path.
 const TELLING: [&str; 14] = [
@@ -62,88 +53,9 @@ const TELLING: [&str; 14] = [
     "doas",
 ];
 
-/// What is learnt of a request by those who answer it: an extension of requests.
-#[derive(Clone, Default)]
-pub(crate) struct Notes(Arc<Mutex<Noted>>);
-
-#[derive(Clone, Default)]
-struct Noted {
-    user: Option<String>,
-    path: Option<String>,
-    destination: Option<String>,
-    details: Option<String>,
-}
-
-impl Notes {
-    /// Tests of handlers alone have none: what they note is nobody's.
-    pub(crate) fn of(extensions: &Extensions) -> Self {
-        extensions.get::<Self>().cloned().unwrap_or_default()
-    }
-
-    fn with<T>(&self, change: impl FnOnce(&mut Noted) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Who asks is believed.
-    pub(crate) fn user(&self, name: &str) {
-        self.with(|noted| noted.user = Some(name.to_owned()));
-    }
-
-    /// What a body says that it is about.
-    pub(crate) fn paths(&self, path: &[u8], destination: Option<&str>) {
-        let path = Place::from(path).subject().to_string();
-        self.with(|noted| {
-            noted.path = Some(path);
-            noted.destination = destination.map(str::to_owned);
-        });
-    }
-
-    /// What a body says that is to be done.
-    pub(crate) fn details(&self, mut details: String) {
-        if details.len() > DETAILS_BYTES_MAX {
-            details.truncate(details.floor_char_boundary(DETAILS_BYTES_MAX));
-            details.push('…');
-        }
-        self.with(|noted| noted.details = Some(details));
-    }
-}
-
-/// Who asked for what, from where, and what came of it.
-#[derive(Debug, Serialize)]
-pub(crate) struct Entry<'a> {
-    /// Milliseconds since 1970.
-    pub(crate) time_ms: u64,
-    /// As claimed; see `outcome` for whether that was believed.
-    pub(crate) user: &'a str,
-    pub(crate) from: SocketAddr,
-    pub(crate) operation: &'a str,
-    pub(crate) path: &'a str,
-    /// The other path of operations that have two.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) destination: Option<&'a str>,
-    /// What was to become of it, where the operation's name does not say that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) details: Option<&'a str>,
-    /// The HTTP status; 0 if the client went away before there was one.
-    pub(crate) status: u16,
-    /// `ok`, or what kind of failure.
-    pub(crate) outcome: &'a str,
-    pub(crate) duration_ms: f64,
-}
-
-impl Entry<'_> {
-    /// Adds the line to the audit log.
-    pub(crate) fn write(&self, shared: &Shared) {
-        // Strings and numbers: nothing in it can fail.
-        shared
-            .audit()
-            .write(serde_json::to_string(self).unwrap_or_default());
-    }
-}
-
 /// One request.
 struct Record {
-    shared: Arc<Shared>,
+    shared: Arc<Monitor>,
     began: Instant,
     /// `None`: it is not counted.
     operation: Option<&'static str>,
@@ -160,7 +72,7 @@ struct Record {
 }
 
 impl Record {
-    fn of(shared: Arc<Shared>, request: &Request, notes: Notes) -> Self {
+    fn of(shared: Arc<Monitor>, request: &Request, notes: Notes) -> Self {
         let (method, uri) = (request.method(), request.uri());
         let params = Params::parse(uri.query().unwrap_or_default()).unwrap_or_default();
         let text = |name: &str| params.text(name).map(Cow::into_owned);
@@ -191,7 +103,7 @@ impl Record {
             began: Instant::now(),
             operation: operation.map(|(name, _)| name),
             changes: operation.is_some_and(|(_, changes)| changes),
-            user: who::claimed(shared.settings(), &params),
+            user: auth::claimed(shared.settings(), &params),
             path,
             destination: text("destination").or_else(|| text("sources")),
             // Tests of the router alone have no connection.

@@ -20,7 +20,7 @@ use cairn_protocol::messages::datanode::VolumeReport;
 
 use self::background::BackgroundMetrics;
 use self::optional_gauge::OptionalGauge;
-use crate::lookout::SpaceSample;
+use crate::monitor::lookout::SpaceSample;
 use crate::status::is_unsound;
 
 /// Handles of the gauges. They keep what was seen last while the cluster does not answer; `answers` says whether it does.

@@ -15,7 +15,7 @@ use cairn_protocol::trace::{self, OpenSpan, TraceContext, Value};
 use hyper::body::{Frame, SizeHint};
 
 use crate::connections::ClientAddress;
-use crate::params::Params;
+use crate::request::Params;
 use crate::webhdfs::{self, Operation};
 
 /// Of a path, so much is told.

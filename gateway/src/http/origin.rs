@@ -15,15 +15,14 @@ use axum::response::{IntoResponse, Response};
 use cairn_daemon::config::GatewayAuth;
 use serde_json::json;
 
-use crate::record::Outcome;
-use crate::server::{GatewayOptions, Shared};
+use crate::request::{GatewayOptions, Outcome};
 use crate::webhdfs::{Exception, Refusal};
 use crate::{api, webhdfs};
 
 /// Refuses changes that another site's page asks for, and whoever calls this machine by a stranger's name; and forbids browsers to guess
 /// what an answer is.
 pub(crate) async fn guard(
-    State(shared): State<Arc<Shared>>,
+    State(hosts): State<Arc<Hosts>>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -31,7 +30,7 @@ pub(crate) async fn guard(
     let path = request.uri().path();
     let hadoop = path.starts_with(webhdfs::PREFIX);
     let guarded = hadoop || path.starts_with(api::PREFIX);
-    let mut response = if guarded && !shared.hosts().allow(&request) {
+    let mut response = if guarded && !hosts.allow(&request) {
         refuse(
             hadoop,
             "unknown host name: use this machine's address, or add the name to `hosts` in [gateway]",

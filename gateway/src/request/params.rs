@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode;
 
-use crate::webhdfs::Refusal;
+use super::Rejection;
 
 /// More are refused: no client sends so many.
 const PARAMETERS_MAX: usize = 1024;
@@ -14,11 +14,11 @@ const PARAMETERS_MAX: usize = 1024;
 pub(crate) struct Params(Vec<(String, Vec<u8>)>);
 
 impl Params {
-    pub(crate) fn parse(query: &str) -> Result<Self, Refusal> {
+    pub(crate) fn parse(query: &str) -> Result<Self, Rejection> {
         let mut all = Vec::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             if all.len() == PARAMETERS_MAX {
-                return Err(Refusal::parameter(
+                return Err(Rejection::parameter(
                     "op",
                     format!("more than {PARAMETERS_MAX} parameters"),
                 ));
@@ -54,31 +54,31 @@ impl Params {
         self.0.iter().any(|(found, _)| found == name)
     }
 
-    pub(crate) fn required(&self, name: &str) -> Result<&[u8], Refusal> {
+    pub(crate) fn required(&self, name: &str) -> Result<&[u8], Rejection> {
         let missing =
-            || Refusal::parameter(name, format!("Required param {name} for op is missing"));
+            || Rejection::parameter(name, format!("Required param {name} for op is missing"));
         self.bytes(name).ok_or_else(missing)
     }
 
-    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Refusal> {
+    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Rejection> {
         match self.text(name) {
             None => Ok(None),
             Some(text) if text.eq_ignore_ascii_case("true") => Ok(Some(true)),
             Some(text) if text.eq_ignore_ascii_case("false") => Ok(Some(false)),
-            Some(text) => Err(Refusal::parameter(
+            Some(text) => Err(Rejection::parameter(
                 name,
                 format!("Failed to parse \"{text}\" to Boolean."),
             )),
         }
     }
 
-    pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, Refusal> {
+    pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, Rejection> {
         let Some(text) = self.text(name) else {
             return Ok(None);
         };
         match text.parse() {
             Ok(number) => Ok(Some(number)),
-            Err(_) => Err(Refusal::parameter(
+            Err(_) => Err(Rejection::parameter(
                 name,
                 format!("\"{text}\" is not a whole number of zero or more"),
             )),
@@ -86,7 +86,7 @@ impl Params {
     }
 
     /// `-1` means that the parameter is not given.
-    pub(crate) fn number_unless_minus_one(&self, name: &str) -> Result<Option<u64>, Refusal> {
+    pub(crate) fn number_unless_minus_one(&self, name: &str) -> Result<Option<u64>, Rejection> {
         match self.bytes(name) {
             Some(b"-1") => Ok(None),
             _ => self.number(name),
@@ -94,14 +94,14 @@ impl Params {
     }
 
     /// Milliseconds since 1970, negative before. `-1` means that the parameter is not given.
-    pub(crate) fn time_ms(&self, name: &str) -> Result<Option<i64>, Refusal> {
+    pub(crate) fn time_ms(&self, name: &str) -> Result<Option<i64>, Rejection> {
         let Some(text) = self.text(name) else {
             return Ok(None);
         };
         match text.parse() {
             Ok(-1) => Ok(None),
             Ok(ms) => Ok(Some(ms)),
-            Err(_) => Err(Refusal::parameter(
+            Err(_) => Err(Rejection::parameter(
                 name,
                 format!("\"{text}\" is not a whole number of milliseconds"),
             )),
@@ -109,13 +109,13 @@ impl Params {
     }
 
     /// Permission bits, `0` to `7777`.
-    pub(crate) fn permission(&self, name: &str) -> Result<Option<u32>, Refusal> {
+    pub(crate) fn permission(&self, name: &str) -> Result<Option<u32>, Rejection> {
         let Some(text) = self.text(name) else {
             return Ok(None);
         };
         match cairn_daemon::config::mode::parse(&text) {
             Some(mode) => Ok(Some(mode)),
-            None => Err(Refusal::parameter(
+            None => Err(Rejection::parameter(
                 name,
                 format!("\"{text}\" is not an octal number from 0 to 7777"),
             )),
@@ -152,12 +152,12 @@ mod tests {
     fn what_is_no_value_is_named() {
         let params = params("a=x&b=1778&c=777&d=TRUE&e=-1&f=+7&g=01777&h=2770&i=17777");
         for message in [
-            params.number("a").unwrap_err().message,
-            params.flag("a").unwrap_err().message,
-            params.permission("a").unwrap_err().message,
+            params.number("a").unwrap_err().to_string(),
+            params.flag("a").unwrap_err().to_string(),
+            params.permission("a").unwrap_err().to_string(),
         ] {
             assert!(
-                message.starts_with("Invalid value for webhdfs parameter \"a\""),
+                message.starts_with("Invalid value for parameter \"a\""),
                 "{message}"
             );
         }

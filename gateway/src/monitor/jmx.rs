@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cairn_client::{has_quorum, verdict};
@@ -13,17 +13,14 @@ use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, Status
 use cairn_protocol::messages::datanode::VolumeSpace;
 use serde_json::{Map, Value, json};
 
-use crate::api::Problem;
-use crate::lookout::recent_status;
-use crate::params::Params;
-use crate::server::Shared;
+use super::Monitor;
+use super::lookout::NoStatus;
+use crate::monitor::lookout::recent_status;
+use crate::request::Params;
 use crate::status::hex;
 
 /// Answers `/jmx`.
-pub(crate) async fn serve(
-    State(shared): State<Arc<Shared>>,
-    request: Request,
-) -> Result<Response, Problem> {
+pub(crate) async fn serve(shared: Arc<Monitor>, request: Request) -> Result<Response, NoStatus> {
     let Ok(params) = Params::parse(request.uri().query().unwrap_or_default()) else {
         return Ok(StatusCode::BAD_REQUEST.into_response());
     };

@@ -9,7 +9,7 @@ use cairn_protocol::messages::admin::SlowRequest as Told;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::who::Who;
+use crate::request::Who;
 
 /// Longer is slow. Time until the answer began.
 pub(crate) const SLOW: Duration = Duration::from_secs(1);
@@ -106,7 +106,7 @@ mod tests {
     use cairn_protocol::messages::common::Caller;
 
     use super::{Asked, SlowRequests};
-    use crate::who::Who;
+    use crate::request::Who;
 
     fn who(name: &str, uid: u32) -> Who {
         let name = name.to_owned();

@@ -20,11 +20,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use utoipa::ToSchema;
 
-use crate::api::Problem;
+use super::{Monitor, cluster_status};
 use crate::error::GatewayError;
-use crate::server::{Shared, cluster_status};
+use crate::monitor::traffic::{TrafficHistory, TrafficSample};
 use crate::status::is_unsound;
-use crate::traffic::{TrafficHistory, TrafficSample};
 
 /// What was seen so lately is not asked for again.
 const FRESH: Duration = Duration::from_millis(900);
@@ -157,7 +156,7 @@ struct Seen {
 
 impl Lookout {
     /// How things are now.
-    pub(crate) async fn look(&self, shared: &Shared) -> View {
+    pub(crate) async fn look(&self, shared: &Monitor) -> View {
         let arrived = Instant::now();
         let mut seen = self.seen.lock().await;
         if let Some(poll_time) = seen.poll_time(arrived) {
@@ -204,7 +203,7 @@ impl Lookout {
 
     /// Looks from time to time, until `stop`.
     pub(crate) async fn keep(
-        shared: Arc<Shared>,
+        shared: Arc<Monitor>,
         stop: CancellationToken,
     ) -> Result<(), GatewayError> {
         loop {
@@ -233,19 +232,22 @@ fn unwatched_pause(datanodes: u32, is_namenode: bool) -> Duration {
     }
 }
 
+/// Why the last poll of the status failed.
+pub(crate) struct NoStatus(pub(crate) String);
+
 /// The cluster's status, at most a second old: who asks need not say who they are, and however many ask, the leader is asked once.
-pub(crate) async fn recent_status(shared: &Shared) -> Result<Arc<StatusReply>, Problem> {
+pub(crate) async fn recent_status(shared: &Monitor) -> Result<Arc<StatusReply>, NoStatus> {
     current_status(shared.lookout().look(shared).await)
 }
 
 /// The view's status, unless the last poll failed.
-pub(crate) fn current_status(view: View) -> Result<Arc<StatusReply>, Problem> {
+pub(crate) fn current_status(view: View) -> Result<Arc<StatusReply>, NoStatus> {
     match (view.status, view.failure) {
         (Some(status), None) => Ok(status),
         (_, failure) => {
             let code = ErrorCode::Unavailable;
             let text = failure.unwrap_or_else(|| code.text().to_owned());
-            Err(Problem::new(code, text))
+            Err(NoStatus(text))
         }
     }
 }

@@ -15,10 +15,10 @@ use cairn_protocol::user_token::UserToken;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::Rejection;
+use super::hadoop_token::parse_token;
 use crate::accounts::{Accounts, refused};
-use crate::params::Params;
-use crate::server::Shared;
-use crate::webhdfs::{Exception, Refusal, parse_token};
+use crate::request::{Params, Shared};
 
 /// Whose a token is, is asked again after this long.
 const TOKENS_KEPT: Duration = Duration::from_secs(10);
@@ -79,22 +79,24 @@ pub(crate) fn claimed<'a>(settings: &'a GatewaySettings, params: &'a Params) -> 
 }
 
 /// The name of the request's user on a cluster without tokens, or why it is not believed.
-fn believed_name(settings: &GatewaySettings, params: &Params) -> Result<String, Refusal> {
+fn believed_name(settings: &GatewaySettings, params: &Params) -> Result<String, Rejection> {
     if settings.auth == GatewayAuth::Token {
         let message = "Authentication required: simple authentication is disabled ([gateway] `auth` is \"token\"), and \
          tokens need auth = \"tokens\" in [security]. On a trusted network, set auth = \"simple\" in \
          [gateway]";
-        return Err(Refusal::new(Exception::Security, message));
+        return Err(Rejection::unauthenticated(message));
     }
     if params.has("delegation") {
         let message =
             "Authentication failed: this cluster has no tokens: [security] auth is \"simple\"";
-        return Err(Refusal::new(Exception::Security, message));
+        return Err(Rejection::unauthenticated(message));
     }
     let name = claimed(settings, params);
     if let Some(other) = params.text("doas").filter(|other| *other != name) {
-        let message = format!("User: {name} is not allowed to impersonate {other}");
-        return Err(Refusal::new(Exception::Authorization, message));
+        return Err(Rejection::Impersonation {
+            user: name,
+            other: other.into_owned(),
+        });
     }
     Ok(name)
 }
@@ -105,7 +107,7 @@ pub(crate) async fn authenticate(
     shared: &Shared,
     headers: &HeaderMap,
     params: &Params,
-) -> Result<Who, Refusal> {
+) -> Result<Who, Rejection> {
     if !shared.wants_tokens() {
         return named(shared, believed_name(shared.settings(), params)?).await;
     }
@@ -122,8 +124,10 @@ pub(crate) async fn authenticate(
     };
     if let Some(other) = asked.filter(|other| *other != who.name) {
         if !info.acts_for_others {
-            let message = format!("User: {} is not allowed to impersonate {other}", who.name);
-            return Err(Refusal::new(Exception::Authorization, message));
+            return Err(Rejection::Impersonation {
+                user: who.name,
+                other,
+            });
         }
         who = named(shared, other).await?;
     }
@@ -133,7 +137,7 @@ pub(crate) async fn authenticate(
     Ok(who)
 }
 
-pub(crate) async fn named(shared: &Shared, name: String) -> Result<Who, Refusal> {
+pub(crate) async fn named(shared: &Shared, name: String) -> Result<Who, Rejection> {
     match caller_named(shared, &name).await {
         Ok(caller) => Ok(Who {
             name,
@@ -142,9 +146,9 @@ pub(crate) async fn named(shared: &Shared, name: String) -> Result<Who, Refusal>
         }),
         Err(Error::Refused { failure, .. }) if failure.code == ErrorCode::Unauthenticated => {
             let message = format!("Authentication failed: {}", failure.message);
-            Err(Refusal::new(Exception::Security, message))
+            Err(Rejection::unauthenticated(message))
         }
-        Err(error) => Err(Refusal::of(&error, &name)),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -174,8 +178,8 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// The token in `Authorization: Bearer` or in the parameter `delegation`.
-fn presented(headers: &HeaderMap, params: &Params) -> Result<UserToken, Refusal> {
-    let refuse = |why: &str| Refusal::new(Exception::Security, why);
+fn presented(headers: &HeaderMap, params: &Params) -> Result<UserToken, Rejection> {
+    let refuse = |why: &str| Rejection::unauthenticated(why);
     let text = match (bearer(headers), params.text("delegation")) {
         (Some(bearer), _) => bearer.to_owned(),
         (None, Some(delegation)) => delegation.into_owned(),
@@ -196,7 +200,7 @@ pub(crate) async fn until_refused(shared: Arc<Shared>, who: Option<Who>) {
     loop {
         sleep(TOKENS_KEPT).await;
         let known = shared.tokens().look_up(&shared, &token).await;
-        if known.is_err_and(|refusal| refusal.is_about_proof()) {
+        if known.is_err_and(|refusal| refusal.is_unauthenticated()) {
             return;
         }
     }
@@ -207,7 +211,7 @@ pub(crate) async fn until_refused(shared: Arc<Shared>, who: Option<Who>) {
 pub(crate) struct Tokens(Mutex<BTreeMap<Vec<u8>, (Instant, TokenInfo)>>);
 
 impl Tokens {
-    async fn look_up(&self, shared: &Shared, token: &UserToken) -> Result<TokenInfo, Refusal> {
+    async fn look_up(&self, shared: &Shared, token: &UserToken) -> Result<TokenInfo, Rejection> {
         if let Some((asked_at, info)) = self.0.lock().await.get(token.bytes())
             && asked_at.elapsed() < TOKENS_KEPT
         {
@@ -221,13 +225,12 @@ impl Tokens {
             token: token.bytes().to_vec(),
             session: 0,
         };
-        let fs = shared.fs().await;
-        let fs = fs.map_err(|error| Refusal::of(&error, ""))?;
+        let fs = shared.fs().await?;
         let known = fs.on_behalf_of(bearer).who_am_i().await;
-        let (_, info) = known.map_err(|error| Refusal::of(&error, ""))?;
+        let (_, info) = known?;
         let info = info.ok_or_else(|| {
             let message = "Authentication failed: the cluster does not use tokens";
-            Refusal::new(Exception::Security, message)
+            Rejection::unauthenticated(message)
         })?;
         let mut known = self.0.lock().await;
         if known.len() >= TOKENS_MAX {
@@ -242,9 +245,9 @@ impl Tokens {
 mod tests {
     use cairn_daemon::config::{GatewayAuth, GatewaySettings};
 
+    use super::Rejection;
     use super::believed_name;
-    use crate::params::Params;
-    use crate::webhdfs::Exception;
+    use crate::request::Params;
 
     fn simple() -> GatewaySettings {
         GatewaySettings {
@@ -253,15 +256,15 @@ mod tests {
         }
     }
 
-    fn ask(settings: &GatewaySettings, query: &str) -> Result<String, crate::webhdfs::Refusal> {
+    fn ask(settings: &GatewaySettings, query: &str) -> Result<String, Rejection> {
         believed_name(settings, &Params::parse(query).unwrap())
     }
 
     #[test]
     fn nobody_is_believed_without_being_told_so() {
         let refused = ask(&GatewaySettings::default(), "user.name=ada").unwrap_err();
-        assert_eq!(refused.exception, Exception::Security);
-        assert!(refused.message.contains("Authentication required"));
+        assert!(refused.is_unauthenticated());
+        assert!(refused.to_string().contains("Authentication required"));
     }
 
     #[test]
@@ -273,9 +276,9 @@ mod tests {
     #[test]
     fn nobody_speaks_for_another() {
         let refused = ask(&simple(), "user.name=ada&doas=root").unwrap_err();
-        assert_eq!(refused.exception, Exception::Authorization);
+        assert!(matches!(refused, Rejection::Impersonation { .. }));
         assert!(ask(&simple(), "user.name=ada&doas=ada").is_ok());
         let token = ask(&simple(), "delegation=x").unwrap_err();
-        assert_eq!(token.exception, Exception::Security);
+        assert!(token.is_unauthenticated());
     }
 }

@@ -10,7 +10,7 @@ use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::maintenance::RecoveryStatus;
 
 use super::ClusterMetrics;
-use crate::lookout::SpaceSample;
+use crate::monitor::lookout::SpaceSample;
 
 struct Exporter {
     registry: Registry,

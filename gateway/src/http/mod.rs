@@ -1,0 +1,101 @@
+//! The HTTP port: its routes, and the layers that guard, record and trace their requests.
+
+mod console;
+mod fsck;
+mod origin;
+mod record;
+mod traced;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Router, middleware};
+use cairn_daemon::telemetry::METRICS_CONTENT_TYPE;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::trace;
+use tokio::time::timeout;
+
+use self::origin::Hosts;
+use self::traced::traced;
+use crate::api::{self, ApiState, Problem};
+use crate::monitor::lookout::Lookout;
+use crate::monitor::{Monitor, jmx};
+use crate::{connections, webhdfs};
+
+/// A cluster that takes longer to answer is not ready.
+const READY_WITHIN: Duration = Duration::from_secs(2);
+
+/// Starts the port's background tasks, and returns its routes.
+pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
+    let polling = Arc::clone(monitor);
+    monitor
+        .tasks()
+        .component("http lookout", |stop| Lookout::keep(polling, stop));
+    let router = Router::new()
+        .merge(console::router())
+        .merge(api::router().with_state(ApiState::start(Arc::clone(monitor))))
+        .route("/metrics", get(metrics))
+        .route("/healthz", get(|| async { "alive\n" }))
+        .route("/readyz", get(ready))
+        .route("/jmx", get(beans))
+        .route("/fsck", get(fsck::refuse))
+        .merge(webhdfs::router(Arc::clone(monitor)))
+        .fallback(nowhere)
+        .layer(middleware::from_fn_with_state(
+            Arc::new(Hosts::of(monitor.options())),
+            origin::guard,
+        ))
+        .layer(middleware::from_fn(connections::bounded_head))
+        .layer(middleware::from_fn_with_state(
+            Arc::clone(monitor),
+            record::recorded,
+        ));
+    // Where nothing is recorded, there is no layer.
+    let router = match trace::is_on() {
+        true => router.layer(middleware::from_fn(traced)),
+        false => router,
+    };
+    router.with_state(Arc::clone(monitor))
+}
+
+/// Where nothing is. Whoever leaves out a version hears where it belongs.
+async fn nowhere(uri: Uri) -> (StatusCode, String) {
+    let path = uri.path();
+    let text = format!(
+        "no route for {path}: files are at {}/PATH?op=..., the API at /api/v1 (see /api/v1/openapi.json), the console at /\n",
+        webhdfs::PREFIX
+    );
+    (StatusCode::NOT_FOUND, text)
+}
+
+async fn metrics(State(shared): State<Arc<Monitor>>) -> Response {
+    (
+        [(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)],
+        shared.metrics().render(),
+    )
+        .into_response()
+}
+
+async fn ready(State(shared): State<Arc<Monitor>>) -> Response {
+    let asked = timeout(READY_WITHIN, async {
+        shared.fs().await?.stat(InodeId::ROOT).await
+    });
+    match asked.await {
+        Ok(Ok(_)) => "ready\n".into_response(),
+        Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
+        Err(_) => {
+            let text = format!(
+                "no answer within {READY_WITHIN:?}: a majority of the namenodes is needed; /api/v1/overview shows which of them answer\n"
+            );
+            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
+        }
+    }
+}
+
+async fn beans(State(monitor): State<Arc<Monitor>>, request: Request) -> Result<Response, Problem> {
+    Ok(jmx::serve(monitor, request).await?)
+}

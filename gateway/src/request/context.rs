@@ -1,0 +1,182 @@
+//! The state that the requests of all protocols share.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use cairn_client::{ClusterConfig, Error, FileSystem};
+use cairn_daemon::audit::AuditLog;
+use cairn_daemon::config::GatewaySettings;
+use cairn_daemon::telemetry::Metrics as Registry;
+use cairn_daemon::{Clock, Tasks};
+use tokio::sync::OnceCell;
+
+use super::auth::Tokens;
+use super::rates::Rates;
+use super::{Rejection, Who};
+use crate::accounts::Accounts;
+use crate::datanodes::Datanodes;
+use crate::metrics::Metrics;
+
+/// Read ahead for each download: many run at once.
+const READ_AHEAD_BYTES: usize = 2 << 20;
+
+/// Uploaded and not yet part of a file, over all uploads.
+const IN_FLIGHT_BYTES_MAX: usize = 24 << 20;
+
+/// In flight in one upload's pipeline.
+const WRITE_WINDOW_BYTES: usize = 4 << 20;
+
+/// Tells whether the namenode of this process leads now.
+pub type Leads = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// What the gateway needs.
+#[derive(Clone)]
+pub struct GatewayOptions {
+    /// The cluster, and as whom to ask it: the superuser, who then asks in the name of others.
+    pub cluster: ClusterConfig,
+    /// The counters of the daemon that the gateway is part of; it adds its own.
+    pub metrics: Registry,
+    /// From the daemon's file.
+    pub settings: GatewaySettings,
+    /// Of a namenode; `None` in a datanode.
+    pub leads: Option<Leads>,
+}
+
+/// What requests share.
+pub(crate) struct Shared {
+    options: GatewayOptions,
+    bound: SocketAddr,
+    tasks: Tasks,
+    clock: Clock,
+    metrics: Arc<Metrics>,
+    accounts: Accounts,
+    rates: Rates,
+    audit: AuditLog,
+    tokens: Tokens,
+    datanodes: Datanodes,
+    /// Was given out last.
+    number: AtomicU64,
+    /// Connected with the first request that needs it: the cluster may come up after us.
+    fs: OnceCell<FileSystem>,
+}
+
+impl Shared {
+    pub(crate) fn new(mut options: GatewayOptions, bound: SocketAddr, tasks: &Tasks) -> Self {
+        options.cluster.read_ahead_bytes = READ_AHEAD_BYTES;
+        options.cluster.in_flight_bytes_max = IN_FLIGHT_BYTES_MAX;
+        options.cluster.write_window_bytes = WRITE_WINDOW_BYTES;
+        let clock = Clock::system();
+        Self {
+            metrics: Arc::new(Metrics::new(options.metrics.clone())),
+            accounts: Accounts::default(),
+            rates: Rates::new(options.settings.requests_per_second_max),
+            audit: AuditLog::start(&options.settings.audit_log, tasks),
+            options,
+            bound,
+            tasks: tasks.clone(),
+            // Numbers of an earlier life of this process do not come again.
+            number: AtomicU64::new(clock.now_ns()),
+            clock,
+            tokens: Tokens::default(),
+            datanodes: Datanodes::default(),
+            fs: OnceCell::new(),
+        }
+    }
+
+    /// As the superuser.
+    pub(crate) async fn fs(&self) -> Result<&FileSystem, Error> {
+        self.fs
+            .get_or_try_init(|| FileSystem::connect(self.options.cluster.clone()))
+            .await
+    }
+
+    /// If there has been a connection already.
+    pub(crate) fn known_fs(&self) -> Option<&FileSystem> {
+        self.fs.get()
+    }
+
+    /// A number that this gateway gives nobody else.
+    pub(crate) fn fresh_number(&self) -> u64 {
+        self.number.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// How links to gateways begin.
+    pub(crate) fn scheme(&self) -> &'static str {
+        match self.options.cluster.tls {
+            Some(_) => "https",
+            None => "http",
+        }
+    }
+
+    pub(crate) fn settings(&self) -> &GatewaySettings {
+        &self.options.settings
+    }
+
+    pub(crate) fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    pub(crate) fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    /// Counts a request against its user's rate limit.
+    pub(crate) fn admit(&self, who: &Who) -> Result<(), Rejection> {
+        self.rates
+            .admit(who.caller.uid)
+            .map_err(|_| Rejection::TooOften {
+                user: who.name.clone(),
+                limit: self.settings().requests_per_second_max,
+            })
+    }
+
+    pub(crate) fn options(&self) -> &GatewayOptions {
+        &self.options
+    }
+
+    pub(crate) fn audit(&self) -> &AuditLog {
+        &self.audit
+    }
+
+    /// Whether the namenode of this process leads; `None` in a datanode.
+    pub(crate) fn leads(&self) -> Option<bool> {
+        self.options.leads.as_ref().map(|leads| leads())
+    }
+
+    pub(crate) fn tokens(&self) -> &Tokens {
+        &self.tokens
+    }
+
+    /// Nobody is believed without a token.
+    pub(crate) fn wants_tokens(&self) -> bool {
+        self.options.cluster.tls.is_some()
+    }
+
+    pub(crate) fn datanodes(&self) -> &Datanodes {
+        &self.datanodes
+    }
+
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    /// Where it listens.
+    pub(crate) fn bound(&self) -> SocketAddr {
+        self.bound
+    }
+
+    /// What people call it: `host:port`.
+    pub(crate) fn place(&self) -> String {
+        let (bound, host) = (self.bound, &self.options.cluster.host);
+        match bound.ip().is_unspecified() && !host.is_empty() {
+            true => format!("{host}:{}", bound.port()),
+            false => bound.to_string(),
+        }
+    }
+
+    /// The date, in milliseconds since 1970.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.clock.now_ns() / 1_000_000
+    }
+}

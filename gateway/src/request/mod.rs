@@ -1,0 +1,28 @@
+//! What all protocols do with a request before and after its operation.
+//!
+//! | module | job |
+//! |---|---|
+//! | `context` | the connection to the cluster, the settings and the caches |
+//! | `auth`, `hadoop_token` | authenticates the user; tokens in Hadoop's format |
+//! | `rates` | limits each user's requests |
+//! | `params` | parses query strings |
+//! | `audit` | the entries of the audit log |
+//! | `error` | why a request is rejected; each protocol maps this to its own error |
+
+mod audit;
+pub(crate) mod auth;
+mod context;
+mod error;
+pub(crate) mod hadoop_token;
+mod params;
+mod rates;
+
+pub(crate) use audit::{Entry, Notes, Outcome};
+pub(crate) use auth::Who;
+pub(crate) use context::Shared;
+pub use context::{GatewayOptions, Leads};
+pub(crate) use error::Rejection;
+pub(crate) use params::Params;
+
+/// More of an unwanted body is not read: the connection is closed instead.
+pub(crate) const DRAINED_BYTES_MAX: usize = 64 << 20;
