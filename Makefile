@@ -9,7 +9,7 @@ SEEDS ?= 60
 TEST_PROFILE ?= short
 OPERATIONS ?= 100000
 
-.PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools build debug package demo demo-small check test test-long fmt-check clippy \
+.PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools identity-tools build debug package demo demo-small check test test-long fmt-check clippy \
 	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
 	bench-scale bench-movement bench-erasure bench-straggler test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
 
@@ -70,7 +70,10 @@ s3-clients: ## Installs the S3 clients that tests run, once per machine.
 web-tools: ## Installs the browser and the tools that tests of the console run, once per machine.
 	@scripts/web-tools >/dev/null
 
-unit: debug http-clients hdfs-clients s3-clients web-tools
+identity-tools: ## Installs the KDC and the OIDC issuer that tests of logins run, once per machine.
+	@scripts/identity-tools >/dev/null
+
+unit: debug http-clients hdfs-clients s3-clients web-tools identity-tools
 	@$(ENV) scripts/test-tools && scripts/run-tests $(TEST_PROFILE)
 
 quick-tests: debug

@@ -65,7 +65,8 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub(crate) ca: Option<PathBuf>,
     /// File containing a token from `dfs token issue`; it must not be readable by other users.
-    /// Defaults to the token in CAIRN_TOKEN, then to `token_file` in cluster.toml.
+    /// Defaults to the token in CAIRN_TOKEN, then to `token_file` in cluster.toml, then to that
+    /// of `dfs login`.
     /// [env: CAIRN_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub(crate) token_file: Option<PathBuf>,
@@ -160,6 +161,8 @@ pub(crate) enum Command {
     Head(commands::head::Head),
     Ln(commands::ln::Ln),
     Locks(commands::locks::Locks),
+    Login(commands::login::Login),
+    Logout(commands::login::Logout),
     Ls(commands::ls::Ls),
     Mkdir(commands::mkdir::Mkdir),
     Mount(commands::mount::Mount),

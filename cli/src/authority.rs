@@ -105,12 +105,12 @@ fn load(directory: &Path) -> anyhow::Result<(Authority, String)> {
 }
 
 /// A secret, for its owner alone.
-pub(crate) fn write_key(path: &Path, text: &str) -> anyhow::Result<()> {
+pub(crate) fn write_key(path: &Path, text: &(impl AsRef<[u8]> + ?Sized)) -> anyhow::Result<()> {
     write(path, text, 0o600)
 }
 
 /// Replaces the file as a whole: a process that reads it anew sees the old or the new one.
-fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+fn write(path: &Path, text: &(impl AsRef<[u8]> + ?Sized), mode: u32) -> anyhow::Result<()> {
     // A name that is nobody's: `ada.new` beside `ada.token` could be.
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{:016x}.new", rand::random::<u64>()));
@@ -121,7 +121,7 @@ fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
         .mode(mode)
         .open(&temporary)
         .and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
+            file.write_all(text.as_ref())?;
             file.sync_all()
         })
         .and_then(|()| fs::rename(&temporary, path));

@@ -169,6 +169,17 @@ pub(crate) async fn connect(
 /// How to connect to a cluster of which at least one namenode accepts connections.
 async fn reached(global: &Global, purpose: &str) -> anyhow::Result<ClusterConfig> {
     let cluster = find(global)?;
+    let config = cluster.secure(probe(global, &cluster, purpose).await?)?;
+    crate::credentials::maintain(cluster, &config).await;
+    Ok(config)
+}
+
+/// The same without credentials.
+pub(crate) async fn probe(
+    global: &Global,
+    cluster: &Cluster,
+    purpose: &str,
+) -> anyhow::Result<ClusterConfig> {
     let patience = match cluster.source {
         Source::Default => Duration::ZERO,
         Source::Override | Source::File(_) if global.timeout == FOR_EVER => STARTING_HARD,
@@ -177,8 +188,12 @@ async fn reached(global: &Global, purpose: &str) -> anyhow::Result<ClusterConfig
     let probe = Probe::of(cluster.namenodes.clone(), cluster.source.clone());
     probe.resolve_any(global.timeout).await;
     let namenodes = probe.reach(patience).await?;
-    let config = client_config(namenodes, caller(global).await?, purpose, global.timeout);
-    Ok(cluster.secure(config)?)
+    Ok(client_config(
+        namenodes,
+        caller(global).await?,
+        purpose,
+        global.timeout,
+    ))
 }
 
 async fn connect_with(config: ClusterConfig) -> anyhow::Result<FileSystem> {

@@ -16,6 +16,7 @@ mod authority;
 mod cluster;
 mod commands;
 mod completion;
+mod credentials;
 mod crew;
 mod habits;
 mod hadoop;

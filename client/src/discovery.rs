@@ -186,18 +186,71 @@ fn locate(named: &[String], files: &[PathBuf]) -> Result<(ClusterFile, Source)> 
 impl Cluster {
     /// Reads the credentials into `config`, if the cluster needs any.
     pub fn secure(&self, config: ClusterConfig) -> Result<ClusterConfig> {
-        let Some(files) = self.security.read_for_client().map_err(bad)? else {
+        let Some(tls) = self.tls()? else {
             return Ok(config);
         };
-        let tls = Tls::new(&files.ca, files.own());
         Ok(ClusterConfig {
-            tls: Some(tls.map_err(|cause| bad(format_args!("[security]: {cause}")))?),
+            tls: Some(tls),
             token: self.token()?,
             ..config
         })
     }
 
+    /// Reads the certificates; `None` if the cluster has no TLS. A long-running program follows a
+    /// change of the CA by passing the result to [`Tls::renew`] now and then.
+    pub fn tls(&self) -> Result<Option<Tls>> {
+        let files = self.security.read_for_client().map_err(bad)?;
+        let tls = files
+            .map(|files| Tls::new(&files.ca, files.own()))
+            .transpose();
+        tls.map_err(|cause| bad(format_args!("[security]: {cause}")))
+    }
+
+    /// The same with absolute paths of the certificates, for a program that changes its directory.
+    #[must_use]
+    pub fn with_absolute_paths(mut self) -> Self {
+        for path in [
+            &mut self.security.ca,
+            &mut self.security.certificate,
+            &mut self.security.key,
+        ] {
+            if let Ok(Ok(absolute)) = config::path::resolve(path.clone()).map(std::path::absolute) {
+                *path = absolute;
+            }
+        }
+        self
+    }
+
+    /// Where `dfs login` stores the token for this cluster; `None` without a home directory.
+    pub fn login_file(&self) -> Option<PathBuf> {
+        let path = |name| {
+            variable(name)
+                .map(PathBuf::from)
+                .filter(|it| it.is_absolute())
+        };
+        let state = path("XDG_STATE_HOME").or_else(|| Some(path("HOME")?.join(".local/state")))?;
+        Some(state.join(format!(
+            "cairn/logins/{}.token",
+            self.namenodes.iter().min()?
+        )))
+    }
+
+    /// Whether a token or a certificate is configured. Either takes precedence over a login.
+    pub fn has_credentials(&self) -> bool {
+        self.token_file.is_some()
+            || variable("CAIRN_TOKEN").is_some()
+            || !self.security.certificate.as_os_str().is_empty()
+    }
+
     fn token(&self) -> Result<Option<UserToken>> {
+        if !self.has_credentials() {
+            return self
+                .login_file()
+                .filter(|it| it.exists())
+                .as_deref()
+                .map(read_token)
+                .transpose();
+        }
         let text = variable("CAIRN_TOKEN").filter(|_| !self.is_token_file_override);
         let Some(text) = text else {
             return self.token_file.as_deref().map(read_token).transpose();

@@ -95,6 +95,8 @@ pub use fs::cache_scope::{CacheScope, ScopedWatch};
 pub use fs::copy::{CopyOptions, StagedCopy};
 pub use fs::founding::{belong_to_no_cluster, found_cluster};
 pub use fs::locks::LockRequest;
+#[doc(hidden)]
+pub use fs::login::LoginConnection;
 pub use fs::objects::{Object, Versioned};
 pub use fs::query::Directory;
 #[doc(hidden)]

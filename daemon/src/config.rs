@@ -14,7 +14,7 @@ mod s3;
 mod size;
 
 pub use gateway::{BadGatewaySetting, GatewayAuth, GatewayFollower, GatewaySettings};
-pub use hdfs::HdfsAddresses;
+pub use hdfs::{HdfsAddresses, HdfsProtection};
 pub use number::BadQuantity;
 pub use size::ByteSize;
 

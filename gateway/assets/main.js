@@ -2,6 +2,7 @@
 
 import { ask, el, field, say, setText } from "./elements.js";
 import { directoryPage, filePage } from "./files.js";
+import { finishLogin, loginActions } from "./login.js";
 import { overviewPage, safetyLine } from "./overview.js";
 import { events, theme, who } from "./server.js";
 import { snapshotsPage } from "./snapshots.js";
@@ -97,15 +98,20 @@ function showWho() {
   setText(document.getElementById("who"), text);
 }
 
-document.getElementById("who").addEventListener("click", () => {
+function onSignedIn() {
+  last = null;
+  showWho();
+  listen();
+  route(true);
+}
+
+document.getElementById("who").addEventListener("click", async () => {
+  const logins = location.protocol === "https:" ? await loginActions(onSignedIn) : [];
   const name = field("User name", who.user());
   const secret = field("Token, if the gateway requires one", who.token(), "password");
-  ask("Who are you?", el("div", {}, name.node, secret.node), [["Sign in", () => {
+  ask("Who are you?", el("div", {}, name.node, secret.node), [...logins, ["Sign in", () => {
     who.signIn(name.input.value.trim(), secret.input.value.trim());
-    last = null;
-    showWho();
-    listen();
-    route(true);
+    onSignedIn();
   }, "main"]]);
 });
 
@@ -123,6 +129,7 @@ document.getElementById("theme").addEventListener("click", () => {
 
 window.addEventListener("hashchange", () => route(false));
 showTheme();
+await finishLogin().catch((error) => say(`The sign-in failed: ${error.message}`, true));
 showWho();
 route(true);
 listen();

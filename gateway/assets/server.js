@@ -79,6 +79,13 @@ export async function api(path, query, method = "GET") {
   return json(await send(`/api/v1${path}`, query, { method }));
 }
 
+// Sends no token, so that the gateway can ask the browser for a Kerberos ticket.
+export async function post(path, body) {
+  const response = await fetch(`/api/v1${path}`, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+  if (!response.ok) throw await refused(response);
+  return json(response);
+}
+
 // Paths here are percent-encoded, as listings have them: they may be bytes that are no text.
 const hdfs = (path) => `/webhdfs/v1${path}`;
 

@@ -47,5 +47,6 @@ mod webhdfs;
 
 pub use accounts::Accounts;
 pub use error::GatewayError;
+pub use request::hadoop_token::hadoop_credentials;
 pub use request::{GatewayOptions, Leads};
 pub use server::{Gateway, HttpListener, Listeners};

@@ -1,15 +1,19 @@
 //! Settings of one namenode: one TOML file, unknown keys refused. `deploy/config/namenode.toml` is the reference.
 
+mod security;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
 use cairn_daemon::config::{ByteSize, GatewaySettings, duration, preflight};
 use cairn_protocol::config::address::{self, Purpose};
-use cairn_protocol::config::{SecuritySettings, TracingSettings, path};
+use cairn_protocol::config::{TracingSettings, path};
 use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::net::Tls;
 use serde::{Deserialize, Deserializer};
+
+pub use self::security::NamenodeSecurity;
 
 use crate::consensus::CLOCK_DRIFT_MAX;
 use crate::consensus::group::GroupOptions;
@@ -106,7 +110,7 @@ pub struct NamenodeConfig {
     pub gateway: GatewaySettings,
     /// Who is believed, and what this namenode shows.
     #[serde(default)]
-    pub security: SecuritySettings,
+    pub security: NamenodeSecurity,
     /// Where traces go.
     #[serde(default)]
     pub tracing: TracingSettings,
@@ -342,7 +346,7 @@ impl NamenodeConfig {
             store: StoreSettings::default(),
             raft: RaftSettings::default(),
             gateway: GatewaySettings::default(),
-            security: SecuritySettings::default(),
+            security: NamenodeSecurity::default(),
             tracing: TracingSettings::default(),
         }
     }
@@ -371,6 +375,7 @@ impl NamenodeConfig {
             return Err(bad("directory", "a path", "empty"));
         }
         self.store.validate()?;
+        self.security.validate()?;
         in_range(
             "recursive_remove_entries_max",
             "at least 1",
@@ -496,7 +501,7 @@ impl NamenodeConfig {
                 preflight::listen(address).with_context(|| format!("listen on {address}"))?;
             }
         }
-        if let Some(files) = self.security.read_for_node()? {
+        if let Some(files) = self.security.tls_settings().read_for_node()? {
             Tls::new(&files.ca, files.own()).context("[security]")?;
         }
         Ok(())

@@ -38,4 +38,4 @@ mod spread;
 pub mod store;
 
 pub use config::NamenodeConfig;
-pub use server::{Doors, Namenode};
+pub use server::{Doors, Namenode, advertised};

@@ -10,6 +10,7 @@ use cairn_daemon::disk::{Disk, RealDisk};
 use cairn_daemon::identity::{DataDir, Uuid};
 use cairn_daemon::telemetry::Metrics;
 use cairn_daemon::{Clock, Tasks, blocking};
+use cairn_identity::Providers;
 use cairn_protocol::level;
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::net::{self, Role, TcpListener, Tls};
@@ -89,6 +90,7 @@ pub struct Namenode {
     cluster: ClusterCell,
     founder: Founder,
     metrics: Metrics,
+    providers: Arc<Providers>,
     tls: Option<Tls>,
     certificates: watch::Sender<Option<CertificateExpiry>>,
 }
@@ -123,6 +125,12 @@ impl Namenode {
         }
         let hello = Hello::new("namenode", cluster.get(), id);
         let tls = tls(&config)?;
+        let providers = Arc::new(config.security.providers(&address)?);
+        if !providers.issuers().is_empty() {
+            tasks.component("issuer-keys", |stop| {
+                crate::service::refresh_issuer_keys(providers.clone(), stop)
+            });
+        }
         let options = ConnectionOptions {
             tls: tls.clone(),
             ..ConnectionOptions::default()
@@ -196,7 +204,8 @@ impl Namenode {
             },
             cluster.clone(),
         )
-        .with_limits(&config);
+        .with_limits(&config)
+        .with_logins(&config, providers.clone());
         let service = Arc::new(service);
         tasks.component("subscriptions", |stop| service.clone().route_changes(stop));
         tasks.component("holders", |stop| service.clone().maintain_holders(stop));
@@ -237,6 +246,7 @@ impl Namenode {
             founder,
             metrics,
             tls,
+            providers,
             certificates,
         })
     }
@@ -267,6 +277,11 @@ impl Namenode {
         self.tls.as_ref()
     }
 
+    /// The sources of logins, which its gateway shares.
+    pub fn providers(&self) -> &Arc<Providers> {
+        &self.providers
+    }
+
     /// Where the owner of the certificate files reports when they expire.
     pub fn certificates(&self) -> &watch::Sender<Option<CertificateExpiry>> {
         &self.certificates
@@ -280,7 +295,7 @@ impl Namenode {
 
 /// What this namenode shows and whom it trusts, if its settings want TLS.
 fn tls(config: &NamenodeConfig) -> anyhow::Result<Option<Tls>> {
-    let Some(files) = config.security.read_for_node()? else {
+    let Some(files) = config.security.tls_settings().read_for_node()? else {
         return Ok(None);
     };
     Ok(Some(Tls::new(&files.ca, files.own())?))
@@ -314,10 +329,7 @@ pub(crate) fn random_id(rng: &mut impl Rng) -> u64 {
 }
 
 /// Where others reach this namenode. `bound` is the address of its socket, if it listens already.
-pub(crate) fn advertised(
-    config: &NamenodeConfig,
-    bound: Option<SocketAddr>,
-) -> anyhow::Result<String> {
+pub fn advertised(config: &NamenodeConfig, bound: Option<SocketAddr>) -> anyhow::Result<String> {
     if let Some(address) = &config.advertise {
         return Ok(address.clone());
     }

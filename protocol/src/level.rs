@@ -36,8 +36,11 @@ pub const HADOOP: u32 = 11;
 /// Adds storage policies: erasure coding and storage classes.
 pub const STORAGE: u32 = 12;
 
+/// Adds logins, delegation tokens with a renewer, and the rotation of the token key.
+pub const IDENTITY: u32 = 13;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = STORAGE;
+pub const SUPPORTED: u32 = IDENTITY;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

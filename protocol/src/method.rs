@@ -160,6 +160,22 @@ methods! {
     IssueS3Key = 130;
     /// Gives an S3 gateway the secret of an S3 key.
     FetchS3Key = 131;
+    /// `LoginRequest` → `LoginGrant`. Needs no token.
+    Login = 300;
+    /// Nothing → `LoginMethods`. Needs no token.
+    LoginMethods = 301;
+    /// `DelegationTokenRequest` → `LoginGrant`.
+    IssueDelegationToken = 302;
+    /// A token's id → `LoginGrant`, for a namenode's gateway. Any member answers.
+    FetchDelegationToken = 303;
+    /// Nothing → `BlockKeys`, for a node's gateway. Any member answers.
+    BlockKeys = 304;
+    /// `RevokeUserRequest` → the number of revoked tokens.
+    RevokeUser = 305;
+    /// `RotateTokenKeyRequest` → the number of revoked tokens.
+    RotateTokenKey = 306;
+    /// Revokes the login whose token is the request, even an expired one. Needs no other token.
+    Logout = 307;
 
     // Namenode to namenode.
     /// Identity and health of a namenode.

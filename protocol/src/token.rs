@@ -249,6 +249,18 @@ pub fn verify(keys: &KeyRing, token: &[u8], now_ms: u64) -> Result<Grant, Failur
     Ok(grant)
 }
 
+impl TokenKey {
+    /// The secret that seals HDFS block tokens. It reveals nothing about this key.
+    pub fn block_secret(&self) -> Vec<u8> {
+        let mac =
+            Hmac::<Sha256>::new_from_slice(&self.secret).expect("HMAC takes keys of any length");
+        mac.chain_update(b"cairn hdfs block key")
+            .finalize()
+            .into_bytes()
+            .to_vec()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::{any, prop, proptest};

@@ -99,6 +99,14 @@ impl FromStr for UserToken {
     }
 }
 
+/// The id that a token or a gateway token claims, unverified. It selects the key.
+pub fn claimed_id(token: &[u8]) -> Option<u64> {
+    token
+        .get(1..)?
+        .first_chunk()
+        .map(|id| u64::from_be_bytes(*id))
+}
+
 impl UserTokenKey {
     /// The token with this number.
     pub fn mint(&self, id: u64) -> UserToken {

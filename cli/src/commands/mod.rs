@@ -24,6 +24,7 @@ pub(crate) mod head;
 mod identity;
 pub(crate) mod ln;
 pub(crate) mod locks;
+pub(crate) mod login;
 pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod mkdir;
@@ -90,10 +91,15 @@ pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<Ending> {
     let Arguments {
         global, command, ..
     } = arguments;
-    let global = global.or_variables()?;
+    let mut global = global.or_variables()?;
+    if matches!(&command, Command::Token(token) if token.revokes_by_user()) {
+        global.user = None;
+    }
     match command {
         Command::Admin(admin) => admin.run(&global).await,
         Command::Completions(completions) => completions.run(),
+        Command::Login(login) => login.run(&global).await,
+        Command::Logout(logout) => logout.run(&global).await,
         Command::Man(man) => man.run(),
         Command::Mount(mount) => mount.run(&global).await,
         Command::Umount(umount) => umount.run().await,
@@ -260,6 +266,8 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         Command::Fsck(fsck) => return fsck.run(session).await,
         Command::Admin(_)
         | Command::Completions(_)
+        | Command::Login(_)
+        | Command::Logout(_)
         | Command::Man(_)
         | Command::Mount(_)
         | Command::Umount(_)

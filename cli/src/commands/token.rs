@@ -1,7 +1,8 @@
 //! `dfs token`: tokens by which users prove who they are.
 
+use std::collections::BTreeSet;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -49,6 +50,13 @@ enum TokenCommand {
         /// Write the token to this file, readable only by you, instead of printing it.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Issue a delegation token for hdfs:// instead, and write it to this file for
+        /// HADOOP_TOKEN_FILE_LOCATION.
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["acts_for_others", "s3", "out"])]
+        hadoop: Option<PathBuf>,
+        /// Another user who may renew and revoke the delegation token, such as yarn.
+        #[arg(long, value_name = "NAME", requires = "hadoop")]
+        renewer: Option<String>,
     },
     /// List your tokens. The superuser sees all tokens.
     List {
@@ -67,14 +75,29 @@ enum TokenCommand {
     /// Revoke tokens immediately and permanently.
     Revoke {
         /// Token IDs.
-        #[arg(required = true)]
+        #[arg(required_unless_present = "user")]
         ids: Vec<u64>,
+        /// Without IDs: revoke all tokens, S3 keys and logins of this user, and those that it obtained
+        /// as a proxy. The user can log in again unless the KDC or the issuer refuses that.
+        #[arg(long, value_name = "NAME")]
+        user: Option<String>,
+    },
+    /// Sign future tokens with a new key. Existing tokens stay valid.
+    RotateKey {
+        /// Also drop the old keys. This revokes every token, S3 key and login, including yours.
+        #[arg(long)]
+        revoke_old: bool,
     },
     /// Print the identity under which the cluster sees you.
     Whoami,
 }
 
 impl Token {
+    /// Whether `--user` names the owner of the tokens, and not the user to act as.
+    pub(crate) fn revokes_by_user(&self) -> bool {
+        matches!(&self.command, TokenCommand::Revoke { ids, .. } if ids.is_empty())
+    }
+
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         match self.command {
             TokenCommand::Issue {
@@ -84,6 +107,8 @@ impl Token {
                 acts_for_others,
                 s3,
                 out,
+                hadoop,
+                renewer,
             } => {
                 let bearer = match bearer {
                     Some(name) => bearer_named(session, &name).await?,
@@ -96,6 +121,10 @@ impl Token {
                     renewable,
                     acts_for_others,
                 };
+                if let Some(file) = hadoop {
+                    return issue_for_hadoop(session, wish, &renewer.unwrap_or_default(), &file)
+                        .await;
+                }
                 let (token, info) = if s3 {
                     let S3Key { info, secret, .. } = session.fs.issue_s3_key(wish).await?;
                     // Some clients refuse an access key of fewer than 3 characters.
@@ -108,6 +137,7 @@ impl Token {
                     let (token, info) = session.fs.issue_token(wish).await?;
                     (token.to_string(), info)
                 };
+                note_if_shortened(&info, lifetime);
                 match out {
                     Some(file) => {
                         write_key(&file, &format!("{token}\n"))?;
@@ -128,7 +158,18 @@ impl Token {
                 let until = date(info.expires_at_ms);
                 writeln!(session.out, "token {id} is valid until {until}")?;
             }
-            TokenCommand::Revoke { ids } => {
+            TokenCommand::RotateKey { revoke_old } => {
+                let count = session.fs.rotate_token_key(revoke_old).await?;
+                writeln!(
+                    session.out,
+                    "new tokens are signed with a new key; tokens revoked: {count}"
+                )?;
+            }
+            TokenCommand::Revoke {
+                ids,
+                user: Some(user),
+            } if ids.is_empty() => revoke_user(session, &user).await?,
+            TokenCommand::Revoke { ids, .. } => {
                 for id in ids {
                     let revoked = session.fs.revoke_token(TokenName::Id(id)).await;
                     if let Some(info) = session.check(revoked) {
@@ -157,6 +198,69 @@ impl Token {
         }
         Ok(())
     }
+}
+
+fn note_if_shortened(info: &TokenInfo, lifetime: Duration) {
+    if u128::from(info.expires_at_ms.saturating_sub(info.issued_at_ms)) < lifetime.as_millis() {
+        complain(format_args!(
+            "note: the token ends at {}, because the token or login that issued it does",
+            date(info.expires_at_ms)
+        ));
+    }
+}
+
+/// Hadoop's clients look a token up by the nameservice, or by a namenode's name or IP address.
+async fn issue_for_hadoop(
+    session: &mut Session,
+    wish: TokenWish,
+    renewer: &str,
+    file: &Path,
+) -> anyhow::Result<()> {
+    let mut services = BTreeSet::from(["ha-hdfs:cairn".to_owned()]);
+    for namenode in session.fs.status_summary().await?.namenodes {
+        let address = namenode.hdfs_rpc_address;
+        if address.is_empty() {
+            complain(format_args!(
+                "note: the namenode at {} does not answer, or has no Hadoop RPC port",
+                namenode.address
+            ));
+            continue;
+        }
+        services.extend(
+            tokio::net::lookup_host(&address)
+                .await
+                .into_iter()
+                .flatten()
+                .map(|it| it.to_string()),
+        );
+        services.insert(address);
+    }
+    let lifetime = wish.lifetime;
+    let grant = session.fs.issue_delegation_token(wish, renewer).await?;
+    note_if_shortened(&grant.info, lifetime);
+    write_key(
+        file,
+        &cairn_gateway::hadoop_credentials(&grant, &Vec::from_iter(services)),
+    )?;
+    Ok(writeln!(
+        session.out,
+        "token {} of {} is in {}",
+        grant.info.id,
+        grant.info.user,
+        file.display()
+    )?)
+}
+
+/// A user whose account was deleted is still found by the name in the tokens.
+async fn revoke_user(session: &mut Session, user: &str) -> anyhow::Result<()> {
+    let uid = Some(session.accounts.caller(&session.fs, user).await?.uid)
+        .filter(|it| *it != UNREGISTERED_ID);
+    let count = session.fs.revoke_user_tokens(user, uid).await?;
+    anyhow::ensure!(
+        count > 0 || uid.is_some(),
+        "there is no user `{user}`, and no valid token has that name"
+    );
+    Ok(writeln!(session.out, "tokens of {user} revoked: {count}")?)
 }
 
 /// The ids of the user that a token is for. Adds an unknown name, unless the token will be refused.
@@ -251,7 +355,7 @@ fn object(info: &TokenInfo) -> Value {
     })
 }
 
-fn date(ms: u64) -> String {
+pub(super) fn date(ms: u64) -> String {
     let at = i64::try_from(ms).map(|ms| jiff::Timestamp::from_second(ms / 1000));
     match at {
         Ok(Ok(at)) => at.to_string(),

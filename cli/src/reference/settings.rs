@@ -13,7 +13,15 @@ pub(super) fn page() -> String {
         .map(|name| file(&read(&format!("deploy/config/{name}.toml"))));
     let (namenode, shared) = split_shared(&namenode);
     let (datanode, also_shared) = split_shared(&datanode);
-    assert_eq!(shared, also_shared, "the daemons' shared sections differ");
+    let start = shared
+        .find("| `login_lifetime`")
+        .expect("the settings of logins");
+    let logins = &shared[start..shared.find("\n### `[tracing]`").expect("a tracing section")];
+    assert_eq!(
+        shared.replace(logins, ""),
+        also_shared,
+        "the daemons' shared sections differ"
+    );
     page += &format!(
         "\n## namenode.toml\n\n{namenode}\n## datanode.toml\n\n{datanode}\
          \n## Sections of both namenode.toml and datanode.toml\n{shared}\n## cluster.toml\n\n{cluster}"

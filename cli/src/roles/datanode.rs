@@ -160,6 +160,7 @@ pub(crate) async fn start(
         metrics: datanode.metrics().clone(),
         settings: gateway,
         leads: None,
+        providers: Default::default(),
     };
     Gateway::serve(listeners, options, tasks);
     Ok(datanode)

@@ -22,7 +22,9 @@ pub(super) async fn choose(asked: Option<u16>, layout: &Layout) -> anyhow::Resul
     };
     let preferred = match asked {
         Some(1..) if layout.secure => {
-            bail!("--hdfs: hdfs:// has no TLS, so a secure cluster serves swebhdfs:// only")
+            bail!(
+                "--hdfs: hdfs:// has no TLS, so `dfs up --secure` serves swebhdfs:// only; a deployed cluster can set `gateway.hdfs_protection`"
+            )
         }
         Some(port @ 1..) => return Ok(from(port)),
         None if !layout.secure => {

@@ -81,6 +81,21 @@ pub(crate) async fn run(role: NamenodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
         settings.preflight()?;
+        let providers = settings
+            .security
+            .providers(&cairn_namenode::advertised(&settings, None)?)?;
+        if let Some(kerberos) = providers.kerberos() {
+            for principal in &kerberos.settings().superusers {
+                kerberos
+                    .identify(principal)
+                    .context("`security.kerberos.superusers`")?;
+            }
+            if let Some(principal) = kerberos.missing_http_principal() {
+                crate::session::complain(format_args!(
+                    "note: the keytab has no key for {principal}, which SPNEGO needs"
+                ));
+            }
+        }
         writeln!(std::io::stdout(), "the settings are valid")?;
         return Ok(());
     }
@@ -107,7 +122,7 @@ pub(crate) async fn start(
         &mut settings.gateway,
     )
     .await?;
-    let (mut gateway, security) = (settings.gateway.clone(), settings.security.clone());
+    let (mut gateway, security) = (settings.gateway.clone(), settings.security.tls_settings());
     let directory = settings.directory.clone();
     let doors = Doors::real(&settings);
     let namenode = Namenode::start(settings, doors, tasks)
@@ -128,6 +143,7 @@ pub(crate) async fn start(
         cluster: cluster_of_gateway(namenodes, namenode.tls()),
         metrics: namenode.metrics().clone(),
         settings: gateway,
+        providers: Arc::clone(namenode.providers()),
         leads: Some(Arc::new(move || leadership.borrow().ready)),
     };
     Gateway::serve(listeners, options, tasks);

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use cairn_daemon::{Tasks, blocking};
 use cairn_protocol::config::{Auth, SecuritySettings};
@@ -11,9 +10,6 @@ use tokio::time::sleep;
 
 use super::expiry::ExpiryReport;
 use crate::authority::{Request, authority_files, init, issue};
-
-/// How often certificates are looked at.
-const LOOK: Duration = Duration::from_secs(60);
 
 /// The certificate of all roles of `dfs up`.
 pub(super) const NODE: &str = "node";
@@ -32,10 +28,12 @@ pub(super) fn keep_fresh(
     tasks: &Tasks,
 ) {
     tasks.component("certificates", |stop| async move {
-        let mut used = None;
+        let (mut used, mut was_readable) = (None, true);
         loop {
             let settings = settings.clone();
-            match blocking(move || settings.read_for_node()).await {
+            let files = blocking(move || settings.read_for_node()).await;
+            let reports = std::mem::replace(&mut was_readable, files.is_ok());
+            match files {
                 // The first look is at what the process started with.
                 Ok(files) if used.is_none() => {
                     files.iter().for_each(|files| expiry.update(files));
@@ -55,13 +53,14 @@ pub(super) fn keep_fresh(
                     }
                     used = Some(files);
                 }
-                Err(error) => tracing::error!(%error, "certificates cannot be read"),
+                Err(error) if reports => tracing::error!(%error, "certificates cannot be read"),
+                Err(_) => {}
             }
             expiry.warn_if_near();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return anyhow::Ok(()),
-                () = sleep(LOOK) => {}
+                () = sleep(crate::credentials::RELOAD_INTERVAL) => {}
             }
         }
     });

@@ -13,7 +13,7 @@
 //! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
 //! | `snapshots`, `snapshot_pairing`, `snapshot_diff`, `snapshot_changes`, `snapshot_restore`, `compare` | snapshots of directories |
-//! | `status`, `fsck`, `admin`, `maintenance`, `founding`, `tokens` | requests of operators |
+//! | `status`, `fsck`, `admin`, `maintenance`, `founding`, `tokens`, `login` | requests of operators |
 //! | `mount_support` | delegations and write-behind, for the mount |
 
 pub(crate) mod acl;
@@ -29,6 +29,7 @@ pub(crate) mod founding;
 mod fsck;
 mod leases;
 pub(crate) mod locks;
+pub(crate) mod login;
 mod maintenance;
 mod mount_support;
 mod names;

@@ -70,7 +70,7 @@ impl FileSystem {
             .await
     }
 
-    fn token_request(&self, wish: TokenWish) -> IssueTokenRequest {
+    pub(super) fn token_request(&self, wish: TokenWish) -> IssueTokenRequest {
         IssueTokenRequest {
             caller: self.asker(),
             user: wish.user,
@@ -120,8 +120,18 @@ impl FileSystem {
 
     /// As whom the cluster sees the caller, and by which token.
     pub async fn who_am_i(&self) -> Result<(Caller, Option<TokenInfo>)> {
-        let caller = self.asker();
-        let reply: WhoAmIReply = self.ask(Method::WhoAmI, &WhoAmIRequest { caller }).await?;
+        let reply = self.describe_caller().await?;
         Ok((reply.caller, reply.token))
+    }
+
+    #[doc(hidden)]
+    pub async fn describe_caller(&self) -> Result<WhoAmIReply> {
+        self.ask(
+            Method::WhoAmI,
+            &WhoAmIRequest {
+                caller: self.asker(),
+            },
+        )
+        .await
     }
 }

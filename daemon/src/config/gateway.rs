@@ -69,6 +69,8 @@ pub struct GatewaySettings {
     pub hdfs_data_advertise: String,
     /// The smallest block size that a Hadoop client may give a file; 0 for any. Default 1 MiB.
     pub hdfs_block_size_min: ByteSize,
+    /// With tokens: the protections that Hadoop clients may choose. Default none, which forbids the HDFS ports.
+    pub hdfs_protection: Vec<super::HdfsProtection>,
     /// `host:port` to listen on for S3. Default empty: closed.
     pub s3: String,
     /// The directory whose subdirectories are the buckets. Default `/buckets`.
@@ -79,6 +81,8 @@ pub struct GatewaySettings {
     pub s3_domains: Vec<String>,
     /// Memory for the bodies of all S3 requests and responses, 32 MiB to 1 TiB. Default 192 MiB.
     pub s3_memory_max: ByteSize,
+    /// Whether unsigned requests may read what a bucket's owner has published. Default false.
+    pub s3_anonymous_reads: bool,
 }
 
 impl Default for GatewaySettings {
@@ -99,11 +103,13 @@ impl Default for GatewaySettings {
             hdfs_data: String::new(),
             hdfs_data_advertise: String::new(),
             hdfs_block_size_min: ByteSize::mib(1),
+            hdfs_protection: Vec::new(),
             s3: String::new(),
             s3_root: "/buckets".to_owned(),
             s3_secret_file: String::new(),
             s3_domains: vec!["localhost".to_owned()],
             s3_memory_max: ByteSize::mib(192),
+            s3_anonymous_reads: false,
         }
     }
 }

@@ -3,6 +3,31 @@
 use super::gateway::BadGatewaySetting;
 use super::{GatewayAuth, GatewaySettings};
 
+/// A quality of protection of Hadoop's SASL, weakest first.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize, serde::Serialize,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum HdfsProtection {
+    /// Only the start of a connection is authenticated.
+    Authentication,
+    /// Messages are signed.
+    Integrity,
+    /// Messages are encrypted.
+    Privacy,
+}
+
+impl HdfsProtection {
+    /// The name in Cairn's and Hadoop's settings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Authentication => "authentication",
+            Self::Integrity => "integrity",
+            Self::Privacy => "privacy",
+        }
+    }
+}
+
 /// Where Hadoop clients reach a process. An address is empty if its port is closed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HdfsAddresses {
@@ -30,6 +55,13 @@ impl GatewaySettings {
 
     /// Refuses HDFS ports that are malformed, or that would bypass authentication.
     pub fn check_hdfs(&self, uses_tokens: bool) -> Result<(), BadGatewaySetting> {
+        if let Some(protection) = self.hdfs_protection.first().filter(|_| !uses_tokens) {
+            return Err(BadGatewaySetting {
+                key: "gateway.hdfs_protection",
+                rule: "empty unless `security.auth` is \"tokens\"",
+                found: protection.name().to_owned(),
+            });
+        }
         for (key, value) in [
             ("gateway.hdfs_rpc", &self.hdfs_rpc),
             ("gateway.hdfs_data", &self.hdfs_data),
@@ -43,9 +75,9 @@ impl GatewaySettings {
                     .is_none_or(|(_, port)| port.parse::<u16>().is_err())
             {
                 "host:port"
-            } else if uses_tokens {
-                "empty with `security.auth = \"tokens\"`, because hdfs:// has no TLS (use swebhdfs://)"
-            } else if self.auth != GatewayAuth::Simple {
+            } else if uses_tokens && self.hdfs_protection.is_empty() {
+                "empty with `security.auth = \"tokens\"` until `gateway.hdfs_protection` is chosen, because hdfs:// has no TLS"
+            } else if !uses_tokens && self.auth != GatewayAuth::Simple {
                 "empty unless `gateway.auth` is \"simple\", because hdfs:// trusts the user's name"
             } else if self.hdfs_data.is_empty() {
                 "empty unless `gateway.hdfs_data` is set"

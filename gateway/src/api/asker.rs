@@ -48,9 +48,9 @@ impl FromRequestParts<Arc<ApiState>> for Asker {
 
     async fn from_request_parts(parts: &mut Parts, shared: &Arc<ApiState>) -> Answer<Self> {
         let params = Params::parse(parts.uri.query().unwrap_or_default())?;
-        let who = auth::authenticate(shared, &parts.headers, &params).await?;
+        let who = auth::authenticate(shared, parts, &params).await?;
         let notes = Notes::of(&parts.extensions);
-        notes.user(&who.name);
+        notes.user(&who);
         shared.admit(&who)?;
         let fs = shared.fs().await?.on_behalf_of(who.caller.clone());
         Ok(Self {
@@ -75,7 +75,7 @@ impl FromRequestParts<Arc<ApiState>> for Onlooker {
 
     async fn from_request_parts(parts: &mut Parts, shared: &Arc<ApiState>) -> Answer<Self> {
         let params = Params::parse(parts.uri.query().unwrap_or_default())?;
-        let authenticated = auth::authenticate(shared, &parts.headers, &params);
+        let authenticated = auth::authenticate(shared, parts, &params);
         let authenticated = if shared.wants_tokens() {
             Ok(authenticated.await)
         } else {
@@ -93,7 +93,7 @@ impl FromRequestParts<Arc<ApiState>> for Onlooker {
             Ok(Err(_)) | Err(_) => None,
         };
         if let Some(who) = &who {
-            Notes::of(&parts.extensions).user(&who.name);
+            Notes::of(&parts.extensions).user(who);
             shared.admit(who)?;
         }
         let shared = Arc::clone(shared);

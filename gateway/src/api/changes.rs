@@ -326,6 +326,7 @@ mod tests {
             name: "root".to_owned(),
             caller: Default::default(),
             by_proxy: false,
+            real_user: None,
         };
         assert!(feeds.permit(Some(&user)).is_ok());
     }

@@ -3,6 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `cluster` | status, namenodes, datanodes, overview |
+//! | `login` | tokens by Kerberos or OIDC |
 //! | `files` | listings; what a file is made of |
 //! | `trash` | deleted files: list, restore, purge |
 //! | `usage` | where space goes |
@@ -20,6 +21,7 @@ mod clone;
 mod cluster;
 mod files;
 pub(crate) mod locks;
+mod login;
 mod names;
 mod problem;
 mod records;
@@ -61,6 +63,7 @@ pub(crate) const PREFIX: &str = "/api/v1";
     security((), ("bearer" = []), ("delegation" = [])),
     tags(
         (name = "cluster", description = "Cluster status"),
+        (name = "login", description = "Tokens by Kerberos or OpenID Connect"),
         (name = "files", description = "Files and their layout"),
         (name = "trash", description = "Deleted files that can be restored"),
         (name = "snapshots", description = "Read-only versions of directories; WebHDFS takes, compares and deletes them"),
@@ -94,6 +97,7 @@ fn described() -> OpenApiRouter<Arc<ApiState>> {
         .routes(routes!(cluster::overview))
         .routes(routes!(changes::changes))
         .routes(routes!(changes::events))
+        .routes(routes!(login::methods, login::login))
         .routes(routes!(files::list))
         .routes(routes!(files::details))
         .routes(routes!(usage::usage))
@@ -138,6 +142,7 @@ pub(crate) fn change(method: &Method, path: &str) -> Option<&'static str> {
         (&Method::POST, "/trash/restore") => Some("RESTORE"),
         (&Method::DELETE, "/trash") => Some("PURGE"),
         (&Method::POST, "/snapshots/restore") => Some("RESTORESNAPSHOT"),
+        (&Method::POST, "/login") => Some("LOGIN"),
         (&Method::POST, "/locks") => Some("LOCK"),
         (&Method::DELETE, rest) if rest.starts_with("/locks/") => Some("UNLOCK"),
         _ => None,

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 16] = [
+const ASSETS: [Asset; 17] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -44,6 +44,11 @@ const ASSETS: [Asset; 16] = [
         path: "/console/server.js",
         kind: JAVASCRIPT,
         text: include_str!("../../assets/server.js"),
+    },
+    Asset {
+        path: "/console/login.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../../assets/login.js"),
     },
     Asset {
         path: "/console/overview.js",

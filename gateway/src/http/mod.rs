@@ -2,6 +2,7 @@
 
 mod console;
 mod fsck;
+mod negotiate;
 mod origin;
 mod record;
 mod traced;
@@ -24,6 +25,7 @@ use self::traced::traced;
 use crate::api::{self, ApiState, Problem};
 use crate::monitor::lookout::Lookout;
 use crate::monitor::{Monitor, jmx};
+use crate::request::Shared;
 use crate::{connections, webhdfs};
 
 /// A cluster that takes longer to answer is not ready.
@@ -45,6 +47,10 @@ pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
         .route("/fsck", get(fsck::refuse))
         .merge(webhdfs::router(Arc::clone(monitor)))
         .fallback(nowhere)
+        .layer(middleware::from_fn_with_state(
+            Arc::<Shared>::clone(monitor),
+            negotiate::layer,
+        ))
         .layer(middleware::from_fn_with_state(
             Arc::new(Hosts::of(monitor.options())),
             origin::guard,

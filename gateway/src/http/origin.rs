@@ -37,6 +37,12 @@ pub(crate) async fn guard(
         )
     } else if changes && is_foreign(request.headers()) {
         refuse(hadoop, "cross-origin requests may not make changes")
+    } else if guarded
+        && super::negotiate::ticket(request.headers()).is_some()
+        && is_foreign(request.headers())
+    {
+        // A browser sends its ticket for any page.
+        refuse(hadoop, "cross-origin requests may not use Kerberos")
     } else {
         next.run(request).await
     };

@@ -183,6 +183,7 @@ impl Record {
         let destination = noted.destination.or_else(|| self.destination.clone());
         let details = noted.details.or_else(|| self.details.clone());
         let entry = Entry {
+            real_user: noted.real_user.as_deref(),
             time_ms: self.shared.now_ms(),
             user: noted.user.as_ref().unwrap_or(&self.user),
             from: self.from,

@@ -118,6 +118,7 @@ mod tests {
             name,
             caller,
             by_proxy: false,
+            real_user: None,
         }
     }
 

@@ -7,7 +7,7 @@ use axum::http::Extensions;
 use cairn_client::Place;
 use serde::Serialize;
 
-use super::Shared;
+use super::{Shared, Who};
 
 /// Why a request failed, as the audit log says it: an extension of answers that are no Hadoop exception.
 #[derive(Clone)]
@@ -23,6 +23,7 @@ pub(crate) struct Notes(Arc<Mutex<Noted>>);
 #[derive(Clone, Default)]
 pub(crate) struct Noted {
     pub(crate) user: Option<String>,
+    pub(crate) real_user: Option<String>,
     pub(crate) path: Option<String>,
     pub(crate) destination: Option<String>,
     pub(crate) details: Option<String>,
@@ -39,8 +40,10 @@ impl Notes {
     }
 
     /// Who asks is believed.
-    pub(crate) fn user(&self, name: &str) {
-        self.with(|noted| noted.user = Some(name.to_owned()));
+    pub(crate) fn user(&self, who: &Who) {
+        self.with(|noted| {
+            (noted.user, noted.real_user) = (Some(who.name.clone()), who.real_user.clone())
+        });
     }
 
     /// What a body says that it is about.
@@ -69,6 +72,9 @@ pub(crate) struct Entry<'a> {
     pub(crate) time_ms: u64,
     /// As claimed; see `outcome` for whether that was believed.
     pub(crate) user: &'a str,
+    /// The proxy user that acts for `user`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) real_user: Option<&'a str>,
     pub(crate) from: SocketAddr,
     pub(crate) operation: &'a str,
     pub(crate) path: &'a str,

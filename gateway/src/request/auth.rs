@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use cairn_client::Error;
 use cairn_daemon::config::{GatewayAuth, GatewaySettings};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::messages::user_token::TokenInfo;
+use cairn_protocol::messages::login::{LoginGrant, Vouched};
 use cairn_protocol::names::UNREGISTERED_ID;
 use cairn_protocol::user_token::UserToken;
 use tokio::sync::Mutex;
@@ -36,9 +37,28 @@ pub(crate) struct Who {
     pub(crate) caller: Caller,
     /// The token that proves it would prove any other name as well.
     pub(crate) by_proxy: bool,
+    /// The proxy user that logged in for this one.
+    pub(crate) real_user: Option<String>,
 }
 
+/// A principal that SPNEGO has authenticated; an extension of the request.
+#[derive(Clone)]
+pub(crate) struct Negotiated(pub(crate) Vouched);
+
 impl Who {
+    /// The user of a token.
+    pub(crate) fn of(grant: &LoginGrant) -> Self {
+        Self {
+            name: grant.info.user.clone(),
+            caller: Caller {
+                token: grant.token.clone(),
+                ..grant.info.bearer.clone()
+            },
+            by_proxy: grant.info.acts_for_others,
+            real_user: Some(grant.real_user.clone()).filter(|it| !it.is_empty()),
+        }
+    }
+
     /// Gives the user an id, if it has none and would be permitted to create `path`.
     pub(crate) async fn prepare_to_create(
         &mut self,
@@ -105,33 +125,49 @@ fn believed_name(settings: &GatewaySettings, params: &Params) -> Result<String, 
 /// and the settings.
 pub(crate) async fn authenticate(
     shared: &Shared,
-    headers: &HeaderMap,
+    request: &Parts,
     params: &Params,
 ) -> Result<Who, Rejection> {
     if !shared.wants_tokens() {
         return named(shared, believed_name(shared.settings(), params)?).await;
     }
-    let token = presented(headers, params)?;
-    let info = shared.tokens().look_up(shared, &token).await?;
+    if let Some(Negotiated(vouched)) = request.extensions.get() {
+        let effective_user = params.text("doas").unwrap_or_default().into_owned();
+        return match shared
+            .vouch(
+                Vouched {
+                    effective_user: effective_user.clone(),
+                    ..vouched.clone()
+                },
+                "http",
+            )
+            .await
+        {
+            Err(error) if error.code() == ErrorCode::PermissionDenied => {
+                Err(Rejection::Impersonation {
+                    user: vouched.principal.clone(),
+                    other: effective_user,
+                })
+            }
+            grant => Ok(Who::of(&grant?)),
+        };
+    }
+    let token = presented(&request.headers, params)?;
+    let mut who = shared.tokens().look_up(shared, &token).await?;
     let asked = ["doas", "user.name"]
         .iter()
         .find_map(|name| params.text(name));
     let asked = asked.map(|name| name.into_owned());
-    let mut who = Who {
-        name: info.user,
-        caller: info.bearer,
-        by_proxy: false,
-    };
     if let Some(other) = asked.filter(|other| *other != who.name) {
-        if !info.acts_for_others {
+        if !who.by_proxy {
             return Err(Rejection::Impersonation {
                 user: who.name,
                 other,
             });
         }
         who = named(shared, other).await?;
+        who.by_proxy = true;
     }
-    who.by_proxy = info.acts_for_others;
     // The namenode believes the token alone, each time.
     who.caller.token = token.bytes().to_vec();
     Ok(who)
@@ -143,6 +179,7 @@ pub(crate) async fn named(shared: &Shared, name: String) -> Result<Who, Rejectio
             name,
             caller,
             by_proxy: false,
+            real_user: None,
         }),
         Err(Error::Refused { failure, .. }) if failure.code == ErrorCode::Unauthenticated => {
             let message = format!("Authentication failed: {}", failure.message);
@@ -208,10 +245,10 @@ pub(crate) async fn until_refused(shared: Arc<Shared>, who: Option<Who>) {
 
 /// Whose tokens are, kept for a moment: it is the namenode that lets a token pass, with each request.
 #[derive(Default)]
-pub(crate) struct Tokens(Mutex<BTreeMap<Vec<u8>, (Instant, TokenInfo)>>);
+pub(crate) struct Tokens(Mutex<BTreeMap<Vec<u8>, (Instant, Who)>>);
 
 impl Tokens {
-    async fn look_up(&self, shared: &Shared, token: &UserToken) -> Result<TokenInfo, Rejection> {
+    async fn look_up(&self, shared: &Shared, token: &UserToken) -> Result<Who, Rejection> {
         if let Some((asked_at, info)) = self.0.lock().await.get(token.bytes())
             && asked_at.elapsed() < TOKENS_KEPT
         {
@@ -226,18 +263,22 @@ impl Tokens {
             session: 0,
         };
         let fs = shared.fs().await?;
-        let known = fs.on_behalf_of(bearer).who_am_i().await;
-        let (_, info) = known?;
-        let info = info.ok_or_else(|| {
+        let known = fs.on_behalf_of(bearer).describe_caller().await?;
+        let info = known.token.ok_or_else(|| {
             let message = "Authentication failed: the cluster does not use tokens";
             Rejection::unauthenticated(message)
         })?;
+        let who = Who::of(&LoginGrant {
+            info,
+            real_user: known.real_user,
+            ..LoginGrant::default()
+        });
         let mut known = self.0.lock().await;
         if known.len() >= TOKENS_MAX {
             known.clear();
         }
-        known.insert(token.bytes().to_vec(), (Instant::now(), info.clone()));
-        Ok(info)
+        known.insert(token.bytes().to_vec(), (Instant::now(), who.clone()));
+        Ok(who)
     }
 }
 

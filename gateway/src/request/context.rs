@@ -6,10 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_client::{ClusterConfig, Error, FileSystem};
 use cairn_daemon::audit::AuditLog;
+use cairn_daemon::cache::ExpiringCache;
 use cairn_daemon::config::GatewaySettings;
 use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_daemon::{Clock, Tasks};
+use cairn_identity::Providers;
+use cairn_protocol::messages::login::{Credential, LoginGrant, LoginRequest, Vouched};
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use super::auth::Tokens;
 use super::rates::Rates;
@@ -41,6 +45,8 @@ pub struct GatewayOptions {
     pub settings: GatewaySettings,
     /// Of a namenode; `None` in a datanode.
     pub leads: Option<Leads>,
+    /// The sources of logins; empty in a datanode.
+    pub providers: Arc<Providers>,
 }
 
 /// What requests share.
@@ -54,6 +60,8 @@ pub(crate) struct Shared {
     rates: Rates,
     audit: AuditLog,
     tokens: Tokens,
+    /// By principal and client, with the time of the request.
+    logins: ExpiringCache<(Vouched, String), (Instant, LoginGrant)>,
     datanodes: Datanodes,
     /// Was given out last.
     number: AtomicU64,
@@ -79,6 +87,7 @@ impl Shared {
             number: AtomicU64::new(clock.now_ns()),
             clock,
             tokens: Tokens::default(),
+            logins: ExpiringCache::default(),
             datanodes: Datanodes::default(),
             fs: OnceCell::new(),
         }
@@ -129,6 +138,30 @@ impl Shared {
                 user: who.name.clone(),
                 limit: self.settings().requests_per_second_max,
             })
+    }
+
+    pub(crate) fn providers(&self) -> &Providers {
+        &self.options.providers
+    }
+
+    /// Logs in a principal that this gateway has authenticated. Repeats are served from a cache.
+    pub(crate) async fn vouch(&self, vouched: Vouched, client: &str) -> Result<LoginGrant, Error> {
+        let (key, now) = ((vouched, client.to_owned()), Instant::now());
+        if let Some((asked, mut grant)) = self.logins.get(&key) {
+            let age_ms = (now - asked).as_millis() as u64;
+            if age_ms < grant.valid_for_ms / 4 {
+                grant.valid_for_ms -= age_ms;
+                return Ok(grant);
+            }
+        }
+        let request = LoginRequest {
+            credential: Some(Credential::Vouched(key.0.clone())),
+            client: key.1.clone(),
+            ..LoginRequest::default()
+        };
+        let grant = self.fs().await?.login(&request).await?;
+        self.logins.insert(key, (now, grant.clone()));
+        Ok(grant)
     }
 
     pub(crate) fn options(&self) -> &GatewayOptions {

@@ -122,6 +122,7 @@ impl Authenticator {
             name,
             caller,
             by_proxy: false,
+            real_user: None,
         })
     }
 

@@ -178,6 +178,7 @@ impl Drop for Record {
             return;
         }
         let entry = Entry {
+            real_user: None,
             time_ms: self.shared.now_ms(),
             user: &facts.user,
             from: self.from,

@@ -31,6 +31,8 @@ pub(crate) struct Call {
     /// The file system in the name of who asks.
     pub(crate) fs: FileSystem,
     pub(crate) who: Who,
+    /// The user was authenticated by SPNEGO.
+    pub(super) is_negotiated: bool,
     pub(crate) user: User,
     /// Decoded, from the root of the file system.
     pub(crate) path: Vec<u8>,

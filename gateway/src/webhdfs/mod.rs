@@ -165,9 +165,8 @@ async fn answer(
     question: Question,
     upload: &mut Upload,
 ) -> Answer {
-    let headers = &question.parts.headers;
-    let mut who = auth::authenticate(shared, headers, &question.params).await?;
-    Notes::of(&question.parts.extensions).user(&who.name);
+    let mut who = auth::authenticate(shared, &question.parts, &question.params).await?;
+    Notes::of(&question.parts.extensions).user(&who);
     admit(shared, &question, &who)?;
     let mut user = User::new(shared, who.name.clone(), who.caller.clone()).await?;
     if matches!(
@@ -190,6 +189,11 @@ async fn answer(
     user.caller = who.caller.clone();
     user.fs = user.gateway_fs.on_behalf_of(who.caller.clone());
     let call = Call {
+        is_negotiated: question
+            .parts
+            .extensions
+            .get::<auth::Negotiated>()
+            .is_some(),
         brief_tokens,
         fs: user.fs.clone(),
         shared: Arc::clone(shared),

@@ -55,7 +55,9 @@ pub(super) async fn to_gateway(call: &Call, holders: &[DatanodeId]) -> Answer {
         Err(_) => String::new(),
         Ok(_) if call.params.has("delegation") => String::new(),
         // URLs are written down in many places: a key to everything does not belong there.
-        Ok(_) if call.who.by_proxy => format!("&delegation={}", brief(call).await?),
+        Ok(_) if call.who.by_proxy || call.is_negotiated => {
+            format!("&delegation={}", brief(call).await?)
+        }
         Ok(token) => format!("&delegation={token}"),
     };
     let location = format!("{scheme}://{authority}{path}?{query}&{SECOND_STEP}=cairn{token}");

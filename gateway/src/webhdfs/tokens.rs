@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_client::{TokenName, TokenWish};
+use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::login::LoginGrant;
 use cairn_protocol::user_token::UserToken;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -11,13 +13,7 @@ use tokio::time::Instant;
 
 use super::call::{empty, json_answer};
 use super::{Answer, Call, Exception, Refusal};
-use crate::hadoop::token::{encode, parse_token};
-
-/// `dfs.namenode.delegation.token.renew-interval` of HDFS.
-const LIFETIME: Duration = Duration::from_secs(24 * 3600);
-
-/// `dfs.namenode.delegation.token.max-lifetime` of HDFS.
-const RENEWABLE: Duration = Duration::from_secs(7 * 24 * 3600);
+use crate::hadoop::token::{LIFETIME, RENEWABLE, encode, parse_token};
 
 /// Of tokens that go into URLs; whoever is sent to another gateway goes there at once.
 const BRIEF_LIFETIME: Duration = Duration::from_secs(15 * 60);
@@ -37,11 +33,24 @@ pub(super) async fn get(call: &Call) -> Answer {
         renewable: RENEWABLE,
         acts_for_others: false,
     };
-    let issued = call.fs.issue_token(wish).await;
-    let (token, info) = issued.map_err(|error| call.fail(error))?;
+
     let [renewer, service] =
         ["renewer", "service"].map(|name| call.params.text(name).unwrap_or_default());
-    let text = encode(&token, &info, &renewer, &service);
+    let issued = match call.fs.issue_delegation_token(wish.clone(), &renewer).await {
+        // Below feature level 13 the renewer is not stored.
+        Err(error) if error.code() == ErrorCode::NotSupported => call
+            .fs
+            .issue_token(wish)
+            .await
+            .map(|(token, info)| LoginGrant {
+                token: token.bytes().to_vec(),
+                info,
+                renewer: renewer.into_owned(),
+                ..LoginGrant::default()
+            }),
+        issued => issued,
+    };
+    let text = encode(&issued.map_err(|error| call.fail(error))?, &service);
     Ok(json_answer(json!({ "Token": { "urlString": text } })))
 }
 

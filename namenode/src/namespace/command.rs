@@ -30,7 +30,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -44,10 +44,6 @@ impl From<CommandKind> for Command {
 /// The commands; numbers are part of the log format.
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[expect(missing_docs, reason = "each variant is the message of the same name")]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most commands are of the large kind"
-)]
 pub enum CommandKind {
     #[prost(message, tag = "1")]
     Client(ClientCommand),
@@ -145,6 +141,55 @@ pub enum CommandKind {
     AllocateStripe(AllocateStripe),
     #[prost(message, tag = "292")]
     SealStripe(SealStripe),
+    #[prost(message, tag = "300")]
+    ExtendLogin(ExtendLogin),
+    #[prost(message, tag = "301")]
+    RevokeUserTokens(RevokeUserTokens),
+    #[prost(message, tag = "302")]
+    RotateUserKey(RotateUserKey),
+}
+
+/// Extends the token of a repeated login.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ExtendLogin {
+    /// The token.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The same user, with the current groups.
+    #[prost(message, required, tag = "2")]
+    pub bearer: Caller,
+    /// How long it is valid from now.
+    #[prost(uint64, tag = "3")]
+    pub lifetime_ms: u64,
+    /// How long its record is kept from now.
+    #[prost(uint64, tag = "4")]
+    pub renewable_ms: u64,
+}
+
+/// Revokes those of these tokens that exist.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RevokeUserTokens {
+    /// At most 1,000.
+    #[prost(uint64, repeated, tag = "1")]
+    pub ids: Vec<u64>,
+}
+
+/// Adds the key of future user tokens.
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub struct RotateUserKey {
+    /// 32 random bytes.
+    #[prost(bytes = "vec", tag = "1")]
+    pub secret: Vec<u8>,
+    /// Drop all other keys.
+    #[prost(bool, tag = "2")]
+    pub drops_old: bool,
+}
+
+impl std::fmt::Debug for RotateUserKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RotateUserKey")
+    }
 }
 
 /// Sets or removes the storage policy of a directory.
@@ -580,6 +625,18 @@ pub struct IssueUserToken {
     /// It is an S3 key. Level 8.
     #[prost(bool, tag = "50")]
     pub is_s3_key: bool,
+    /// As in the token's record. Level 13.
+    #[prost(message, optional, tag = "300")]
+    pub login: Option<crate::store::records::LoginRecord>,
+    /// As in the token's record. Level 13.
+    #[prost(string, optional, tag = "301")]
+    pub renewer: Option<String>,
+    /// As in the token's record. Level 13.
+    #[prost(string, tag = "302")]
+    pub real_user: String,
+    /// The parent must be valid now, but the token does not depend on it. Level 13.
+    #[prost(bool, tag = "303")]
+    pub outlives_parent: bool,
 }
 
 impl std::fmt::Debug for IssueUserToken {

@@ -111,6 +111,17 @@ impl CommandKind {
             Self::RegisterNames(it) if it.is_provisional => level::HADOOP,
             Self::RetireName(_) => level::HADOOP,
             Self::RegisterNames(_) | Self::ExpireLease(_) => level::HDFS,
+            Self::ExtendLogin(_) | Self::RevokeUserTokens(_) | Self::RotateUserKey(_) => {
+                level::IDENTITY
+            }
+            Self::IssueUserToken(token)
+                if token.login.is_some()
+                    || token.renewer.is_some()
+                    || !token.real_user.is_empty()
+                    || token.outlives_parent =>
+            {
+                level::IDENTITY
+            }
             Self::IssueUserToken(token) if token.is_s3_key => level::S3,
             Self::ExpireTrash(it) if it.is_early => level::RESTORES,
             Self::ExpireTrash(_) => level::TRASH,

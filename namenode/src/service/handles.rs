@@ -40,7 +40,7 @@ impl NamenodeService {
                 let store = self.group.state().store();
                 let cluster = store.snapshot().cluster_record().map_err(internal)?;
                 let key =
-                    user_token_key(&cluster).ok_or_else(|| internal("a token without a key"))?;
+                    user_token_key(&cluster, id).ok_or_else(|| super::tokens::key_dropped(id))?;
                 Handles::Of(Box::new(HandleKey::new(&key, id)), store)
             }
         };

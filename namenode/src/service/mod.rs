@@ -12,17 +12,20 @@ mod datanode;
 mod feed;
 mod find_name;
 mod grants;
+mod hadoop_tokens;
 mod handles;
 mod leased_files;
 mod leases;
 mod limit;
 mod locks;
+mod login;
 mod maintenance;
 mod names;
 mod prepare;
 pub(crate) mod principal;
 mod quota;
 mod recall;
+mod revocation;
 mod rewrite;
 mod s3_keys;
 mod sharing;
@@ -63,6 +66,7 @@ use crate::removal::Removed;
 
 pub(crate) use backup::Exports;
 use limit::Limit;
+pub(crate) use login::refresh_issuer_keys;
 use principal::Principal;
 
 /// What the service is made of.
@@ -137,6 +141,7 @@ pub(crate) struct NamenodeService {
     /// Taken before the lock of the feed, and never held across an await.
     subscriptions: Mutex<subscriptions::Router>,
     name_service: NameService,
+    logins: login::Logins,
     waiting_changes: slow::Waiting,
     /// Requests that took long: changes here, and what gateways told.
     slow: Mutex<Vec<SlowRequest>>,
@@ -175,6 +180,7 @@ impl NamenodeService {
             sharing: sharing::Sharing::new(),
             subscriptions: Mutex::new(router),
             name_service: NameService::default(),
+            logins: login::Logins::default(),
             waiting_changes: slow::Waiting::default(),
             slow: Mutex::default(),
         }
@@ -194,6 +200,15 @@ impl NamenodeService {
             let message = format!("method {} is unknown to this version", request.method);
             return Err(RpcError::new(ErrorCode::NotSupported, message));
         };
+        if peer.proof == Proof::Anonymous && peer.hello.token.is_empty() {
+            // The connection stays unproved, so the limits for strangers apply to it.
+            match method {
+                Method::Login => return Box::pin(self.login(peer, request)).await,
+                Method::Logout => return self.logout(request).await,
+                Method::LoginMethods => return self.login_methods(false),
+                _ => {}
+            }
+        }
         let principal = match self.authenticate(peer, method).await {
             Ok(principal) => principal,
             Err(refused) => {
@@ -286,6 +301,14 @@ impl NamenodeService {
             Method::IssueToken => self.issue_token(principal, request).await,
             Method::IssueS3Key => self.issue_s3_key(principal, request).await,
             Method::FetchS3Key => self.fetch_s3_key(principal, request).await,
+            Method::Login => Box::pin(self.login(peer, request)).await,
+            Method::LoginMethods => self.login_methods(true),
+            Method::IssueDelegationToken => self.issue_delegation_token(principal, request).await,
+            Method::FetchDelegationToken => self.fetch_delegation_token(principal, request).await,
+            Method::BlockKeys => self.block_keys(peer).await,
+            Method::Logout => self.logout(request).await,
+            Method::RevokeUser => self.revoke_user(principal, request).await,
+            Method::RotateTokenKey => self.rotate_token_key(principal, request).await,
             Method::ListTokens => self.list_tokens(principal, request).await,
             Method::ChangeToken => self.change_token(principal, request).await,
             Method::WhoAmI => self.who_am_i(principal, request).await,
@@ -337,6 +360,7 @@ impl Service for NamenodeService {
     fn is_heavy(&self, method: u16) -> bool {
         [
             Method::FindName,
+            Method::Login,
             Method::Fsck,
             Method::StorageUsage,
             Method::FsckFiles,

@@ -46,6 +46,23 @@ impl NamenodeService {
         Ok(Reply::new(&LookUpNamesReply { entries }))
     }
 
+    /// The id of a name in the table, unless an account has replaced its provisional entry.
+    pub(super) async fn table_id(
+        &self,
+        kind: NameKind,
+        name: &str,
+    ) -> Result<Option<u32>, RpcError> {
+        let id = id_of_name::get(&self.group.state().store().snapshot(), kind, name)
+            .map_err(internal)?;
+        if let Some(id) = id
+            && self.is_provisional(id)?
+            && let Ok(Some(_)) = self.account_id(kind, name).await
+        {
+            return Ok(None);
+        }
+        Ok(id)
+    }
+
     fn is_provisional(&self, id: u32) -> Result<bool, RpcError> {
         store::name::is_provisional(&self.group.state().store().snapshot(), id).map_err(internal)
     }
@@ -134,7 +151,7 @@ impl NamenodeService {
         Ok(Reply::new(&AdminReply {}))
     }
 
-    async fn require_writable_names(&self) -> Result<(), RpcError> {
+    pub(super) async fn require_writable_names(&self) -> Result<(), RpcError> {
         self.group.require_leader()?;
         self.group.linearize().await?;
         if self.group.state().store().is_recovering() {

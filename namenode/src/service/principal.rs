@@ -2,10 +2,11 @@
 //! Otherwise a node is what its certificate says, and a user is the one whose token comes with the connection or the request.
 
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::login::LOGIN_ROLE;
 use cairn_protocol::net::{Proof, Role};
 use cairn_protocol::rpc::{Hello, Peer, RpcError};
 use cairn_protocol::s3_key::is_gateway_token;
-use cairn_protocol::user_token::UserTokenKey;
+use cairn_protocol::user_token::{UserTokenKey, claimed_id};
 use cairn_protocol::{ErrorCode, Failure, Method};
 
 use super::client::check_caller;
@@ -19,6 +20,10 @@ const NOBODY: u32 = 65_534;
 
 /// Who is at the other end of a connection, as far as it is proved.
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each request an allocation"
+)]
 pub(crate) enum Principal {
     /// Whoever it says, in the clear.
     Believed,
@@ -52,6 +57,10 @@ impl Principal {
 }
 
 /// What this member knows of a genuine token that was not revoked.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each request an allocation"
+)]
 enum Known {
     Good(u64, UserTokenRecord),
     Expired(u64),
@@ -64,7 +73,7 @@ fn unauthenticated(message: impl Into<String>) -> RpcError {
 
 fn token_wanted() -> RpcError {
     unauthenticated(
-        "this cluster requires a token: get one with `dfs token issue`, pass it with --token-file or CAIRN_TOKEN",
+        "this cluster requires a token: run `dfs login`, or get one with `dfs token issue`, pass it with --token-file or CAIRN_TOKEN",
     )
 }
 
@@ -82,7 +91,8 @@ fn needed_role(method: Method) -> Option<Role> {
         | Method::RaftSnapshotStep
         | Method::RaftTransfer
         | Method::RaftTerm
-        | Method::ReadIndex => Some(Role::Namenode),
+        | Method::ReadIndex
+        | Method::FetchDelegationToken => Some(Role::Namenode),
         Method::FetchS3Key => Some(Role::S3),
         _ => None,
     }
@@ -91,7 +101,7 @@ fn needed_role(method: Method) -> Option<Role> {
 impl NamenodeService {
     /// Fails if one without a certificate brings no genuine token: nothing that he asks would be answered.
     pub(super) fn admit_guest(&self, theirs: &Hello, proof: Proof) -> Result<(), Failure> {
-        if proof != Proof::Anonymous {
+        if proof != Proof::Anonymous || theirs.role == LOGIN_ROLE {
             return Ok(());
         }
         if theirs.token.is_empty() {
@@ -134,6 +144,11 @@ impl NamenodeService {
         }
         if peer.hello.token.is_empty() {
             return Err(token_wanted());
+        }
+        if is_gateway_token(&peer.hello.token) {
+            return Err(unauthenticated(
+                "a gateway's token cannot open a connection",
+            ));
         }
         let (id, record) = self.user_token(&peer.hello.token).await?;
         Ok(Principal::User(id, record))
@@ -197,10 +212,10 @@ impl NamenodeService {
         match self.known_user_token(token)? {
             Known::Good(id, record) => Ok((id, record)),
             Known::Expired(id) => Err(unauthenticated(format!(
-                "token {id} has expired: ask for another one (`dfs token issue`)"
+                "token {id} has expired: ask for another one (`dfs login` or `dfs token issue`)"
             ))),
             Known::Nothing => Err(unauthenticated(
-                "token is not known, or expired long ago: ask for another one (`dfs token issue`)",
+                "token is not known, or expired long ago: ask for another one (`dfs login` or `dfs token issue`)",
             )),
         }
     }
@@ -209,7 +224,10 @@ impl NamenodeService {
         let store = self.group.state().store();
         let snapshot = store.snapshot();
         let cluster = snapshot.cluster_record().map_err(internal)?;
-        let Some(key) = user_token_key(&cluster) else {
+        let claimed = claimed_id(token).unwrap_or(0);
+        // A token that this member lacks may have a key that it lacks too.
+        let key = user_token_key(&cluster, claimed).filter(|_| claimed <= cluster.last_user_token);
+        let Some(key) = key else {
             return Ok(Known::Nothing);
         };
         let now_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
@@ -294,6 +312,9 @@ impl NamenodeService {
                 | Method::EndBackup
                 | Method::IssueToken
                 | Method::IssueS3Key
+                | Method::IssueDelegationToken
+                | Method::RevokeUser
+                | Method::RotateTokenKey
                 | Method::ChangeToken
                 | Method::RegisterNames
                 | Method::RetireName
@@ -321,10 +342,15 @@ impl NamenodeService {
     }
 }
 
-/// The key of users' tokens; none before the first one was issued.
-pub(super) fn user_token_key(cluster: &ClusterRecord) -> Option<UserTokenKey> {
+/// The key of the token with this id; `None` if it was dropped, or no token was issued yet.
+pub(super) fn user_token_key(cluster: &ClusterRecord, id: u64) -> Option<UserTokenKey> {
+    let rotated = cluster
+        .user_token_keys
+        .iter()
+        .rfind(|key| key.first_token <= id);
+    let secret = rotated.map_or(&cluster.user_token_secret, |key| &key.secret);
     Some(UserTokenKey {
         cluster: cluster.cluster_id.as_slice().try_into().ok()?,
-        secret: cluster.user_token_secret.as_slice().try_into().ok()?,
+        secret: secret.as_slice().try_into().ok()?,
     })
 }

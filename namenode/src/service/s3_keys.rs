@@ -5,6 +5,7 @@ use cairn_protocol::messages::object::{FetchS3KeyRequest, S3Key};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 
 use super::principal::{Principal, user_token_key};
+use super::tokens::TokenKind;
 use super::tokens::{check_proved, info};
 use super::{NamenodeService, grants, internal};
 use crate::store::Read;
@@ -19,7 +20,9 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let (key, info) = self.issue(principal, request.decode()?, true).await?;
+        let (key, info) = self
+            .issue(principal, request.decode()?, TokenKind::S3Key)
+            .await?;
         Ok(Reply::new(&S3Key {
             secret: key.s3_secret(info.id),
             token: Vec::new(),
@@ -39,7 +42,7 @@ impl NamenodeService {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         let unknown = || RpcError::new(ErrorCode::NotFound, format!("S3 key {id}"));
-        let key = user_token_key(&cluster).ok_or_else(unknown)?;
+        let key = user_token_key(&cluster, id).ok_or_else(unknown)?;
         let record = match self.user_token(key.mint(id).bytes()).await {
             Ok((_, record)) if record.is_s3_key => record,
             Err(error) if error.code() != ErrorCode::Unauthenticated => return Err(error),

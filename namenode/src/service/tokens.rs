@@ -7,10 +7,11 @@ use cairn_protocol::messages::user_token::{
     ListTokensRequest, TokenInfo, WhoAmIReply, WhoAmIRequest,
 };
 use cairn_protocol::rpc::{Reply, Request, RpcError};
-use cairn_protocol::user_token::UserTokenKey;
+use cairn_protocol::s3_key::is_gateway_token;
+use cairn_protocol::user_token::{UserTokenKey, claimed_id};
 
 use super::principal::{Principal, user_token_key};
-use super::{NamenodeService, internal, outcome_failure};
+use super::{NamenodeService, internal};
 use crate::namespace::command::{ChangeUserToken, CommandKind, IssueUserToken};
 use crate::store::records::UserTokenRecord;
 use crate::store::{Read, user_token};
@@ -32,13 +33,28 @@ pub(super) fn check_proved(principal: &Principal) -> Result<(), RpcError> {
     }
 }
 
-/// A gateway must not turn its short-lived token of an S3 key into a lasting one.
-fn check_not_s3_key(shown: Option<&(u64, UserTokenRecord)>) -> Result<(), RpcError> {
-    if shown.is_some_and(|(_, record)| record.is_s3_key) {
-        let message = "an S3 key cannot issue or change tokens";
+/// A gateway must not turn its short-lived token into a lasting one.
+pub(super) fn check_not_gateway_token(caller: &Caller) -> Result<(), RpcError> {
+    if is_gateway_token(&caller.token) {
+        let message = "an S3 key or a block token cannot issue or change tokens";
         return Err(RpcError::new(ErrorCode::NotPermitted, message));
     }
     Ok(())
+}
+
+pub(super) fn key_dropped(id: u64) -> RpcError {
+    RpcError::new(
+        ErrorCode::Unauthenticated,
+        format!("token {id} was revoked with its key"),
+    )
+}
+
+/// What a user asks to be issued.
+#[derive(PartialEq)]
+pub(super) enum TokenKind {
+    Plain,
+    S3Key,
+    Delegation { renewer: String },
 }
 
 impl NamenodeService {
@@ -47,7 +63,9 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let (key, info) = self.issue(principal, request.decode()?, false).await?;
+        let (key, info) = self
+            .issue(principal, request.decode()?, TokenKind::Plain)
+            .await?;
         let token = key.mint(info.id).bytes().to_vec();
         Ok(Reply::new(&IssueTokenReply { token, info }))
     }
@@ -57,13 +75,13 @@ impl NamenodeService {
         &self,
         principal: &Principal,
         request: IssueTokenRequest,
-        is_s3_key: bool,
+        kind: TokenKind,
     ) -> Result<(UserTokenKey, TokenInfo), RpcError> {
         check_proved(principal)?;
+        check_not_gateway_token(&request.caller)?;
         let (caller, shown) = self.identify(principal, request.caller).await?;
-        check_not_s3_key(shown.as_ref())?;
-        if is_s3_key && request.acts_for_others {
-            let message = "an S3 key cannot act for other users";
+        if kind != TokenKind::Plain && request.acts_for_others {
+            let message = "an S3 key or a delegation token cannot act for other users";
             return Err(RpcError::new(ErrorCode::InvalidArgument, message));
         }
         self.group.require_leader()?;
@@ -82,19 +100,23 @@ impl NamenodeService {
             }
             bearer = caller;
         }
-        let mut parent = 0;
+        let is_s3_key = kind == TokenKind::S3Key;
+        let renewer = match kind {
+            TokenKind::Delegation { renewer } => Some(renewer),
+            TokenKind::Plain | TokenKind::S3Key => None,
+        };
+        let (mut parent, mut real_user, mut outlives_parent) = (0, String::new(), false);
         if let Some((id, shown)) = shown {
             parent = id;
+            real_user = shown.real_user;
+            // A job must not end when its user logs out.
+            outlives_parent = renewer.is_some() && shown.login.is_some();
             // A token begets none that lives longer, can do more, or has another name.
             until_ms = shown.renewable_until_ms;
             if !shown.acts_for_others && shown.bearer.uid == bearer.uid {
                 user = shown.user;
             }
         }
-        let secret = self
-            .controllers
-            .new_secret()
-            .ok_or_else(|| internal("the system has no random bytes for a token key"))?;
         let command = CommandKind::IssueUserToken(IssueUserToken {
             user,
             bearer,
@@ -102,32 +124,35 @@ impl NamenodeService {
             lifetime_ms: request.lifetime_ms,
             renewable_ms: request.renewable_ms.min(LIFETIME_MS_MAX),
             until_ms,
-            secret: secret.to_vec(),
+            secret: self.new_token_secret()?,
             parent,
             is_s3_key,
+            login: None,
+            renewer,
+            real_user,
+            outlives_parent,
         });
-        let id = self.change(command).await?;
+        let id = self.commit(command).await?.id;
         audit("issued", id, &self.token_info(id)?, uid, parent);
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        let key = user_token_key(&cluster).ok_or_else(|| internal("no token signing key"))?;
+        let key = user_token_key(&cluster, id).ok_or_else(|| key_dropped(id))?;
         Ok((key, self.token_info(id)?))
     }
 
-    async fn change(&self, command: CommandKind) -> Result<u64, RpcError> {
-        let proposed = self.group.propose(command).await?;
-        match outcome_failure(&proposed.outcome) {
-            Some(failure) => Err(failure.into()),
-            None => Ok(proposed.outcome.id),
-        }
+    pub(super) fn new_token_secret(&self) -> Result<Vec<u8>, RpcError> {
+        let secret = self.controllers.new_secret().map(Vec::from);
+        secret.ok_or_else(|| internal("the system has no random bytes for a token key"))
+    }
+
+    pub(super) fn token_record(&self, id: u64) -> Result<UserTokenRecord, RpcError> {
+        let store = self.group.state().store();
+        let record = user_token::get(&store.snapshot(), id).map_err(internal)?;
+        record.ok_or_else(|| RpcError::new(ErrorCode::NotFound, format!("token {id}")))
     }
 
     fn token_info(&self, id: u64) -> Result<TokenInfo, RpcError> {
-        let store = self.group.state().store();
-        let record = user_token::get(&store.snapshot(), id).map_err(internal)?;
-        let record =
-            record.ok_or_else(|| RpcError::new(ErrorCode::NotFound, format!("token {id}")))?;
-        Ok(info(id, record))
+        Ok(info(id, self.token_record(id)?))
     }
 
     pub(super) async fn list_tokens(
@@ -166,8 +191,8 @@ impl NamenodeService {
     ) -> Result<Reply, RpcError> {
         let request: ChangeTokenRequest = request.decode()?;
         check_proved(principal)?;
+        check_not_gateway_token(&request.caller)?;
         let (caller, shown) = self.identify(principal, request.caller).await?;
-        check_not_s3_key(shown.as_ref())?;
         self.group.require_leader()?;
         self.group.linearize().await?;
         let id = if request.token.is_empty() {
@@ -175,13 +200,23 @@ impl NamenodeService {
         } else {
             self.token_id(&request.token)?
         };
-        if caller.uid != 0 && self.token_info(id)?.bearer.uid != caller.uid {
-            let message = format!("token {id}: only its user and the superuser may change it");
+        let record = self.token_record(id)?;
+        let is_renewer = shown.as_ref().is_some_and(|(_, own)| {
+            !own.user.is_empty() && record.renewer.as_ref() == Some(&own.user)
+        });
+        if caller.uid != 0 && record.bearer.uid != caller.uid && !is_renewer {
+            let message =
+                format!("token {id}: only its user, its renewer and the superuser may change it");
             return Err(RpcError::new(ErrorCode::NotPermitted, message));
         }
         let lifetime_ms = request.lifetime_ms;
+        if lifetime_ms != 0 && record.login.is_some() {
+            let message =
+                format!("token {id} comes from a login, and only another login extends it");
+            return Err(RpcError::new(ErrorCode::NotPermitted, message));
+        }
         let command = ChangeUserToken { id, lifetime_ms };
-        self.change(CommandKind::ChangeUserToken(command)).await?;
+        self.commit(CommandKind::ChangeUserToken(command)).await?;
         let info = self.token_info(id)?;
         let what = if info.revoked { "revoked" } else { "renewed" };
         audit(what, id, &info, caller.uid, shown.map_or(0, |(id, _)| id));
@@ -189,11 +224,11 @@ impl NamenodeService {
     }
 
     /// The number of a genuine token, good or not.
-    fn token_id(&self, token: &[u8]) -> Result<u64, RpcError> {
+    pub(super) fn token_id(&self, token: &[u8]) -> Result<u64, RpcError> {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
-        let key = user_token_key(&cluster)
-            .ok_or_else(|| RpcError::new(ErrorCode::NotFound, "no token was issued yet"))?;
+        let key = user_token_key(&cluster, claimed_id(token).unwrap_or(0))
+            .ok_or_else(|| RpcError::new(ErrorCode::NotFound, "the token is unknown"))?;
         Ok(key.verify(token)?)
     }
 
@@ -205,6 +240,10 @@ impl NamenodeService {
         let request: WhoAmIRequest = request.decode()?;
         let (caller, token) = self.identify(principal, request.caller).await?;
         Ok(Reply::new(&WhoAmIReply {
+            real_user: token
+                .as_ref()
+                .map(|it| it.1.real_user.clone())
+                .unwrap_or_default(),
             caller: Caller {
                 token: Vec::new(),
                 ..caller

@@ -529,6 +529,9 @@ pub struct ClusterRecord {
     /// What users' tokens are signed with: 32 bytes; empty before the first one.
     #[prost(bytes = "vec", tag = "21")]
     pub user_token_secret: Vec<u8>,
+    /// Replaces `user_token_secret` from the first rotation on; oldest first. Level 13.
+    #[prost(message, repeated, tag = "300")]
+    pub user_token_keys: Vec<UserKeyRecord>,
     /// Number of the last token of a user.
     #[prost(uint64, tag = "22")]
     pub last_user_token: u64,
@@ -667,6 +670,44 @@ pub struct UserTokenRecord {
     /// S3 gateways may fetch its secret. Level 8.
     #[prost(bool, tag = "50")]
     pub is_s3_key: bool,
+    /// Set if a login issued it. Level 13.
+    #[prost(message, optional, tag = "300")]
+    pub login: Option<LoginRecord>,
+    /// Set for a delegation token; empty if no other user may renew it. Level 13.
+    #[prost(string, optional, tag = "301")]
+    pub renewer: Option<String>,
+    /// The proxy user that obtained it, if any. Level 13.
+    #[prost(string, tag = "302")]
+    pub real_user: String,
+}
+
+/// The login that a token belongs to.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct LoginRecord {
+    /// The Kerberos realm, or the URL of the issuer.
+    #[prost(string, tag = "1")]
+    pub source: String,
+    /// The client's label.
+    #[prost(string, tag = "2")]
+    pub client: String,
+}
+
+/// A key of user tokens.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[prost(skip_debug)]
+pub struct UserKeyRecord {
+    /// It signs the tokens from this id up to the next key's first.
+    #[prost(uint64, tag = "1")]
+    pub first_token: u64,
+    /// 32 bytes.
+    #[prost(bytes = "vec", tag = "2")]
+    pub secret: Vec<u8>,
+}
+
+impl std::fmt::Debug for UserKeyRecord {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "UserKeyRecord({})", self.first_token)
+    }
 }
 
 /// What the state reflects; in the batch of each entry.

@@ -12,6 +12,7 @@ pub mod find_name;
 pub mod lease;
 pub mod leased_files;
 pub mod lock;
+pub mod login;
 pub mod maintenance;
 pub mod names;
 pub mod object;

@@ -151,4 +151,7 @@ pub struct WhoAmIReply {
     /// The token that says so; none for a certificate, or where everybody is believed.
     #[prost(message, optional, tag = "2")]
     pub token: Option<TokenInfo>,
+    /// The proxy user that obtained that token, if any.
+    #[prost(string, tag = "300")]
+    pub real_user: String,
 }

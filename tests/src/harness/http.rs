@@ -51,6 +51,7 @@ mod real {
             metrics,
             settings,
             leads,
+            providers: Default::default(),
         };
         Gateway::start(listening, options, tasks);
     }

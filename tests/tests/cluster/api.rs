@@ -41,7 +41,7 @@ struct Api {
 impl Api {
     fn at(address: SocketAddr) -> Self {
         Self {
-            client: Client::new(),
+            client: crate::http_client().build().unwrap(),
             base: format!("http://{address}"),
             user: "root",
         }

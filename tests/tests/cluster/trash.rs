@@ -205,8 +205,10 @@ async fn a_deletion_over_http_is_listed_restored_and_purged_over_http() {
     let fs = cluster.client().await.unwrap();
     let base = cluster.namenode_http(0).unwrap();
     let send = async |method, rest: &str, status: u16| {
-        let request =
-            reqwest::Client::new().request(method, format!("http://{base}{rest}&user.name=root"));
+        let request = crate::http_client()
+            .build()
+            .unwrap()
+            .request(method, format!("http://{base}{rest}&user.name=root"));
         let response = request.send().await.unwrap();
         assert_eq!(response.status(), status, "{rest}");
         response.json::<Value>().await.unwrap()

@@ -19,6 +19,7 @@ mod habits;
 mod hadoop_shell;
 mod hdfs;
 mod hdfs_wire;
+mod identity;
 mod inode_numbers;
 mod leaving;
 mod maintenance;

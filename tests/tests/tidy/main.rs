@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("daemon", &[]),
+    ("identity", &["daemon"]),
     ("client", &["protocol"]),
-    ("namenode", &["protocol", "daemon"]),
+    ("namenode", &["protocol", "daemon", "identity"]),
     ("datanode", &["protocol", "daemon"]),
     ("fuse-mount", &["client", "daemon", "protocol"]),
-    ("gateway", &["client", "daemon", "protocol"]),
+    ("gateway", &["client", "daemon", "identity", "protocol"]),
     ("cli", ALL),
     ("tests", ALL),
     ("bench/scale", &["protocol", "daemon", "namenode"]),
@@ -23,6 +24,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 
 const ALL: &[&str] = &[
     "protocol",
+    "identity",
     "daemon",
     "client",
     "namenode",

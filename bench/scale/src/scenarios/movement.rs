@@ -80,13 +80,20 @@ pub async fn rack(cluster: &mut Cluster, report: &mut Report) -> Result<()> {
         "the logs do not show the rack's datanodes as dead, so false deaths cannot be counted"
     );
     if cluster.size.stripes > 0 {
-        let rebuilds: u64 = cluster
+        // Chunks with two replicas left precede stripes that have lost one fragment.
+        let waiting = Instant::now();
+        while cluster
             .datanodes
             .iter()
-            .map(|it| it.replicas().rebuilds)
-            .sum();
-        ensure!(rebuilds > 0, "no fragment was rebuilt");
-        report.add("repair: rebuilds started", rebuilds as f64, Goal::None);
+            .all(|it| it.replicas().rebuilds == 0)
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+        report.add(
+            "repair: further wait for a rebuild, s",
+            waiting.elapsed().as_secs_f64(),
+            Goal::None,
+        );
     }
     let returned = Instant::now();
     rack.iter().for_each(|datanode| datanode.restart());

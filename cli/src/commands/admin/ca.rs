@@ -20,9 +20,10 @@ pub(super) enum CaCommand {
         /// Directory for the CA; created if it does not exist.
         #[arg(long, value_name = "DIR", default_value = "/etc/cairn/ca")]
         dir: PathBuf,
-        /// Name of the CA.
-        #[arg(long, default_value = "Cairn cluster CA")]
-        name: String,
+        /// Name of the CA, which must differ from that of a CA that it replaces. Defaults to
+        /// "Cairn cluster CA" and a random suffix.
+        #[arg(long)]
+        name: Option<String>,
         /// Validity period in days.
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
@@ -79,6 +80,9 @@ impl CaCommand {
     pub(super) fn run(self) -> anyhow::Result<Ending> {
         match self {
             CaCommand::Init { dir, name, days } => {
+                // Revocation lists are matched to their CA by name.
+                let name = name
+                    .unwrap_or_else(|| format!("Cairn cluster CA {:08x}", rand::random::<u32>()));
                 let certificate = authority::init(&dir, &name, days)?;
                 writeln!(
                     io::stdout(),

@@ -54,9 +54,12 @@ impl Namenode {
         let mut members = lock(&self.members);
         let guess = match method {
             Method::ClusterInfo => false,
-            Method::Query | Method::Changes | Method::Subscribe | Method::LookUpNames => {
-                members.leader.is_none()
-            }
+            Method::Query
+            | Method::Changes
+            | Method::Subscribe
+            | Method::LookUpNames
+            | Method::FetchDelegationToken
+            | Method::BlockKeys => members.leader.is_none(),
             _ => members.leader.as_ref() != Some(&address),
         };
         if guess {

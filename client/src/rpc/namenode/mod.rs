@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
+use cairn_protocol::messages::login::LOGIN_ROLE;
 use cairn_protocol::messages::query::{
     Freshness, QueryKind, QueryReply, QueryRequest, QueryResult,
 };
@@ -100,6 +101,13 @@ impl Namenode {
             failing: Mutex::default(),
             leader_report: tokio::sync::Mutex::default(),
         })
+    }
+
+    /// Connects without a token, which allows only a login.
+    pub(crate) fn for_login(config: &ClusterConfig) -> Result<Self> {
+        let namenode = Self::new(config)?;
+        namenode.peers.set_hello(Hello::new(LOGIN_ROLE, None, 0));
+        Ok(namenode)
     }
 
     pub(crate) fn caller(&self) -> Caller {

@@ -69,6 +69,7 @@ impl Call {
             name: user.name.clone(),
             caller: user.caller.clone(),
             by_proxy: false,
+            real_user: None,
         };
         who.prepare_to_create(&user.shared, path)
             .await
@@ -148,6 +149,7 @@ impl Request {
                 .map_or(("", &[][..]), |(path, others)| (path, others));
             let destination = others.join(",");
             let entry = Entry {
+                real_user: None,
                 time_ms: self.shared.now_ms(),
                 user: &self.user,
                 from: self.from,

@@ -38,6 +38,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &BeginRecovery, ctx: &Context) -> Result
         made_ns: ctx.stamp.time_ns,
     }];
     cluster.user_token_secret.clear();
+    cluster.user_token_keys.clear();
     // A backup's checkpoint precedes its completion, so the restored state has that backup's hold as unfinished.
     let unfinished = cluster
         .holds

@@ -42,7 +42,12 @@ pub(super) fn apply(
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
     let now_ms = ctx.stamp.time_ns / 1_000_000;
-    let until_ms = cmd.until_ms.min(end_of_parent(txn, cmd.parent)?);
+    let parent_end_ms = end_of_parent(txn, cmd.parent)?;
+    let (parent, until_ms) = if cmd.outlives_parent {
+        (0, cmd.until_ms)
+    } else {
+        (cmd.parent, cmd.until_ms.min(parent_end_ms))
+    };
     sweep(txn, now_ms)?;
     let uid = cmd.bearer.uid;
     sweep_user(txn, uid, now_ms)?;
@@ -50,7 +55,7 @@ pub(super) fn apply(
         return Ok(full);
     }
     let cluster = txn.cluster_mut();
-    if cluster.user_token_secret.is_empty() {
+    if cluster.user_token_secret.is_empty() && cluster.user_token_keys.is_empty() {
         cluster.user_token_secret.clone_from(&cmd.secret);
     }
     cluster.last_user_token += 1;
@@ -66,7 +71,10 @@ pub(super) fn apply(
             .saturating_add(cmd.renewable_ms.max(cmd.lifetime_ms))
             .min(until_ms),
         revoked: false,
-        parent: cmd.parent,
+        parent,
+        login: cmd.login.clone(),
+        renewer: cmd.renewer.clone(),
+        real_user: cmd.real_user.clone(),
         is_s3_key: cmd.is_s3_key,
     };
     user_token::put(txn, id, &record);

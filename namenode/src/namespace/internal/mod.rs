@@ -24,6 +24,7 @@ mod end_recovery;
 mod expire_lease;
 mod expire_session;
 mod expire_trash;
+mod extend_login;
 mod forget_datanode;
 mod found_cluster;
 pub(super) mod issue_user_token;
@@ -37,7 +38,9 @@ mod remove_replica;
 mod repoint;
 mod retire_name;
 mod revoke_shared;
+mod revoke_user_tokens;
 mod rotate_keys;
+mod rotate_user_key;
 mod seal_open_chunk;
 mod seal_stripe;
 mod set_background_settings;
@@ -98,6 +101,9 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::DeclareLost(cmd) => declare_lost::apply(txn, cmd),
         CommandKind::IssueUserToken(cmd) => issue_user_token::apply(txn, cmd, ctx),
         CommandKind::ChangeUserToken(cmd) => change_user_token::apply(txn, cmd, ctx),
+        CommandKind::ExtendLogin(cmd) => extend_login::apply(txn, cmd, ctx),
+        CommandKind::RevokeUserTokens(cmd) => revoke_user_tokens::apply(txn, cmd, ctx),
+        CommandKind::RotateUserKey(cmd) => rotate_user_key::apply(txn, cmd),
         CommandKind::RegisterNames(cmd) => register_names::apply(txn, cmd),
         CommandKind::RetireName(cmd) => retire_name::apply(txn, cmd),
         CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd, ctx),

@@ -33,7 +33,7 @@ fn beget(
         until_ms: u64::MAX,
         secret: vec![secret; 32],
         parent,
-        is_s3_key: false,
+        ..IssueUserToken::default()
     }))
 }
 

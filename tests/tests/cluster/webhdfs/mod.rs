@@ -42,7 +42,7 @@ impl Web {
 
     fn at(address: std::net::SocketAddr) -> Self {
         Self {
-            client: Client::new(),
+            client: crate::http_client().build().unwrap(),
             base: format!("http://{address}/webhdfs/v1"),
             user: "root".to_owned(),
         }
@@ -55,7 +55,7 @@ impl Web {
 
     fn staying(mut self) -> Self {
         let here = redirect::Policy::none();
-        self.client = Client::builder().redirect(here).build().unwrap();
+        self.client = crate::http_client().redirect(here).build().unwrap();
         self
     }
 

@@ -150,7 +150,13 @@ async fn what_cairn_has_not_is_never_a_success() {
         ("", 501),
     ] {
         let url = format!("http://{}/fsck?{query}", cluster.namenode_http(0).unwrap());
-        let response = reqwest::get(url).await.unwrap();
+        let response = crate::http_client()
+            .build()
+            .unwrap()
+            .get(url)
+            .send()
+            .await
+            .unwrap();
         assert_eq!(response.status(), status);
         assert!(response.text().await.unwrap().contains("`dfs fsck"));
     }

@@ -96,7 +96,7 @@ async fn the_api_registers_and_shows_names() {
         .await
         .unwrap();
     let api = format!("http://{}/api/v1", cluster.namenode_http(0).unwrap());
-    let client = reqwest::Client::new();
+    let client = crate::http_client().build().unwrap();
     let mkdir = json!({ "operations": [{ "op": "mkdir", "path": "/tmp/d" }] });
     let clone = json!({ "source": "/tmp/f", "target": "/tmp/g" });
     for (route, body) in [

@@ -1,0 +1,152 @@
+//! Keeps the credentials of a running command valid: it repeats the stored login at half-life, and
+//! reloads the certificates.
+
+pub(crate) mod method;
+pub(crate) mod store;
+
+use std::sync::Once;
+use std::time::Duration;
+
+use anyhow::Context;
+use cairn_client::discovery::Cluster;
+use cairn_client::{ClusterConfig, Tls};
+use cairn_daemon::{Clock, blocking};
+use cairn_protocol::user_token::claimed_id;
+use tokio::time::sleep;
+
+use self::store::{LoginStore, Schedule};
+use crate::session::{complain, told};
+
+/// How often certificate files are read.
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// Timers stop while a machine is suspended, so the date is checked this often.
+const CHECK_INTERVAL_MS: u64 = 5000;
+/// The longest pause after a failed renewal.
+const RETRY_MS: u64 = 30_000;
+/// Other commands wait for the stored login while a renewal waits for the cluster.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(15);
+
+fn now_ms() -> u64 {
+    Clock::system().now_ns() / 1_000_000
+}
+
+/// Renews the login if that is due, and then goes on in the background.
+pub(crate) async fn maintain(cluster: Cluster, config: &ClusterConfig) {
+    static STARTED: Once = Once::new();
+    let Some(tls) = config.tls.clone() else {
+        return;
+    };
+    let mut renewal = Renewal::new(&cluster, config);
+    if let Some(renewal) = &mut renewal {
+        renewal.attempt().await;
+    }
+    let reloading = reload_certificates(cluster.with_absolute_paths(), tls);
+    let renewing = futures::future::OptionFuture::from(renewal.map(Renewal::run));
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the task lasts as long as the process"
+    )]
+    STARTED.call_once(|| drop(tokio::spawn(futures::future::join(reloading, renewing))));
+}
+
+async fn reload_certificates(cluster: Cluster, tls: Tls) {
+    let mut last_error = None;
+    loop {
+        sleep(RELOAD_INTERVAL).await;
+        let cluster = cluster.clone();
+        let error = blocking(move || cluster.tls())
+            .await
+            .map(|newer| newer.map(|it| tls.renew(&it)))
+            .err();
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!(%error, "the old certificates stay in use");
+        }
+        last_error = error;
+    }
+}
+
+/// The renewal of the token that this process uses. A later `dfs login` may store another one.
+struct Renewal {
+    store: LoginStore,
+    config: ClusterConfig,
+    schedule: Schedule,
+    last_error: Option<String>,
+}
+
+impl Renewal {
+    fn new(cluster: &Cluster, config: &ClusterConfig) -> Option<Self> {
+        let token = config
+            .token
+            .as_ref()
+            .filter(|_| !cluster.has_credentials())?;
+        let schedule = Schedule {
+            token: claimed_id(token.bytes())?,
+            renew_at_ms: 0,
+            expires_at_ms: 0,
+        };
+        let mut config = config.clone();
+        config.timeouts.patience = config.timeouts.patience.min(CLUSTER_TIMEOUT);
+        Some(Self {
+            store: LoginStore::of(cluster).ok()?,
+            config,
+            schedule,
+            last_error: None,
+        })
+    }
+
+    async fn run(mut self) {
+        loop {
+            match self.schedule.renew_at_ms.saturating_sub(now_ms()) {
+                0 => self.attempt().await,
+                left => sleep(Duration::from_millis(left.min(CHECK_INTERVAL_MS))).await,
+            }
+        }
+    }
+
+    async fn attempt(&mut self) {
+        let error = self.renew().await.err().map(|it| told(&it));
+        if let Some(cause) = &error {
+            self.schedule.postpone();
+            if error != self.last_error {
+                complain(format_args!("cannot renew the login: {cause}"));
+            }
+        }
+        self.last_error = error;
+    }
+
+    async fn renew(&mut self) -> anyhow::Result<()> {
+        // The first look needs no lock, so a read-only home works until the login is due.
+        if self.is_fresh(self.store.read()?.schedule) {
+            return Ok(());
+        }
+        let _lock = self.store.lock().await?;
+        let mut stored = self.store.read()?;
+        if self.is_fresh(stored.schedule) {
+            return Ok(());
+        }
+        let result = async {
+            let jwt = stored.method.jwt().await?;
+            // The issuer may have replaced the refresh token.
+            self.store.write(&stored)?;
+            method::login(&self.config, jwt, self.schedule.token).await
+        }
+        .await;
+        match &result {
+            Ok(grant) => self.schedule = Schedule::of(grant),
+            Err(_) => self.schedule.postpone(),
+        }
+        if stored.schedule.token == self.schedule.token {
+            stored.schedule = self.schedule;
+            self.store.write(&stored).context("store the login")?;
+        }
+        result.map(drop)
+    }
+
+    /// Adopts the schedule of another process that has renewed the same token.
+    fn is_fresh(&mut self, stored: Schedule) -> bool {
+        if stored.token == self.schedule.token {
+            self.schedule = stored;
+        }
+        now_ms() < self.schedule.renew_at_ms.min(self.schedule.expires_at_ms)
+    }
+}

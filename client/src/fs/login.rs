@@ -1,0 +1,115 @@
+//! Logins, delegation tokens and the rotation of the token key. All need feature level 13.
+//!
+//! The hidden items expose wire types for `dfs` and the gateway, and may change.
+
+use cairn_protocol::Method;
+use cairn_protocol::messages::login::{
+    BlockKey, BlockKeys, DelegationTokenRequest, LoginGrant, LoginMethods, LoginRequest,
+    RevokeUserRequest, RotateTokenKeyRequest,
+};
+use cairn_protocol::user_token::UserToken;
+use prost::Message;
+
+use super::FileSystem;
+use super::tokens::TokenWish;
+use crate::config::ClusterConfig;
+use crate::error::{Result, Subject};
+use crate::rpc::namenode::Namenode;
+
+/// A connection to the namenodes that has no token.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LoginConnection(Namenode);
+
+impl LoginConnection {
+    pub fn new(config: &ClusterConfig) -> Result<Self> {
+        Namenode::for_login(config).map(Self)
+    }
+
+    pub async fn methods(&self) -> Result<LoginMethods> {
+        self.call(Method::LoginMethods, &()).await
+    }
+
+    pub async fn login(&self, request: &LoginRequest) -> Result<LoginGrant> {
+        self.call(Method::Login, request).await
+    }
+
+    pub async fn logout(&self, token: &UserToken) -> Result<()> {
+        self.call(Method::Logout, &token.bytes().to_vec()).await
+    }
+
+    async fn call<R: Message + Default>(
+        &self,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<R> {
+        let timeout = self.0.timeouts().patience;
+        let reply = self
+            .0
+            .call_within(method, request, timeout / 3, timeout)
+            .await;
+        reply.map_err(|error| error.into_error(&Subject::Cluster, timeout))
+    }
+}
+
+impl FileSystem {
+    /// Revokes all tokens with this user name or uid, and those that the user obtained as a proxy.
+    /// Returns their number. Users other than the superuser may revoke only their own.
+    pub async fn revoke_user_tokens(&self, user: &str, uid: Option<u32>) -> Result<u64> {
+        self.ask(
+            Method::RevokeUser,
+            &RevokeUserRequest {
+                caller: self.asker(),
+                user: user.to_owned(),
+                uid,
+            },
+        )
+        .await
+    }
+
+    /// Signs future tokens with a new key. `revoke_old` also revokes all existing tokens, and
+    /// returns their number. Only the superuser may do this.
+    pub async fn rotate_token_key(&self, revoke_old: bool) -> Result<u64> {
+        self.ask(
+            Method::RotateTokenKey,
+            &RotateTokenKeyRequest {
+                caller: self.asker(),
+                revoke_old,
+            },
+        )
+        .await
+    }
+
+    #[doc(hidden)]
+    pub async fn login(&self, request: &LoginRequest) -> Result<LoginGrant> {
+        self.ask(Method::Login, request).await
+    }
+
+    #[doc(hidden)]
+    pub async fn login_methods(&self) -> Result<LoginMethods> {
+        self.ask(Method::LoginMethods, &()).await
+    }
+
+    #[doc(hidden)]
+    pub async fn issue_delegation_token(
+        &self,
+        wish: TokenWish,
+        renewer: &str,
+    ) -> Result<LoginGrant> {
+        let request = DelegationTokenRequest {
+            token: self.token_request(wish),
+            renewer: renewer.to_owned(),
+        };
+        self.ask(Method::IssueDelegationToken, &request).await
+    }
+
+    #[doc(hidden)]
+    pub async fn fetch_delegation_token(&self, id: u64) -> Result<LoginGrant> {
+        self.ask(Method::FetchDelegationToken, &id).await
+    }
+
+    #[doc(hidden)]
+    pub async fn block_keys(&self) -> Result<Vec<BlockKey>> {
+        Ok(self.ask::<BlockKeys>(Method::BlockKeys, &()).await?.keys)
+    }
+}

@@ -1,0 +1,59 @@
+// Signs in by Kerberos, or by an OIDC code flow with PKCE. Either ends with one of the cluster's tokens.
+
+import { api, post, who } from "./server.js";
+
+/** @typedef {{ issuer: string, authorization_endpoint: string, client_id: string, scope: string }} Issuer */
+
+// Holds the flow while the tab is at the issuer.
+const PENDING = "cairn.login";
+const REDIRECT_URI = `${location.origin}/`;
+
+/** @param {Uint8Array} bytes */
+const base64url = (bytes) => btoa(String.fromCharCode(...bytes)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+
+const random = () => base64url(crypto.getRandomValues(new Uint8Array(32)));
+
+/** @param {object} credential */
+async function login(credential) {
+  const { user, token } = await post("/login", credential);
+  who.signIn(user, token);
+}
+
+/** @param {Issuer} issuer */
+async function visitIssuer({ issuer, authorization_endpoint, client_id, scope }) {
+  const [state, verifier] = [random(), random()];
+  sessionStorage.setItem(PENDING, JSON.stringify({ issuer, state, verifier, page: location.hash }));
+  const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier));
+  const challenge = { code_challenge: base64url(new Uint8Array(digest)), code_challenge_method: "S256" };
+  const parameters = { response_type: "code", client_id, scope, state, redirect_uri: REDIRECT_URI, ...challenge };
+  const target = new URL(authorization_endpoint);
+  for (const [name, value] of Object.entries(parameters)) target.searchParams.set(name, value);
+  location.assign(target);
+}
+
+/**
+ * The buttons of the sign-in dialog for this gateway's methods.
+ * @param {() => void} onSignedIn
+ * @returns {Promise<[string, () => Promise<void>][]>}
+ */
+export async function loginActions(onSignedIn) {
+  /** @type {{ kerberos: boolean, issuers: Issuer[] }} */
+  const { kerberos, issuers } = await api("/login", "").catch(() => ({ kerberos: false, issuers: [] }));
+  /** @type {[string, () => Promise<void>][]} */
+  const actions = issuers.map((issuer) => [`Use ${new URL(issuer.issuer).host}`, () => visitIssuer(issuer)]);
+  if (kerberos) actions.push(["Use Kerberos", () => login({}).then(onSignedIn)]);
+  return actions;
+}
+
+/** Completes the flow if the issuer has sent the tab back. */
+export async function finishLogin() {
+  const reply = new URLSearchParams(location.search);
+  if (!reply.has("state")) return;
+  const { issuer, state, verifier, page = "" } = JSON.parse(sessionStorage.getItem(PENDING) ?? "{}");
+  sessionStorage.removeItem(PENDING);
+  history.replaceState(null, "", `/${page}`);
+  if (reply.get("state") !== state || (reply.get("iss") ?? issuer) !== issuer) throw new Error("this tab did not start it");
+  const code = reply.get("code");
+  if (!code) throw new Error(reply.get("error_description") ?? reply.get("error") ?? "the issuer sent no code");
+  await login({ code: { issuer, code, verifier, redirect_uri: REDIRECT_URI } });
+}

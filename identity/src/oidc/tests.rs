@@ -1,0 +1,158 @@
+//! JWTs that are signed here, against keys in a file.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jsonwebtoken::get_current_timestamp;
+use proptest::prelude::{any, proptest};
+use proptest::sample::Index;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+use tokio::time::advance;
+
+use crate::Providers;
+
+struct Key(&'static str, EcdsaKeyPair);
+
+impl Key {
+    fn new(id: &'static str) -> Self {
+        let random = SystemRandom::new();
+        let document = EcdsaKeyPair::generate_pkcs8(&ES256, &random).unwrap();
+        Self(
+            id,
+            EcdsaKeyPair::from_pkcs8(&ES256, document.as_ref(), &random).unwrap(),
+        )
+    }
+
+    fn publish(&self, file: &NamedTempFile) {
+        let (x, y) = self.1.public_key().as_ref()[1..].split_at(32);
+        let key = json!({"kty": "EC", "crv": "P-256", "kid": self.0, "x": BASE64.encode(x), "y": BASE64.encode(y)});
+        std::fs::write(file, json!({"keys": [{"kty": "future"}, key]}).to_string()).unwrap();
+    }
+
+    /// A valid JWT with some claims, or `alg`, replaced. Null removes a claim.
+    fn sign(&self, changes: Value) -> String {
+        let header = json!({"alg": changes["alg"].as_str().unwrap_or("ES256"), "kid": self.0});
+        let mut claims = json!({"iss": "https://id.test", "aud": "cairn", "sub": "ada", "exp": get_current_timestamp() + 3600});
+        let all = claims.as_object_mut().unwrap();
+        all.extend(changes.as_object().unwrap().clone());
+        all.retain(|_, value| !value.is_null());
+        let message = [header, claims]
+            .map(|it| BASE64.encode(it.to_string()))
+            .join(".");
+        let signature = self
+            .1
+            .sign(&SystemRandom::new(), message.as_bytes())
+            .unwrap();
+        format!("{message}.{}", BASE64.encode(signature))
+    }
+}
+
+fn configure(settings: &str) -> crate::error::Result<Providers> {
+    Providers::new(
+        None,
+        BTreeMap::new(),
+        vec![toml::from_str(&format!("audience = 'cairn'\n{settings}")).unwrap()],
+        "",
+    )
+}
+
+fn site(more: &str) -> (Providers, Key, NamedTempFile) {
+    let (key, file) = (Key::new("first"), NamedTempFile::new().unwrap());
+    key.publish(&file);
+    let providers = configure(&format!(
+        "issuer = 'https://id.test'\njwks_file = {:?}\n{more}",
+        file.path()
+    ));
+    (providers.unwrap(), key, file)
+}
+
+#[tokio::test]
+async fn each_refusal_names_its_cause() {
+    let (providers, key, _file) = site("");
+    let now = get_current_timestamp();
+    for (jwt, cause) in [
+        (key.sign(json!({"aud": "other"})), "audience"),
+        (key.sign(json!({"aud": []})), "audience"),
+        (key.sign(json!({"aud": null})), "aud"),
+        (key.sign(json!({"exp": null})), "exp"),
+        (key.sign(json!({"exp": now - 3600})), "expired"),
+        (key.sign(json!({"nbf": now + 3600})), "clock"),
+        (
+            key.sign(json!({"iss": "https://id.test/"})),
+            "not configured",
+        ),
+        (key.sign(json!({"sub": ""})), "claim `sub`"),
+        (key.sign(json!({"alg": "none"})), "algorithm"),
+        (key.sign(json!({"alg": "HS256"})), "algorithm"),
+        (key.sign(json!({"alg": "RS256"})), "signature"),
+        (Key::new("first").sign(json!({})), "signature"),
+        ("opaque".to_owned(), "not a JWT"),
+        ("x".repeat(70_000), "70000 bytes"),
+    ] {
+        let error = providers.verify_jwt(&jwt).await.unwrap_err().to_string();
+        assert!(error.contains(cause), "{cause}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn claims_map_to_distinct_names() {
+    let (providers, key, _file) = site("prefix = 'k8s-'\ngroups_claim = 'groups'");
+    let jwt =
+        key.sign(json!({"sub": "a:b", "groups": ["a%3Ab", "/ops"], "aud": ["other", "cairn"]}));
+    let identity = providers.verify_jwt(&jwt).await.unwrap();
+    assert_eq!(identity.user, "k8s-a%3Ab");
+    assert_eq!(identity.groups, ["k8s-a%253Ab", "k8s-%2Fops"]);
+
+    let (providers, key, _file) = site("user_claim = 'email'");
+    for is_verified in [true, false] {
+        let jwt = key.sign(json!({"email": "ada@id.test", "email_verified": is_verified}));
+        assert_eq!(providers.verify_jwt(&jwt).await.is_ok(), is_verified);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_key_is_fetched_once_a_minute_and_known_keys_outlast_an_outage() {
+    let (providers, first, file) = site("");
+    let accepts = async |key: &Key| providers.verify_jwt(&key.sign(json!({}))).await.is_ok();
+    let (second, third) = (Key::new("second"), Key::new("third"));
+    second.publish(&file);
+    assert!(accepts(&second).await && !accepts(&first).await);
+    third.publish(&file);
+    advance(Duration::from_secs(59)).await;
+    assert!(!accepts(&third).await);
+    advance(Duration::from_secs(2)).await;
+    assert!(accepts(&third).await);
+
+    std::fs::write(&file, "down").unwrap();
+    advance(Duration::from_secs(86_400)).await;
+    assert!(accepts(&third).await);
+    first.publish(&file);
+    advance(Duration::from_secs(61)).await;
+    assert!(!accepts(&third).await, "the key was withdrawn");
+}
+
+#[test]
+fn an_issuer_without_tls_is_refused() {
+    for url in ["http://id.test", "id.test", "http://localhost.id.test"] {
+        let error = configure(&format!("issuer = '{url}'")).unwrap_err();
+        assert!(error.to_string().contains("https://"), "{error}");
+    }
+}
+
+proptest! {
+    #![proptest_config(crate::seeded())]
+    #[test]
+    fn a_jwt_with_one_altered_character_is_refused(at in any::<Index>(), character in "[!-~é]") {
+        let (providers, key, _file) = site("");
+        let genuine = key.sign(json!({}));
+        let (mut jwt, at) = (genuine.clone(), at.index(genuine.len()));
+        jwt.replace_range(at..=at, &character);
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        assert_eq!(runtime.block_on(providers.verify_jwt(&jwt)).is_ok(), jwt == genuine);
+    }
+}

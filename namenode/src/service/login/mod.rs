@@ -1,0 +1,218 @@
+//! Exchanges a Kerberos ticket or a JWT for a token (ADR 34). The leader verifies the credential
+//! here, resolves the user in `account`, and issues or extends a token in `token`.
+
+mod account;
+mod token;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_identity::{Identity, IdentityError, Kerberos, Providers};
+use cairn_protocol::messages::login::{
+    Credential, IssuerInfo, LoginGrant, LoginMethods, LoginRequest,
+};
+use cairn_protocol::net::{Proof, Role};
+use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
+use cairn_protocol::{ErrorCode, level};
+use futures::future::join_all;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{NamenodeService, internal};
+use crate::config::NamenodeConfig;
+use crate::namespace::require_level;
+use crate::store::Read;
+
+const CLIENT_BYTES_MAX: usize = 255;
+const S3_LIFETIME_MS_MAX: u64 = 12 * 3600 * 1000;
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// One permit for each ticket that is being verified, so that strangers cannot occupy the threads
+/// that write the log.
+static VERIFYING: Semaphore = Semaphore::const_new(4);
+
+/// The settings and the state of logins.
+#[derive(Default)]
+pub(super) struct Logins {
+    pub(super) providers: Arc<Providers>,
+    lifetime_ms: u64,
+    registers_users: bool,
+    hdfs_protection: Vec<String>,
+    /// By uid. Held from the search for a token until its commit, so that concurrent logins share one.
+    issuing: [Mutex<()>; 32],
+}
+
+/// Why a login failed.
+enum LoginError {
+    /// The cause goes only to the log.
+    Refused(ErrorCode, String),
+    /// The caller may learn the cause.
+    Failed(RpcError),
+}
+
+fn refused(cause: impl Display) -> LoginError {
+    LoginError::Refused(ErrorCode::Unauthenticated, cause.to_string())
+}
+
+impl From<IdentityError> for LoginError {
+    fn from(error: IdentityError) -> Self {
+        refused(error)
+    }
+}
+
+impl From<RpcError> for LoginError {
+    fn from(error: RpcError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// Keeps the issuers' keys cached on every namenode, so that a new leader has them during an outage.
+pub(crate) async fn refresh_issuer_keys(
+    providers: Arc<Providers>,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let refresh = async {
+        loop {
+            join_all(providers.issuers().iter().map(|it| it.endpoints())).await;
+            sleep(KEY_CHECK_INTERVAL).await;
+        }
+    };
+    stop.run_until_cancelled(refresh).await;
+    Ok(())
+}
+
+impl NamenodeService {
+    /// Enables the configured logins.
+    pub fn with_logins(mut self, config: &NamenodeConfig, providers: Arc<Providers>) -> Self {
+        self.logins = Logins {
+            providers,
+            lifetime_ms: config.security.login_lifetime.as_millis() as u64,
+            registers_users: config.gateway.register_users,
+            hdfs_protection: config
+                .gateway
+                .hdfs_protection
+                .iter()
+                .map(|it| it.name().to_owned())
+                .collect(),
+            ..Logins::default()
+        };
+        self
+    }
+
+    pub(super) fn login_methods(&self, is_authenticated: bool) -> Result<Reply, RpcError> {
+        self.group.require_leader()?;
+        let mut methods = LoginMethods {
+            hdfs_protection: self.logins.hdfs_protection.clone(),
+            ..LoginMethods::default()
+        };
+        if let Some(kerberos) = self.logins.providers.kerberos() {
+            methods.kerberos_principal = kerberos.principal().to_owned();
+            methods.kerberos_principal_pattern = kerberos.settings().principal.clone();
+            if is_authenticated {
+                methods.auth_to_local = kerberos.settings().auth_to_local.clone();
+            }
+        }
+        for issuer in self.logins.providers.issuers() {
+            // An issuer that has never answered is listed, so that the client reports why.
+            if issuer.client().is_some()
+                && issuer
+                    .known_endpoints()
+                    .is_none_or(|it| it.device_authorization_endpoint.is_some())
+            {
+                let settings = issuer.settings().clone();
+                methods.issuers.push(IssuerInfo {
+                    url: settings.issuer,
+                    client_id: settings.audience,
+                    scope: settings.scope,
+                    ca: issuer.ca().to_vec(),
+                });
+            }
+        }
+        Ok(Reply::new(&methods))
+    }
+
+    pub(super) async fn login(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {
+        if peer.proof == Proof::Clear {
+            return Err(RpcError::new(
+                ErrorCode::NotSupported,
+                "logins require auth = \"tokens\" in [security]",
+            ));
+        }
+        let request: LoginRequest = request.decode()?;
+        if request.client.len() > CLIENT_BYTES_MAX || request.s3_lifetime_ms > S3_LIFETIME_MS_MAX {
+            let message =
+                "a login's label has at most 255 bytes, and its S3 key lasts at most 12 hours";
+            return Err(RpcError::new(ErrorCode::InvalidArgument, message));
+        }
+        self.group.require_leader()?;
+        let cluster = self.group.state().store().snapshot().cluster_record();
+        require_level(&cluster.map_err(internal)?, level::IDENTITY)?;
+        match self.try_login(peer, request).await {
+            Ok(grant) => Ok(Reply::new(&grant)),
+            Err(LoginError::Failed(error)) => Err(error),
+            Err(LoginError::Refused(code, cause)) => {
+                tracing::warn!(target: "audit", from = peer.address, cause, "login refused");
+                Err(RpcError::new(
+                    code,
+                    "login refused; the log of the leading namenode has the cause",
+                ))
+            }
+        }
+    }
+
+    async fn try_login(
+        &self,
+        peer: &Peer,
+        mut request: LoginRequest,
+    ) -> Result<LoginGrant, LoginError> {
+        let credential = request
+            .credential
+            .take()
+            .ok_or_else(|| refused("no credential of a known kind"))?;
+        let identity = self.verify_credential(peer, &credential).await?;
+        self.group.linearize().await?;
+        let (account, from) = match &credential {
+            Credential::Vouched(vouched) => (
+                self.effective_account(identity, vouched).await?,
+                &vouched.address,
+            ),
+            Credential::Kerberos(_) | Credential::Jwt(_) => {
+                (self.account(identity).await?, &peer.address)
+            }
+        };
+        let id = self.login_token(&account, &request, from).await?;
+        Ok(self.grant(id, peer.proof.allows(Role::Namenode))?)
+    }
+
+    fn kerberos(&self) -> Result<&Arc<Kerberos>, LoginError> {
+        self.logins
+            .providers
+            .kerberos()
+            .ok_or_else(|| refused("this namenode has no [security.kerberos]"))
+    }
+
+    async fn verify_credential(
+        &self,
+        peer: &Peer,
+        credential: &Credential,
+    ) -> Result<Identity, LoginError> {
+        let principal = match credential {
+            Credential::Jwt(jwt) => return Ok(self.logins.providers.verify_jwt(jwt).await?),
+            Credential::Vouched(vouched) if peer.proof.allows(Role::Namenode) => {
+                vouched.principal.clone()
+            }
+            Credential::Vouched(_) => {
+                return Err(refused("only a namenode may vouch for a principal"));
+            }
+            Credential::Kerberos(ticket) => {
+                let _permit = VERIFYING.acquire().await;
+                let (kerberos, ticket) = (Arc::clone(self.kerberos()?), ticket.clone());
+                cairn_daemon::blocking(move || kerberos.accept_login(&ticket.token, &ticket.proof))
+                    .await?
+            }
+        };
+        Ok(self.kerberos()?.identify(&principal)?)
+    }
+}

@@ -1,0 +1,177 @@
+//! The token of a login. A repeated login extends the same one, because inode handles are bound to
+//! its id and a user has only 1,000 tokens.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::login::{LoginGrant, LoginRequest};
+use cairn_protocol::rpc::RpcError;
+
+use super::account::Account;
+use crate::namespace::command::{CommandKind, ExtendLogin, IssueUserToken};
+use crate::service::principal::user_token_key;
+use crate::service::tokens::{info, key_dropped};
+use crate::service::{NamenodeService, grants, internal};
+use crate::store::records::{LoginRecord, UserTokenRecord};
+use crate::store::{Read, StoreError, token_of_user, user_token};
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+/// How long after a login another one can still extend its token.
+const RETENTION_MS: u64 = 7 * DAY_MS;
+/// How long further requests get the same S3 key.
+const S3_REUSE_MS: u64 = 5 * 60 * 1000;
+/// A user's further clients share a token, so that one account can log in on every machine.
+const CLIENTS_MAX: usize = 256;
+/// The newest tokens of a user that are searched. Only the superuser can have more.
+const SEARCHED_MAX: usize = 1000;
+
+/// The token that a login can use again.
+fn reusable(
+    read: &impl Read,
+    account: &Account,
+    request: &LoginRequest,
+    now_ms: u64,
+) -> Result<Option<(u64, UserTokenRecord)>, StoreError> {
+    let keys = read.cluster_record()?;
+    let mut ids = vec![request.extends];
+    if request.extends == 0 {
+        // After a rotation, new logins move to the new key.
+        let first = keys.user_token_keys.last().map_or(0, |key| key.first_token);
+        ids = token_of_user::oldest(read, account.bearer.uid, usize::MAX)?;
+        ids.retain(|id| *id >= first);
+    }
+    let mut other_clients = 0;
+    for id in ids.into_iter().rev().take(SEARCHED_MAX) {
+        let Some(record) = user_token::get(read, id)? else {
+            continue;
+        };
+        let Some(login) = &record.login else { continue };
+        let is_same_user = record.user == account.user
+            && record.real_user == account.real_user
+            && record.bearer.uid == account.bearer.uid;
+        let is_live = !record.revoked
+            && now_ms < record.renewable_until_ms
+            && user_token_key(&keys, id).is_some();
+        if !is_same_user || !is_live || record.is_s3_key != (request.s3_lifetime_ms != 0) {
+            continue;
+        }
+        let fits = if record.is_s3_key {
+            record.bearer == account.bearer
+                && record.expires_at_ms == record.issued_at_ms + request.s3_lifetime_ms
+                && now_ms < record.issued_at_ms + S3_REUSE_MS
+        } else {
+            other_clients += 1;
+            request.extends != 0 || login.client == request.client || other_clients >= CLIENTS_MAX
+        };
+        if fits && login.source == account.source() {
+            return Ok(Some((id, record)));
+        }
+    }
+    Ok(None)
+}
+
+impl NamenodeService {
+    /// Returns the id of a token that is valid for about the whole lifetime.
+    pub(super) async fn login_token(
+        &self,
+        account: &Account,
+        request: &LoginRequest,
+        from: &str,
+    ) -> Result<u64, RpcError> {
+        let locks = &self.logins.issuing;
+        let _issuing = locks[account.bearer.uid as usize % locks.len()]
+            .lock()
+            .await;
+        let store = self.group.state().store();
+        let now_ms = grants::cluster_time_ms(
+            self.group.clock(),
+            &store.snapshot().cluster_record().map_err(internal)?,
+        );
+        let is_s3_key = request.s3_lifetime_ms != 0;
+        let (lifetime_ms, renewable_ms) = if is_s3_key {
+            (request.s3_lifetime_ms, 0)
+        } else {
+            (self.logins.lifetime_ms, RETENTION_MS)
+        };
+        let bearer = account.bearer.clone();
+        let is_fresh = |it: &UserTokenRecord| {
+            it.bearer == bearer && it.expires_at_ms >= now_ms + lifetime_ms - lifetime_ms / 60
+        };
+        let found = reusable(&store.snapshot(), account, request, now_ms).map_err(internal)?;
+        let command = match found {
+            Some((id, record)) if is_s3_key || is_fresh(&record) => return Ok(id),
+            Some((id, _)) => CommandKind::ExtendLogin(ExtendLogin {
+                id,
+                bearer,
+                lifetime_ms,
+                renewable_ms,
+            }),
+            None if request.extends != 0 => {
+                let message = format!(
+                    "token {} was revoked, or is no login of {}",
+                    request.extends, account.user
+                );
+                return Err(RpcError::new(ErrorCode::Unauthenticated, message));
+            }
+            None => CommandKind::IssueUserToken(IssueUserToken {
+                user: account.user.clone(),
+                real_user: account.real_user.clone(),
+                bearer,
+                lifetime_ms,
+                renewable_ms,
+                until_ms: u64::MAX,
+                secret: self.new_token_secret()?,
+                is_s3_key,
+                login: Some(LoginRecord {
+                    source: account.source().to_owned(),
+                    client: request.client.clone(),
+                }),
+                ..IssueUserToken::default()
+            }),
+        };
+        let token = self.commit(command).await?.id;
+        let Account {
+            subject,
+            user,
+            real_user,
+            bearer,
+        } = account;
+        tracing::info!(target: "audit", token, user, real_user, uid = bearer.uid, subject, from, "login");
+        Ok(token)
+    }
+
+    /// The secrets of a token. The caller checks that the peer may have them.
+    pub(in crate::service) fn grant(
+        &self,
+        id: u64,
+        with_gateway_token: bool,
+    ) -> Result<LoginGrant, RpcError> {
+        let cluster = self
+            .group
+            .state()
+            .store()
+            .snapshot()
+            .cluster_record()
+            .map_err(internal)?;
+        let key = user_token_key(&cluster, id).ok_or_else(|| key_dropped(id))?;
+        let (record, now_ms) = (
+            self.token_record(id)?,
+            grants::cluster_time_ms(self.group.clock(), &cluster),
+        );
+        let mut grant = LoginGrant {
+            real_user: record.real_user.clone(),
+            renewer: record.renewer.clone().unwrap_or_default(),
+            valid_for_ms: record.expires_at_ms.saturating_sub(now_ms),
+            info: info(id, record),
+            ..LoginGrant::default()
+        };
+        if grant.info.is_s3_key {
+            grant.s3_secret = key.s3_secret(id);
+            return Ok(grant);
+        }
+        grant.token = key.mint(id).bytes().to_vec();
+        if with_gateway_token {
+            // The bytes stay the same for a day, because gateways key their caches by them.
+            grant.gateway_token = key.mint_for_gateway(id, now_ms - now_ms % DAY_MS + RETENTION_MS);
+        }
+        Ok(grant)
+    }
+}
