@@ -160,6 +160,8 @@ methods! {
     IssueS3Key = 130;
     /// Gives an S3 gateway the secret of an S3 key.
     FetchS3Key = 131;
+    /// Gives an S3 gateway the CORS rules and the policy of a bucket.
+    FetchBucketSettings = 320;
     /// `LoginRequest` → `LoginGrant`. Needs no token.
     Login = 300;
     /// Nothing → `LoginMethods`. Needs no token.

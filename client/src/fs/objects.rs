@@ -4,6 +4,8 @@
 //! with `NotFound` if the bucket does not exist.
 
 use bytes::Bytes;
+use cairn_protocol::Method;
+use cairn_protocol::messages::bucket::{BucketSettings, FetchBucketSettingsRequest};
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::object::{
     DeleteObject, InodeVersion, ListTree, ObjectLocation, ObjectXattr, Publication, PutObject,
@@ -75,6 +77,16 @@ pub(super) fn subject(object: &ObjectLocation) -> Subject {
 }
 
 impl FileSystem {
+    /// The CORS rules and the policy of the bucket at a path. Needs a certificate with the role `s3`.
+    /// Cancel-safe.
+    pub async fn fetch_bucket_settings(&self, path: String) -> Result<BucketSettings> {
+        self.ask(
+            Method::FetchBucketSettings,
+            &FetchBucketSettingsRequest { path },
+        )
+        .await
+    }
+
     /// The object at a key, with the named extended attributes. Cancel-safe.
     pub async fn stat_object(
         &self,

@@ -46,7 +46,7 @@ fn check_unchanged(call: &Call, uid: u32, policy: Option<AccessControlPolicy>) -
     if grants != [full_control(uid)] {
         return Err(s3_error!(
             NotImplemented,
-            "the only ACL is private: grant access with `dfs chmod` or `dfs setfacl`"
+            "the only ACL is private: grant access with `dfs chmod`, `dfs setfacl` or a bucket policy"
         ));
     }
     Ok(())

@@ -4,6 +4,7 @@ use s3s::{S3, S3Request, S3Response, S3Result, dto};
 
 use super::call::Call;
 use super::settings::{absent, empty, no_object_lock, owner_pays};
+use super::sharing::{cors, policy};
 use super::{
     acl, attributes, buckets, complete, copy, delete, get, list, parts, put, tags, uploads,
 };
@@ -25,7 +26,7 @@ macro_rules! operations {
 
             $(async fn $setting(&self, request: S3Request<dto::$request>) -> S3Result<S3Response<dto::$reply>> {
                 let (call, input) = Call::of(request, $query)?;
-                buckets::stat(&call, &input.bucket).await?;
+                buckets::check_exists(&call, &input.bucket).await?;
                 $answer.map(S3Response::new)
             })*
         }
@@ -84,12 +85,22 @@ operations! {
         "acl";
     acl::put_object_acl(PutObjectAclInput) -> PutObjectAclOutput,
         "acl versionId";
+    cors::put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput,
+        "cors";
+    cors::get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput,
+        "cors";
+    cors::delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput,
+        "cors";
+    policy::put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput,
+        "policy";
+    policy::get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput,
+        "policy";
+    policy::delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput,
+        "policy";
+    policy::get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput,
+        "policyStatus";
     // Settings that no bucket has, each with its answer.
     @unset
-    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput,
-        "cors" => absent("NoSuchCORSConfiguration");
-    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput,
-        "cors" => empty();
     get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput,
         "encryption" => absent("ServerSideEncryptionConfigurationNotFoundError");
     delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput,
@@ -102,10 +113,6 @@ operations! {
         "ownershipControls" => absent("OwnershipControlsNotFoundError");
     delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput,
         "ownershipControls" => empty();
-    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput,
-        "policy" => absent("NoSuchBucketPolicy");
-    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput,
-        "policy" => empty();
     get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput,
         "replication" => absent("ReplicationConfigurationNotFoundError");
     delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput,
@@ -122,8 +129,6 @@ operations! {
         "publicAccessBlock" => absent("NoSuchPublicAccessBlockConfiguration");
     delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput,
         "publicAccessBlock" => empty();
-    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput,
-        "policyStatus" => absent("NoSuchBucketPolicy");
     get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput,
         "object-lock" => absent("ObjectLockConfigurationNotFoundError");
     get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput,

@@ -20,6 +20,7 @@ use super::budget::Budget;
 use super::call::{Call, Verified, bucket_path};
 use super::claims::Claims;
 use super::error::translate;
+use super::sharing::anonymous;
 use crate::request::{Shared, Who};
 
 const KEY_TTL: Duration = Duration::from_secs(10);
@@ -134,6 +135,15 @@ impl Authenticator {
     }
 }
 
+pub(super) fn admit(shared: &Shared, who: &Who) -> S3Result<()> {
+    shared.admit(who).map_err(|_| {
+        s3_error!(
+            SlowDown,
+            "too many requests (gateway.requests_per_second_max)"
+        )
+    })
+}
+
 #[async_trait::async_trait]
 impl S3Access for Authenticator {
     /// Runs after the signature is verified. Permissions are the namenode's to check.
@@ -141,29 +151,34 @@ impl S3Access for Authenticator {
         let verified = context.extensions_mut().remove::<Verified>();
         let Verified {
             access_key,
+            target,
             headers,
             query,
             exchange,
         } = verified.ok_or_else(|| s3_error!(AccessDenied))?;
-        let mut who = self.who(&access_key).await?;
-        let (shared, target) = (&self.shared, context.s3_path());
-        let mut path = bucket_path(shared, target.get_bucket_name().unwrap_or_default());
-        if let Some(key) = target.get_object_key() {
-            path = format!("{path}/{key}");
+        let shared = &self.shared;
+        let mut who = match &access_key {
+            Some(access_key) => self.who(access_key).await?,
+            None => anonymous::reader(shared, &target),
+        };
+        let mut path = bucket_path(shared, &target.bucket);
+        if !target.key.is_empty() {
+            path = format!("{path}/{}", target.key);
         }
         let operation = context.s3_op().name().to_owned();
         let creates = CREATING.contains(&operation.as_str());
         exchange.with(|facts| {
-            facts.operation = Some(operation);
-            facts.user.clone_from(&who.name);
+            facts.operation.get_or_insert_with(|| operation.clone());
+            if access_key.is_some() {
+                facts.user.clone_from(&who.name);
+            }
             facts.path = Some(path.clone());
         });
-        if shared.admit(&who).is_err() {
-            return Err(s3_error!(
-                SlowDown,
-                "too many requests (gateway.requests_per_second_max)"
-            ));
-        }
+        admit(shared, &who)?;
+        let public = match access_key {
+            Some(_) => None,
+            None => Some(anonymous::authorize(shared, &operation, &target, &query).await?),
+        };
         if let Some(error) = exchange.with(|facts| facts.body_error.take()) {
             return Err(error);
         }
@@ -182,6 +197,7 @@ impl S3Access for Authenticator {
             budget: self.budget.clone(),
             fs: fs.on_behalf_of(caller.clone()),
             caller,
+            public,
             exchange,
             headers,
             query,

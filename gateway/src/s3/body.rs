@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 use super::checksum::hex;
 use super::drain::Incoming;
 use super::error::custom;
+use super::form::multipart::FormFile;
 use super::framing::Framing;
 use super::guard::text;
 use super::signature::{PAYLOAD_HEADER, Signer, UNSIGNED_PAYLOAD};
@@ -20,23 +21,34 @@ enum Encoding {
     Chunked(Box<Framing>),
 }
 
+enum Source {
+    Body(Incoming),
+    Form(Box<FormFile>),
+}
+
 pub(super) struct Payload {
-    incoming: Incoming,
+    source: Source,
     encoding: Encoding,
     /// Received and not yet decoded.
     input: Bytes,
-    /// As announced, after decoding.
+    /// As announced, after decoding. For the file of a form, an upper bound.
     pub(super) length: Option<u64>,
 }
 
 impl Payload {
-    pub(super) fn new(incoming: Incoming, headers: &HeaderMap, signer: Signer) -> S3Result<Self> {
+    pub(super) fn new(
+        incoming: Incoming,
+        headers: &HeaderMap,
+        signer: Option<Signer>,
+    ) -> S3Result<Self> {
         let chunked = |signer| Encoding::Chunked(Box::new(Framing::new(signer)));
         let encoding = match text(headers, PAYLOAD_HEADER) {
             "" | UNSIGNED_PAYLOAD => Encoding::Unsigned,
             "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => chunked(None),
-            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" | "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => {
-                chunked(Some(signer))
+            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" | "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"
+                if signer.is_some() =>
+            {
+                chunked(signer)
             }
             digest if digest.len() == 64 => {
                 Encoding::Hashed(Sha256::new(), digest.to_ascii_lowercase())
@@ -53,22 +65,39 @@ impl Payload {
             _ => "content-length",
         };
         Ok(Self {
-            incoming,
+            source: Source::Body(incoming),
             encoding,
             input: Bytes::new(),
             length: text(headers, length).parse().ok(),
         })
     }
 
+    pub(super) fn of_form(file: FormFile, form_length: Option<u64>) -> Self {
+        Self {
+            length: form_length.map(|length| length.min(*file.sizes.end())),
+            source: Source::Form(Box::new(file)),
+            encoding: Encoding::Unsigned,
+            input: Bytes::new(),
+        }
+    }
+
+    pub(super) fn may_be_shorter(&self) -> bool {
+        matches!(self.source, Source::Form(_))
+    }
+
     /// Whether the request came without a body. Ask before the first read.
     pub(super) fn is_absent(&self) -> bool {
-        self.incoming.has_ended()
+        matches!(&self.source, Source::Body(incoming) if incoming.has_ended())
     }
 
     /// The next bytes, which may be none; `None` at the verified end.
     pub(super) async fn next(&mut self) -> S3Result<Option<Bytes>> {
         if self.input.is_empty() {
-            match self.incoming.next().await? {
+            let received = match &mut self.source {
+                Source::Body(incoming) => incoming.next().await?,
+                Source::Form(file) => file.next().await?,
+            };
+            match received {
                 Some(bytes) => self.input = bytes,
                 None => return self.finish().map(|()| None),
             }

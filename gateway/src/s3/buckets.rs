@@ -43,6 +43,14 @@ pub(super) async fn stat(call: &Call, bucket: &str) -> S3Result<Attributes> {
     }
 }
 
+/// A bucket whose policy has admitted the request is known to exist.
+pub(super) async fn check_exists(call: &Call, bucket: &str) -> S3Result<()> {
+    match call.public {
+        Some(_) => Ok(()),
+        None => stat(call, bucket).await.map(drop),
+    }
+}
+
 pub(super) async fn list_buckets(
     call: &Call,
     input: ListBucketsInput,
@@ -143,12 +151,14 @@ pub(super) async fn head_bucket(
     call: &Call,
     input: HeadBucketInput,
 ) -> S3Result<S3Response<HeadBucketOutput>> {
-    stat(call, &input.bucket).await?;
-    let path = call.bucket_path(&input.bucket);
-    call.fs
-        .access(path, READ_AND_SEARCH)
-        .await
-        .map_err(translate)?;
+    if call.public.is_none() {
+        stat(call, &input.bucket).await?;
+        let path = call.bucket_path(&input.bucket);
+        call.fs
+            .access(path, READ_AND_SEARCH)
+            .await
+            .map_err(translate)?;
+    }
     Ok(S3Response::new(HeadBucketOutput {
         bucket_region: Some(REGION.to_owned()),
         ..HeadBucketOutput::default()

@@ -13,6 +13,8 @@ use super::claims::Claims;
 use super::error::translate;
 use super::front::Exchange;
 use super::guard::{Query, check_parameters, text};
+use super::sharing::anonymous::{self, PublicAccess};
+use super::target::Target;
 use crate::request::Shared;
 
 pub(super) type Object = Versioned<cairn_client::Object>;
@@ -23,7 +25,9 @@ pub(super) const NULL_VERSION: &str = "null";
 /// A request whose signature is verified; an extension of the one that `s3s` routes.
 #[derive(Clone)]
 pub(super) struct Verified {
-    pub(super) access_key: String,
+    /// `None` for an anonymous request.
+    pub(super) access_key: Option<String>,
+    pub(super) target: Target,
     pub(super) headers: HeaderMap,
     pub(super) query: Query,
     pub(super) exchange: Exchange,
@@ -38,6 +42,8 @@ pub(super) struct Call {
     /// Acts as `caller`.
     pub(super) fs: FileSystem,
     pub(super) caller: Caller,
+    /// Set if the bucket's policy has admitted the request, which then has no user.
+    pub(super) public: Option<PublicAccess>,
     pub(super) exchange: Exchange,
     pub(super) headers: HeaderMap,
     pub(super) query: Query,
@@ -120,6 +126,13 @@ impl Call {
     /// The object that must exist there.
     pub(super) async fn stat(&self, at: &ObjectLocation, xattrs: &[&str]) -> S3Result<Object> {
         let found = self.fs.stat_object_versioned(at, xattrs).await;
-        found.map_err(translate)?.ok_or_else(no_such_key)
+        found.map_err(translate)?.ok_or_else(|| self.missing_key())
+    }
+
+    pub(super) fn missing_key(&self) -> S3Error {
+        match self.public {
+            Some(PublicAccess { may_list: false }) => anonymous::denied(),
+            _ => no_such_key(),
+        }
     }
 }

@@ -37,7 +37,8 @@ pub(super) async fn download(
         call.claims
             .hold(call.shared.tasks(), &call.fs, &reader.attributes())
     };
-    let claim = ((first.len() as u64) < length).then(hold);
+    // A claim is a mutation, which an anonymous reader cannot make.
+    let claim = ((first.len() as u64) < length && call.public.is_none()).then(hold);
     let shared = Arc::clone(&call.shared);
     let all = stream::iter([Ok(first)])
         .chain(pieces)

@@ -9,6 +9,7 @@ use axum::body::{Body, BodyDataStream, HttpBody};
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use s3s::{S3Result, s3_error};
 use tokio::time::timeout;
 
@@ -16,6 +17,13 @@ use crate::connections::body_patience;
 use crate::request::Shared;
 
 const DRAIN_MAX: Duration = Duration::from_secs(30);
+const BEFORE_LOGIN_MAX: Duration = Duration::from_secs(30);
+
+/// Limits the time for reading a body up to the credentials in it.
+pub(super) async fn before_login<T>(read: impl Future<Output = S3Result<T>>) -> S3Result<T> {
+    let read = timeout(BEFORE_LOGIN_MAX, read).await;
+    read.map_err(|_| s3_error!(RequestTimeout, "the credentials did not arrive in time"))?
+}
 
 pub(super) struct Incoming {
     /// `None` after its end or an error.
@@ -32,6 +40,11 @@ impl Incoming {
             awaits_continue: headers.contains_key(header::EXPECT),
             shared: Arc::clone(shared),
         }
+    }
+
+    pub(super) fn into_stream(self) -> BoxStream<'static, S3Result<Bytes>> {
+        let step = |mut body: Self| async { Ok(body.next().await?.map(|piece| (piece, body))) };
+        stream::try_unfold(self, step).boxed()
     }
 
     pub(super) fn has_ended(&self) -> bool {

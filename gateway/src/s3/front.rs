@@ -1,4 +1,4 @@
-//! Verifies each request, has `s3s` route it to its operation, and records the outcome in the
+//! Has each request answered, completes the response, and records the outcome in the
 //! metrics and the audit log, also if the client goes away first.
 
 use std::net::SocketAddr;
@@ -10,30 +10,19 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, middleware};
 use cairn_daemon::audit::milliseconds;
-use s3s::auth::SimpleAuth;
-use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{HttpResponse, S3Error, S3Result, s3_error};
+use s3s::S3Error;
 use tokio::time::Instant;
 
-use super::api::Api;
-use super::auth::{Authenticator, Secret};
+use super::auth::Secret;
 use super::body::Payload;
-use super::budget::{Budget, Share};
-use super::call::Verified;
+use super::budget::Share;
+use super::dispatch::Dispatcher;
 use super::drain::Incoming;
-use super::guard::{self, Query};
-use super::signature::Signature;
+use super::response;
+use super::sharing::cors;
 use super::target::Target;
-use super::{response, xml};
 use crate::connections::{ClientAddress, bounded_head};
 use crate::request::{Entry, Shared};
-
-struct Front {
-    shared: Arc<Shared>,
-    authenticator: Authenticator,
-    budget: Budget,
-    service: S3Service,
-}
 
 /// What the layers behind the front learn about a request; an extension of it.
 #[derive(Clone, Default)]
@@ -65,78 +54,38 @@ impl Exchange {
 
 /// `secret` is that of all users, on a cluster without tokens.
 pub(crate) fn router(shared: Arc<Shared>, secret: Option<Secret>) -> Router {
-    let budget = Budget::new(shared.settings().s3_memory_max.bytes());
-    let authenticator = Authenticator::new(Arc::clone(&shared), secret, budget.clone());
-    let mut builder = S3ServiceBuilder::new(Api);
-    // `s3s` sees no signature, but it runs the access check only if it has a store of keys.
-    builder.set_auth(SimpleAuth::new());
-    builder.set_access(authenticator.clone());
     Router::new()
         .fallback(serve)
         .layer(middleware::from_fn(bounded_head))
-        .with_state(Arc::new(Front {
-            shared,
-            authenticator,
-            budget,
-            service: builder.build(),
-        }))
+        .with_state(Arc::new(Dispatcher::new(shared, secret)))
 }
 
-async fn serve(State(front): State<Arc<Front>>, request: Request) -> Response {
-    let mut record = Record::begin(&front.shared, &request);
+async fn serve(State(dispatcher): State<Arc<Dispatcher>>, request: Request) -> Response {
+    let shared = &dispatcher.shared;
+    let mut record = Record::begin(shared, &request);
     // An empty body gets no `100 Continue`, after which botocore misreads the connection's next response.
     let closes = request.headers().contains_key(header::EXPECT) && request.body().is_end_stream();
-    let answer = answer(&front, request, &record.exchange).await;
+    let (request, body) = request.into_parts();
+    let incoming = Incoming::new(body, &request.headers, shared);
+    let (answer, cors) = tokio::join!(
+        dispatcher.answer(&request, incoming, &record.exchange),
+        cors::response_headers(shared, &request)
+    );
     let Ok(mut response) = answer.or_else(S3Error::to_http_response) else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
-    let id = front.shared.fresh_number();
+    let id = shared.fresh_number();
     record.status = response.status().as_u16();
     record.error = response::error_code(&response);
     record
         .exchange
         .with(|facts| response::finish(&mut response, facts, &record.target, id));
+    response.headers_mut().extend(cors);
     if closes {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
     }
     response.map(Body::new)
-}
-
-async fn answer(front: &Front, request: Request, exchange: &Exchange) -> S3Result<HttpResponse> {
-    let (parts, body) = request.into_parts();
-    let incoming = Incoming::new(body, &parts.headers, &front.shared);
-    let query = Query::parse(parts.uri.query().unwrap_or_default());
-    guard::check_not_form(&parts, &query)?;
-    let signature = Signature::of(&parts, &query, front.shared.now_ms())?;
-    let secret = front.authenticator.secret(signature.access_key).await?;
-    let signer = signature.verify(secret.expose())?;
-    let access_key = signature.access_key.to_owned();
-
-    let headers = guard::headers(&parts.headers, &query)?;
-    let target = Target::of(&parts, &front.shared.settings().s3_domains)?;
-    let mut routed = target.request(&parts.method, &headers, &query)?;
-    let payload = Payload::new(incoming, &headers, signer)?;
-    if target.takes_xml(&parts.method, &query) {
-        match xml::receive(payload, &headers, &query, &front.budget).await {
-            Ok((xml, share)) => {
-                *routed.body_mut() = xml.into();
-                exchange.with(|facts| facts.share = share);
-            }
-            Err(error) => exchange.with(|facts| facts.body_error = Some(error)),
-        }
-    } else {
-        exchange.with(|facts| facts.payload = Some(payload));
-    }
-    exchange.with(|facts| facts.target = target);
-    routed.extensions_mut().insert(Verified {
-        access_key,
-        headers,
-        query,
-        exchange: exchange.clone(),
-    });
-    let response = front.service.call(routed).await;
-    response.map_err(|_| s3_error!(InternalError, "the response could not be encoded"))
 }
 
 /// One request. Dropping it writes it down.

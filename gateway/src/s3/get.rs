@@ -9,7 +9,7 @@ use s3s::dto::{
 };
 use s3s::{S3Error, S3Response, S3Result, s3_error};
 
-use super::call::{Call, Object, no_such_key};
+use super::call::{Call, Object};
 use super::download::download;
 use super::error::{custom, translate};
 use super::metadata::{self, HEADERS, PARTS, Pairs, STANDARD, TAGS};
@@ -47,7 +47,9 @@ pub(super) async fn get_object(
         part: input.part_number,
     };
     let object = call.fs.open_object_versioned(&at, selection.xattrs()).await;
-    let object = object.map_err(translate)?.ok_or_else(no_such_key)?;
+    let object = object
+        .map_err(translate)?
+        .ok_or_else(|| call.missing_key())?;
     let (range, headers) = selection.describe(call, &object)?;
     let mut output = GetObjectOutput::default();
     if let Some(reader) = object.reader.as_ref().filter(|_| !range.is_empty()) {

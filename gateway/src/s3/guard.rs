@@ -1,7 +1,6 @@
 //! Brings headers into one form, and refuses requests that would be served only in part.
 
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
 use s3s::{S3Error, S3Result, s3_error};
 
@@ -83,21 +82,6 @@ pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     value.unwrap_or_default()
 }
 
-/// A form has its signature in the body, so it would be taken for an anonymous request.
-pub(super) fn check_not_form(request: &Parts, query: &Query) -> S3Result<()> {
-    let content_type = text(&request.headers, "content-type").to_ascii_lowercase();
-    if request.method == Method::POST
-        && query.0.is_empty()
-        && content_type.contains("multipart/form-data")
-    {
-        return Err(s3_error!(
-            NotImplemented,
-            "uploads from HTML forms are not supported"
-        ));
-    }
-    Ok(())
-}
-
 /// The headers of a verified request, with one value for each name (RFC 9110, section 5.3). The
 /// `x-amz-*` parameters of a presigned URL become the headers that they stand for.
 pub(super) fn headers(received: &HeaderMap, query: &Query) -> S3Result<HeaderMap> {
@@ -120,6 +104,12 @@ pub(super) fn headers(received: &HeaderMap, query: &Query) -> S3Result<HeaderMap
         add_presigned_headers(&mut headers, query)?;
     }
     for (name, value) in &headers {
+        if name == "x-amz-acl" && value == "public-read" {
+            return Err(s3_error!(
+                NotImplemented,
+                "x-amz-acl: public-read is not supported: publish with a bucket policy"
+            ));
+        }
         if !is_supported(name.as_str(), value.as_bytes()) {
             return Err(s3_error!(
                 NotImplemented,
@@ -165,17 +155,23 @@ fn add_presigned_headers(headers: &mut HeaderMap, query: &Query) -> S3Result<()>
         {
             continue;
         }
-        let invalid = || {
-            s3_error!(
-                InvalidArgument,
-                "the parameter {name:?} is not a valid header"
-            )
-        };
-        let header = HeaderName::try_from(&name).map_err(|_| invalid())?;
-        let value = HeaderValue::try_from(value).map_err(|_| invalid())?;
-        let entry = headers.try_entry(header).map_err(|_| invalid())?;
-        entry.or_try_insert(value).map_err(|_| invalid())?;
+        add_header(headers, &name, value)?;
     }
+    Ok(())
+}
+
+/// Adds a parameter or a form's field as a header, unless there is one of that name.
+pub(super) fn add_header(headers: &mut HeaderMap, name: &str, value: &str) -> S3Result<()> {
+    let invalid = || {
+        s3_error!(
+            InvalidArgument,
+            "the parameter {name:?} is not a valid header"
+        )
+    };
+    let header = HeaderName::try_from(name).map_err(|_| invalid())?;
+    let value = HeaderValue::try_from(value).map_err(|_| invalid())?;
+    let entry = headers.try_entry(header).map_err(|_| invalid())?;
+    entry.or_try_insert(value).map_err(|_| invalid())?;
     Ok(())
 }
 

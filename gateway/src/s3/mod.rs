@@ -5,8 +5,11 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | `front` | takes a request through the layers below; writes metrics and the audit log |
-//! | `signature`, `guard` | verify the signature; refuse features that are not served |
+//! | `front` | completes each response; writes metrics and the audit log |
+//! | `dispatch` | takes a request through the layers below |
+//! | `form`, `sts` | uploads from HTML forms; keys for web identities |
+//! | `sharing` | CORS, bucket policies and anonymous reads |
+//! | `signature`, `signature_v2`, `guard` | verify the signature; refuse features that are not served |
 //! | `body`, `framing`, `drain` | decode and verify a request body; discard one that is refused |
 //! | `target`, `xml`, `response` | the request as `s3s` gets it; corrections to what it answers |
 //! | `budget` | the memory that all requests share |
@@ -33,11 +36,15 @@ mod conditions;
 mod copy;
 mod date;
 mod delete;
+mod dispatch;
 mod download;
 mod drain;
 mod error;
+mod form;
 mod framing;
 mod front;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
 mod get;
 mod guard;
 mod list;
@@ -48,7 +55,10 @@ mod range;
 mod record;
 mod response;
 mod settings;
+mod sharing;
 mod signature;
+mod signature_v2;
+mod sts;
 mod tags;
 mod target;
 mod uploads;
@@ -56,3 +66,5 @@ mod xml;
 
 pub(crate) use auth::Secret;
 pub(crate) use front::router;
+#[cfg(any(test, fuzzing))]
+pub(crate) use fuzzing::parse_untrusted;

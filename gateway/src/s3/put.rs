@@ -163,19 +163,28 @@ fn wrong_length() -> S3Error {
 }
 
 impl Pieces<'_> {
-    /// Empty at the announced end.
+    /// Empty at the end.
     async fn next(&mut self) -> S3Result<Bytes> {
         let size = self.left.min(PIECE_BYTES) as usize;
         let mut piece = BytesMut::with_capacity(size);
         while piece.len() < size {
             if self.surplus.is_empty() {
-                self.surplus = self.body.next().await?.ok_or_else(wrong_length)?;
+                self.surplus = match self.body.next().await? {
+                    Some(bytes) => bytes,
+                    None if self.body.may_be_shorter() => break,
+                    None => return Err(wrong_length()),
+                };
             }
             let count = self.surplus.len().min(size - piece.len());
             piece.extend_from_slice(&self.surplus.split_to(count));
         }
-        self.left -= size as u64;
-        self.call.shared.metrics().s3.received.inc_by(size as u64);
+        self.left -= piece.len() as u64;
+        self.call
+            .shared
+            .metrics()
+            .s3
+            .received
+            .inc_by(piece.len() as u64);
         Ok(piece.freeze())
     }
 

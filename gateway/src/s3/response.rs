@@ -35,7 +35,8 @@ pub(super) fn finish(response: &mut HttpResponse, facts: &mut Facts, resource: &
     let Some(mut xml) = response.body().bytes().filter(|xml| !xml.is_empty()) else {
         return;
     };
-    if let Some(code) = error_code(response) {
+    // An error of STS has another root element, and is complete.
+    if let Some(code) = error_code(response).filter(|_| xml.ends_with(b"</Error>")) {
         let brief = String::from_utf8_lossy(&xml);
         xml = complete_error(&brief, &code, &facts.target, resource, id).into();
         let kind = HeaderValue::from_static("application/xml");
@@ -47,11 +48,26 @@ pub(super) fn finish(response: &mut HttpResponse, facts: &mut Facts, resource: &
             .replace("<ETag>\"", "<ETag>")
             .replace("\"</ETag>", "</ETag>")
             .into();
-    } else if xml.iter().any(is_control) {
+    } else if xml.iter().any(is_control) && facts.operation.as_deref() != Some("GetBucketPolicy") {
         xml = escape_controls(&xml).into();
     }
     let share = std::mem::take(&mut facts.share).shrink(xml.len());
     *response.body_mut() = share.attach(xml).into();
+}
+
+/// An XML element for each text that is not empty.
+pub(super) fn elements(pairs: &[(&str, &str)]) -> String {
+    let mut xml = String::new();
+    for &(name, text) in pairs.iter().filter(|(_, text)| !text.is_empty()) {
+        xml.extend(["<", name, ">", &partial_escape(text), "</", name, ">"]);
+    }
+    xml
+}
+
+pub(super) fn set_xml(response: &mut HttpResponse, root: &str) {
+    let kind = HeaderValue::from_static("application/xml");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    *response.body_mut() = format!(r#"<?xml version="1.0" encoding="UTF-8"?>{root}"#).into();
 }
 
 fn complete_error(brief: &str, code: &str, target: &Target, resource: &str, id: u64) -> String {
@@ -63,17 +79,13 @@ fn complete_error(brief: &str, code: &str, target: &Target, resource: &str, id: 
         "MissingRequestBodyError" => "this operation needs a body".to_owned(),
         _ => format!("the request failed with {code}"),
     };
-    for (name, value) in [
+    xml += &elements(&[
         ("Message", message.as_str()),
         ("BucketName", &target.bucket),
         ("Key", &target.key),
         ("Resource", resource),
         ("RequestId", &id.to_string()),
-    ] {
-        if !value.is_empty() {
-            xml.extend(["<", name, ">", &partial_escape(value), "</", name, ">"]);
-        }
-    }
+    ]);
     // XML 1.0 has no way to write these, and a client that cannot parse an error loses its code.
     let is_unwritable = |char| char < ' ' || matches!(char, '\u{fffe}' | '\u{ffff}');
     xml.replace(is_unwritable, "\u{fffd}") + "</Error>"

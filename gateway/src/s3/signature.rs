@@ -9,12 +9,13 @@ use hmac::{Hmac, KeyInit, Mac};
 use percent_encoding::{
     AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode,
 };
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 use sha2::{Digest, Sha256};
 
 use super::checksum::hex;
 use super::date;
 use super::guard::{Query, text};
+use super::sharing::anonymous;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
@@ -83,12 +84,10 @@ impl<'a> Fields<'a> {
     }
 
     fn in_header(request: &'a Parts) -> S3Result<Self> {
-        let Some(header) = request.headers.get("authorization") else {
-            return Err(s3_error!(
-                AccessDenied,
-                "anonymous requests are refused: sign with an access key"
-            ));
-        };
+        let header = request
+            .headers
+            .get("authorization")
+            .ok_or_else(anonymous::denied)?;
         let header = str::from_utf8(header.as_bytes()).unwrap_or_default();
         let (algorithm, list) = header.split_once(' ').unwrap_or_default();
         check_algorithm(algorithm)?;
@@ -145,34 +144,25 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn check_algorithm(name: &str) -> S3Result<()> {
+pub(super) fn check_algorithm(name: &str) -> S3Result<()> {
     match name {
         ALGORITHM => Ok(()),
         _ => Err(s3_error!(
             InvalidRequest,
-            "only Signature Version 4 is supported: use {ALGORITHM} (boto3: signature_version=\"s3v4\")"
+            "this request needs Signature Version 4: use {ALGORITHM} (boto3: signature_version=\"s3v4\")"
         )),
     }
 }
 
 impl<'a> Signature<'a> {
     pub(super) fn of(request: &'a Parts, query: &'a Query, now_ms: u64) -> S3Result<Self> {
-        if query.get("Signature").is_some() {
-            check_algorithm("AWS")?;
-        }
         let fields = match query.get("X-Amz-Signature") {
             Some(_) => Fields::in_url(query)?,
             None => Fields::in_header(request)?,
         };
         let time = fields.current_time(now_ms)?;
         let (access_key, scope) = fields.credential.split_once('/').unwrap_or_default();
-        let scoped: Vec<_> = scope.split('/').collect();
-        if !matches!(scoped[..], [day, _, "s3", "aws4_request"] if time.get(..8) == Some(day)) {
-            return Err(s3_error!(
-                AuthorizationHeaderMalformed,
-                "the credential must be KEY/DAY/REGION/s3/aws4_request, with the day of the request"
-            ));
-        }
+        check_scope(scope, &time)?;
         let mut names: Vec<_> = fields.names.split(';').collect();
         names.sort_unstable();
         names.dedup();
@@ -203,12 +193,8 @@ impl<'a> Signature<'a> {
 
     /// Returns what verifies the chunks of the body.
     pub(super) fn verify(&self, secret: &str) -> S3Result<Signer> {
-        let mut key = format!("AWS4{secret}").into_bytes();
-        for part in self.scope.split('/') {
-            key = mac(&key, part).finalize().into_bytes().to_vec();
-        }
         let signer = Signer {
-            key,
+            key: signing_key(secret, self.scope),
             context: format!("{}\n{}", self.time, self.scope),
             previous: self.value.to_owned(),
         };
@@ -229,10 +215,7 @@ impl<'a> Signature<'a> {
                 }
             }
         }
-        Err(s3_error!(
-            SignatureDoesNotMatch,
-            "the signature is wrong: check the secret key, and that no proxy changes the request"
-        ))
+        Err(mismatch())
     }
 
     fn canonical_request(&self, path: &str, is_space: fn(char) -> bool) -> S3Result<String> {
@@ -262,6 +245,39 @@ impl<'a> Signature<'a> {
         canonical.extend(["\n", &self.names.join(";"), "\n", self.payload]);
         Ok(canonical)
     }
+}
+
+pub(super) fn mismatch() -> S3Error {
+    s3_error!(
+        SignatureDoesNotMatch,
+        "the signature is wrong: check the secret key, and that no proxy changes the request"
+    )
+}
+
+pub(super) fn check_scope(scope: &str, time: &str) -> S3Result<()> {
+    let scoped: Vec<_> = scope.split('/').collect();
+    if !matches!(scoped[..], [day, _, "s3", "aws4_request"] if time.get(..8) == Some(day)) {
+        return Err(s3_error!(
+            AuthorizationHeaderMalformed,
+            "the credential must be KEY/DAY/REGION/s3/aws4_request, with the day of the request"
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn signing_key(secret: &str, scope: &str) -> Vec<u8> {
+    let mut key = format!("AWS4{secret}").into_bytes();
+    for part in scope.split('/') {
+        key = mac(&key, part).finalize().into_bytes().to_vec();
+    }
+    key
+}
+
+/// Compares in constant time.
+pub(super) fn is_mac(key: &[u8], text: &str, claimed: &str) -> bool {
+    let byte = |at| u8::from_str_radix(claimed.get(at..at + 2)?, 16).ok();
+    let bytes: Option<Vec<u8>> = (0..claimed.len()).step_by(2).map(byte).collect();
+    bytes.is_some_and(|bytes| mac(key, text).verify_slice(&bytes).is_ok())
 }
 
 fn mac(key: &[u8], text: &str) -> Hmac<Sha256> {
@@ -298,12 +314,9 @@ impl Signer {
         Ok(())
     }
 
-    /// Compares in constant time.
     fn has_signed(&self, kind: &str, subject: &str, claimed: &str) -> bool {
-        let byte = |at| u8::from_str_radix(claimed.get(at..at + 2)?, 16).ok();
-        let bytes: Option<Vec<u8>> = (0..claimed.len()).step_by(2).map(byte).collect();
         let text = format!("{ALGORITHM}{kind}\n{}\n{subject}", self.context);
-        bytes.is_some_and(|bytes| mac(&self.key, &text).verify_slice(&bytes).is_ok())
+        is_mac(&self.key, &text, claimed)
     }
 }
 

@@ -26,7 +26,7 @@ const PASSED_HEADERS: [&str; 5] = [
 const SUBRESOURCES: [&str; 4] = ["acl", "legal-hold", "retention", "tagging"];
 
 /// Each is empty if the request names none.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Target {
     pub(super) bucket: String,
     pub(super) key: String,

@@ -65,11 +65,16 @@ pub(super) async fn receive(
         xml.extend_from_slice(&piece);
     }
     verifier.finish(payload.trailers())?;
-    Ok((simplify(str::from_utf8(&xml).map_err(malformed)?)?, share))
+    let text = String::from_utf8(xml).map_err(malformed)?;
+    match query.get("policy") {
+        // A bucket policy is JSON.
+        Some(_) => Ok((text, share)),
+        None => Ok((simplify(&text)?, share)),
+    }
 }
 
 /// Line ends stay as they are, because clients send the carriage return of a key unescaped.
-fn simplify(xml: &str) -> S3Result<String> {
+pub(super) fn simplify(xml: &str) -> S3Result<String> {
     let xml = xml.trim_start_matches('\u{feff}');
     let (mut reader, mut simple) = (Reader::from_str(xml), String::with_capacity(xml.len()));
     let is_ascii = xml.is_ascii();

@@ -75,8 +75,8 @@ pub(crate) use quota::tree_entering_quota;
 pub use reach::check_reach;
 pub(crate) use read::storage::{StoragePage, effective_policy, storage_page};
 pub use read::{
-    Interest, Onlooker, PurgeGain, check_remove_tree, find_name, list_trash, query,
-    retain_reachable,
+    Interest, Onlooker, PurgeGain, bucket_settings, check_remove_tree, find_name, list_trash,
+    query, query_anonymously, retain_reachable,
 };
 pub(crate) use replication::wanted_by;
 pub use shared::{is_shareable, is_shared_by_others};

@@ -6,12 +6,16 @@
 //! security.*                  everybody reads, the superuser writes
 //! system.posix_acl_access,    everybody reads, the owner writes: access control lists, which lie in the inode
 //! system.posix_acl_default
+//! system.s3.cors,             from level 13, the owner of a directory writes; only `bucket_settings` reads
+//! system.s3.policy
 //! ```
 
-use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::bucket::{CORS_XATTR, POLICY_XATTR};
 use cairn_protocol::messages::common::{Caller, InodeKind, Location};
+use cairn_protocol::{ErrorCode, level};
 
 use super::acl::Acl;
+use super::context::Context;
 use super::error::OpError;
 use super::permission::{self, READ, SETGID, STICKY, WRITE};
 use super::{inode, path};
@@ -74,6 +78,10 @@ fn namespace_of(name: &[u8], location: &Location) -> Result<Namespace, OpError> 
     }
 }
 
+fn is_bucket_setting(name: &[u8]) -> bool {
+    name == CORS_XATTR.as_bytes() || name == POLICY_XATTR.as_bytes()
+}
+
 fn may_have_user(record: &InodeRecord) -> bool {
     inode::is_file(record) || inode::is_directory(record)
 }
@@ -95,11 +103,18 @@ pub(super) fn check_read(
 
 /// Fails unless the caller may set and remove this attribute.
 pub(super) fn check_write(
-    caller: &Caller,
+    ctx: &Context,
     location: &Location,
     record: &InodeRecord,
     name: &[u8],
 ) -> Result<(), OpError> {
+    let caller = &ctx.caller;
+    if is_bucket_setting(name) && ctx.stamp.level >= level::IDENTITY {
+        return match inode::is_directory(record) && permission::owns(caller, record) {
+            true => Ok(()),
+            false => Err(path::failure(ErrorCode::NotPermitted, location)),
+        };
+    }
     let permitted = match namespace_of(name, location)? {
         Namespace::User => {
             let sticky = inode::is_directory(record) && record.mode & STICKY != 0;
@@ -185,7 +200,7 @@ pub(super) fn acl_names(record: &InodeRecord) -> impl Iterator<Item = &'static [
 
 /// Whether a list of names shows this one to the caller.
 pub(super) fn is_listed(caller: &Caller, name: &[u8]) -> bool {
-    caller.uid == 0 || !name.starts_with(b"trusted.")
+    !is_bucket_setting(name) && (caller.uid == 0 || !name.starts_with(b"trusted."))
 }
 
 /// There is no such attribute, or none that the caller may see.

@@ -20,6 +20,7 @@ use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, Failure, level};
 
 use super::audit::Asked;
+use super::buckets::take_anonymous_scope;
 use super::principal::Principal;
 use super::synced_files;
 use super::{NamenodeService, grants, internal, leases, outcome_failure, recall, snapshots};
@@ -313,7 +314,8 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: QueryRequest = request.decode()?;
+        let mut request: QueryRequest = request.decode()?;
+        let anonymous = take_anonymous_scope(principal, &mut request.caller);
         let (mut caller, handles) = self.caller_and_handles(principal, request.caller).await?;
         if matches!(principal, Principal::Believed) {
             caller.session = request.session;
@@ -362,7 +364,11 @@ impl NamenodeService {
                 }
                 _ => namespace::check_reach(&snapshot, &caller, &unproved),
             };
-            match reached.and_then(|()| namespace::query(&snapshot, &caller, &kind)) {
+            let answered = match &anonymous {
+                Some(scope) => namespace::query_anonymously(&snapshot, scope, &kind),
+                None => reached.and_then(|()| namespace::query(&snapshot, &caller, &kind)),
+            };
+            match answered {
                 Ok(result) => break (applied_index, snapshot, changed_index, result),
                 Err(OpError::Delegated(directory)) => {
                     // Whose session it is has to be proved only where it makes a difference.

@@ -7,6 +7,7 @@
 mod admin;
 mod audit;
 mod backup;
+mod buckets;
 mod client;
 mod datanode;
 mod feed;
@@ -300,6 +301,7 @@ impl NamenodeService {
             Method::Metrics => self.metrics(),
             Method::IssueToken => self.issue_token(principal, request).await,
             Method::IssueS3Key => self.issue_s3_key(principal, request).await,
+            Method::FetchBucketSettings => self.fetch_bucket_settings(request).await,
             Method::FetchS3Key => self.fetch_s3_key(principal, request).await,
             Method::Login => Box::pin(self.login(peer, request)).await,
             Method::LoginMethods => self.login_methods(true),

@@ -93,7 +93,7 @@ fn needed_role(method: Method) -> Option<Role> {
         | Method::RaftTerm
         | Method::ReadIndex
         | Method::FetchDelegationToken => Some(Role::Namenode),
-        Method::FetchS3Key => Some(Role::S3),
+        Method::FetchS3Key | Method::FetchBucketSettings => Some(Role::S3),
         _ => None,
     }
 }

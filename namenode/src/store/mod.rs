@@ -68,7 +68,7 @@ pub use directories::{Directory, Found};
 pub use error::StoreError;
 pub use key::KeyKind;
 pub use open::{FORMAT_VERSION, StoreOptions};
-pub use read::{Read, Snapshot, scan_kind};
+pub use read::{Read, Snapshot, Visit, scan_kind};
 pub use records::AppliedState;
 pub use snapshot_reader::SnapshotReader;
 pub use txn::{KeyChange, Txn};

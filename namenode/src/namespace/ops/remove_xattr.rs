@@ -15,7 +15,7 @@ pub(super) fn apply(
     ctx: &Context,
 ) -> Result<OutcomeValue, OpError> {
     let mut node = path::resolve(txn, &ctx.caller, &cmd.location, cmd.follow)?;
-    xattr::check_write(&ctx.caller, &cmd.location, &node.inode, &cmd.name)?;
+    xattr::check_write(ctx, &cmd.location, &node.inode, &cmd.name)?;
     delegation::check(txn, &ctx.caller, &node)?;
     match xattr::remove_acl(&mut node.inode, &cmd.name) {
         Some(true) => {}

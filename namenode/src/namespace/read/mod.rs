@@ -8,6 +8,8 @@ use super::error::OpError;
 use crate::store::{Read, SnapshotReader};
 
 mod access;
+mod anonymous;
+mod bucket_settings;
 mod changes;
 mod extents;
 mod find_name;
@@ -28,6 +30,8 @@ mod trash;
 mod usage;
 mod xattr;
 
+pub use anonymous::query_anonymously;
+pub use bucket_settings::bucket_settings;
 pub use changes::{Interest, Onlooker};
 pub use find_name::find_name;
 pub use purge_gain::PurgeGain;

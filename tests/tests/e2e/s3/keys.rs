@@ -50,6 +50,9 @@ async fn only_the_role_s3_fetches_a_secret_and_gets_no_lasting_token() {
     let refused = datanode.fetch_s3_key(id).await.unwrap_err();
     assert_eq!(refused.code(), ErrorCode::Unauthenticated);
 
+    let refused = datanode.fetch_bucket_settings("/".to_owned()).await;
+    assert_eq!(refused.unwrap_err().code(), ErrorCode::Unauthenticated);
+
     let gateway = connect(&cluster, "node").await;
     let fetched = gateway.fetch_s3_key(id).await.unwrap();
     assert_eq!(fetched.secret, issued.secret);

@@ -64,6 +64,12 @@ scenarios! {
     signing::every_kind_of_body_is_decoded_and_verified_over_https(SECURE);
     signing::a_presigned_url_permits_only_what_it_says(SMALL);
     signing::s3_keys_act_as_their_users_until_they_are_revoked(SECURE);
+    sharing::cors_rules_answer_preflights_and_mark_responses(SMALL);
+    sharing::cors_rules_of_a_private_bucket_apply_with_tokens(SECURE);
+    sharing::a_form_stores_its_file_and_fields(SMALL);
+    sharing::a_refused_form_leaves_the_old_object(SMALL);
+    sharing::default_presigned_urls_work(SMALL, "s3cmd");
+    sharing::nothing_is_published_by_default(SMALL);
     undo::objects_go_to_the_trash_and_parts_do_not(SMALL);
     undo::a_completion_needs_no_quota_beyond_its_parts(SMALL);
     undo::a_directory_that_was_set_up_outlives_its_objects(SMALL);

@@ -215,7 +215,7 @@ def unsupported_features_are_refused():
         assert outcome(put, s3, "k", **feature) == "NotImplemented", feature
     with refused("NotImplemented"):
         s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
-    assert outcome(s3.put_bucket_policy, Bucket=BUCKET, Policy="{}") == "NotImplemented"
+    assert outcome(s3.put_bucket_acl, Bucket=BUCKET, ACL="public-read") == "NotImplemented"
     assert outcome(s3.create_bucket, Bucket="locked", ObjectLockEnabledForBucket=True) == "NotImplemented"
     assert keys(s3) == []
     put(s3, "k")

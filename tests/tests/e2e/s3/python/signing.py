@@ -112,7 +112,7 @@ def a_presigned_url_permits_only_what_it_says():
     assert send("DELETE", url("get_object")) == "SignatureDoesNotMatch"
     assert send("GET", url("get_object").replace("/k?", "/secret?")) == "SignatureDoesNotMatch"
     assert send("GET", url("get_object", 604_801)) == "AuthorizationQueryParametersError"
-    assert send("GET", url("get_object", signer=client(signature_version="s3"))) == "InvalidRequest"
+    assert send("GET", f"/{BUCKET}/k", {"Authorization": "AWS root:AAAA"}) == "InvalidRequest"
     assert send("GET", f"/{BUCKET}/k") == "AccessDenied"
     for crc, expected in [(crc32(b""), b""), (crc32(b"other"), "BadDigest")]:
         summing = client(signature_version="s3v4", region_name="RegionOne")
