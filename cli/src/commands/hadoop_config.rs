@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::login::LoginMethods;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +29,9 @@ const JOB_REPLICATION: usize = 10;
 ///
 /// They define the nameservice hdfs://cairn, which fails over between all namenodes. Every
 /// namenode must be running, with `gateway.hdfs_rpc` set.
+///
+/// On a secured cluster they include the Kerberos principal and the strongest protection that the
+/// cluster allows. They contain no secret.
 ///
 /// With fewer than ten datanodes, a mapred-site.xml lowers the replication of a job's files.
 #[derive(Debug, Args)]
@@ -80,7 +85,21 @@ impl HadoopConfig {
                 (settings.chunk_size / 512 * 512).to_string(),
             ),
         ]);
-        let core = [("fs.defaultFS".to_owned(), format!("hdfs://{NAMESERVICE}"))];
+        let mut core = vec![("fs.defaultFS".to_owned(), format!("hdfs://{NAMESERVICE}"))];
+        match session.fs.login_methods().await {
+            // The cluster has no security, or is of an older version.
+            Err(error) if error.code() == ErrorCode::NotSupported => {}
+            methods => {
+                for (name, value) in security_properties(&methods?) {
+                    let file = if name.starts_with("dfs.") {
+                        &mut hdfs
+                    } else {
+                        &mut core
+                    };
+                    file.push((name.to_owned(), value));
+                }
+            }
+        }
         let mut files = vec![("core-site.xml", xml(&core)), ("hdfs-site.xml", xml(&hdfs))];
         // A site's own MapReduce settings are kept: jobs run without this one.
         let has_mapred = self
@@ -118,6 +137,40 @@ impl HadoopConfig {
         }
         Ok(())
     }
+}
+
+fn security_properties(methods: &LoginMethods) -> Vec<(&'static str, String)> {
+    let is_allowed = |name: &&str| methods.hdfs_protection.iter().any(|it| it == name);
+    let Some(protection) = ["privacy", "integrity", "authentication"]
+        .into_iter()
+        .find(is_allowed)
+    else {
+        return Vec::new();
+    };
+    let properties = [
+        // Clients need this for SASL even if they have only a token.
+        ("hadoop.security.authentication", "kerberos"),
+        (
+            "hadoop.security.auth_to_local",
+            &methods.auth_to_local.join("\n"),
+        ),
+        ("hadoop.rpc.protection", protection),
+        (
+            "dfs.namenode.kerberos.principal",
+            &methods.kerberos_principal_pattern,
+        ),
+        ("dfs.data.transfer.protection", protection),
+        // Without it, Java encrypts all data with 3DES, which is far slower.
+        (
+            "dfs.encrypt.data.transfer.cipher.suites",
+            "AES/CTR/NoPadding",
+        ),
+    ];
+    properties
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| (name, value.to_owned()))
+        .collect()
 }
 
 fn xml(properties: &[(String, String)]) -> String {

@@ -6,7 +6,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_protocol::Method;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::lease::{
@@ -137,6 +139,20 @@ impl FileSystem {
             namenode.call(Method::LeaseHolder, &request, timeout).await;
         let reply = reply.map_err(|error| error.into_error(&Subject::Cluster, timeout))?;
         Ok(Duration::from_millis(reply.silent_ms))
+    }
+
+    /// Accepts the handle of an inode that another process got for the caller's token.
+    #[doc(hidden)]
+    pub fn adopt_handle(&self, inode: InodeId, handle: Bytes) {
+        let mut attributes = Attributes {
+            inode: inode.0,
+            handle,
+            ..Attributes::default()
+        };
+        self.core()
+            .namenode
+            .handles
+            .learn(&self.asker(), &mut attributes);
     }
 
     /// Appends to a file from its size on, under the lease that `file` shows. The caller checks that

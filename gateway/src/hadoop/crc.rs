@@ -13,6 +13,9 @@ use super::{Result, User};
 /// The extended attribute of a file whose format is not the default. A value is like `CRC32:512`.
 const CRC_XATTR: &[u8] = b"security.cairn.hdfs_crc";
 
+/// Takes its place with `auth = "tokens"`, where a gateway has only the rights of the user.
+pub(super) const USER_CRC_XATTR: &[u8] = b"user.cairn.hdfs_crc";
+
 /// Computing a checksum buffers this many bytes at most.
 const BYTES_PER_CRC_MAX: usize = 1 << 20;
 
@@ -84,7 +87,15 @@ impl CrcFormat {
 impl User {
     /// The caller checks that the user may read the file.
     pub(crate) async fn crc_format(&self, file: InodeId) -> Result<CrcFormat> {
-        match self.fs.get_xattr(file, CRC_XATTR, true).await {
+        let mut stored = self.fs.get_xattr(file, CRC_XATTR, true).await;
+        if self.shared.wants_tokens()
+            && stored
+                .as_ref()
+                .is_err_and(|error| error.code() == ErrorCode::NoAttribute)
+        {
+            stored = self.fs.get_xattr(file, USER_CRC_XATTR, true).await;
+        }
+        match stored {
             Ok(value) => Ok(CrcFormat::decode(&value).unwrap_or(CrcFormat::DEFAULT)),
             Err(error) if error.code() == ErrorCode::NoAttribute => Ok(CrcFormat::DEFAULT),
             Err(error) => Err(self.fail(error)),
@@ -96,10 +107,20 @@ impl User {
         if format == CrcFormat::DEFAULT {
             return Ok(());
         }
-        self.gateway_fs
-            .set_xattr(file, CRC_XATTR, format.encode(), XattrMode::Set, true)
+        let name = if self.shared.wants_tokens() {
+            USER_CRC_XATTR
+        } else {
+            CRC_XATTR
+        };
+        match self
+            .lease_fs()
+            .set_xattr(file, name, format.encode(), XattrMode::Set, true)
             .await
-            .map_err(|error| self.fail(error))
+        {
+            // The file was created read-only. It is still written, and keeps the default format.
+            Err(error) if error.code() == ErrorCode::PermissionDenied => Ok(()),
+            result => result.map_err(|error| self.fail(error)),
+        }
     }
 }
 

@@ -99,7 +99,7 @@ impl User {
     /// Fails unless a whole new block of the file fits its quotas, as in HDFS. A refusal in the
     /// middle of a block would reach the client only as a broken pipeline.
     pub(crate) async fn check_block_fits(&self, file: &Attributes, path: &[u8]) -> Result<()> {
-        let limits = self.gateway_fs.limits(InodeId(file.inode)).await;
+        let limits = self.lease_fs().limits(InodeId(file.inode)).await;
         let quota = limits.map_err(|error| self.fail(error))?.tightest_space;
         let needed = self
             .fs

@@ -47,6 +47,15 @@ impl User {
         })
     }
 
+    /// The file system for a file whose lease the user holds. With tokens a gateway has no rights
+    /// of its own: the user's inode handle finds the file, and the lease permits the write.
+    pub(crate) fn lease_fs(&self) -> &FileSystem {
+        match self.shared.wants_tokens() {
+            true => &self.fs,
+            false => &self.gateway_fs,
+        }
+    }
+
     pub(crate) fn fail(&self, error: Error) -> Refusal {
         Refusal::of(&error, &self.name)
     }

@@ -3,6 +3,7 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::XattrMode;
 
+use super::crc::USER_CRC_XATTR;
 use super::{Exception, Refusal, Result, User, shown};
 
 /// The bit of access(2).
@@ -17,7 +18,7 @@ const UNREADABLE: &[u8] = b"security.hdfs.unreadable.by.superuser";
 impl User {
     /// Whether HDFS lets the user see and use an attribute on this path.
     fn is_xattr_visible(&self, name: &[u8]) -> bool {
-        name.starts_with(b"user.")
+        (name.starts_with(b"user.") && name != USER_CRC_XATTR)
             || (name.starts_with(b"trusted.") && self.caller.uid == 0)
             || (name.starts_with(b"raw.") && self.is_raw)
             || name == UNREADABLE

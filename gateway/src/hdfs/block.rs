@@ -9,10 +9,9 @@
 
 use cairn_client::FileSystem;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::messages::common::{Attributes, Caller};
 use cairn_protocol::messages::lease::Lease;
 use cairn_protocol::names::UNREGISTERED_ID;
-use prost::Message;
 
 use super::messages::common::{BlockGrant, DatanodeInfo, ExtendedBlock, Token, UserIds};
 use super::messages::namenode::LocatedBlock;
@@ -68,7 +67,7 @@ impl Block {
     pub(super) fn located(
         &self,
         fs: &FileSystem,
-        grant: &BlockGrant,
+        token: Token,
         locations: Vec<DatanodeInfo>,
     ) -> LocatedBlock {
         LocatedBlock {
@@ -80,11 +79,7 @@ impl Block {
             },
             offset: self.offset,
             corrupt: false,
-            token: Token {
-                identifier: grant.encode_to_vec(),
-                kind: "CAIRN_BLOCK".to_owned(),
-                ..Token::default()
-            },
+            token,
             is_cached: vec![false; locations.len()],
             storage_types: vec![DISK; locations.len()],
             storage_ids: locations
@@ -100,7 +95,7 @@ impl Block {
     pub(super) async fn leased_file(&self, user: &User) -> Result<Attributes> {
         // The lease is the right to write, wherever the file has moved.
         let file = user
-            .gateway_fs
+            .lease_fs()
             .stat(self.inode)
             .await
             .map_err(|error| user.fail(error))?;
@@ -112,6 +107,21 @@ impl Block {
 }
 
 impl BlockGrant {
+    pub(super) fn caller(&self) -> Caller {
+        let unregistered = UserIds {
+            uid: UNREGISTERED_ID,
+            gid: UNREGISTERED_ID,
+            groups: Vec::new(),
+        };
+        let UserIds { uid, gid, groups } = self.ids.clone().unwrap_or(unregistered);
+        Caller {
+            uid,
+            gid,
+            groups,
+            ..Caller::default()
+        }
+    }
+
     pub(super) fn new(user: &User, version: u64, first_location: String) -> Self {
         let caller = &user.caller;
         Self {

@@ -21,6 +21,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(480);
 /// How long a peer may take to send the rest of a large frame, while others wait for its memory.
 const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a refused peer may take to close its side.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Returns the length of the frame that the bytes begin with, as soon as they show it.
 pub(super) type Framing = fn(&[u8]) -> io::Result<Option<usize>>;
 
@@ -28,6 +31,19 @@ pub(super) type Framing = fn(&[u8]) -> io::Result<Option<usize>>;
 pub(super) struct Frame {
     pub(super) bytes: Bytes,
     _permit: Option<OwnedSemaphorePermit>,
+}
+
+/// A stream of bytes.
+pub(super) trait Source {
+    /// Appends up to `limit` bytes to a buffer that has room for them. Returns their number, which
+    /// is 0 at the end of the stream. Cancel-safe.
+    async fn append_to(&mut self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize>;
+}
+
+impl<R: AsyncRead + Unpin> Source for R {
+    async fn append_to(&mut self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
+        self.read_buf(&mut buffer.limit(limit)).await
+    }
 }
 
 /// The receiving half of a connection.
@@ -40,7 +56,7 @@ pub(super) struct Input<R> {
     permit: Option<(OwnedSemaphorePermit, Instant)>,
 }
 
-impl<R: AsyncRead + Unpin> Input<R> {
+impl<R: Source> Input<R> {
     pub(super) fn new(stream: R, budget: Arc<Semaphore>) -> Self {
         Self {
             stream,
@@ -48,6 +64,36 @@ impl<R: AsyncRead + Unpin> Input<R> {
             budget,
             permit: None,
         }
+    }
+
+    pub(super) fn with_budget(self, budget: Arc<Semaphore>) -> Self {
+        Self { budget, ..self }
+    }
+
+    /// Like [`Source::append_to`], for the bytes after the last frame.
+    pub(super) async fn append_unframed(
+        &mut self,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> io::Result<usize> {
+        if self.buffer.is_empty() {
+            return self.stream.append_to(buffer, limit).await;
+        }
+        let count = self.buffer.len().min(limit);
+        buffer.extend_from_slice(&self.buffer.split_to(count));
+        Ok(count)
+    }
+
+    /// Discards input until the peer closes, for a moment at most. Closing with unread input resets
+    /// the connection, which can discard a refusal that is on its way.
+    pub(super) async fn linger(mut self) {
+        let mut buffer = BytesMut::with_capacity(4096);
+        let discarding = async {
+            while let Ok(1..) = self.stream.append_to(&mut buffer, 4096).await {
+                buffer.clear();
+            }
+        };
+        let _ = timeout(LINGER_TIMEOUT, discarding).await;
     }
 
     /// The next frame; `None` if the peer closed the connection between frames. Cancel-safe.
@@ -76,8 +122,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
             // The spare room takes the header of the next frame, which saves a system call.
             let wanted = length.unwrap_or(0).saturating_sub(self.buffer.len()) + 4096;
             self.buffer.reserve(wanted);
-            let mut room = (&mut self.buffer).limit(wanted);
-            let read = self.stream.read_buf(&mut room);
+            let read = self.stream.append_to(&mut self.buffer, wanted);
             let count = match &self.permit {
                 Some((_, deadline)) => timeout_at(*deadline, read).await??,
                 None => read.await?,
@@ -125,6 +170,11 @@ pub(super) fn delimited(bytes: &[u8]) -> io::Result<Option<usize>> {
         }
     }
     Ok(None)
+}
+
+/// The same for a length that is a big-endian `u32`.
+pub(super) fn length_prefixed(bytes: &[u8]) -> Option<usize> {
+    Some(4 + u32::from_be_bytes(*bytes.first_chunk()?) as usize)
 }
 
 /// Decodes a message that is preceded by its length, and advances past it.

@@ -3,8 +3,11 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use cairn_daemon::config::HdfsProtection;
 use tokio::sync::Semaphore;
 
+use super::keys::KeyCache;
+use super::rpc::Logins;
 use super::transfer::Readers;
 use crate::monitor::Monitor;
 
@@ -16,6 +19,10 @@ pub(crate) struct HdfsState {
     readers: Readers,
     /// One permit for each byte of [`HDFS_FRAMES_BYTES_MAX`].
     hdfs_frames: Arc<Semaphore>,
+    /// The same for SASL messages, which are read while the frame inside them holds its share.
+    wrapped_frames: Arc<Semaphore>,
+    keys: KeyCache,
+    logins: Logins,
 }
 
 impl HdfsState {
@@ -23,6 +30,9 @@ impl HdfsState {
         Self {
             monitor,
             readers: Readers::default(),
+            keys: KeyCache::default(),
+            logins: Logins::default(),
+            wrapped_frames: Arc::new(Semaphore::new(HDFS_FRAMES_BYTES_MAX)),
             hdfs_frames: Arc::new(Semaphore::new(HDFS_FRAMES_BYTES_MAX)),
         }
     }
@@ -33,6 +43,28 @@ impl HdfsState {
 
     pub(crate) fn hdfs_frames(&self) -> &Arc<Semaphore> {
         &self.hdfs_frames
+    }
+
+    pub(super) fn wrapped_frames(&self) -> &Arc<Semaphore> {
+        &self.wrapped_frames
+    }
+
+    pub(super) fn keys(&self) -> &KeyCache {
+        &self.keys
+    }
+
+    pub(super) fn logins(&self) -> &Logins {
+        &self.logins
+    }
+
+    /// Whether `privacy` is the only protection. Clients are then told to encrypt, whatever their settings.
+    pub(super) fn encrypts_all_data(&self) -> bool {
+        self.wants_tokens()
+            && self
+                .settings()
+                .hdfs_protection
+                .iter()
+                .all(|it| *it == HdfsProtection::Privacy)
     }
 }
 

@@ -30,7 +30,7 @@ messages! {
         1 required message id: DatanodeId,
         8 optional string rack: Option<String>,
     }
-    /// Cairn's own: the identifier of a block token. It proves nothing.
+    /// Cairn's own: the identifier of a block token without security. It proves nothing.
     BlockGrant {
         1 required string user: String,
         2 required uint64 version: u64,

@@ -27,5 +27,6 @@ pub(super) mod common;
 pub(super) mod erasure_coding;
 pub(super) mod namenode;
 pub(super) mod rpc;
+pub(super) mod security;
 pub(super) mod snapshots;
 pub(super) mod transfer;

@@ -284,6 +284,7 @@ messages! {
         3 required uint32 write_packet_size: u32,
         4 required uint32 replication: u32,
         5 required uint32 file_buffer_size: u32,
+        6 optional bool encrypts_data: Option<bool>,
         8 optional int32 checksum_type: Option<i32>,
         9 optional string key_provider: Option<String>,
         10 required uint32 storage_policy: u32,

@@ -31,5 +31,14 @@ messages! {
     }
     SaslMessage {
         2 required int32 state: i32,
+        3 optional bytes token: Option<Buffer>,
+        4 repeated message methods: Vec<SaslMethod>,
+    }
+    SaslMethod {
+        1 required string method: String,
+        2 required string mechanism: String,
+        3 required string protocol: String,
+        4 required string server_id: String,
+        5 optional bytes challenge: Option<Buffer>,
     }
 }

@@ -6,6 +6,7 @@ use super::common::{DatanodeInfo, ExtendedBlock, Token};
 pub(crate) const SUCCESS: i32 = 0;
 pub(crate) const ERROR: i32 = 1;
 pub(crate) const ERROR_CHECKSUM: i32 = 2;
+pub(crate) const ERROR_ACCESS_TOKEN: i32 = 5;
 pub(crate) const OOB_RESTART: i32 = 8;
 
 messages! {
@@ -32,6 +33,9 @@ messages! {
         4 required int32 stage: i32,
         6 required uint64 min_bytes_received: u64,
         9 required message checksum: Checksum,
+    }
+    TransferBlock {
+        1 required message header: ClientHeader,
     }
     ChecksumOptions {
         1 optional int32 kind: Option<i32>,

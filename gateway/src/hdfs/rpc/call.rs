@@ -8,26 +8,31 @@ use bytes::Bytes;
 use cairn_client::normalise;
 use cairn_daemon::config::GatewayFollower;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::common::Attributes;
+use cairn_protocol::messages::login::LoginGrant;
 use md5::{Digest, Md5};
 use tokio::time::Instant;
 
+use super::login::Identity;
 use super::methods::{Kind, METHODS, dispatch};
 use crate::hadoop::{Exception, Refusal, Result, User, shown};
 use crate::hdfs::HdfsState;
+use crate::hdfs::block_token::{BlockTokens, Mode};
 use crate::hdfs::connection::decode;
 use crate::hdfs::locations::Gateways;
+use crate::hdfs::messages::common::BlockGrant;
 use crate::hdfs::messages::rpc::{MethodHeader, RpcRequestHeader};
 use crate::request::{Entry, Who, auth};
 
 /// A call as it arrived.
 pub(super) struct Request {
     shared: Arc<HdfsState>,
-    user: String,
+    user: Arc<Identity>,
     from: SocketAddr,
     method: MethodHeader,
     message: Bytes,
     /// The client id and the call id, which a retry repeats; `None` if the client has no id.
-    identity: Option<Vec<u8>>,
+    retry_id: Option<Vec<u8>>,
     is_java: bool,
 }
 
@@ -35,6 +40,10 @@ pub(super) struct Request {
 pub(super) struct Call {
     pub(super) state: Arc<HdfsState>,
     pub(super) user: User,
+    /// `None` without security.
+    pub(super) login: Option<Arc<LoginGrant>>,
+    /// The connection was authenticated by Kerberos.
+    pub(super) has_ticket: bool,
     pub(super) from: SocketAddr,
     /// The client is Hadoop's own, the only one that counts its retries.
     pub(super) is_java: bool,
@@ -82,6 +91,15 @@ impl Call {
         Ok(user)
     }
 
+    pub(super) async fn block_tokens(
+        &self,
+        file: &Attributes,
+        grant: BlockGrant,
+        mode: Mode,
+    ) -> Result<BlockTokens> {
+        BlockTokens::new(&self.state, self.login.as_deref(), file, grant, mode).await
+    }
+
     pub(super) async fn gateways(&self) -> Result<Gateways> {
         Gateways::new(&self.user, self.from.ip()).await
     }
@@ -90,18 +108,18 @@ impl Call {
 impl Request {
     pub(super) fn new(
         shared: &Arc<HdfsState>,
-        user: &str,
+        user: &Arc<Identity>,
         from: SocketAddr,
         header: &RpcRequestHeader,
         mut body: Bytes,
     ) -> io::Result<Self> {
         Ok(Self {
             shared: Arc::clone(shared),
-            user: user.to_owned(),
+            user: Arc::clone(user),
             from,
             method: decode(&mut body)?,
             message: body,
-            identity: (header.client_id.len() == 16)
+            retry_id: (header.client_id.len() == 16)
                 .then(|| [header.client_id.as_slice(), &header.call_id.to_be_bytes()].concat()),
             is_java: header.retry_count.is_some_and(|count| count >= 0),
         })
@@ -122,7 +140,7 @@ impl Request {
         };
         let result = result.map_err(|refusal| match name {
             // The request key makes a retry safe.
-            _ if refusal.exception == Exception::OutcomeUnknown && self.identity.is_some() => {
+            _ if refusal.exception == Exception::OutcomeUnknown && self.retry_id.is_some() => {
                 Refusal::new(Exception::Retriable, refusal.message)
             }
             "create" | "mkdirs" | "rename" | "rename2" => refusal,
@@ -135,6 +153,7 @@ impl Request {
             .hdfs
             .request(name, failed.map(Exception::name), took);
         if kind == Kind::Change
+            || (kind == Kind::Token && self.shared.wants_tokens())
             || matches!(
                 failed,
                 Some(
@@ -148,10 +167,11 @@ impl Request {
                 .split_first()
                 .map_or(("", &[][..]), |(path, others)| (path, others));
             let destination = others.join(",");
+            let (user, real_user) = self.user.names();
             let entry = Entry {
-                real_user: None,
                 time_ms: self.shared.now_ms(),
-                user: &self.user,
+                user: &user,
+                real_user: real_user.as_deref(),
                 from: self.from,
                 operation: name,
                 path,
@@ -171,18 +191,26 @@ impl Request {
         if settings.follower == GatewayFollower::Standby && shared.leads() == Some(false) {
             return Err(Refusal::standby(name));
         }
-        let who = auth::named(shared, self.user.clone()).await?;
+        let (who, login) = match &*self.user {
+            Identity::Claimed(name) => (auth::named(shared, name.clone()).await?, None),
+            Identity::Token(login) | Identity::Kerberos(login, _) => {
+                let grant = login.grant();
+                (Who::of(&grant), Some(grant))
+            }
+        };
         shared.admit(&who)?;
         let mut user = User::new(shared, who.name, who.caller).await?;
-        if let Some(identity) = self.identity.as_ref().filter(|_| kind == Kind::Change) {
+        if let Some(retry_id) = self.retry_id.as_ref().filter(|_| kind == Kind::Change) {
             // With the message in the key, a client that reuses its ids gets no other call's outcome.
             let key = Md5::new()
-                .chain_update(identity)
+                .chain_update(retry_id)
                 .chain_update(name)
                 .chain_update(&self.message);
             user.request_key = Some(key.finalize().into());
         }
         Ok(Call {
+            login,
+            has_ticket: matches!(*self.user, Identity::Kerberos(..)),
             state: Arc::clone(shared),
             user,
             from: self.from,

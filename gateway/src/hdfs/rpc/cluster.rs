@@ -30,6 +30,7 @@ pub(super) async fn server_defaults(call: &mut Call, (): ()) -> Result<ServerDef
         write_packet_size: 64 << 10,
         replication: settings.replication,
         file_buffer_size: 4096,
+        encrypts_data: call.state.encrypts_all_data().then_some(true),
         checksum_type: Some(CHECKSUM_CRC32C),
         key_provider: Some(String::new()),
         storage_policy: HOT_ID,
@@ -137,7 +138,7 @@ pub(super) async fn empty_page(_: &mut Call, (): ()) -> Result<EmptyPageReply> {
     Ok(EmptyPageReply { has_more: false })
 }
 
-/// An empty answer: there is no such key, token or zone, no datanode is marked as slow, and
+/// An empty answer: there is no such zone, no datanode is marked as slow, and
 /// every read is linearizable. Gateways report bad replicas themselves.
 pub(super) async fn nothing(_: &mut Call, (): ()) -> Result<()> {
     Ok(())

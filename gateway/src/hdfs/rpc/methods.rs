@@ -8,7 +8,7 @@ use prost::Message;
 use super::call::Call;
 use super::{
     batched_listing, cluster, datanode_report, erasure_coding, file_reports, metadata, names,
-    policies, query, snapshots, summary, unserved, write,
+    policies, query, snapshots, summary, tokens, unserved, write,
 };
 use crate::hadoop::{Exception, Refusal, Result};
 use crate::hdfs::connection::decode;
@@ -27,6 +27,8 @@ fn protocol_of(method: &str) -> &'static str {
 pub(super) enum Kind {
     Change,
     Query,
+    /// A change on a secured cluster, and without effect on any other.
+    Token,
 }
 
 /// Declares `METHODS` and `dispatch` from one table.
@@ -132,8 +134,10 @@ methods! {
     "getSnapshotListing" Query snapshots::list,
     "getSnapshotDiffReport" Query snapshots::diff,
     "getSnapshotDiffReportListing" Query snapshots::diff_listing,
-    "getDelegationToken" Query cluster::nothing,
-    "getDataEncryptionKey" Query cluster::nothing,
+    "getDelegationToken" Token tokens::get,
+    "renewDelegationToken" Token tokens::renew,
+    "cancelDelegationToken" Token tokens::cancel,
+    "getDataEncryptionKey" Query tokens::encryption_key,
     "reportBadBlocks" Query cluster::nothing,
     "msync" Query cluster::nothing,
 }

@@ -1,17 +1,14 @@
-//! A connection of Hadoop RPC: its preamble, its context, and calls that run concurrently.
-//!
-//! ```text
-//! preamble  "hrpc", version: u8 = 9, service class: u8, authentication: u8
-//! request   length: u32, RpcRequestHeader, MethodHeader, message    (each after its varint length)
-//! response  length: u32, RpcResponseHeader, message
-//! ```
+//! A connection of Hadoop RPC: its handshake, its context, and calls that run concurrently.
 
 mod batched_listing;
 mod call;
 mod cluster;
 mod datanode_report;
 mod erasure_coding;
+mod fatal;
 mod file_reports;
+pub(super) mod handshake;
+mod login;
 mod metadata;
 mod methods;
 mod names;
@@ -19,64 +16,64 @@ mod policies;
 mod query;
 mod snapshots;
 mod summary;
+mod tokens;
 mod unserved;
+mod wire;
 mod write;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use cairn_protocol::net::TcpStream;
 use prost::Message;
-use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use self::call::Request;
-use super::connection::{Input, decode, malformed, send};
-use super::messages::rpc::{ConnectionContext, RpcRequestHeader, RpcResponseHeader, SaslMessage};
+use self::fatal::Fatal;
+pub(super) use self::login::Logins;
+use self::login::{Identity, Proof};
+use self::wire::{CONTEXT_CALL, PING_CALL, SASL_CALL, preamble, request, response};
+use super::HdfsState;
+use super::channel::{Inbound, PlainChannel, Protection};
+use super::connection::{Frame, Input, decode, malformed, send};
+use super::messages::rpc::{ConnectionContext, RpcRequestHeader, SaslMessage};
+use crate::connections::body_patience;
 use crate::error::GatewayError;
-use crate::hadoop::{Exception, Refusal};
-use crate::hdfs::HdfsState;
-
-const VERSION: u8 = 9;
 
 /// Calls of one connection that run, or whose responses wait to be sent.
 const CALLS_MAX: usize = 64;
 
-/// The largest request: a concat of 1,024 paths of 4 KiB.
-const REQUEST_BYTES_MAX: usize = 5 << 20;
-
-/// Call ids with a fixed meaning.
-const INVALID_CALL: i32 = -1;
-const CONTEXT_CALL: i32 = -3;
-const PING_CALL: i32 = -4;
-const SASL_CALL: i32 = -33;
-
-/// `RpcStatusProto`.
-const SUCCESS: i32 = 0;
-const ERROR: i32 = 1;
-const FATAL: i32 = 2;
-
-/// `RpcErrorCodeProto`.
-const ERROR_APPLICATION: i32 = 1;
-const ERROR_NO_SUCH_METHOD: i32 = 2;
-const FATAL_INVALID_HEADER: i32 = 12;
-
 /// Serves a connection to its end. Calls that have begun run to their end in any case.
 pub(super) async fn serve(
-    shared: &Arc<HdfsState>,
+    state: &Arc<HdfsState>,
     stream: TcpStream,
     from: SocketAddr,
 ) -> io::Result<()> {
-    let (input, mut output) = tokio::io::split(stream);
+    let mut channel = PlainChannel::new(state, stream);
+    let opening = timeout(state.settings().idle_timeout, open(state, &mut channel));
+    let (proof, protection) = match opening.await? {
+        Ok(opened) => opened,
+        Err(fatal) => {
+            send(&mut channel.output, fatal.report(state, from).as_slice()).await?;
+            channel.input.linger().await;
+            return Ok(());
+        }
+    };
+    let (input, mut output) = channel.protect(state, protection);
     let (responses, mut ready) = mpsc::channel(CALLS_MAX);
+    let mut receiver = Receiver {
+        state,
+        from,
+        input,
+        responses,
+    };
     let receiving = async move {
-        let input = Input::new(input, Arc::clone(shared.hdfs_frames()));
-        if let Err(error) = receive(shared, input, from, &responses).await {
+        if let Err(fatal) = receiver.run(proof).await {
             // If this fails, the connection is broken as well.
-            let _ = responses.send(fatal(&error)).await;
+            let _ = receiver.responses.send(fatal.report(state, from)).await;
+            receiver.input.linger().await;
         }
         Ok(())
     };
@@ -87,190 +84,109 @@ pub(super) async fn serve(
             {
                 response.extend(next);
             }
-            send(&mut output, response.as_slice()).await?;
+            output.send(response.as_slice()).await?;
         }
         Ok(())
     };
     tokio::try_join!(receiving, sending).map(drop)
 }
 
-async fn receive(
-    shared: &Arc<HdfsState>,
-    mut input: Input<impl AsyncRead + Unpin>,
+async fn open(state: &HdfsState, channel: &mut PlainChannel) -> Result<(Proof, Protection), Fatal> {
+    match *channel.expect(preamble).await? {
+        [.., auth_protocol] if state.wants_tokens() => {
+            handshake::accept(state, channel, auth_protocol).await
+        }
+        _ => Ok((Proof::None, Protection::Plain)),
+    }
+}
+
+/// The receiving half of a connection after its handshake.
+struct Receiver<'a> {
+    state: &'a Arc<HdfsState>,
     from: SocketAddr,
-    responses: &mpsc::Sender<Vec<u8>>,
-) -> io::Result<()> {
-    let idle = shared.settings().idle_timeout;
-    timeout(idle, input.next(preamble)).await??;
-    let mut user = None;
-    loop {
-        let slot = responses
-            .clone()
-            .reserve_owned()
-            .await
-            .map_err(io::Error::other)?;
-        let frame =
-            match timeout(crate::connections::body_patience(idle), input.next(request)).await {
-                Ok(frame) => frame?,
-                Err(_) => None,
-            };
-        let Some(frame) = frame else {
+    input: Input<Inbound>,
+    responses: mpsc::Sender<Vec<u8>>,
+}
+
+impl Receiver<'_> {
+    async fn run(&mut self, proof: Proof) -> Result<(), Fatal> {
+        let Some(context) = self.context().await? else {
             return Ok(());
         };
-        let mut body = frame.bytes.slice(4..);
-        let header: RpcRequestHeader = decode(&mut body)?;
-        match (header.call_id, &user) {
-            (PING_CALL, _) => {}
-            // State 0 is success: the client falls back to simple authentication.
-            (SASL_CALL, None) => drop(slot.send(response(
-                &header,
-                Ok(SaslMessage::default().encode_length_delimited_to_vec()),
-            ))),
-            (CONTEXT_CALL, None) => {
-                user = Some(user_of(&mut body, &shared.settings().default_user)?)
+        let (state, user) = (self.state, context.user.unwrap_or_default());
+        let identity = Arc::new(Identity::establish(state, proof, user, self.from.ip()).await?);
+        tokio::select! {
+            biased;
+            // The client reconnects, and must then authenticate again.
+            () = identity.keep_alive(state) => Ok(()),
+            result = self.start_calls(&identity) => Ok(result?),
+        }
+    }
+
+    async fn context(&mut self) -> io::Result<Option<ConnectionContext>> {
+        while let Some((header, mut frame)) = self.next().await? {
+            match header.call_id {
+                PING_CALL => {}
+                CONTEXT_CALL => return decode(&mut frame.bytes).map(Some),
+                // State 0 is success: the client falls back to simple authentication.
+                SASL_CALL if !self.state.wants_tokens() => {
+                    let success = SaslMessage::default().encode_length_delimited_to_vec();
+                    self.responses
+                        .send(response(&header, Ok(success)))
+                        .await
+                        .map_err(io::Error::other)?;
+                }
+                id => return Err(out_of_place(id)),
             }
-            (0.., Some(user)) => {
-                let request = Request::new(shared, user, from, &header, body)?;
-                shared.tasks().request("hdfs call", async move {
-                    slot.send(response(&header, request.run().await));
-                    drop(frame);
-                    Ok::<(), GatewayError>(())
-                });
-            }
-            (id, _) => {
-                return Err(malformed(format!(
-                    "call {id} is out of place: one connection context precedes all calls"
-                )));
+        }
+        Ok(None)
+    }
+
+    /// Cancel-safe.
+    async fn start_calls(&mut self, identity: &Arc<Identity>) -> io::Result<()> {
+        loop {
+            let slot = self.responses.clone().reserve_owned().await;
+            let slot = slot.map_err(io::Error::other)?;
+            let Some((header, frame)) = self.next().await? else {
+                return Ok(());
+            };
+            match header.call_id {
+                PING_CALL => {}
+                0.. => {
+                    let request = Request::new(
+                        self.state,
+                        identity,
+                        self.from,
+                        &header,
+                        frame.bytes.clone(),
+                    )?;
+                    self.state.tasks().request("hdfs call", async move {
+                        slot.send(response(&header, request.run().await));
+                        drop(frame);
+                        Ok::<(), GatewayError>(())
+                    });
+                }
+                id => return Err(out_of_place(id)),
             }
         }
     }
-}
 
-fn preamble(bytes: &[u8]) -> io::Result<Option<usize>> {
-    match bytes {
-        [b'h', b'r', b'p', b'c', VERSION, ..] => Ok(Some(7)),
-        [_, _, _, _, _, ..] => Err(malformed(
-            "this port speaks Hadoop RPC version 9, for hdfs://",
-        )),
-        _ => Ok(None),
-    }
-}
-
-fn request(bytes: &[u8]) -> io::Result<Option<usize>> {
-    match bytes
-        .first_chunk()
-        .map(|length| u32::from_be_bytes(*length) as usize)
-    {
-        Some(length) if length > REQUEST_BYTES_MAX => Err(malformed(format!(
-            "a request of {length} bytes, at most {REQUEST_BYTES_MAX} are allowed"
-        ))),
-        length => Ok(length.map(|length| 4 + length)),
-    }
-}
-
-fn user_of(body: &mut Bytes, default: &str) -> io::Result<String> {
-    let user = decode::<ConnectionContext>(body)?.user.unwrap_or_default();
-    let name = user
-        .effective_user
-        .filter(|name| !name.is_empty())
-        .or(user.real_user);
-    match name {
-        Some(name) if name.len() > 255 => Err(malformed("a user name of more than 255 bytes")),
-        name => Ok(name.unwrap_or_else(|| default.to_owned())),
-    }
-}
-
-/// `result` is a message with its length.
-fn response(request: &RpcRequestHeader, result: Result<Vec<u8>, Refusal>) -> Vec<u8> {
-    let mut header = RpcResponseHeader {
-        call_id: request.call_id.cast_unsigned(),
-        status: SUCCESS,
-        version: Some(VERSION.into()),
-        client_id: Some(request.client_id.clone()),
-        retry_count: request.retry_count,
-        ..RpcResponseHeader::default()
-    };
-    let body = result.unwrap_or_else(|refusal| {
-        // The client may reach the leader through another namenode.
-        let exception = match refusal.exception {
-            Exception::Retriable => Exception::Standby,
-            other => other,
+    /// The header of the next request and the rest of its frame; `None` if the client is gone or idle.
+    async fn next(&mut self) -> io::Result<Option<(RpcRequestHeader, Frame)>> {
+        let idle = body_patience(self.state.settings().idle_timeout);
+        let Some(mut frame) = timeout(idle, self.input.next(request))
+            .await
+            .unwrap_or(Ok(None))?
+        else {
+            return Ok(None);
         };
-        header.status = ERROR;
-        header.exception_class = Some(exception.class().to_owned());
-        header.error_message = Some(refusal.message);
-        header.error_code = Some(if exception == Exception::NoSuchMethod {
-            ERROR_NO_SUCH_METHOD
-        } else {
-            ERROR_APPLICATION
-        });
-        Vec::new()
-    });
-    framed(&header, &body)
+        frame.bytes = frame.bytes.slice(4..);
+        Ok(Some((decode(&mut frame.bytes)?, frame)))
+    }
 }
 
-/// The last response of a connection.
-fn fatal(error: &io::Error) -> Vec<u8> {
-    let header = RpcResponseHeader {
-        call_id: INVALID_CALL.cast_unsigned(),
-        status: FATAL,
-        version: Some(VERSION.into()),
-        exception_class: Some("org.apache.hadoop.ipc.RpcServerException".to_owned()),
-        error_message: Some(error.to_string()),
-        error_code: Some(FATAL_INVALID_HEADER),
-        ..RpcResponseHeader::default()
-    };
-    framed(&header, &[])
-}
-
-fn framed(header: &RpcResponseHeader, body: &[u8]) -> Vec<u8> {
-    let header = header.encode_length_delimited_to_vec();
-    let length = (header.len() + body.len()) as u32;
-    [&length.to_be_bytes(), header.as_slice(), body].concat()
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use proptest::prelude::{any, proptest};
-
-    use super::{
-        REQUEST_BYTES_MAX, RpcRequestHeader, decode, preamble, request, response, user_of,
-    };
-    use crate::hdfs::connection::tests::seeded;
-
-    /// Trap 15: the call id is zigzag-encoded in the request only, and the client id comes back.
-    #[test]
-    fn a_response_is_golden() {
-        let mut bytes = Bytes::from_static(&[8, 0x18, 6, 0x22, 2, 0xaa, 0xbb, 0x28, 0]);
-        let header: RpcRequestHeader = decode(&mut bytes).unwrap();
-        let golden = [
-            0, 0, 0, 14, 12, 0x08, 3, 0x10, 0, 0x18, 9, 0x3a, 2, 0xaa, 0xbb, 0x40, 0, 0,
-        ];
-        assert_eq!(response(&header, Ok(vec![0])), golden);
-    }
-
-    #[test]
-    fn another_protocol_is_named_as_such() {
-        assert_eq!(preamble(b"hrpc\x09").unwrap(), Some(7));
-        assert!(
-            preamble(b"GET / HTTP")
-                .unwrap_err()
-                .to_string()
-                .contains("Hadoop RPC")
-        );
-    }
-
-    proptest! {
-        #![proptest_config(seeded())]
-        #[test]
-        fn any_bytes_give_a_bounded_frame_or_an_error(bytes in any::<Vec<u8>>()) {
-            if let Ok(Some(length)) = request(&bytes) {
-                assert!((4..=4 + REQUEST_BYTES_MAX).contains(&length));
-            }
-            if let Ok(user) = user_of(&mut bytes.into(), "dr.who") {
-                assert!(user.len() <= 255);
-            }
-        }
-    }
+fn out_of_place(id: i32) -> io::Error {
+    malformed(format!(
+        "call {id} is out of place: one connection context precedes all calls"
+    ))
 }

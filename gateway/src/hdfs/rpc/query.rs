@@ -12,6 +12,7 @@ use crate::hadoop::{
     self, Exception, FileType, PAGE_ENTRIES, Refusal, Result, from_java_name, shown, to_java_name,
 };
 use crate::hdfs::block::{Block, READ_STAMP};
+use crate::hdfs::block_token::Mode;
 use crate::hdfs::messages::common::BlockGrant;
 use crate::hdfs::messages::namenode::{
     BlockLocationsReply, BlockLocationsRequest, BooleanReply, FileStatus, Listing, ListingReply,
@@ -198,6 +199,7 @@ pub(super) async fn block_locations(
 async fn located_blocks(call: &Call, located: &BlockLocations) -> Result<LocatedBlocks> {
     let (file, fs, gateways) = (&located.attributes, &call.user.fs, call.gateways().await?);
     let grant = BlockGrant::new(&call.user, file.version, String::new());
+    let tokens = call.block_tokens(file, grant, Mode::Read).await?;
     let first = |block: &cairn_client::BlockLocation| {
         gateways.for_reading(&block.datanodes, 1).into_iter().next()
     };
@@ -211,23 +213,27 @@ async fn located_blocks(call: &Call, located: &BlockLocations) -> Result<Located
             length,
             stamp: READ_STAMP,
         };
-        block.located(fs, &grant, gateways.for_reading(holders, file.replication))
+        Ok(block.located(
+            fs,
+            tokens.issue(block)?,
+            gateways.for_reading(holders, file.replication),
+        ))
     };
     let blocks: Vec<_> = located
         .blocks
         .iter()
         .map(|it| block(it.offset, it.length, &it.datanodes))
-        .collect();
+        .collect::<Result<_>>()?;
     let last_block = file.size.checked_sub(1).map(|last_byte| {
         let offset = last_byte - last_byte % fs.block_size(file);
         let known = blocks.last().filter(|last| last.offset == offset).cloned();
-        known.unwrap_or_else(|| block(offset, file.size - offset, &[]))
+        known.map_or_else(|| block(offset, file.size - offset, &[]), Ok)
     });
     Ok(LocatedBlocks {
         file_length: file.size,
         blocks,
         under_construction: file.lease.is_some(),
-        last_block,
+        last_block: last_block.transpose()?,
         is_last_block_complete: true,
     })
 }

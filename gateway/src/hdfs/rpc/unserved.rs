@@ -37,9 +37,6 @@ fn method_advice(method: &str) -> Option<&'static str> {
         "metaSave" => "use `dfs status` and `dfs fsck`",
         "setBalancerBandwidth" => "use `dfs admin settings background_bandwidth=RATE`",
         "getCurrentEditLogTxid" | "getEditsFromTxid" => "to follow changes, use `dfs watch`",
-        "renewDelegationToken" | "cancelDelegationToken" => {
-            "hdfs:// has no tokens; for those of WebHDFS, use `dfs token renew` or `dfs token revoke`"
-        }
         "satisfyStoragePolicy" => "data moves automatically; see `dfs storage status`",
         "addCacheDirective"
         | "modifyCacheDirective"
@@ -63,7 +60,7 @@ fn protocol_advice(protocol: &str) -> Option<&'static str> {
             "the namenodes elect their leader; use `dfs namenode list` or `dfs namenode transfer`"
         }
         "RefreshUserMappingsProtocol" => {
-            "Cairn looks users and groups up again every 10 seconds, and has no proxy user lists"
+            "Cairn looks users and groups up again every 10 seconds, and reads its proxy users when a namenode starts"
         }
         "ReconfigurationProtocol"
         | "GenericRefreshProtocol"

@@ -15,6 +15,7 @@ use crate::hadoop::{
     Exception, Refusal, ReservedPath, Result, check_replication, lease_holder, shown,
 };
 use crate::hdfs::block::{Block, check_lease};
+use crate::hdfs::block_token::Mode;
 use crate::hdfs::messages::common::{BlockGrant, DatanodeInfo};
 use crate::hdfs::messages::namenode::{
     AbandonBlockRequest, AddBlockRequest, AdditionalDatanodeRequest, AppendReply, BlockReply,
@@ -122,7 +123,7 @@ async fn leased_file(
 ) -> Result<(Attributes, u64)> {
     let user = &call.user;
     let file = user
-        .gateway_fs
+        .lease_fs()
         .stat(place)
         .await
         .map_err(|error| user.fail(error))?;
@@ -133,16 +134,25 @@ async fn leased_file(
     Ok((file, number))
 }
 
-fn block_reply(
+async fn block_reply(
     call: &Call,
+    file: &Attributes,
     block: Block,
     first_location: String,
     locations: Vec<DatanodeInfo>,
-) -> BlockReply {
-    let grant = BlockGrant::new(&call.user, 0, first_location);
-    BlockReply {
-        block: block.located(&call.user.fs, &grant, locations),
-    }
+) -> Result<BlockReply> {
+    let (fs, grant) = (
+        &call.user.fs,
+        BlockGrant::new(&call.user, 0, first_location),
+    );
+    let tokens = call.block_tokens(file, grant, Mode::Write).await?;
+    let token = tokens.issue(Block {
+        length: fs.block_size(file),
+        ..block
+    })?;
+    Ok(BlockReply {
+        block: block.located(fs, token, locations),
+    })
 }
 
 pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Result<BlockReply> {
@@ -202,7 +212,7 @@ pub(super) async fn add_block(call: &mut Call, request: AddBlockRequest) -> Resu
         length: 0,
         stamp,
     };
-    Ok(block_reply(call, block, first, locations))
+    block_reply(call, &file, block, first, locations).await
 }
 
 pub(super) async fn abandon_block(call: &mut Call, request: AbandonBlockRequest) -> Result<()> {
@@ -218,7 +228,7 @@ pub(super) async fn additional_datanode(
     request: AdditionalDatanodeRequest,
 ) -> Result<BlockReply> {
     let block = Block::decode(&call.user.fs, &request.block)?;
-    block.leased_file(&call.user).await?;
+    let file = block.leased_file(&call.user).await?;
     let (gateways, mut locations) = (call.gateways().await?, request.existing);
     let wanted = locations.len() + request.count as usize;
     let avoided = [locations.as_slice(), &request.excluded].concat();
@@ -226,7 +236,7 @@ pub(super) async fn additional_datanode(
     // The last location receives no data, so even one that has failed will do.
     let spare = gateways.for_writing(&locations, &[], wanted - locations.len());
     locations.extend(spare);
-    Ok(block_reply(call, block, String::new(), locations))
+    block_reply(call, &file, block, String::new(), locations).await
 }
 
 /// The generation stamp stays: the lease is the only fence.
@@ -236,6 +246,7 @@ pub(super) async fn update_block(
 ) -> Result<BlockReply> {
     let block = Block::decode(&call.user.fs, &request.block)?;
     let mut file = block.leased_file(&call.user).await?;
+    let reply = block_reply(call, &file, block, String::new(), Vec::new()).await?;
     // An acknowledgement carries no cause, so this is where a writer learns of a quota or a full cluster.
     let written = file.size.saturating_sub(block.offset);
     file.block_size = call
@@ -251,7 +262,7 @@ pub(super) async fn update_block(
             .check_block_fits(&file, subject.as_bytes())
             .await?;
     }
-    Ok(block_reply(call, block, String::new(), Vec::new()))
+    Ok(reply)
 }
 
 pub(super) async fn update_pipeline(call: &mut Call, request: UpdatePipelineRequest) -> Result<()> {
@@ -267,7 +278,7 @@ pub(super) async fn update_pipeline(call: &mut Call, request: UpdatePipelineRequ
 pub(super) async fn fsync(call: &mut Call, request: FsyncRequest) -> Result<()> {
     let place = open_file(call, &request.path, None, request.file_id).await?;
     let (file, _) = leased_file(call, place, &request.client, None).await?;
-    let fs = &call.user.gateway_fs;
+    let fs = call.user.lease_fs();
     let length = request.last_block_length.unwrap_or(0).cast_unsigned();
     if file.size == 0 || (1..fs.block_size(&file)).contains(&length) {
         return Ok(());
@@ -283,7 +294,7 @@ pub(super) async fn complete(call: &mut Call, request: CompleteRequest) -> Resul
         .map(|block| Block::decode(&call.user.fs, &block))
         .transpose()?;
     let place = open_file(call, &request.path, last, request.file_id).await?;
-    let (user, fs) = (&call.user, &call.user.gateway_fs);
+    let (user, fs) = (&call.user, call.user.lease_fs());
     let fail = |error: cairn_client::Error| {
         user.fail(error.about(Place::from(request.path.as_str()).subject()))
     };

@@ -4,6 +4,7 @@
 //! operation  version: u16 = 28, code: u8, message after its varint length
 //! ```
 
+pub(super) mod handshake;
 mod packet;
 mod read;
 mod sync;
@@ -13,20 +14,17 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Buf;
-use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net::TcpStream;
 use prost::Message;
-use tokio::io::{ReadHalf, WriteHalf};
 use tokio::time::{Instant, timeout};
 
 pub(crate) use self::read::Readers;
-use super::block::Block;
-use super::connection::{Input, decode, delimited, malformed, send};
-use super::messages::common::BlockGrant;
-use super::messages::transfer::{BaseHeader, BlockReply, ERROR};
-use crate::hadoop::{Exception, Refusal, User};
+use super::block_token::{self, Mode};
+use super::channel::{Inbound, Outbound, PlainChannel, Protection};
+use super::connection::{Input, decode, delimited, malformed};
+use super::messages::transfer::{BlockReply, ERROR, ERROR_ACCESS_TOKEN, TransferBlock};
+use crate::hadoop::{Exception, Refusal};
 use crate::hdfs::HdfsState;
-use crate::request::auth;
 
 const VERSION: u16 = 28;
 
@@ -41,8 +39,8 @@ const OPERATION_BYTES_MAX: usize = 64 << 10;
 
 struct Connection {
     shared: Arc<HdfsState>,
-    input: Input<ReadHalf<TcpStream>>,
-    output: WriteHalf<TcpStream>,
+    input: Input<Inbound>,
+    output: Outbound,
     /// The operation has been answered, so a failure can only close the connection.
     has_replied: bool,
     /// A block is being written, and its pipeline has no other gateway to go on with.
@@ -66,8 +64,23 @@ impl From<Refusal> for Failure {
 
 /// Serves operations until one fails, the client leaves, or shutdown begins.
 pub(super) async fn serve(shared: &Arc<HdfsState>, stream: TcpStream) -> io::Result<()> {
-    let (input, output) = tokio::io::split(stream);
-    let input = Input::new(input, Arc::clone(shared.hdfs_frames()));
+    let (stop, mut channel) = (
+        shared.tasks().shutdown_token(),
+        PlainChannel::new(shared, stream),
+    );
+    let protection = if shared.wants_tokens() {
+        let handshake = timeout(
+            shared.settings().idle_timeout,
+            handshake::accept(shared, &mut channel),
+        );
+        match stop.run_until_cancelled(handshake).await {
+            Some(result) => result??,
+            None => return Ok(()),
+        }
+    } else {
+        Protection::Plain
+    };
+    let (input, output) = channel.protect(shared, protection);
     let mut connection = Connection {
         shared: Arc::clone(shared),
         input,
@@ -75,7 +88,7 @@ pub(super) async fn serve(shared: &Arc<HdfsState>, stream: TcpStream) -> io::Res
         has_replied: false,
         is_last_gateway: false,
     };
-    let stop = shared.tasks().shutdown_token();
+
     loop {
         (connection.has_replied, connection.is_last_gateway) = (false, false);
         let failure = match stop.run_until_cancelled(connection.operate()).await {
@@ -88,8 +101,21 @@ pub(super) async fn serve(shared: &Arc<HdfsState>, stream: TcpStream) -> io::Res
             tracing::info!(error = refusal.message, "HDFS block transfer failed");
         }
         if !connection.has_replied {
+            let status = match &failure {
+                // The client then asks a namenode for a new block token.
+                Failure::Refused(refusal)
+                    if shared.wants_tokens()
+                        && matches!(
+                            refusal.exception,
+                            Exception::InvalidToken | Exception::Security
+                        ) =>
+                {
+                    ERROR_ACCESS_TOKEN
+                }
+                _ => ERROR,
+            };
             let reply = connection.reply(BlockReply {
-                status: ERROR,
+                status,
                 message: Some(failure.to_string()),
                 ..BlockReply::default()
             });
@@ -145,12 +171,9 @@ impl Connection {
                 "blockChecksum",
                 self.block_checksum(decode(&mut bytes)?).await,
             ),
-            // Any gateway has any block already.
             TRANSFER_BLOCK => (
                 "transferBlock",
-                self.reply(BlockReply::default())
-                    .await
-                    .map_err(Failure::from),
+                self.transfer_block(decode(&mut bytes)?).await,
             ),
             code => {
                 return Err(
@@ -171,7 +194,7 @@ impl Connection {
 
     async fn reply(&mut self, reply: BlockReply) -> io::Result<()> {
         let bytes = self.encode_reply(reply);
-        send(&mut self.output, bytes.as_slice()).await
+        self.output.send(bytes.as_slice()).await
     }
 
     /// Clients read `firstBadLink` without testing for it.
@@ -184,32 +207,13 @@ impl Connection {
         .encode_length_delimited_to_vec()
     }
 
-    /// The user and the block that an operation names.
-    async fn open(&self, header: &BaseHeader) -> Result<(User, Block, BlockGrant), Refusal> {
-        let grant = header
-            .token
-            .as_ref()
-            .and_then(|token| BlockGrant::decode(token.identifier.as_slice()).ok());
-        let grant = grant.filter(|grant| !grant.user.is_empty());
-        let grant = grant.ok_or_else(|| {
-            Refusal::new(
-                Exception::InvalidToken,
-                "the block token is not one of Cairn's",
-            )
-        })?;
-        let caller = match &grant.ids {
-            Some(ids) => Caller {
-                uid: ids.uid,
-                gid: ids.gid,
-                groups: ids.groups.clone(),
-                ..Caller::default()
-            },
-            // The user had no id yet, or the namenode is of version 0.2.0.
-            None => auth::named(&self.shared, grant.user.clone()).await?.caller,
-        };
-        let user = User::new(&self.shared, grant.user.clone(), caller).await?;
-        let block = Block::decode(&user.fs, &header.block)?;
-        Ok((user, block, grant))
+    /// Any gateway has any block already, so only the token is checked.
+    async fn transfer_block(&mut self, request: TransferBlock) -> Result<(), Failure> {
+        if self.shared.wants_tokens() {
+            let opened = block_token::open(&self.shared, &request.header.base, Mode::Write).await?;
+            opened.block.leased_file(&opened.user).await?;
+        }
+        Ok(self.reply(BlockReply::default()).await?)
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Connection, Failure};
 use crate::hadoop::checksum::{BYTES_PER_CRC, Sums};
 use crate::hadoop::crc::CrcType;
 use crate::hadoop::{Exception, Refusal, User};
-use crate::hdfs::connection::send;
+use crate::hdfs::block_token::{self, Mode, OpenBlock};
 use crate::hdfs::messages::common::{CHECKSUM_CRC32, CHECKSUM_CRC32C};
 use crate::hdfs::messages::transfer::{
     BlockChecksum, BlockReply, Checksum, ChecksumReply, ReadBlock, ReadChecksum,
@@ -29,7 +29,7 @@ const PIECE_BYTES: usize = 128 << 10;
 /// The most data in one packet.
 const PACKET_BYTES: usize = 512 << 10;
 
-/// How long an open file is reused, and so how late a change of its permissions may apply.
+/// How long an open file is reused, and so how late a change of its permissions or a revocation may apply.
 const READER_KEPT: Duration = Duration::from_secs(5);
 
 const READERS_MAX: usize = 1024;
@@ -40,7 +40,8 @@ const READING_AHEAD_MAX: usize = 16;
 /// `BlockChecksumTypeProto.COMPOSITE_CRC`.
 const COMPOSITE_CRC: i32 = 2;
 
-type OpenFiles = BTreeMap<(String, InodeId), (Instant, Reader)>;
+/// By the user's name, the user's token and the inode.
+type OpenFiles = BTreeMap<(String, Vec<u8>, InodeId), (Instant, Reader)>;
 
 /// Recently opened files by user, so that positional reads need no namenode.
 pub(crate) struct Readers {
@@ -65,7 +66,7 @@ impl Readers {
 
     /// A reader that knows the file at least as of `version`.
     async fn open(&self, user: &User, inode: InodeId, version: u64) -> Result<Reader, Refusal> {
-        let key = (user.name.clone(), inode);
+        let key = (user.name.clone(), user.caller.token.clone(), inode);
         if let Some((opened, reader)) = self.lock().get(&key)
             && opened.elapsed() < READER_KEPT
             && reader.attributes().version >= version
@@ -133,7 +134,9 @@ impl Pieces<'_> {
 
 impl Connection {
     pub(super) async fn read_block(&mut self, request: ReadBlock) -> Result<(), Failure> {
-        let (user, block, grant) = self.open(&request.header.base).await?;
+        let OpenBlock {
+            user, block, grant, ..
+        } = block_token::open(&self.shared, &request.header.base, Mode::Read).await?;
         if request.offset > block.length {
             return Err(Refusal::new(
                 Exception::Io,
@@ -182,11 +185,9 @@ impl Connection {
                 if offset == end {
                     encode_prefix(&mut last, sequence, offset, &[]);
                 }
-                send(
-                    &mut self.output,
-                    prefix.as_slice().chain(data).chain(last.as_slice()),
-                )
-                .await?;
+                self.output
+                    .send(prefix.as_slice().chain(data).chain(last.as_slice()))
+                    .await?;
                 prefix.clear();
             }
             self.shared.metrics().hdfs.sent.inc_by(piece.len() as u64);
@@ -194,13 +195,15 @@ impl Connection {
         }
         if sequence == 0 {
             encode_prefix(&mut prefix, sequence, offset, &[]);
-            send(&mut self.output, prefix.as_slice()).await?;
+            self.output.send(prefix.as_slice()).await?;
         }
         Ok(())
     }
 
     pub(super) async fn block_checksum(&mut self, request: BlockChecksum) -> Result<(), Failure> {
-        let (user, block, grant) = self.open(&request.header).await?;
+        let OpenBlock {
+            user, block, grant, ..
+        } = block_token::open(&self.shared, &request.header, Mode::Read).await?;
         let is_composite = request
             .options
             .as_ref()

@@ -19,7 +19,7 @@ use crate::connections::body_patience;
 use crate::hadoop::crc::CrcFormat;
 use crate::hadoop::{Exception, Refusal, User};
 use crate::hdfs::block::Block;
-use crate::hdfs::connection::send;
+use crate::hdfs::block_token::{self, Mode, OpenBlock};
 use crate::hdfs::messages::transfer::{
     BlockReply, Checksum, ERROR, ERROR_CHECKSUM, OOB_RESTART, PipelineAck, SUCCESS, WriteBlock,
 };
@@ -58,6 +58,8 @@ struct Transfer<'a> {
     connection: &'a mut Connection,
     user: User,
     block: Block,
+    /// The length that the block token permits.
+    length_max: u64,
     checksum: Checksum,
     sync_policy: SyncPolicy,
     /// Replies in each acknowledgement: this gateway's, and one for each target.
@@ -77,7 +79,12 @@ impl Connection {
             );
             return Err(Refusal::new(Exception::IllegalArgument, message).into());
         }
-        let (user, block, grant) = self.open(&request.header.base).await?;
+        let OpenBlock {
+            user,
+            block,
+            grant,
+            length_max,
+        } = block_token::open(&self.shared, &request.header.base, Mode::Write).await?;
         let mut file = block.leased_file(&user).await?;
         file.replication = user.initial_replication(&file).await?;
         let acknowledged = block.offset.saturating_add(request.min_bytes_received);
@@ -86,7 +93,7 @@ impl Connection {
         }
         let sync_policy = SyncPolicy::new(user.fs.block_size(&file), request.stage != SETUP_CREATE);
         let mut appender = user
-            .gateway_fs
+            .lease_fs()
             .appender(file)
             .map_err(|error| user.fail(error))?;
         if request.stage == CLOSE_RECOVERY {
@@ -111,6 +118,7 @@ impl Connection {
             connection: self,
             user,
             block,
+            length_max,
             checksum: request.checksum,
             sync_policy,
             replies: 1 + request.targets.len(),
@@ -130,11 +138,9 @@ impl Connection {
                 sequence,
                 replies: vec![transfer.error_status],
             };
-            send(
-                &mut self.output,
-                ack.encode_length_delimited_to_vec().as_slice(),
-            )
-            .await?;
+            self.output
+                .send(ack.encode_length_delimited_to_vec().as_slice())
+                .await?;
         }
         result
     }
@@ -146,11 +152,9 @@ impl Connection {
             replies: vec![OOB_RESTART],
         };
         let announced = async {
-            send(
-                &mut self.output,
-                ack.encode_length_delimited_to_vec().as_slice(),
-            )
-            .await?;
+            self.output
+                .send(ack.encode_length_delimited_to_vec().as_slice())
+                .await?;
             // Closing with unread packets resets the connection, which can discard the notice.
             while self.input.next(framing).await?.is_some() {}
             Ok(())
@@ -242,6 +246,9 @@ impl Transfer<'_> {
             header.sequence,
             start.saturating_add(packet.data.len() as u64),
         ));
+        if offset + packet.data.len() as u64 > self.length_max {
+            return Err(block_token::invalid("ends before this packet does").into());
+        }
         if !packet.is_intact(&self.checksum) {
             self.error_status = ERROR_CHECKSUM;
             return Err(Refusal::new(
@@ -265,7 +272,7 @@ impl Transfer<'_> {
                 .encode_length_delimited_to_vec(),
             );
         }
-        send(&mut self.connection.output, acks.as_slice()).await
+        self.connection.output.send(acks.as_slice()).await
     }
 
     async fn follow(&mut self, mut size: u64) -> Result<(), Failure> {
@@ -293,7 +300,7 @@ impl Transfer<'_> {
             }
             if header.sync == Some(true) {
                 self.user
-                    .gateway_fs
+                    .lease_fs()
                     .sync(self.block.inode)
                     .await
                     .map_err(|error| self.user.fail(error))?;

@@ -104,6 +104,16 @@ pub(super) fn call(
     method: &str,
     request: Message,
 ) -> Result<Message, String> {
+    call_as("root", address, id, method, request)
+}
+
+pub(super) fn call_as(
+    user: &str,
+    address: &str,
+    id: i32,
+    method: &str,
+    request: Message,
+) -> Result<Message, String> {
     let frame = |id: i32, messages: &[Message]| {
         let header = message()
             .int(3, u64::from(((id << 1) ^ (id >> 31)).cast_unsigned()))
@@ -115,7 +125,7 @@ pub(super) fn call(
             .collect();
         [&(body.len() as u32).to_be_bytes(), body.as_slice()].concat()
     };
-    let context = message().bytes(2, message().bytes(1, "root"));
+    let context = message().bytes(2, message().bytes(1, user));
     let protocol = match method {
         "getGroupsForUser" => "org.apache.hadoop.tools.GetUserMappingsProtocol",
         _ => "org.apache.hadoop.hdfs.protocol.ClientProtocol",

@@ -8,7 +8,7 @@ use std::io::Write;
 
 use tempfile::{TempDir, tempdir};
 
-use self::client::{BlockStream, Message, addresses, call, connect, message, response};
+use self::client::{BlockStream, Message, addresses, call, call_as, connect, message, response};
 use crate::program::{Cluster, content, eventually};
 
 const CLIENT: &str = "writer";
@@ -191,4 +191,22 @@ fn malformed_and_oversized_frames_get_an_error_that_names_the_cause() {
     }
     let unknown = call(&rpc[0], 1, "saveNamespace", message()).expect_err("it is not served");
     assert!(unknown.contains("RpcNoSuchMethodException"), "{unknown}");
+}
+
+/// A Kerberos client that falls back to simple authentication sends its whole principal.
+#[test]
+fn without_security_a_principal_acts_as_its_first_component() {
+    let work = tempdir().expect("a directory");
+    let (_cluster, rpc) = up(&work, "1");
+    call(
+        &rpc[0],
+        1,
+        "setPermission",
+        path("/").bytes(2, message().int(1, 0o777)),
+    )
+    .expect("chmod");
+    for (principal, name) in [("ada@CAIRN.TEST", "/a"), ("ada/host@CAIRN.TEST", "/b")] {
+        let created = call_as(principal, &rpc[0], 2, "create", create(name)).expect("create");
+        assert_eq!(created.field(1).text(5), "ada");
+    }
 }
