@@ -19,7 +19,8 @@ log4j.appender.console.layout=org.apache.log4j.SimpleLayout
 
 
 class Hadoop:
-    def __init__(self, jars: Path, directory: Path) -> None:
+    def __init__(self, jars: Path, directory: Path, properties: dict[str, str] | None = None) -> None:
+        self._properties = properties or {}
         self._jars = jars
         self._directory = directory
 
@@ -33,7 +34,12 @@ class Hadoop:
         for application in ("hdfs", "datanode", "static"):
             (self._directory / "webapps" / application).mkdir(parents=True, exist_ok=True)
         (self._directory / "log4j.properties").write_text(_LOG4J)
-        (self._directory / "core-site.xml").write_text("<configuration/>\n")
+        properties = "".join(
+            f"<property><name>{name}</name><value>{value}</value></property>"
+            for name, value in self._properties.items()
+        )
+        for name in ("core-site.xml", "hdfs-site.xml"):
+            (self._directory / name).write_text(f"<configuration>{properties}</configuration>\n")
         jars = [jar for jar in sorted(self._jars.glob("*.jar")) if not jar.stem.endswith("-tests")]
         class_path = ":".join(map(str, [self._directory, *jars]))
         # -path: the jars' manifests name optional jars that are absent.

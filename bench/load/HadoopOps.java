@@ -91,6 +91,8 @@ public final class HadoopOps {
       case "stat" -> index -> check(fs.getFileStatus(path("small", index % files)).getLen() == PAGE, operation);
       case "mkdir" -> index -> check(fs.mkdirs(path("names", index)), operation);
       case "rename" -> index -> check(fs.rename(path("names", index), path("names", index).suffix("r")), operation);
+      case "retire-names" -> index ->
+          check(fs.rename(new Path("/java/names"), new Path("/java/names-" + System.nanoTime())), operation);
       default -> throw new IllegalArgumentException("no such operation: " + operation);
     };
   }
