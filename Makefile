@@ -11,7 +11,7 @@ OPERATIONS ?= 100000
 
 .PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools identity-tools build debug package demo demo-small check test test-long fmt-check clippy \
 	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
-	bench-scale bench-movement bench-erasure bench-straggler test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
+	bench-scale bench-movement bench-erasure bench-hadoop-security bench-straggler test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -151,6 +151,11 @@ bench-erasure: build ## Measures erasure coding beside replication and SeaweedFS
 	@bench/install seaweedfs >/dev/null
 	@$(ENV) TMPDIR=$${TMPDIR:-/dev/shm} unshare --net sh -c 'ip link set lo up && exec "$$@"' sh python3 -B bench/erasure.py \
 		--dfs "$${DFS:-$$CARGO_TARGET_DIR/release/dfs}" --weed "$$CAIRN_CACHE/bench/seaweedfs/env/bin/weed" $(ARGS)
+
+bench-hadoop-security: build ## Measures hdfs:// with Kerberos and privacy beside HDFS; needs root.
+	@scripts/identity-tools >/dev/null && scripts/hadoop-jars hadoop >/dev/null
+	@$(ENV) DFS=$${DFS:-$(RELEASE_DFS)} unshare --net --uts sh -c 'ip link set lo up && hostname localhost && exec "$$@"' sh \
+		python3 -B bench/hadoop_security.py $(ARGS)
 
 bench-straggler: build ## Measures a mount while one of five datanodes is slow or frozen; needs root.
 	@$(ENV) unshare --mount python3 -B bench/straggler.py --dfs $(RELEASE_DFS) $(ARGS)

@@ -50,3 +50,15 @@ pub use error::GatewayError;
 pub use request::hadoop_token::hadoop_credentials;
 pub use request::{GatewayOptions, Leads};
 pub use server::{Gateway, HttpListener, Listeners};
+
+/// Runs all parsers that see a client's bytes before its login; for `scripts/fuzz`.
+#[cfg(fuzzing)]
+pub fn parse_untrusted(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let _ = (
+        request::Params::parse(&text),
+        request::hadoop_token::parse_token(&text),
+    );
+    hdfs::parse_untrusted(bytes);
+    s3::parse_untrusted(bytes);
+}

@@ -4,6 +4,7 @@
 mod acl;
 mod bad_input;
 mod broken;
+mod buckets;
 mod changes;
 mod chunks;
 mod cluster;
@@ -16,6 +17,7 @@ mod leases;
 mod level_10;
 mod level_11;
 mod level_12;
+mod level_13;
 mod level_2;
 mod level_3;
 mod links;

@@ -1,6 +1,8 @@
 //! Secured clusters with a real KDC and a real OIDC issuer. The tests are the `unittest` modules in
 //! `python/`, and `python/rig.py` starts their servers.
 
+mod vouching;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
@@ -50,4 +52,9 @@ python_tests! {
     mounts_renew_their_logins_and_outlast_outages: "renewal",
     keys_and_the_ca_rotate_while_serving: "rotation",
     no_interface_opens_a_private_file_to_bad_credentials: "denials",
+    hadoop_clients_read_and_write_at_each_protection: "hadoop_clients",
+    hadoop_jobs_delegate_and_outlive_their_credentials: "hadoop_credentials",
+    hadoop_ports_refuse_altered_and_misused_tokens: "hadoop_misuse",
+    owners_publish_s3_buckets: "s3_public",
+    web_identities_use_s3_from_boto3_and_a_browser: "s3_web",
 }

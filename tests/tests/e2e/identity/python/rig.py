@@ -62,7 +62,13 @@ free_port = _free_ports().__next__
 def run(*command, env=None, check=True, **options):
     """Runs a command with more variables, and returns its CompletedProcess."""
     options = {"text": True, "timeout": 400, "cwd": WORK, **options}
-    done = subprocess.run([str(it) for it in command], env={**os.environ, **(env or {})}, capture_output=True, check=False, **options)
+    done = subprocess.run(
+        [str(it) for it in command],
+        env={**os.environ, **(env or {})},
+        capture_output=True,
+        check=False,
+        **options,
+    )
     assert not check or done.returncode == 0, f"{command}\n{done.stdout}\n{done.stderr}"
     return done
 
@@ -70,7 +76,14 @@ def run(*command, env=None, check=True, **options):
 def start(*command, log, env=None):
     """Starts a server. Call this on the main thread: the server is killed when that thread ends."""
     with open(log, "a") as output:
-        process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *map(str, command)], env={**os.environ, **(env or {})}, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd=WORK)
+        process = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", *map(str, command)],
+            env={**os.environ, **(env or {})},
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            cwd=WORK,
+        )
     atexit.register(stop, process)
     return process
 
@@ -198,7 +211,9 @@ class Node:
         self.role, self.env, self.path = role, env, directory(role)
         self.port, self.http, self.rpc, self.data, self.s3 = (free_port() for _ in range(5))
         self.address = f"localhost:{self.port}"
-        self.config, self.log, self.audit_log = (self.path / it for it in ("settings.toml", "log", "audit.log"))
+        self.config, self.log, self.audit_log = (
+            self.path / it for it in ("settings.toml", "log", "audit.log")
+        )
 
     def start(self):
         self.process = start(DFS, self.role, "--config", self.config, log=self.log, env=self.env)
@@ -215,20 +230,48 @@ class Cluster:
     end with further tables. `env` is for any client, and `operator` adds the operator's certificate.
     """
 
-    def __init__(self, kdc=None, issuer=None, namenodes=1, datanodes=1, protection=("privacy",), gateway="", security="", kerberos="", oidc="", cluster=""):
+    def __init__(
+        self,
+        kdc=None,
+        issuer=None,
+        namenodes=1,
+        datanodes=1,
+        protection=("privacy",),
+        gateway="",
+        security="",
+        kerberos="",
+        oidc="",
+        cluster="",
+    ):
         self.path, kdc_env = directory("cluster"), kdc.env if kdc else {}
         keys = self.keys = self.path / "ca"
         self.ca = keys / "ca.pem"
         run(DFS, "admin", "ca", "init", "--dir", keys)
         for role in ("namenode", "datanode", "operator"):
-            run(DFS, "admin", "ca", "issue", role, f"--role={role}", "--role=s3", "--host=localhost", "--host=127.0.0.1", "--dir", keys)
+            run(
+                DFS,
+                "admin",
+                "ca",
+                "issue",
+                role,
+                f"--role={role}",
+                "--role=s3",
+                "--host=localhost",
+                "--host=127.0.0.1",
+                "--dir",
+                keys,
+            )
         self.namenodes = [Node("namenode", kdc_env) for _ in range(namenodes)]
         self.datanodes = [Node("datanode", {}) for _ in range(datanodes)]
         self.nodes = self.namenodes + self.datanodes
         addresses = [it.address for it in self.namenodes]
         self.http, self.s3 = (f"https://localhost:{it}" for it in (self.nodes[0].http, self.nodes[0].s3))
         self.env = {**kdc_env, "CAIRN_CLUSTER": ",".join(addresses), "CAIRN_CA": str(self.ca)}
-        self.operator = {**self.env, "CAIRN_CERTIFICATE": f"{keys}/operator.pem", "CAIRN_KEY": f"{keys}/operator.key"}
+        self.operator = {
+            **self.env,
+            "CAIRN_CERTIFICATE": f"{keys}/operator.pem",
+            "CAIRN_KEY": f"{keys}/operator.key",
+        }
         if kdc:
             security += f"""
 [security.kerberos]
@@ -280,7 +323,9 @@ key = "{keys}/{node.role}.key"
         return json.loads(self.dfs("status", "--json", check=False))
 
     def leader(self):
-        found = eventually(lambda: [it["address"] for it in self.status()["namenodes"] if it["role"] == "leader"])
+        found = eventually(
+            lambda: [it["address"] for it in self.status()["namenodes"] if it["role"] == "leader"]
+        )
         return next(it for it in self.namenodes if it.address in found)
 
     def tokens(self):
@@ -299,8 +344,39 @@ key = "{keys}/{node.role}.key"
 
     def curl(self, path, *options, env=None):
         """The status and the body of a request to the first namenode."""
-        done = run("curl", "-sS", "--cacert", self.ca, "-w", "%{http_code}", *options, self.http + path, env=env)
+        done = run(
+            "curl", "-sS", "--cacert", self.ca, "-w", "%{http_code}", *options, self.http + path, env=env
+        )
         return int(done.stdout[-3:]), done.stdout[:-3]
+
+    def shell(self, script, env, replacements=None):
+        """Runs a recipe with this cluster in place of the guide's example."""
+        for example, actual in {
+            "https://nn1.example:9870": self.http,
+            " ca.pem": f" {self.ca}",
+            **(replacements or {}),
+        }.items():
+            script = script.replace(example, str(actual))
+        return run("bash", "-ec", script, env=env, cwd=self.path).stdout
+
+    def sign_in(self, issuer, user, env):
+        """Runs the guide's device flow."""
+        command = recipes("login.md", "Single sign-on")[0].replace("https://id.example.com", issuer.url)
+        log = directory("login") / "log"
+        process = start(*command.split(), log=log, env=env)
+        issuer.approve(
+            *eventually(lambda: re.search(r"open (\S+) and enter the code (\S+)", log.read_text())).groups(),
+            user,
+        )
+        assert process.wait(120) == 0, log.read_text()
+
+    def mount(self, env):
+        """Returns the mount point, or None if the mount is refused."""
+        path = directory("mount")
+        process = start(DFS, "mount", "-f", path, log=f"{path}.log", env=env)
+        atexit.register(run, "fusermount3", "-uz", path, check=False)
+        eventually(lambda: process.poll() is not None or path.is_mount())
+        return path if process.poll() is None else None
 
     def logs(self):
         return "".join(it.log.read_text() for it in self.nodes)
