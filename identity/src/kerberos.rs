@@ -4,8 +4,10 @@
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use serde::Deserialize;
+use tokio::sync::Semaphore;
 
 use crate::Identity;
 use crate::error::{Result, check_length, refused, setting};
@@ -14,6 +16,10 @@ use crate::rules::{Principal, Rules};
 
 /// `dfs login` wraps this text. An eavesdropper on the Hadoop RPC port sees tickets, but cannot do that.
 const LOGIN_PROOF: &[u8] = b"cairn login";
+
+/// One permit for each ticket that is being verified, so that strangers cannot occupy the threads
+/// that write the Raft log.
+static VERIFYING: Semaphore = Semaphore::const_new(4);
 
 /// The table `[security.kerberos]`. `deploy/config/namenode.toml` describes its keys.
 #[derive(Clone, Debug, Deserialize)]
@@ -151,9 +157,19 @@ impl Kerberos {
         (&self.service, &self.host)
     }
 
-    /// Verifies a client's first GSSAPI token. Blocks.
-    pub fn accept(&self, service: Service, token: &[u8]) -> Result<Accepted> {
+    /// Verifies a client's first GSSAPI token.
+    pub async fn accept(self: &Arc<Self>, service: Service, token: &[u8]) -> Result<Accepted> {
         check_length(token)?;
+        let permit = VERIFYING.acquire().await;
+        let (kerberos, token) = (Arc::clone(self), token.to_vec());
+        cairn_daemon::blocking(move || {
+            let _permit = permit;
+            kerberos.accept_blocking(service, &token)
+        })
+        .await
+    }
+
+    fn accept_blocking(&self, service: Service, token: &[u8]) -> Result<Accepted> {
         let own = (service == Service::Namenode).then_some(self.principal.as_str());
         let (context, reply) = Acceptor::new(&self.settings.keytab, own)?.accept(token)?;
         let (principal, target) = context.principals()?;
@@ -169,10 +185,10 @@ impl Kerberos {
         })
     }
 
-    /// Verifies the result of [`prove_login`], and returns the client's principal. Blocks.
-    pub fn accept_login(&self, token: &[u8], proof: &[u8]) -> Result<String> {
+    /// Verifies the result of [`prove_login`], and returns the client's principal.
+    pub async fn accept_login(self: &Arc<Self>, token: &[u8], proof: &[u8]) -> Result<String> {
         check_length(proof)?;
-        let mut accepted = self.accept(Service::Namenode, token)?;
+        let mut accepted = self.accept(Service::Namenode, token).await?;
         if accepted.context.unwrap(proof)?.0 != LOGIN_PROOF {
             return Err(refused("the ticket was not presented for a login"));
         }

@@ -145,7 +145,11 @@ impl Logout {
                         .await?,
                 )
             };
-            revoke.await.context("still logged in")?;
+            if !revoke.await.context("still logged in")? {
+                complain(
+                    "note: the token stays valid, because many machines share it; `dfs token revoke` ends it on all",
+                );
+            }
         }
         store.remove().await?;
         writeln!(io::stdout(), "logged out")?;

@@ -7,7 +7,6 @@ pub(crate) mod store;
 use std::sync::Once;
 use std::time::Duration;
 
-use anyhow::Context;
 use cairn_client::discovery::Cluster;
 use cairn_client::{ClusterConfig, Tls};
 use cairn_daemon::{Clock, blocking};
@@ -71,6 +70,8 @@ struct Renewal {
     config: ClusterConfig,
     schedule: Schedule,
     last_error: Option<String>,
+    /// The newest refresh token, while it cannot be stored.
+    unsaved: Option<method::LoginMethod>,
 }
 
 impl Renewal {
@@ -91,6 +92,7 @@ impl Renewal {
             config,
             schedule,
             last_error: None,
+            unsaved: None,
         })
     }
 
@@ -115,19 +117,20 @@ impl Renewal {
     }
 
     async fn renew(&mut self) -> anyhow::Result<()> {
-        // The first look needs no lock, so a read-only home works until the login is due.
         if self.is_fresh(self.store.read()?.schedule) {
             return Ok(());
         }
-        let _lock = self.store.lock().await?;
+        // A full or read-only home directory must not end the login, so the lock and the writes may fail.
+        let _lock = self.store.lock().await;
         let mut stored = self.store.read()?;
         if self.is_fresh(stored.schedule) {
             return Ok(());
         }
+        stored.method = self.unsaved.take().unwrap_or(stored.method);
         let result = async {
             let jwt = stored.method.jwt().await?;
             // The issuer may have replaced the refresh token.
-            self.store.write(&stored)?;
+            let _ = self.store.write(&stored);
             method::login(&self.config, jwt, self.schedule.token).await
         }
         .await;
@@ -137,7 +140,10 @@ impl Renewal {
         }
         if stored.schedule.token == self.schedule.token {
             stored.schedule = self.schedule;
-            self.store.write(&stored).context("store the login")?;
+        }
+        if let Err(error) = self.store.write(&stored) {
+            complain(format_args!("cannot store the login: {}", told(&error)));
+            self.unsaved = Some(stored.method);
         }
         result.map(drop)
     }

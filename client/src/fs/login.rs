@@ -34,7 +34,8 @@ impl LoginConnection {
         self.call(Method::Login, request).await
     }
 
-    pub async fn logout(&self, token: &UserToken) -> Result<()> {
+    /// False if the token stays valid, because other machines share it.
+    pub async fn logout(&self, token: &UserToken) -> Result<bool> {
         self.call(Method::Logout, &token.bytes().to_vec()).await
     }
 

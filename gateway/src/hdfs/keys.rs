@@ -110,7 +110,11 @@ impl Key {
 type KeyList = (Vec<Arc<Key>>, Instant);
 
 #[derive(Default)]
-pub(super) struct KeyCache(Mutex<Option<KeyList>>);
+pub(super) struct KeyCache {
+    keys: Mutex<Option<KeyList>>,
+    /// Held during a fetch, and taken before `keys`.
+    fetching: tokio::sync::Mutex<()>,
+}
 
 impl KeyCache {
     /// The key for new tokens.
@@ -129,11 +133,23 @@ impl KeyCache {
         is_wanted: impl Fn(&Key) -> bool,
     ) -> Result<Option<Arc<Key>>> {
         let select = |keys: &[Arc<Key>]| keys.iter().find(|key| is_wanted(key)).cloned();
-        if let Some((keys, fetched_at)) = &*self.lock() {
-            let key = select(keys);
-            if fetched_at.elapsed() < key.as_ref().map_or(UNKNOWN_KEY_TTL, |_| KEYS_TTL) {
-                return Ok(key);
-            }
+        // Also returns whether the result is recent enough.
+        let cached = || {
+            self.lock()
+                .as_ref()
+                .map_or((None, false), |(keys, fetched_at)| {
+                    let key = select(keys);
+                    let ttl = key.as_ref().map_or(UNKNOWN_KEY_TTL, |_| KEYS_TTL);
+                    (key, fetched_at.elapsed() < ttl)
+                })
+        };
+        let _fetching = match (cached(), self.fetching.try_lock()) {
+            ((key, true), _) | ((key @ Some(_), _), Err(_)) => return Ok(key),
+            (_, Ok(guard)) => guard,
+            (_, Err(_)) => self.fetching.lock().await,
+        };
+        if let (key, true) = cached() {
+            return Ok(key);
         }
         let fetched = async { shared.fs().await?.block_keys().await }.await;
         let fetched = fetched.map_err(|error| Refusal::of(&error, ""))?;
@@ -148,7 +164,7 @@ impl KeyCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<KeyList>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

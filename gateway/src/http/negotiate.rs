@@ -10,7 +10,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use cairn_identity::{Accepted, IdentityError, Kerberos, Service};
 use cairn_protocol::messages::login::Vouched;
-use tokio::sync::Semaphore;
 
 use crate::api::Problem;
 use crate::connections::ClientAddress;
@@ -18,9 +17,6 @@ use crate::hadoop::Refusal;
 use crate::request::auth::Negotiated;
 use crate::request::{Rejection, Shared};
 use crate::webhdfs;
-
-/// One permit for each ticket that is being verified on a blocking thread.
-static VERIFYING: Semaphore = Semaphore::const_new(4);
 
 /// The value of `Authorization: Negotiate`.
 pub(super) fn ticket(headers: &HeaderMap) -> Option<&str> {
@@ -67,7 +63,7 @@ pub(super) async fn layer(
         .unwrap_or_default();
     let Accepted {
         principal, reply, ..
-    } = match verify(Arc::clone(kerberos), ticket).await {
+    } = match verify(kerberos, ticket).await {
         Ok(accepted) => accepted,
         Err(error) => {
             tracing::warn!(target: "audit", from = address, cause = error.to_string(), "login refused");
@@ -98,12 +94,11 @@ pub(super) async fn layer(
     }
 }
 
-async fn verify(kerberos: Arc<Kerberos>, ticket: String) -> Result<Accepted, IdentityError> {
+async fn verify(kerberos: &Arc<Kerberos>, ticket: String) -> Result<Accepted, IdentityError> {
     let token = BASE64
         .decode(ticket)
         .map_err(|_| IdentityError::Refused("the ticket is not base64".to_owned()))?;
-    let _permit = VERIFYING.acquire().await;
-    cairn_daemon::blocking(move || kerberos.accept(Service::Http, &token)).await
+    kerberos.accept(Service::Http, &token).await
 }
 
 fn with_challenge(mut response: Response, token: &[u8]) -> Response {

@@ -64,6 +64,7 @@ impl Dispatcher {
             return Box::pin(self.post_object(request, target, incoming, exchange)).await;
         }
         if request.method == Method::POST && target.bucket.is_empty() {
+            admit(&self.shared, &anonymous::reader(&self.shared, &target))?;
             return Ok(Box::pin(sts::answer(&self.shared, query, incoming, exchange)).await);
         }
         let may_be_public = self.shared.settings().s3_anonymous_reads

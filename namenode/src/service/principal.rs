@@ -174,6 +174,9 @@ impl NamenodeService {
         check_caller(&claimed)?;
         let (id, record) = match principal {
             Principal::Believed => return Ok((claimed, None)),
+            Principal::User(..) if is_gateway_token(&token) => {
+                return Err(unauthenticated("only a node may use a gateway's token"));
+            }
             _ if !token.is_empty() => self.user_token(&token).await?,
             Principal::Operator => return Ok((claimed, None)),
             Principal::Node => {

@@ -4,6 +4,7 @@ use cairn_protocol::messages::login::{RevokeUserRequest, RotateTokenKeyRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
 
+use super::login::SHARED_CLIENT;
 use super::principal::Principal;
 use super::tokens::{check_not_gateway_token, check_proved};
 use super::{NamenodeService, internal};
@@ -51,6 +52,14 @@ impl NamenodeService {
             .token_id(&token)
             .and_then(|id| Ok((id, self.token_record(id)?)))
         {
+            Ok((_, record))
+                if record
+                    .login
+                    .as_ref()
+                    .is_some_and(|it| it.client == SHARED_CLIENT) =>
+            {
+                return Ok(Reply::new(&record.revoked));
+            }
             Ok((id, record)) if record.login.is_some() && !record.revoked => {
                 self.commit(CommandKind::RevokeUserTokens(RevokeUserTokens {
                     ids: vec![id],
@@ -61,7 +70,7 @@ impl NamenodeService {
             Err(error) if error.code() == ErrorCode::Internal => return Err(error),
             _ => {}
         }
-        Ok(Reply::new(&()))
+        Ok(Reply::new(&true))
     }
 
     pub(super) async fn rotate_token_key(

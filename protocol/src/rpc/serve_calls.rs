@@ -25,6 +25,10 @@ use crate::{ErrorCode, Failure, trace};
 /// Requests that are started before replies are written and other tasks get their turn.
 const TURN_REQUESTS_MAX: usize = 128;
 
+/// A connection that has not authenticated starts no request beyond these.
+const UNPROVED_REQUESTS_MAX: usize = 16;
+const UNPROVED_BYTES_MAX: usize = 64 << 10;
+
 /// While this many bytes of replies wait for the other end, running requests wait too.
 const REPLY_BYTES_MAX: usize = 8 << 20;
 
@@ -191,6 +195,8 @@ where
         // False once the other end is done or we are: what runs is still answered.
         let mut reading = true;
         while reading || !self.running.is_empty() {
+            reading &= self.standing.is_proved()
+                || self.began_at.elapsed() < self.options.unproved_timeout;
             let started = if reading {
                 self.start_buffered().await?
             } else {
@@ -223,7 +229,10 @@ where
     }
 
     fn has_room(&self) -> bool {
-        self.running.len() < self.options.in_flight_max
+        let is_small =
+            self.running.len() < UNPROVED_REQUESTS_MAX && self.running_bytes < UNPROVED_BYTES_MAX;
+        (is_small || self.standing.is_proved())
+            && self.running.len() < self.options.in_flight_max
             && self.running_bytes < self.options.in_flight_bytes_max
     }
 

@@ -76,7 +76,7 @@ pub(super) async fn accept(
     let (proof, layer) = match (first.methods.first().map(|it| it.method.as_str()), kerberos) {
         (Some(TOKEN), _) => by_token(state, channel, challenge, first.token()).await?,
         (Some(KERBEROS), Some(kerberos)) => {
-            by_ticket(state, channel, Arc::clone(kerberos), first.token().to_vec()).await?
+            by_ticket(state, channel, kerberos, first.token()).await?
         }
         _ => return Err(not_enabled("This kind of")),
     };
@@ -138,11 +138,10 @@ async fn by_token(
 async fn by_ticket(
     state: &HdfsState,
     channel: &mut PlainChannel,
-    kerberos: Arc<Kerberos>,
-    ticket: Vec<u8>,
+    kerberos: &Arc<Kerberos>,
+    ticket: &[u8],
 ) -> Outcome {
-    let accepted =
-        cairn_daemon::blocking(move || kerberos.accept(Service::Namenode, &ticket)).await;
+    let accepted = kerberos.accept(Service::Namenode, ticket).await;
     let mut accepted = accepted.map_err(|cause| Fatal::refused(Exception::AccessControl, cause))?;
     // There is a reply only if the client has asked for mutual authentication.
     if !accepted.reply.is_empty() {

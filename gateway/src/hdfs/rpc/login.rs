@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::login::{Credential, LoginGrant, LoginRequest, Vouched};
+use cairn_protocol::names::UNREGISTERED_ID;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -130,11 +131,10 @@ impl Identity {
             );
         }
         match proof {
-            Proof::None => Ok(Self::Claimed(
-                claimed
-                    .map_or(state.settings().default_user.as_str(), short_name)
-                    .to_owned(),
-            )),
+            Proof::None => Ok(Self::Claimed(match claimed {
+                Some(name) => claimed_user(state, name).await?.to_owned(),
+                None => state.settings().default_user.clone(),
+            })),
             Proof::Token(grant) => match effective {
                 Some(name) if name != grant.info.user && short_name(&name) != grant.info.user => {
                     let cause = format!("token {} cannot act for {name}", grant.info.id);
@@ -184,6 +184,21 @@ impl Identity {
     }
 }
 
+/// A principal that is a user in its own right keeps its name, and so its files and leases.
+async fn claimed_user<'a>(state: &HdfsState, name: &'a str) -> Result<&'a str, Fatal> {
+    if short_name(name) == name {
+        return Ok(name);
+    }
+    let lookup = async {
+        match state.accounts().caller(state.fs().await?, name).await {
+            Ok(user) if user.uid != UNREGISTERED_ID => Ok(name),
+            Err(error) if error.code() != ErrorCode::Unauthenticated => Err(error),
+            _ => Ok(short_name(name)),
+        }
+    };
+    ask_cluster(lookup, Exception::Io).await
+}
+
 /// The first component of a Kerberos principal, which is Hadoop's rule without security.
 fn short_name(name: &str) -> &str {
     match name.split_once(['/', '@']) {
@@ -197,10 +212,10 @@ fn is_transient(error: &cairn_client::Error) -> bool {
 }
 
 /// Clients give up after `refusal`, so they get it only if the cluster has refused the credential.
-pub(super) async fn ask_cluster(
-    request: impl Future<Output = Result<LoginGrant, cairn_client::Error>>,
+pub(super) async fn ask_cluster<T>(
+    request: impl Future<Output = Result<T, cairn_client::Error>>,
     refusal: Exception,
-) -> Result<LoginGrant, Fatal> {
+) -> Result<T, Fatal> {
     let Ok(result) = timeout(LEADER_TIMEOUT, Box::pin(request)).await else {
         return Err(Fatal::refused(Exception::Standby, "no leader answers"));
     };

@@ -110,7 +110,9 @@ struct Receiver<'a> {
 
 impl Receiver<'_> {
     async fn run(&mut self, proof: Proof) -> Result<(), Fatal> {
-        let Some(context) = self.context().await? else {
+        // No token exists yet, so a revocation could not end a connection that stays here.
+        let context = timeout(self.state.settings().idle_timeout, self.context()).await;
+        let Some(context) = context.map_err(io::Error::from)?? else {
             return Ok(());
         };
         let (state, user) = (self.state, context.user.unwrap_or_default());

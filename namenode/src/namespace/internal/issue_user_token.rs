@@ -17,6 +17,9 @@ const TOKENS_MAX: u64 = 100_000;
 /// Most tokens of one user at a time. The superuser's are not counted.
 pub(crate) const TOKENS_OF_USER_MAX: usize = 1_000;
 
+/// Further tokens for logins, so that a user at the limit can log in and revoke some.
+const LOGIN_RESERVE: usize = 300;
+
 /// A token, the one it was issued with, and so on: so many at most.
 pub(crate) const GENERATIONS_MAX: usize = 16;
 
@@ -51,7 +54,12 @@ pub(super) fn apply(
     sweep(txn, now_ms)?;
     let uid = cmd.bearer.uid;
     sweep_user(txn, uid, now_ms)?;
-    if let Some(full) = full(txn, uid)? {
+    let reserve = if cmd.login.is_some() && !cmd.is_s3_key {
+        LOGIN_RESERVE
+    } else {
+        0
+    };
+    if let Some(full) = full(txn, uid, TOKENS_OF_USER_MAX + reserve)? {
         return Ok(full);
     }
     let cluster = txn.cluster_mut();
@@ -106,13 +114,11 @@ fn end_of_parent(txn: &Txn, parent: u64) -> Result<u64, OpError> {
 }
 
 /// The refusal if there is no room. It is no error: what was removed would come back.
-fn full(txn: &Txn, uid: u32) -> Result<Option<Outcome>, OpError> {
+fn full(txn: &Txn, uid: u32, user_max: usize) -> Result<Option<Outcome>, OpError> {
     let message = if txn.cluster().user_token_count >= TOKENS_MAX {
         format!("{TOKENS_MAX} tokens exist, no more are allowed")
-    } else if uid != 0
-        && token_of_user::oldest(txn, uid, TOKENS_OF_USER_MAX)?.len() == TOKENS_OF_USER_MAX
-    {
-        format!("user {uid} has {TOKENS_OF_USER_MAX} tokens, no more are allowed")
+    } else if uid != 0 && token_of_user::oldest(txn, uid, user_max)?.len() == user_max {
+        format!("user {uid} has {user_max} tokens, no more are allowed")
     } else {
         return Ok(None);
     };
@@ -121,6 +127,12 @@ fn full(txn: &Txn, uid: u32) -> Result<Option<Outcome>, OpError> {
         message,
         ..Outcome::default()
     }))
+}
+
+/// As in HDFS, a delegation token is lost if it is not renewed in time.
+fn is_over(record: &UserTokenRecord, now_ms: u64) -> bool {
+    record.renewable_until_ms <= now_ms
+        || (record.renewer.is_some() && record.expires_at_ms <= now_ms)
 }
 
 /// Removes some of those that no renewal brings back, going round.
@@ -134,7 +146,7 @@ fn sweep(txn: &mut Txn, now_ms: u64) -> Result<(), OpError> {
             return Ok(false);
         }
         seen += 1;
-        if record.renewable_until_ms <= now_ms {
+        if is_over(&record, now_ms) {
             over.push((id, record.bearer.uid));
         }
         Ok(true)
@@ -149,7 +161,7 @@ fn sweep_user(txn: &mut Txn, uid: u32, now_ms: u64) -> Result<(), OpError> {
     let mut over = Vec::new();
     for id in token_of_user::oldest(txn, uid, SWEEP_MAX)? {
         let record = user_token::get(txn, id)?;
-        if record.is_some_and(|record| record.renewable_until_ms <= now_ms) {
+        if record.is_some_and(|record| is_over(&record, now_ms)) {
             over.push((id, uid));
         }
     }

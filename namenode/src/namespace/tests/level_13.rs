@@ -156,3 +156,26 @@ fn a_rotation_keeps_only_the_keys_that_have_tokens() {
             .is_empty()
     );
 }
+
+#[test]
+fn delegation_tokens_do_not_lock_their_user_out() {
+    let world = &mut upgraded();
+    let delegation = |lifetime_ms| {
+        CommandKind::IssueUserToken(IssueUserToken {
+            renewer: Some(String::new()),
+            lifetime_ms,
+            renewable_ms: HOUR_MS,
+            ..token()
+        })
+    };
+    let expired = world.command(delegation(0)).id;
+    let issued = (0..2000)
+        .take_while(|_| world.command(delegation(HOUR_MS)).code == 0)
+        .count();
+    assert_eq!(issued, 1000);
+    assert_eq!(
+        user_token::get(&world.store.snapshot(), expired).unwrap(),
+        None
+    );
+    assert_ne!(log_in(world), 0);
+}

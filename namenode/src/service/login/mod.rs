@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_identity::{Identity, IdentityError, Kerberos, Providers};
+use cairn_identity::{CREDENTIAL_BYTES_MAX, Identity, IdentityError, Kerberos, Providers};
 use cairn_protocol::messages::login::{
     Credential, IssuerInfo, LoginGrant, LoginMethods, LoginRequest,
 };
@@ -16,7 +16,7 @@ use cairn_protocol::net::{Proof, Role};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
 use futures::future::join_all;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -25,13 +25,11 @@ use crate::config::NamenodeConfig;
 use crate::namespace::require_level;
 use crate::store::Read;
 
+/// The label of the token that a user's further machines share. A logout leaves it valid.
+pub(super) const SHARED_CLIENT: &str = "*";
 const CLIENT_BYTES_MAX: usize = 255;
 const S3_LIFETIME_MS_MAX: u64 = 12 * 3600 * 1000;
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-
-/// One permit for each ticket that is being verified, so that strangers cannot occupy the threads
-/// that write the log.
-static VERIFYING: Semaphore = Semaphore::const_new(4);
 
 /// The settings and the state of logins.
 #[derive(Default)]
@@ -140,6 +138,12 @@ impl NamenodeService {
                 "logins require auth = \"tokens\" in [security]",
             ));
         }
+        if request.header.len() + request.payload.len() > 2 * CREDENTIAL_BYTES_MAX {
+            return Err(RpcError::new(
+                ErrorCode::TooLarge,
+                "a credential has at most 64 KiB",
+            ));
+        }
         let request: LoginRequest = request.decode()?;
         if request.client.len() > CLIENT_BYTES_MAX || request.s3_lifetime_ms > S3_LIFETIME_MS_MAX {
             let message =
@@ -207,9 +211,8 @@ impl NamenodeService {
                 return Err(refused("only a namenode may vouch for a principal"));
             }
             Credential::Kerberos(ticket) => {
-                let _permit = VERIFYING.acquire().await;
-                let (kerberos, ticket) = (Arc::clone(self.kerberos()?), ticket.clone());
-                cairn_daemon::blocking(move || kerberos.accept_login(&ticket.token, &ticket.proof))
+                self.kerberos()?
+                    .accept_login(&ticket.token, &ticket.proof)
                     .await?
             }
         };

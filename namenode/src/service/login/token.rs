@@ -5,6 +5,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::login::{LoginGrant, LoginRequest};
 use cairn_protocol::rpc::RpcError;
 
+use super::SHARED_CLIENT;
 use super::account::Account;
 use crate::namespace::command::{CommandKind, ExtendLogin, IssueUserToken};
 use crate::service::principal::user_token_key;
@@ -18,10 +19,16 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 const RETENTION_MS: u64 = 7 * DAY_MS;
 /// How long further requests get the same S3 key.
 const S3_REUSE_MS: u64 = 5 * 60 * 1000;
-/// A user's further clients share a token, so that one account can log in on every machine.
+/// A user's further machines share a token, so that one account can log in on every machine.
 const CLIENTS_MAX: usize = 256;
 /// The newest tokens of a user that are searched. Only the superuser can have more.
-const SEARCHED_MAX: usize = 1000;
+const SEARCHED_MAX: usize = 1300;
+
+enum Search {
+    Found(u64, Box<UserTokenRecord>),
+    /// With the label for a new token.
+    Missing(String),
+}
 
 /// The token that a login can use again.
 fn reusable(
@@ -29,7 +36,7 @@ fn reusable(
     account: &Account,
     request: &LoginRequest,
     now_ms: u64,
-) -> Result<Option<(u64, UserTokenRecord)>, StoreError> {
+) -> Result<Search, StoreError> {
     let keys = read.cluster_record()?;
     let mut ids = vec![request.extends];
     if request.extends == 0 {
@@ -38,7 +45,7 @@ fn reusable(
         ids = token_of_user::oldest(read, account.bearer.uid, usize::MAX)?;
         ids.retain(|id| *id >= first);
     }
-    let mut other_clients = 0;
+    let (mut other_clients, mut shared) = (0, None);
     for id in ids.into_iter().rev().take(SEARCHED_MAX) {
         let Some(record) = user_token::get(read, id)? else {
             continue;
@@ -59,13 +66,21 @@ fn reusable(
                 && now_ms < record.issued_at_ms + S3_REUSE_MS
         } else {
             other_clients += 1;
-            request.extends != 0 || login.client == request.client || other_clients >= CLIENTS_MAX
+            request.extends != 0 || login.client == request.client
         };
-        if fits && login.source == account.source() {
-            return Ok(Some((id, record)));
+        match login.source == account.source() {
+            true if fits => return Ok(Search::Found(id, Box::new(record))),
+            true if login.client == SHARED_CLIENT => {
+                shared = Some(Search::Found(id, Box::new(record)))
+            }
+            _ => {}
         }
     }
-    Ok(None)
+    // Only the labels of machines have an `@`. Those of gateways are few.
+    if other_clients >= CLIENTS_MAX && request.client.contains('@') {
+        return Ok(shared.unwrap_or(Search::Missing(SHARED_CLIENT.to_owned())));
+    }
+    Ok(Search::Missing(request.client.clone()))
 }
 
 impl NamenodeService {
@@ -97,21 +112,21 @@ impl NamenodeService {
         };
         let found = reusable(&store.snapshot(), account, request, now_ms).map_err(internal)?;
         let command = match found {
-            Some((id, record)) if is_s3_key || is_fresh(&record) => return Ok(id),
-            Some((id, _)) => CommandKind::ExtendLogin(ExtendLogin {
+            Search::Found(id, record) if is_s3_key || is_fresh(&record) => return Ok(id),
+            Search::Found(id, _) => CommandKind::ExtendLogin(ExtendLogin {
                 id,
                 bearer,
                 lifetime_ms,
                 renewable_ms,
             }),
-            None if request.extends != 0 => {
+            Search::Missing(_) if request.extends != 0 => {
                 let message = format!(
                     "token {} was revoked, or is no login of {}",
                     request.extends, account.user
                 );
                 return Err(RpcError::new(ErrorCode::Unauthenticated, message));
             }
-            None => CommandKind::IssueUserToken(IssueUserToken {
+            Search::Missing(client) => CommandKind::IssueUserToken(IssueUserToken {
                 user: account.user.clone(),
                 real_user: account.real_user.clone(),
                 bearer,
@@ -122,7 +137,7 @@ impl NamenodeService {
                 is_s3_key,
                 login: Some(LoginRecord {
                     source: account.source().to_owned(),
-                    client: request.client.clone(),
+                    client,
                 }),
                 ..IssueUserToken::default()
             }),

@@ -67,6 +67,28 @@ async fn only_a_namenode_may_vouch_or_fetch_a_delegation_token() {
         assert_eq!(fs.fetch_delegation_token(id).await.is_ok(), name == "node");
         assert_eq!(fs.block_keys().await.is_ok(), name != "operator");
     }
+    let node = Tls::node(&read("ca.pem"), &read("node.pem"), &read("node.key")).unwrap();
+    let grant = FileSystem::connect(config(node))
+        .await
+        .unwrap()
+        .fetch_delegation_token(id)
+        .await
+        .unwrap();
+    let user = ClusterConfig {
+        token: grant.token.try_into().ok(),
+        ..config(Tls::client(&read("ca.pem")).unwrap())
+    };
+    let stolen = FileSystem::connect(user)
+        .await
+        .unwrap()
+        .on_behalf_of(Caller {
+            token: grant.gateway_token,
+            ..Caller::default()
+        });
+    assert_eq!(
+        stolen.who_am_i().await.unwrap_err().code(),
+        ErrorCode::Unauthenticated
+    );
     // The namenode gets as far as the mapping, which this cluster lacks.
     let logs = std::fs::read_dir(cluster.directory().join("logs")).unwrap();
     let logs: String = logs

@@ -128,7 +128,7 @@ def attempts(cluster, own, by_inode, block):
     changes = {
         "dfs restore": partial(succeeds, DFS, "trash", "restore", DELETED),
         "api restore": partial(http, "POST", f"/api/v1/trash/restore?path={DELETED}"),
-        "dfs snapshot": partial(succeeds, DFS, "snapshot", "delete", HOME, "s"),
+        "dfs snapshot": partial(succeeds, DFS, "snapshot", "rm", HOME, "s"),
         "webhdfs snapshot": partial(http, "DELETE", f"/webhdfs/v1{HOME}?op=DELETESNAPSHOT&snapshotname=s"),
         "hdfs snapshot": partial(hdfs, "deleteSnapshot", {1: HOME, 2: "s"}),
         "data port write": partial(data_port, wire.WRITE_BLOCK),

@@ -87,6 +87,17 @@ class Logins(unittest.TestCase):
         self.addCleanup(kdc.add, "nn/localhost", kdc.keytab)
         self.assert_refused("keytab", env=kdc.kinit("ada"))
 
+    def test_a_logout_leaves_the_other_machines_logged_in(self):
+        path, homes = jwt_file("fleet"), [cluster.client() for _ in range(259)]
+        for number, env in enumerate(homes):
+            login = f"hostname machine{number} && dfs login --jwt-file {path}"
+            run("unshare", "--map-root-user", "--uts", "sh", "-c", login, env=env)
+        self.assertEqual(sum(it["user"] == "fleet" for it in cluster.tokens()), 257)
+        self.assertEqual(run(DFS, "logout", env=homes[0]).stderr, "")
+        self.assertIn("stays valid", run(DFS, "logout", env=homes[-1]).stderr)
+        for env in (homes[1], homes[-2]):
+            self.assertIn("fleet", whoami(env))
+
     def test_the_device_flow(self):
         env = cluster.client()
         cluster.sign_in(issuer, "grace", env)

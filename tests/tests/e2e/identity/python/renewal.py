@@ -2,6 +2,7 @@
 
 import os
 import unittest
+from pathlib import Path
 
 import rig
 from rig import DFS, eventually, run
@@ -18,6 +19,10 @@ class Renewal(unittest.TestCase):
         run(DFS, "login", env=users["ada"])
         (rig.WORK / "jwt").write_text(issuer.jwt("job"))
         run(DFS, "login", "--jwt-file", "jwt", env=users["job"])
+        # A directory in place of the lock stands for a home that takes no new file.
+        (lock,) = Path(users["job"]["HOME"]).rglob("*.lock")
+        lock.unlink()
+        lock.mkdir()
         files = {}
         for user, env in users.items():
             home = cluster.home(user)
