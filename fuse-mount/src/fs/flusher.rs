@@ -17,7 +17,7 @@ use super::MountedFs;
 use super::PAUSE;
 use super::delegations::session_over;
 use crate::errno::{Errno, Outcome};
-use crate::write_behind::{Actor, Batch, FlushError, WriteBehind, describe, size_after};
+use crate::write_behind::{Batch, FlushError, WriteBehind, describe, size_after};
 
 /// How long a pending operation waits for others to join its batch, unless a caller waits for it.
 pub(super) const LINGER: Duration = Duration::from_millis(20);
@@ -103,26 +103,13 @@ impl MountedFs {
     /// Flushes pending operations and returns delegations until the future is dropped. The mount
     /// acquires exclusive delegations only while this runs.
     pub async fn run_write_behind(&self) {
-        let actor = loop {
-            match self.actor().await {
-                Ok(actor) => break actor,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot determine this mount's identity yet");
-                }
-            }
-            sleep(PAUSE).await;
-        };
-        self.write_behind.set_actor(Some(actor));
+        let expires_at_ms = self.refresh_actor(0).await;
         let _working = FlusherGuard(&self.write_behind);
-        tokio::join!(self.run_flusher(), self.run_returns());
-    }
-
-    /// Fetches the identity under which the cluster sees this mount.
-    async fn actor(&self) -> Result<Actor, Error> {
-        let (caller, token) = self.client.who_am_i().await?;
-        let is_bound = token.is_some_and(|it| !it.acts_for_others)
-            || (caller.uid, caller.gid) != self.client.identity();
-        Ok(Actor { caller, is_bound })
+        tokio::join!(
+            self.run_flusher(),
+            self.run_returns(),
+            self.follow_token(expires_at_ms)
+        );
     }
 
     pub(super) async fn run_flusher(&self) {

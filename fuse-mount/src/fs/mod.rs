@@ -5,6 +5,7 @@
 //! run as the user who mounted. Only an operation whose result depends on the caller runs as the
 //! calling process: a create, for the owner and group, and setting an ACL.
 
+mod actor;
 mod admission;
 mod atime;
 mod attr;

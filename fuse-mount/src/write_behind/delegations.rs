@@ -45,7 +45,7 @@ impl WriteBehind {
     ) -> bool {
         let mut state = self.lock();
         // Session ids increase, so a smaller one belongs to a session that has ended.
-        if state.works.is_none()
+        if !state.can_flush()
             || state.phase == Phase::Returning
             || tenure.session < state.tenure.session
         {

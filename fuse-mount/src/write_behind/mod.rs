@@ -101,6 +101,8 @@ pub(crate) struct Actor {
     pub(crate) caller: Caller,
     /// The mount's token is bound to one user, as whom the cluster performs every operation.
     pub(crate) is_bound: bool,
+    /// The token is about to expire, after which pending operations could not be flushed.
+    pub(crate) is_expiring: bool,
 }
 
 #[derive(Debug, Default)]
@@ -200,7 +202,7 @@ impl WriteBehind {
     /// Whether the mount accepts delegations of new directories.
     pub(crate) fn accepts_delegations(&self) -> bool {
         let state = self.lock();
-        state.works.is_some() && state.phase == Phase::Active
+        state.can_flush() && state.phase == Phase::Active
     }
 
     /// Returns who is authoritative for an inode's entries or attributes. `changes` says that the
@@ -226,6 +228,10 @@ impl WriteBehind {
 }
 
 impl State {
+    fn can_flush(&self) -> bool {
+        self.works.as_ref().is_some_and(|it| !it.is_expiring)
+    }
+
     fn knows(&self, inode: InodeId) -> bool {
         self.delegated.contains_key(&inode) || self.own.contains_key(&inode)
     }

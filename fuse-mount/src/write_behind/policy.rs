@@ -45,7 +45,7 @@ impl WriteBehind {
     pub(crate) fn note_change_in(&self, directory: InodeId, tree: InodeId) -> bool {
         let mut state = self.lock();
         let busy = state.phase != Phase::Active || state.strays.contains(&directory);
-        if state.works.is_none() || busy {
+        if !state.can_flush() || busy {
             return false;
         }
         let now = Instant::now();

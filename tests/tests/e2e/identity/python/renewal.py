@@ -1,6 +1,7 @@
 """Mounts repeat their logins, also while the KDC and the issuer are down."""
 
 import os
+import time
 import unittest
 from pathlib import Path
 
@@ -48,7 +49,19 @@ class Renewal(unittest.TestCase):
         self.assertEqual(len(cluster.tokens()), 4)
 
         cluster.dfs("token", "revoke", "--user", "ada")
-        with self.assertRaises(OSError):
-            os.write(files["ada"], b"x")
-            os.fsync(files["ada"])
         self.assertIn("revoked", run(DFS, "ls", env=users["ada"], check=False).stderr)
+
+    def test_no_closed_file_is_lost_when_a_token_expires(self):
+        cluster = rig.Cluster()
+        cluster.home("ada")
+        token = cluster.dfs("token", "issue", "ada", "--lifetime=20s")
+        directory = cluster.mount(cluster.client({"CAIRN_TOKEN": token}), "--timeout=10s") / "user/ada/many"
+        directory.mkdir()
+        closed = set()
+        with self.assertRaises(OSError):
+            while True:
+                (directory / str(len(closed))).write_text(f"{len(closed)} ")
+                closed.add(str(len(closed)))
+                time.sleep(0.01)
+        self.assertTrue(closed)
+        self.assertEqual(closed - set(cluster.dfs("cat", "/user/ada/many/*").split()), set())

@@ -370,10 +370,10 @@ key = "{keys}/{node.role}.key"
         )
         assert process.wait(120) == 0, log.read_text()
 
-    def mount(self, env):
+    def mount(self, env, *options):
         """Returns the mount point, or None if the mount is refused."""
         path = directory("mount")
-        process = start(DFS, "mount", "-f", path, log=f"{path}.log", env=env)
+        process = start(DFS, "mount", "-f", path, *options, log=f"{path}.log", env=env)
         atexit.register(run, "fusermount3", "-uz", path, check=False)
         eventually(lambda: process.poll() is not None or path.is_mount())
         return path if process.poll() is None else None
