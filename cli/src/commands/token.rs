@@ -253,6 +253,11 @@ async fn issue_for_hadoop(
 
 /// A user whose account was deleted is still found by the name in the tokens.
 async fn revoke_user(session: &mut Session, user: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !user.contains([':', ',', '/']),
+        "`{user}` is not a user name; from an OIDC claim it becomes `{}`, and `dfs token list` shows all names",
+        cairn_identity::oidc::escape_name(user)
+    );
     let uid = Some(session.accounts.caller(&session.fs, user).await?.uid)
         .filter(|it| *it != UNREGISTERED_ID);
     let count = session.fs.revoke_user_tokens(user, uid).await?;

@@ -24,7 +24,11 @@ pub(crate) struct Redirected;
 
 /// True if the client was sent here to transfer, or wants no further step.
 pub(super) fn is_second_step(call: &Call) -> bool {
-    call.params.has(SECOND_STEP)
+    // After SPNEGO, curl sends its whole body even if the reply is a redirect.
+    let sends_body = call.is_negotiated
+        && call.headers.contains_key(header::EXPECT)
+        && !matches!(call.params.flag("noredirect"), Ok(Some(true)));
+    sends_body || call.params.has(SECOND_STEP)
 }
 
 /// To a datanode that holds the data, if `holders` names any; else to one that takes writes.

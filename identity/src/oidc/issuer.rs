@@ -93,6 +93,12 @@ impl Issuer {
                 ));
             }
         }
+        if settings.issuer.contains("/.well-known/") {
+            return Err(setting(
+                "oidc.issuer",
+                "expected the URL in the claim `iss`, without /.well-known/",
+            ));
+        }
         if settings.prefix.contains([':', ',', '/']) {
             return Err(setting(
                 "oidc.prefix",
@@ -171,6 +177,8 @@ impl Issuer {
         validation.set_audience(&[&self.settings.audience]);
         validation.set_required_spec_claims(&["iss", "aud", "exp"]);
         validation.validate_nbf = true;
+        // This cancels the leeway for `exp`. It remains for `nbf`.
+        validation.reject_tokens_expiring_in_less_than = validation.leeway;
         let id = header.kid.as_deref();
         for key in self.keys.get(id).await?.matching(id) {
             let error = match decode::<Value>(jwt, key, &validation) {
@@ -235,13 +243,17 @@ impl Issuer {
         })
     }
 
-    /// Percent-encodes what a name cannot hold, so that different claims stay different names.
     fn name(&self, claim: &str) -> String {
-        let escaped = claim
-            .replace('%', "%25")
-            .replace(':', "%3A")
-            .replace(',', "%2C")
-            .replace('/', "%2F");
+        let escaped = escape_name(claim);
         format!("{}{escaped}", self.settings.prefix)
     }
+}
+
+/// Percent-encodes what a name cannot hold, so that different claims stay different names.
+pub fn escape_name(claim: &str) -> String {
+    claim
+        .replace('%', "%25")
+        .replace(':', "%3A")
+        .replace(',', "%2C")
+        .replace('/', "%2F")
 }

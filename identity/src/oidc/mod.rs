@@ -16,4 +16,4 @@ mod tests;
 
 pub use client::{DeviceCode, Endpoints, IssuerClient, Tokens};
 pub(crate) use issuer::claimed_issuer;
-pub use issuer::{Issuer, OidcSettings};
+pub use issuer::{Issuer, OidcSettings, escape_name};

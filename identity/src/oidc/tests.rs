@@ -80,7 +80,7 @@ async fn each_refusal_names_its_cause() {
         (key.sign(json!({"aud": []})), "audience"),
         (key.sign(json!({"aud": null})), "aud"),
         (key.sign(json!({"exp": null})), "exp"),
-        (key.sign(json!({"exp": now - 3600})), "expired"),
+        (key.sign(json!({"exp": now - 5})), "expired"),
         (key.sign(json!({"nbf": now + 3600})), "clock"),
         (
             key.sign(json!({"iss": "https://id.test/"})),

@@ -11,7 +11,7 @@ use super::{NamenodeService, internal};
 use crate::namespace::command::{CommandKind, RevokeUserTokens, RotateUserKey};
 use crate::namespace::require_level;
 use crate::store::records::UserTokenRecord;
-use crate::store::{Read, user_token};
+use crate::store::{Read, token_of_user, user_token};
 
 /// Tokens that one step examines.
 const PAGE_MAX: usize = 1000;
@@ -61,10 +61,22 @@ impl NamenodeService {
                 return Ok(Reply::new(&record.revoked));
             }
             Ok((id, record)) if record.login.is_some() && !record.revoked => {
-                self.commit(CommandKind::RevokeUserTokens(RevokeUserTokens {
-                    ids: vec![id],
-                }))
-                .await?;
+                // After a key rotation, a machine has one token for each key.
+                let mut ids = token_of_user::oldest(
+                    &self.group.state().store().snapshot(),
+                    record.bearer.uid,
+                    usize::MAX,
+                )
+                .map_err(internal)?;
+                ids.retain(|&other| {
+                    self.token_record(other).is_ok_and(|it| {
+                        it.login == record.login
+                            && it.user == record.user
+                            && it.real_user == record.real_user
+                    })
+                });
+                self.commit(CommandKind::RevokeUserTokens(RevokeUserTokens { ids }))
+                    .await?;
                 tracing::info!(target: "audit", token = id, user = record.user, "logout");
             }
             Err(error) if error.code() == ErrorCode::Internal => return Err(error),

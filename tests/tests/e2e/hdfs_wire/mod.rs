@@ -197,7 +197,7 @@ fn malformed_and_oversized_frames_get_an_error_that_names_the_cause() {
 #[test]
 fn without_security_a_principal_acts_as_its_first_component() {
     let work = tempdir().expect("a directory");
-    let (_cluster, rpc) = up(&work, "1");
+    let (cluster, rpc) = up(&work, "1");
     call(
         &rpc[0],
         1,
@@ -209,4 +209,11 @@ fn without_security_a_principal_acts_as_its_first_component() {
         let created = call_as(principal, &rpc[0], 2, "create", create(name)).expect("create");
         assert_eq!(created.field(1).text(5), "ada");
     }
+    // An earlier release has made a user of the whole name.
+    cluster
+        .run(["--user", "eve@CAIRN.TEST", "mkdir", "/eve"])
+        .ok();
+    let created =
+        call_as("eve@CAIRN.TEST", &rpc[0], 3, "create", create("/eve/f")).expect("create");
+    assert_eq!(created.field(1).text(5), "eve@CAIRN.TEST");
 }

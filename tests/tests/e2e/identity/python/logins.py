@@ -59,6 +59,8 @@ class Logins(unittest.TestCase):
         self.assertIn("only another login", run(DFS, "token", "renew", token, env=env, check=False).stderr)
         (stored,) = Path(env["HOME"]).rglob("*.token")
         copy = cluster.client({"CAIRN_TOKEN": stored.read_text()})
+        cluster.dfs("token", "rotate-key")
+        run(DFS, "login", env=env)
         run(DFS, "logout", env=env)
         self.assertIn("dfs login", run(DFS, "ls", env=env, check=False).stderr)
         run(DFS, "login", env=env)
@@ -130,6 +132,13 @@ class Logins(unittest.TestCase):
         (brief,) = (it for it in cluster.tokens() if it["id"] == number)
         self.assertEqual(brief["renewable_until_ms"] - brief["issued_at_ms"], 900_000)
         self.assertEqual(negotiate("eve", read, "-L")[0], 403)
+
+    def test_curl_uploads_a_large_file_by_spnego(self):
+        (rig.WORK / "large").write_text("cairn" * 1_000_000)
+        self.assertEqual(
+            negotiate("ada", "/webhdfs/v1/user/ada/large?op=CREATE", "-L", "-T", "large")[0], 201
+        )
+        self.assertTrue(cluster.dfs("cat", "/user/ada/large") == "cairn" * 1_000_000)
 
     def test_spnego_refuses_other_origins_services_and_replays(self):
         self.assertEqual(negotiate("ada", HOME, "-H", "Sec-Fetch-Site: cross-site")[0], 403)
