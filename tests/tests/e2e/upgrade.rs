@@ -170,7 +170,10 @@ fn upgrade(commit: &str, old_level: u32) {
     }
     nodes.check_tree("before");
     nodes.check_tree("load");
-    assert!(nodes.dfs(&["fsck"]).out.ends_with(b"healthy\n"));
+    // A chunk that was written during a restart may still await its third replica.
+    eventually("fsck finds no fault", || {
+        nodes.dfs(&["fsck"]).out.ends_with(b"healthy\n")
+    });
     nodes.start("n5");
     nodes.start("d4");
     nodes.stop("n3");
