@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ports_need_simple_authentication() {
+    fn the_ports_need_simple_authentication_or_a_protection() {
         open().check_hdfs(false).unwrap();
         let closed = GatewaySettings {
             auth: GatewayAuth::Token,
@@ -135,7 +135,12 @@ mod tests {
                 .check_hdfs(true)
                 .unwrap_err()
                 .rule
-                .contains("swebhdfs://")
+                .contains("hdfs_protection")
         );
+        let protected = GatewaySettings {
+            hdfs_protection: vec![super::HdfsProtection::Privacy],
+            ..closed
+        };
+        assert!(protected.check_hdfs(true).is_ok() && protected.check_hdfs(false).is_err());
     }
 }

@@ -184,7 +184,7 @@ mod tests {
                 names.extend(name);
             }
         }
-        assert_eq!(names.len(), 8, "{names:?}");
+        assert_eq!(names.len(), 9, "{names:?}");
     }
 
     #[test]

@@ -187,8 +187,9 @@ fn a_cloned_datanode_is_refused_and_a_moved_one_is_not() {
 
     nodes.kill("d1");
     nodes.start("d4");
+    // The cluster counts as healthy until it misses the old address.
+    eventually("the moved datanode has its id", || nodes.id("d4") == id);
     nodes.wait_healthy();
-    assert_eq!(nodes.id("d4"), id);
     nodes.check_tree("tree");
 }
 

@@ -7,10 +7,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
+use crate::mounted::can_mount;
 use crate::program::binary;
 
 /// Runs a module, class or method. `scripts/s3-clients` comes last, so `python` has boto3 and hdfs-native.
 fn run(test: &str) {
+    if !can_mount() {
+        return;
+    }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut tools = BTreeMap::new();
     for script in ["identity-tools", "web-tools", "hdfs-clients", "s3-clients"] {
