@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_protocol::messages::storage::StorageClass;
@@ -51,6 +52,7 @@ pub struct Datanode {
     host: String,
     bound: SocketAddr,
     registered: Arc<watch::Sender<Option<DatanodeId>>>,
+    is_ready: Arc<AtomicBool>,
     store: Arc<ChunkStore>,
     metrics: Arc<Metrics>,
     tls: Option<Tls>,
@@ -96,6 +98,7 @@ impl Datanode {
             host: introduction.host.clone(),
             bound,
             registered: Arc::new(watch::Sender::new(None)),
+            is_ready: Arc::default(),
             store: Arc::clone(&volumes.store),
             metrics: Arc::clone(&parts.transfer.metrics),
             tls: tls.clone(),
@@ -114,6 +117,7 @@ impl Datanode {
             reports: Reports::default(),
             known_failed: BTreeSet::new(),
             registered: Arc::clone(&datanode.registered),
+            is_ready: Arc::clone(&datanode.is_ready),
             certificates: datanode.certificates.subscribe(),
         };
         parts.run(&config, listener, reporter, rng, tasks);
@@ -145,6 +149,16 @@ impl Datanode {
             .ok()
             .and_then(|id| *id);
         id.expect("the sender lives as long as we do, and waited for some id")
+    }
+
+    /// Succeeds if it has reported all replicas since it started, and the leader answered its last heartbeat.
+    pub fn check_ready(&self) -> Result<(), String> {
+        match self.is_ready.load(Ordering::Relaxed) {
+            true => Ok(()),
+            false => Err(
+                "this datanode reaches no leader, or has not reported its replicas yet".to_owned(),
+            ),
+        }
     }
 
     /// What it shows and whom it trusts, if it speaks TLS.

@@ -9,6 +9,7 @@
 //! | `/metrics` | metrics of this process for Prometheus |
 //! | `/healthz` | 200 while the process lives |
 //! | `/readyz` | 200 while the cluster answers |
+//! | `/readyz/node` | 200 while this namenode has caught up, or this datanode has reported |
 //! | `/jmx` | the beans of Hadoop's namenode, for monitoring that reads them |
 //!
 //! Imports point down this list, and the four protocols do not import each other.
@@ -48,7 +49,7 @@ mod webhdfs;
 pub use accounts::Accounts;
 pub use error::GatewayError;
 pub use request::hadoop_token::hadoop_credentials;
-pub use request::{GatewayOptions, Leads};
+pub use request::{GatewayOptions, Leads, Readiness};
 pub use server::{Gateway, HttpListener, Listeners};
 
 /// Runs all parsers that see a client's bytes before its login; for `scripts/fuzz`.

@@ -221,6 +221,7 @@ mod tests {
             metrics: Registry::new("test"),
             settings: GatewaySettings::default(),
             leads: None,
+            readiness: None,
             providers: Default::default(),
         };
         let listener = HttpListener::on("127.0.0.1:0").await.unwrap();

@@ -262,6 +262,19 @@ impl Namenode {
         &self.address
     }
 
+    /// Succeeds if it is a sound member that has applied all acknowledged changes, so that another namenode may
+    /// stop. The error gives the reason. Cancel-safe.
+    pub async fn check_ready(&self) -> Result<(), String> {
+        if self.cluster.get().is_none() {
+            return Err("this namenode belongs to no cluster yet".to_owned());
+        }
+        if let Some(fault) = self.group.health().fault() {
+            return Err(fault);
+        }
+        let caught_up = self.group.linearize().await;
+        caught_up.map_err(|error| error.failure.message)
+    }
+
     /// Its part in the group.
     pub fn group(&self) -> &Group {
         &self.group

@@ -155,11 +155,15 @@ pub(crate) async fn start(
     if !datanode.host().is_empty() {
         datanode.host().clone_into(&mut cluster.host);
     }
+    let probed = datanode.clone();
     let options = GatewayOptions {
         cluster,
         metrics: datanode.metrics().clone(),
         settings: gateway,
         leads: None,
+        readiness: Some(Arc::new(move || {
+            Box::pin(std::future::ready(probed.check_ready()))
+        })),
         providers: Default::default(),
     };
     Gateway::serve(listeners, options, tasks);

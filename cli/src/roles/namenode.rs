@@ -139,12 +139,17 @@ pub(crate) async fn start(
     gateway.hdfs_data_advertise = gateway.hdfs_addresses(namenode.address()).data;
     let namenodes = vec![namenode.address().to_owned()];
     let leadership = namenode.group().leadership();
+    let probed = namenode.clone();
     let options = GatewayOptions {
         cluster: cluster_of_gateway(namenodes, namenode.tls()),
         metrics: namenode.metrics().clone(),
         settings: gateway,
         providers: Arc::clone(namenode.providers()),
         leads: Some(Arc::new(move || leadership.borrow().ready)),
+        readiness: Some(Arc::new(move || {
+            let namenode = probed.clone();
+            Box::pin(async move { namenode.check_ready().await })
+        })),
     };
     Gateway::serve(listeners, options, tasks);
     Ok(namenode)

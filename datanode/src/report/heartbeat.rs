@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -73,6 +74,8 @@ pub(crate) struct Reporter {
     pub(crate) known_failed: BTreeSet<PathBuf>,
     /// Tells who waits for it that this datanode is registered.
     pub(crate) registered: Arc<watch::Sender<Option<DatanodeId>>>,
+    /// See [`crate::Datanode::check_ready`].
+    pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) certificates: watch::Receiver<Option<CertificateExpiry>>,
 }
 
@@ -194,7 +197,7 @@ impl Reporter {
         };
         self.join(identity, reply.adopted).await?;
         // The leader asks for a new report after every registration, at once or later.
-        self.reports = Reports::default();
+        self.reports.cancel();
         Ok(self
             .learn(identity, &reply.directions, false)
             .map(|()| identity))
@@ -273,6 +276,8 @@ impl Reporter {
             if result.is_ok() {
                 result = self.continue_report(identity).await;
             }
+            let is_ready = result.is_ok() && self.reports.has_completed();
+            self.is_ready.store(is_ready, Ordering::Relaxed);
             match result {
                 Ok(()) => failing_since = None,
                 Err(failure) if is_unknown(failure.code) => return Stop::Unknown,

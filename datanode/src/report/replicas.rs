@@ -17,7 +17,10 @@ use crate::replicas::Replicas;
 
 /// The report in progress, and at most one that was requested since.
 #[derive(Default)]
-pub(crate) struct Reports(VecDeque<Report>);
+pub(crate) struct Reports {
+    pending: VecDeque<Report>,
+    has_completed: bool,
+}
 
 struct Report {
     digests: Vec<RangeDigest>,
@@ -29,15 +32,24 @@ impl Reports {
     /// A report in progress ends first. The leader repeats its request when a report is slow, so
     /// one that started over each time might never end.
     pub(super) fn request(&mut self, digests: &[RangeDigest]) {
-        self.0.retain(|report| report.next_chunk > 0);
-        self.0.push_back(Report {
+        self.pending.retain(|report| report.next_chunk > 0);
+        self.pending.push_back(Report {
             digests: digests.to_vec(),
             next_chunk: 0,
         });
     }
 
+    pub(super) fn cancel(&mut self) {
+        self.pending.clear();
+    }
+
+    /// Whether a leader has acknowledged a whole report of this process.
+    pub(super) fn has_completed(&self) -> bool {
+        self.has_completed
+    }
+
     pub(super) fn is_pending(&self) -> bool {
-        !self.0.is_empty()
+        !self.pending.is_empty()
     }
 
     /// Sends pages for about `duration`. The next call continues, or retries the page that failed.
@@ -49,7 +61,7 @@ impl Reports {
         replicas: &Replicas,
         duration: Duration,
     ) -> Result<(), Failure> {
-        let Some(report) = self.0.front_mut() else {
+        let Some(report) = self.pending.front_mut() else {
             return Ok(());
         };
         let mut remaining = replicas.list().await;
@@ -65,8 +77,8 @@ impl Reports {
             let sent = leader.call::<ReplicaReportReply>(Method::ReplicaReport, &page);
             if let Err(error) = sent.await {
                 // The leader has asked again, and may have given up on this report.
-                if self.0.len() > 1 {
-                    self.0.pop_front();
+                if self.pending.len() > 1 {
+                    self.pending.pop_front();
                 }
                 return Err(error.failure);
             }
@@ -75,7 +87,8 @@ impl Reports {
                 return Ok(());
             }
         }
-        self.0.pop_front();
+        self.pending.pop_front();
+        self.has_completed = true;
         Ok(())
     }
 }

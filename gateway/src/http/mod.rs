@@ -43,6 +43,7 @@ pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
+        .route("/readyz/node", get(node_ready))
         .route("/jmx", get(beans))
         .route("/fsck", get(fsck::refuse))
         .merge(webhdfs::router(Arc::clone(monitor)))
@@ -100,6 +101,18 @@ async fn ready(State(shared): State<Arc<Monitor>>) -> Response {
             (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
         }
     }
+}
+
+async fn node_ready(State(monitor): State<Arc<Monitor>>) -> Response {
+    let Some(readiness) = &monitor.options().readiness else {
+        return (StatusCode::NOT_FOUND, "this process has no node\n").into_response();
+    };
+    let reason = match timeout(READY_WITHIN, readiness()).await {
+        Ok(Ok(())) => return "ready\n".into_response(),
+        Ok(Err(reason)) => reason,
+        Err(_) => format!("this node did not catch up with a leader within {READY_WITHIN:?}"),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
 }
 
 async fn beans(State(monitor): State<Arc<Monitor>>, request: Request) -> Result<Response, Problem> {

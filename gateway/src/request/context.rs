@@ -12,6 +12,7 @@ use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_daemon::{Clock, Tasks};
 use cairn_identity::Providers;
 use cairn_protocol::messages::login::{Credential, LoginGrant, LoginRequest, Vouched};
+use futures::future::BoxFuture;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -34,6 +35,9 @@ const WRITE_WINDOW_BYTES: usize = 4 << 20;
 /// Tells whether the namenode of this process leads now.
 pub type Leads = Arc<dyn Fn() -> bool + Send + Sync>;
 
+/// Checks whether the node of this process has recovered from its start. An error gives the reason why not.
+pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// What the gateway needs.
 #[derive(Clone)]
 pub struct GatewayOptions {
@@ -45,6 +49,8 @@ pub struct GatewayOptions {
     pub settings: GatewaySettings,
     /// Of a namenode; `None` in a datanode.
     pub leads: Option<Leads>,
+    /// Answers `/readyz/node`; `None` for a gateway without a node.
+    pub readiness: Option<Readiness>,
     /// The sources of logins; empty in a datanode.
     pub providers: Arc<Providers>,
 }

@@ -20,7 +20,7 @@ mod rates;
 pub(crate) use audit::{Entry, Notes, Outcome};
 pub(crate) use auth::Who;
 pub(crate) use context::Shared;
-pub use context::{GatewayOptions, Leads};
+pub use context::{GatewayOptions, Leads, Readiness};
 pub(crate) use error::Rejection;
 pub(crate) use params::Params;
 

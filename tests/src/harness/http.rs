@@ -51,6 +51,7 @@ mod real {
             metrics,
             settings,
             leads,
+            readiness: None,
             providers: Default::default(),
         };
         Gateway::start(listening, options, tasks);
