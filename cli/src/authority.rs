@@ -37,6 +37,17 @@ pub(crate) fn init(directory: &Path, name: &str, days: u32) -> anyhow::Result<Pa
     Ok(certificate)
 }
 
+/// Whether `directory` holds a usable authority.
+pub(crate) fn exists(directory: &Path) -> bool {
+    load(directory).is_ok()
+}
+
+/// Copies the authority's certificate and revocation list, but not its key, to `out`.
+pub(crate) fn copy_certificate(authority: &Path, out: &Path) -> anyhow::Result<()> {
+    let (_, text) = load(authority)?;
+    write(&authority_files(out).0, &text, 0o644)
+}
+
 /// What a new certificate shall say.
 pub(crate) struct Request<'a> {
     /// Whom it is about, and how its files are called.

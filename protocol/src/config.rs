@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 
-pub use security::{Auth, BadSecurity, SecurityFiles, SecuritySettings};
+pub use security::{Auth, BadSecurity, SecurityFiles, SecuritySettings, may_hold_secret};
 pub use tracing::{BadTracing, Collector, TracingSettings};
 
 /// Why a config was refused.

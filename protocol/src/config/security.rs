@@ -140,12 +140,18 @@ fn resolved(key: &'static str, path: &Path) -> Result<PathBuf, BadSecurity> {
     resolve(path.to_path_buf()).map_err(|source| BadSecurity::Path { key, source })
 }
 
+/// Whether a file with this owner and mode may hold a key or a token. Only root may share one with a group,
+/// and only for reading: that is how Kubernetes gives a Secret to a pod with an `fsGroup`.
+pub fn may_hold_secret(owner: u32, mode: u32) -> bool {
+    let forbidden = if owner == 0 { 0o037 } else { 0o077 };
+    mode & forbidden == 0
+}
+
 fn read_key(path: &Path) -> Result<Vec<u8>, BadSecurity> {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::MetadataExt;
     let path = &resolved("key", path)?;
     let key = read("key", path, FROM_ISSUE)?;
-    let mode = std::fs::metadata(path).map_or(0, |metadata| metadata.permissions().mode());
-    if mode & 0o077 != 0 {
+    if std::fs::metadata(path).is_ok_and(|it| !may_hold_secret(it.uid(), it.mode())) {
         return Err(BadSecurity::OpenKey {
             path: path.to_path_buf(),
         });
@@ -158,7 +164,21 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::path::PathBuf;
 
-    use super::{Auth, SecuritySettings};
+    use super::{Auth, SecuritySettings, may_hold_secret};
+
+    #[test]
+    fn only_root_may_let_a_group_read_a_secret() {
+        for (mode, of_root, of_user) in [
+            (0o600, true, true),
+            (0o440, true, false),
+            (0o640, true, false),
+            (0o660, false, false),
+            (0o604, false, false),
+        ] {
+            assert_eq!(may_hold_secret(0, mode), of_root, "{mode:o}");
+            assert_eq!(may_hold_secret(1000, mode), of_user, "{mode:o}");
+        }
+    }
 
     #[test]
     fn what_is_missing_is_named_with_the_way_out() {
@@ -202,7 +222,7 @@ mod tests {
             auth: Auth::Tokens,
             ca: file("ca", 0o644),
             certificate: file("certificate", 0o644),
-            key: file("key", 0o640),
+            key: file("key", 0o644),
         };
         let text = settings.read_for_node().err().unwrap().to_string();
         assert!(text.contains("chmod 600"), "{text}");

@@ -503,7 +503,7 @@ fn a_mount_acts_as_its_token(cluster: &Cluster, ca: &Path, work: &Path) {
     // The file that is named for this command comes before the token for all.
     let by_file = ["--token-file", &file, "ls", "/"];
     finish(&mut user(cluster, ca, Some("nonsense"), &by_file), b"").ok();
-    fs::set_permissions(&token, fs::Permissions::from_mode(0o640)).unwrap();
+    fs::set_permissions(&token, fs::Permissions::from_mode(0o644)).unwrap();
     finish(&mut user(cluster, ca, None, &by_file), b"").fails(1, "can be read by others");
     fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
     let options = ["--ca", &ca.display().to_string(), "--token-file", &file];

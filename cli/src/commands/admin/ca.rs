@@ -27,6 +27,9 @@ pub(super) enum CaCommand {
         /// Validity period in days.
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        /// Succeed without a change if the directory already has a CA.
+        #[arg(long)]
+        if_missing: bool,
     },
     /// Issue a certificate for a node or an operator, as NAME.pem and NAME.key.
     ///
@@ -48,6 +51,9 @@ pub(super) enum CaCommand {
         /// Output directory; defaults to the CA directory.
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
+        /// Also copy `ca.pem` to the output directory, which then has all that the holder needs.
+        #[arg(long, requires = "out")]
+        copy_ca: bool,
         /// Validity period in days.
         #[arg(long, value_name = "N", default_value_t = 397, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
@@ -79,7 +85,16 @@ fn role(text: &str) -> Result<Role, String> {
 impl CaCommand {
     pub(super) fn run(self) -> anyhow::Result<Ending> {
         match self {
-            CaCommand::Init { dir, name, days } => {
+            CaCommand::Init {
+                dir,
+                if_missing: true,
+                ..
+            } if authority::exists(&dir) => {
+                writeln!(io::stdout(), "{} already has a CA", dir.display())?;
+            }
+            CaCommand::Init {
+                dir, name, days, ..
+            } => {
                 // Revocation lists are matched to their CA by name.
                 let name = name
                     .unwrap_or_else(|| format!("Cairn cluster CA {:08x}", rand::random::<u32>()));
@@ -97,6 +112,7 @@ impl CaCommand {
                 hosts,
                 dir,
                 out,
+                copy_ca,
                 days,
             } => {
                 if hosts.is_empty() && roles.iter().any(|role| *role != Role::Operator) {
@@ -110,6 +126,9 @@ impl CaCommand {
                 };
                 let out = out.as_deref().unwrap_or(&dir);
                 let (certificate, key) = authority::issue(&dir, out, &request)?;
+                if copy_ca {
+                    authority::copy_certificate(&dir, out)?;
+                }
                 writeln!(
                     io::stdout(),
                     "made {} and {}",
