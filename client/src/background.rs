@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use cairn_protocol::repoll::repolled;
 use cairn_protocol::trace;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio_util::task::TaskTracker;
 
 use crate::mutex::lock;
 
@@ -16,11 +17,33 @@ pub(crate) type Tasks = Mutex<JoinSet<()>>;
 ///
 /// The reference is weak, so a task that holds it does not keep the tasks alive.
 #[derive(Clone, Default)]
-pub(crate) struct Background(std::sync::Weak<Tasks>);
+pub(crate) struct Background {
+    tasks: std::sync::Weak<Tasks>,
+    /// The tasks that only maintain a cache.
+    sweepers: TaskTracker,
+}
 
 impl Background {
     pub(crate) fn new(tasks: &Arc<Tasks>) -> Self {
-        Self(Arc::downgrade(tasks))
+        Self {
+            tasks: Arc::downgrade(tasks),
+            sweepers: TaskTracker::new(),
+        }
+    }
+
+    /// Starts a task that only maintains a cache.
+    pub(crate) fn spawn_sweeper(&self, future: impl Future<Output = ()> + Send + 'static) {
+        let sweepers = self.sweepers.clone();
+        self.spawn(async move { sweepers.track_future(future).await });
+    }
+
+    /// Whether all tasks have ended, except sweepers.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.tasks.upgrade().is_none_or(|tasks| {
+            let mut tasks = lock(&tasks);
+            while tasks.try_join_next().is_some() {}
+            tasks.len() == self.sweepers.len()
+        })
     }
 
     /// Runs `future` until it ends or the file system is dropped, in the current request's trace.
@@ -39,7 +62,7 @@ impl Background {
         // A writer may be dropped outside a runtime. The cluster then cleans up when the session
         // expires.
         tokio::runtime::Handle::try_current().ok()?;
-        let tasks = self.0.upgrade()?;
+        let tasks = self.tasks.upgrade()?;
         let mut tasks = lock(&tasks);
         while tasks.try_join_next().is_some() {}
         Some(tasks.spawn(repolled(future)))

@@ -11,7 +11,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use cairn_protocol::config::address::{self, Purpose};
@@ -78,6 +78,8 @@ pub struct Cluster {
     token_file: Option<PathBuf>,
     /// The token file is an override, so it takes precedence over `CAIRN_TOKEN`.
     is_token_file_override: bool,
+    /// It has a file of its own, so `CAIRN_TOKEN` belongs to another cluster.
+    is_named: bool,
 }
 
 /// `cluster.toml`.
@@ -160,6 +162,7 @@ impl Overrides {
             tracing: file.tracing,
             security,
             is_token_file_override: self.token_file.is_some(),
+            is_named: false,
             token_file: self.token_file.or(file.token_file),
         })
     }
@@ -184,6 +187,31 @@ fn locate(named: &[String], files: &[PathBuf]) -> Result<(ClusterFile, Source)> 
 }
 
 impl Cluster {
+    /// The cluster of `cairn/clusters/NAME.toml`, which has the format of `cluster.toml` and is looked
+    /// for in the same directories. No option or variable applies to it.
+    pub fn named(name: &str) -> Result<Self> {
+        let is_valid = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
+        if name.is_empty() || name.starts_with('.') || !name.chars().all(is_valid) {
+            return Err(bad(format_args!(
+                "{name:?} is not the name of a cluster: use letters, digits, `.`, `_` and `-`, and put its addresses into clusters/NAME.toml"
+            )));
+        }
+        let beside = |file: &PathBuf| file.with_file_name(format!("clusters/{name}.toml"));
+        let files: Vec<PathBuf> = config_files().iter().map(beside).collect();
+        let cluster = Overrides::default().find_in(&files)?;
+        if cluster.source == Source::Default {
+            let files = Vec::from_iter(files.iter().map(|it| it.display().to_string()));
+            return Err(bad(format_args!(
+                "no cluster is named `{name}`: describe it in {}",
+                files.join(" or ")
+            )));
+        }
+        Ok(Self {
+            is_named: true,
+            ..cluster
+        })
+    }
+
     /// Reads the credentials into `config`, if the cluster needs any.
     pub fn secure(&self, config: ClusterConfig) -> Result<ClusterConfig> {
         let Some(tls) = self.tls()? else {
@@ -238,8 +266,12 @@ impl Cluster {
     /// Whether a token or a certificate is configured. Either takes precedence over a login.
     pub fn has_credentials(&self) -> bool {
         self.token_file.is_some()
-            || variable("CAIRN_TOKEN").is_some()
+            || self.token_variable().is_some()
             || !self.security.certificate.as_os_str().is_empty()
+    }
+
+    fn token_variable(&self) -> Option<OsString> {
+        variable("CAIRN_TOKEN").filter(|_| !self.is_named)
     }
 
     fn token(&self) -> Result<Option<UserToken>> {
@@ -251,7 +283,9 @@ impl Cluster {
                 .map(read_token)
                 .transpose();
         }
-        let text = variable("CAIRN_TOKEN").filter(|_| !self.is_token_file_override);
+        let text = self
+            .token_variable()
+            .filter(|_| !self.is_token_file_override);
         let Some(text) = text else {
             return self.token_file.as_deref().map(read_token).transpose();
         };
@@ -275,7 +309,7 @@ fn read_token(path: &Path) -> Result<UserToken> {
     let file = File::open(&path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
     // The mode of a pipe from a shell means nothing.
-    if metadata.is_file() && metadata.permissions().mode() & 0o077 != 0 {
+    if metadata.is_file() && !config::may_hold_secret(metadata.uid(), metadata.mode()) {
         return Err(bad(format_args!(
             "the token in {name} can be read by others, who could use it: chmod 600 {name}"
         )));

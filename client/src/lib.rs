@@ -64,6 +64,7 @@ pub use cairn_protocol::ids::InodeId;
 pub use cairn_protocol::messages::background::{BackgroundSettings, BackgroundStatus, JobStatus};
 pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
+pub use cairn_protocol::messages::mirror::{Mirror, MirrorState};
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};
 pub use cairn_protocol::messages::quota::{
@@ -134,3 +135,5 @@ pub use write::appender::Appender;
 pub use write::commit::RECORD_BYTES_MAX;
 pub use write::options::WriteOptions;
 pub use write::writer::Writer;
+#[doc(hidden)]
+pub use {fs::transfer::SessionExport, session::FrozenSession};

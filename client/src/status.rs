@@ -4,6 +4,7 @@
 //! The feature `openapi` adds schemas, whose descriptions are the comments here.
 
 mod background;
+mod mirror;
 
 use cairn_protocol::level;
 use cairn_protocol::messages::admin::{
@@ -14,10 +15,12 @@ use cairn_protocol::messages::backup::BackupHold;
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{VolumeReport, VolumeSpace};
 use cairn_protocol::messages::maintenance::RecoveryStatus;
+use cairn_protocol::messages::mirror::Mirror;
 use cairn_protocol::space::SpaceBreakdown;
 use serde::Serialize;
 
 use self::background::Background;
+pub use self::mirror::MirrorStatus;
 use crate::health::{Safety, is_awaited, verdict_with_background};
 
 /// The whole cluster at a glance.
@@ -65,6 +68,8 @@ pub struct Status {
     /// Null without a leader, or if its software is too old to report background work.
     #[cfg_attr(feature = "openapi", schema(required))]
     background: Option<Background>,
+    /// The directories that are one side of a mirror.
+    mirrors: Vec<MirrorStatus>,
 }
 
 /// What the stored data is kept for, before replication. The parts add up to `counts.chunk_bytes`.
@@ -317,6 +322,7 @@ impl Status {
             holds: status.holds.iter().map(Hold::from).collect(),
             refused: status.refused.iter().map(RefusedProcess::from).collect(),
             background: background.map(Background::from),
+            mirrors: Vec::new(),
         }
     }
 
@@ -325,6 +331,14 @@ impl Status {
     #[must_use]
     pub fn with_space(mut self, space: SpaceBreakdown) -> Self {
         self.stored_bytes = space.into();
+        self
+    }
+
+    /// Sets the mirrors of a [`crate::ClusterReport`].
+    #[must_use]
+    pub fn with_mirrors(mut self, mirrors: &[Mirror]) -> Self {
+        let status = |it| MirrorStatus::new(it, self.time_ms);
+        self.mirrors = mirrors.iter().map(status).collect();
         self
     }
 }

@@ -203,6 +203,13 @@ groups:
         annotations:
           summary: "A certificate expires within 2 days, or has expired"
           description: "A node with an expired certificate cannot be reached. dfs status names the node. Renew its certificate, or that of the CA: see docs/guide/security.md."
+      - alert: CairnMirrorLags
+        expr: max by (path) (dfs_namenode_cluster_mirror_lag_seconds) > 3600
+        for: 5m
+        labels: {severity: warn}
+        annotations:
+          summary: "The mirror of {{ $labels.path }} is more than an hour behind"
+          description: "A loss of the source would lose every change since. See the log of dfs mirror run, and docs/guide/mirror.md."
       - alert: CairnPaused
         expr: max(dfs_namenode_cluster_paused and dfs_namenode_cluster_answers == 1) > 0
         for: 4h

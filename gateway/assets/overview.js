@@ -3,6 +3,7 @@
 import { backgroundSection } from "./background.js";
 import { ask, button, counted, date, duration, el, facts, setText, size, svg, table, time } from "./elements.js";
 import { maintenanceSection } from "./maintenance.js";
+import { mirrorsSection } from "./mirrors.js";
 import { racksSection } from "./racks.js";
 import { storedFacts } from "./space.js";
 import { trafficSection } from "./traffic.js";
@@ -196,6 +197,7 @@ export function overviewPage(main) {
   const refused = problemList();
   const traffic = trafficSection();
   const maintenance = maintenanceSection();
+  const mirrors = mirrorsSection();
   const slow = table("Slow requests", SLOW, (one) => `${one.time_ms} ${one.asked_through} ${one.operation} ${one.path}`);
   const space = facts(["Capacity", "Used", "Available", "Full in"]);
   const used = svg("rect", { x: 0, y: 0, height: 10, width: 0 });
@@ -233,6 +235,7 @@ export function overviewPage(main) {
       refused.show(status.refused.map((one) => `Datanode ${one.address} was refused: ${one.reason}`));
       background.show(status.background);
       maintenance.show(status);
+      mirrors.show(status.mirrors);
     }
     traffic.show(overview.traffic, overview.time_ms);
     const { capacity_bytes, used_bytes, available_bytes, full_in_seconds, samples } = overview.space;
@@ -272,6 +275,7 @@ export function overviewPage(main) {
     el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, stored.node, counts.node,
     el("h2", {}, "Repairs and other work"), work, background.node,
     el("h2", {}, "Backup and maintenance"), maintenance.node,
+    mirrors.node,
     el("h2", {}, "Slow requests"), slow.node, noSlow,
     el("h2", {}, "Recent changes"), changes,
   );

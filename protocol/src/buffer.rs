@@ -14,11 +14,12 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::slice;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
 use crate::limits::BUFFER_BYTES;
+use crate::per_process::PerProcess;
 
 /// Every buffer starts at a multiple of this, as O_DIRECT asks of any disk that we know.
 pub const ALIGNMENT: usize = 4096;
@@ -31,8 +32,8 @@ const IDLE_BYTES_MAX: usize = 64 << 20;
 
 /// The pool that everything in this process shares.
 pub fn pool() -> &'static BufferPool {
-    static POOL: OnceLock<BufferPool> = OnceLock::new();
-    POOL.get_or_init(|| BufferPool::new(IDLE_BYTES_MAX))
+    static POOL: PerProcess<BufferPool> = PerProcess::new(|| BufferPool::new(IDLE_BYTES_MAX));
+    POOL.get()
 }
 
 /// Keeps idle buffers for reuse. Cheap to clone: clones share the buffers.

@@ -39,8 +39,11 @@ pub const STORAGE: u32 = 12;
 /// Adds logins, delegation tokens with a renewer, and the rotation of the token key.
 pub const IDENTITY: u32 = 13;
 
+/// Adds mirrors, and the fence around their read-only side.
+pub const MIRRORS: u32 = 14;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = IDENTITY;
+pub const SUPPORTED: u32 = MIRRORS;
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

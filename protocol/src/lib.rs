@@ -19,6 +19,8 @@ pub mod messages;
 pub mod method;
 pub mod names;
 pub mod net;
+#[doc(hidden)]
+pub mod per_process;
 pub mod repoll;
 pub mod rpc;
 pub mod s3_key;

@@ -74,6 +74,12 @@ methods! {
     StorageUsage = 292;
     /// `Layout` → `LayoutAssessment`.
     AssessLayout = 293;
+    /// Reads the mirror record of a directory.
+    GetMirror = 340;
+    /// Stores or removes it.
+    SetMirror = 341;
+    /// Asks all mounts to flush.
+    FlushMounts = 342;
 
     // Datanode to namenode.
     /// First contact of a datanode's life.

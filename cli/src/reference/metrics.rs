@@ -6,7 +6,7 @@
 use super::{markdown, read};
 
 /// Heading, name prefix and source file of each group of metrics.
-const GROUPS: [(&str, &str, &str); 7] = [
+const GROUPS: [(&str, &str, &str); 8] = [
     (
         "Cluster",
         "dfs_ROLE_cluster",
@@ -16,6 +16,11 @@ const GROUPS: [(&str, &str, &str); 7] = [
         "Background work",
         "dfs_ROLE_cluster",
         "gateway/src/monitor/cluster_metrics/background.rs",
+    ),
+    (
+        "Mirrors",
+        "dfs_ROLE_cluster",
+        "gateway/src/monitor/cluster_metrics/mirrors.rs",
     ),
     ("Namenode", "dfs_namenode", "namenode/src/metrics.rs"),
     ("Datanode", "dfs_datanode", "datanode/src/metrics.rs"),

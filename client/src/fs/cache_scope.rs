@@ -60,16 +60,38 @@ impl CacheScope {
             others_only,
             ..WatchOptions::default()
         };
-        let index = self.fs.watch(options.clone()).await?.index();
+        let index = self.fs.watch(options).await?.index();
+        Ok(self.watch_after(others_only, index))
+    }
+
+    /// Like [`Self::watch`], for a cache that is current up to this log index.
+    #[doc(hidden)]
+    pub fn watch_after(&self, others_only: bool, index: u64) -> ScopedWatch {
         self.interest.send_modify(|it| it.restart(index));
-        Ok(ScopedWatch {
+        ScopedWatch {
             scope: self.clone(),
-            options,
+            options: WatchOptions {
+                others_only,
+                ..WatchOptions::default()
+            },
             index,
             subscription: 0,
             refused_at: None,
             has_delivered: false,
-        })
+        }
+    }
+
+    /// Adds inodes that another process has cached. Call this before the watch starts.
+    #[doc(hidden)]
+    pub fn extend(&self, inodes: impl Iterator<Item = u64>) {
+        self.interest
+            .send_modify(|it| inodes.for_each(|inode| it.add(InodeGroup::of(inode, 0))));
+    }
+
+    /// The highest log index for which [`Self::is_complete`] holds.
+    #[doc(hidden)]
+    pub fn complete_upto(&self) -> u64 {
+        self.interest.borrow().complete_upto()
     }
 
     /// Makes the watch advance to this log index now, even if no change concerns it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
+use cairn_protocol::messages::common::{Attributes, Extent, InodeKind, Location};
 use cairn_protocol::messages::query::{Extents, QueryKind, QueryResult};
 use cairn_protocol::messages::snapshot::{DirectorySettings, GetDirectorySettings};
 
@@ -46,21 +46,24 @@ impl FileSystem {
 
     /// Chunks are append-only, so equal extents prove equal bytes.
     pub(super) async fn have_same_extents(&self, a: InodeId, b: InodeId) -> Result<bool> {
+        let position = |it: &Extent| [it.offset_in_file, it.length, it.chunk, it.offset_in_chunk];
         let mut offset = 0;
         loop {
-            let page = self.extent_page(a, offset).await?;
-            if page != self.extent_page(b, offset).await? {
+            let (page, more) = self.extent_page(a, offset).await?;
+            let (other, other_more) = self.extent_page(b, offset).await?;
+            if more != other_more || !page.iter().map(position).eq(other.iter().map(position)) {
                 return Ok(false);
             }
-            match (page.0.last(), page.1) {
-                (Some([start, length, ..]), true) => offset = start + length,
+            match (page.last(), more) {
+                (Some(last), true) => offset = last.offset_in_file + last.length,
                 _ => return Ok(true),
             }
         }
     }
 
-    /// The start, length and position of each extent, and whether more follow.
-    async fn extent_page(&self, inode: InodeId, offset: u64) -> Result<(Vec<[u64; 4]>, bool)> {
+    /// Extents from `offset` on, without their locations, and whether more follow.
+    #[doc(hidden)]
+    pub async fn extent_page(&self, inode: InodeId, offset: u64) -> Result<(Vec<Extent>, bool)> {
         let query = Extents {
             location: Location::inode(inode),
             offset,
@@ -72,9 +75,7 @@ impl FileSystem {
             .context
             .located_extents(&Subject::Inode(inode), query)
             .await?;
-        let extents = page.extents.iter().map(|it| &it.extent);
-        let extents =
-            extents.map(|it| [it.offset_in_file, it.length, it.chunk, it.offset_in_chunk]);
+        let extents = page.extents.iter().map(|it| it.extent);
         Ok((extents.collect(), page.more))
     }
 

@@ -4,7 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | `namespace`, `query` | change and read the namespace |
-//! | `data` | read and write file contents |
+//! | `data`, `read_files` | read and write file contents |
 //! | `copy`, `summary` | atomic copies of files, and totals of a tree |
 //! | `leases`, `blocks` | write leases and request keys; a file as blocks with hosts |
 //! | `acl`, `locks`, `watch` | access control lists, advisory locks, the change feed |
@@ -13,8 +13,9 @@
 //! | `objects`, `staged_object` | files as objects in a bucket, for S3 |
 //! | `names` | the cluster's table of user and group names |
 //! | `snapshots`, `snapshot_pairing`, `snapshot_diff`, `snapshot_changes`, `snapshot_restore`, `compare` | snapshots of directories |
+//! | `mirror` | the records of mirrors |
 //! | `status`, `fsck`, `admin`, `maintenance`, `founding`, `tokens`, `login` | requests of operators |
-//! | `mount_support` | delegations and write-behind, for the mount |
+//! | `mount_support`, `transfer` | delegations, write-behind and takeover, for the mount |
 
 pub(crate) mod acl;
 pub(crate) mod admin;
@@ -31,12 +32,14 @@ mod leases;
 pub(crate) mod locks;
 pub(crate) mod login;
 mod maintenance;
+mod mirror;
 mod mount_support;
 mod names;
 mod namespace;
 pub(crate) mod objects;
 pub(crate) mod query;
 mod quota;
+mod read_files;
 pub(crate) mod small_files;
 pub(crate) mod snapshot_changes;
 pub(crate) mod snapshot_diff;
@@ -49,6 +52,7 @@ pub(crate) mod status;
 mod storage;
 pub(crate) mod summary;
 pub(crate) mod tokens;
+pub(crate) mod transfer;
 pub(crate) mod trash;
 pub(crate) mod watch;
 

@@ -2,10 +2,12 @@
 
 use std::collections::VecDeque;
 
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::query::{
     Access, Extents, FilesystemSpace, Freshness, GetXattr, List, ListXattrs, Listing, ListingEntry,
-    LocatedExtents, QueryKind, QueryResult, Statfs,
+    LocatedExtents, MarkedListing, QueryKind, QueryResult, Statfs,
 };
 
 use super::FileSystem;
@@ -91,6 +93,41 @@ impl FileSystem {
         match self.context.query(&subject, QueryKind::List(list)).await? {
             QueryResult::Listing(listing) => Ok(listing),
             _ => Err(Error::unexpected(&subject)),
+        }
+    }
+
+    /// A page with attributes that also says which entries may have extended attributes.
+    #[doc(hidden)]
+    pub async fn list_marked(
+        &self,
+        directory: InodeId,
+        start_after: Vec<u8>,
+    ) -> Result<MarkedListing> {
+        let subject = Subject::Inode(directory);
+        let list = QueryKind::ListMarked(List {
+            location: Location::inode(directory),
+            start_after: start_after.clone(),
+            limit: PAGE_ENTRIES,
+            attributes: true,
+        });
+        match self.context.query(&subject, list).await {
+            Ok(QueryResult::MarkedListing(page))
+                if page.has_xattrs.len() == page.listing.entries.len() =>
+            {
+                Ok(page)
+            }
+            Ok(_) => Err(Error::unexpected(&subject)),
+            Err(error) if error.code() == ErrorCode::NotSupported => {
+                let listing = self
+                    .list_page(directory, start_after, PAGE_ENTRIES, true)
+                    .await?;
+                let has_xattrs = vec![true; listing.entries.len()];
+                Ok(MarkedListing {
+                    listing,
+                    has_xattrs,
+                })
+            }
+            Err(error) => Err(error),
         }
     }
 

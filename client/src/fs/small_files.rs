@@ -41,6 +41,15 @@ impl FileSystem {
     #[doc(hidden)]
     pub async fn read_small_files(&self, inodes: &[InodeId]) -> Result<Vec<(Attributes, Bytes)>> {
         let pages = self.locate_whole(inodes, false).await?;
+        let contents = self.read_pages(&pages).await;
+        let files = pages.iter().zip(contents);
+        Ok(files
+            .filter_map(|(page, content)| Some((page.attributes.clone(), content?)))
+            .collect())
+    }
+
+    /// The content of each small file, or `None` if its read fails.
+    pub(super) async fn read_pages(&self, pages: &[ExtentPage]) -> Vec<Option<Bytes>> {
         let extents = pages.iter().flat_map(ExtentPage::extents);
         let pieces: Vec<_> = extents
             .map(|extent| ExtentRange {
@@ -50,7 +59,7 @@ impl FileSystem {
             .collect();
         let mut results = ranges::read(self.core(), &pieces).await.into_iter();
         let mut files = Vec::with_capacity(pages.len());
-        for page in &pages {
+        for page in pages {
             // A copy, because a slice would keep the whole reply in memory.
             let mut content = vec![0; page.attributes.size as usize];
             let mut is_complete = true;
@@ -64,11 +73,9 @@ impl FileSystem {
                     _ => is_complete = false,
                 }
             }
-            if is_complete {
-                files.push((page.attributes.clone(), content.into()));
-            }
+            files.push(is_complete.then(|| content.into()));
         }
-        Ok(files)
+        files
     }
 
     /// Returns one page for each file, which describes all of it.
@@ -84,6 +91,7 @@ impl FileSystem {
         let query = QueryKind::SmallFiles(SmallFiles {
             any_size,
             inodes: inodes.iter().map(|inode| inode.0).collect(),
+            paths: Vec::new(),
         });
         let files = match self.context.query(&subject, query).await {
             Ok(QueryResult::LocatedFiles(it)) if it.files.len() <= inodes.len() => it.files,
@@ -100,7 +108,7 @@ impl FileSystem {
 }
 
 /// `None` unless the reply describes all of a file, and nothing beyond its end.
-fn whole_page(located: LocatedExtents, any_size: bool) -> Option<ExtentPage> {
+pub(super) fn whole_page(located: LocatedExtents, any_size: bool) -> Option<ExtentPage> {
     let size = located.attributes.size;
     if located.more || (size > SMALL_FILE_BYTES_MAX && !any_size) {
         return None;

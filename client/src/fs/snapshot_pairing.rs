@@ -208,7 +208,10 @@ impl FileSystem {
         comparison.run(moved_out).await
     }
 
-    async fn changed_directories(
+    /// The live numbers of the directories of snapshot `from` in or below which something changed
+    /// before snapshot `to`. `u64::MAX` stands for the present.
+    #[doc(hidden)]
+    pub async fn changed_directories(
         &self,
         directory: &Place,
         from: u64,

@@ -2,6 +2,7 @@
 
 use cairn_protocol::messages::admin::{SlowRequest, StatusReply, StatusRequest};
 use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::mirror::Mirror;
 use cairn_protocol::messages::status_page::{StatusDetail, StatusPageReply, StatusPageRequest};
 use cairn_protocol::{ErrorCode, Failure, Method};
 
@@ -19,6 +20,8 @@ pub struct ClusterReport {
     pub status: StatusReply,
     /// `None` without a leader, or if its software is too old to report it.
     pub background: Option<BackgroundStatus>,
+    /// The directories that are one side of a mirror.
+    pub mirrors: Vec<Mirror>,
 }
 
 impl From<StatusReply> for ClusterReport {
@@ -26,6 +29,7 @@ impl From<StatusReply> for ClusterReport {
         Self {
             status,
             background: None,
+            mirrors: Vec::new(),
         }
     }
 }
@@ -105,6 +109,7 @@ impl FileSystem {
             mut status,
             mut next,
             background,
+            mirrors,
         } = self.ask(Method::StatusPage, &request).await?;
         request.status.slow.clear();
         while let Some(start) = next {
@@ -119,7 +124,11 @@ impl FileSystem {
             status.datanodes.extend(page.status.datanodes);
             next = page.next;
         }
-        Ok(Some(ClusterReport { status, background }))
+        Ok(Some(ClusterReport {
+            status,
+            background,
+            mirrors,
+        }))
     }
 
     /// For a leader whose software has no pages.

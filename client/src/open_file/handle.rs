@@ -36,6 +36,10 @@ impl Handle {
             .map_or(Ok(()), Err)
     }
 
+    pub(super) fn has_unreported_loss(&self) -> bool {
+        lock(&self.inner.state).losses() > self.loss_reported.load(Ordering::SeqCst)
+    }
+
     /// The result of a flush, unless there is a loss that this open file has not reported yet.
     pub(super) fn report_loss<T>(&self, flushed: Result<T>) -> Result<T> {
         let reported = self.loss_reported.load(Ordering::SeqCst);

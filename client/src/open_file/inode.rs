@@ -1,7 +1,7 @@
 //! What all open files of one inode share, and how they wait for its write-back.
 
 use std::future::Future;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 
 use cairn_protocol::ids::InodeId;
@@ -43,6 +43,8 @@ pub(super) struct OpenInode {
     pub(super) order: RwLock<()>,
     /// Wakes the write-back task.
     pub(super) wake: Notify,
+    /// Asks the write-back task to end as soon as the file is clean.
+    pub(super) ends_stream: AtomicBool,
     /// Signals writers that wait for room that earlier bytes could not be written.
     pub(super) failed: Notify,
     /// One permit per byte of this file that is not yet committed.
@@ -104,6 +106,7 @@ impl OpenInode {
             state: Mutex::new(State::new(attributes)),
             order: RwLock::new(()),
             wake: Notify::new(),
+            ends_stream: AtomicBool::new(false),
             failed: Notify::new(),
             room: Arc::new(Semaphore::new(room)),
             room_bytes: room,

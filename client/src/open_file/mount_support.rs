@@ -109,6 +109,12 @@ impl OpenFile {
         lock(&self.inner().state).losses()
     }
 
+    /// Whether the next flush of this open file will report discarded bytes.
+    #[doc(hidden)]
+    pub fn has_unreported_loss(&self) -> bool {
+        self.handle.has_unreported_loss()
+    }
+
     /// Tries to commit all earlier writes, as [`OpenFile::flush`] does, but leaves errors for the
     /// next flush to report. Cancel-safe.
     #[doc(hidden)]

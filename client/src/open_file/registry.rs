@@ -2,6 +2,7 @@
 //! from an earlier open could overwrite those of a later one.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 
 use cairn_protocol::ids::InodeId;
@@ -38,6 +39,15 @@ impl OpenFiles {
     pub(crate) fn is_dirty(&self, inode: InodeId) -> bool {
         self.find(inode)
             .is_some_and(|inner| lock(&inner.state).is_dirty())
+    }
+
+    /// Makes clean files return their chunks now instead of after a pause.
+    pub(crate) fn end_streams(&self) {
+        let files: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
+        for file in files.iter().filter(|file| lock(&file.state).running) {
+            file.ends_stream.store(true, Ordering::Relaxed);
+            file.wake.notify_one();
+        }
     }
 
     fn find(&self, inode: InodeId) -> Option<Arc<OpenInode>> {

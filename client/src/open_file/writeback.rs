@@ -163,6 +163,7 @@ impl Writeback {
         }
         if !state.is_dirty() && state.flushes.is_empty() {
             state.attempts.clear();
+            let ending = self.file.ends_stream.swap(false, Ordering::Relaxed) || ending;
             if self.stream.is_none() || ending || now >= self.stream_until {
                 state.running = false;
                 return Next::End;

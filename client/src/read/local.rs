@@ -86,7 +86,7 @@ fn keep(core: &Arc<Core>, extent: &Extent, range: LocalRange) {
         return;
     }
     let (local, closing) = (core.local.clone(), core.closing.clone());
-    core.background.spawn(async move {
+    core.background.spawn_sweeper(async move {
         loop {
             tokio::select! {
                 biased;

@@ -46,7 +46,52 @@ fn bearer(caller: &Caller) -> Bearer {
     hasher.finish()
 }
 
+/// The handle of the inodes from `first` up to, but not including, `end`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct HandleRecord {
+    #[prost(uint64, tag = "1")]
+    first: u64,
+    #[prost(uint64, tag = "2")]
+    end: u64,
+    #[prost(bytes = "vec", tag = "3")]
+    handle: Vec<u8>,
+}
+
 impl InodeHandles {
+    /// Lists the handles of a client that has one token.
+    pub(crate) fn export(&self) -> Vec<HandleRecord> {
+        let table = lock(&self.0);
+        let single = table
+            .single
+            .iter()
+            .map(|(&(_, inode), kept)| (inode, inode.saturating_add(1), &kept.handle));
+        let ranges = table
+            .ranges
+            .iter()
+            .map(|(&(_, first), (end, handle))| (first, *end, handle));
+        single
+            .chain(ranges)
+            .map(|(first, end, handle)| HandleRecord {
+                first,
+                end,
+                handle: handle.to_vec(),
+            })
+            .collect()
+    }
+
+    pub(crate) fn import(&self, caller: &Caller, records: &[HandleRecord]) {
+        let (mut table, bearer) = (lock(&self.0), bearer(caller));
+        for record in records {
+            table.keep(bearer, record.first..record.end, &record.handle);
+            // No sweep yet, because the caller has had no chance to hold them.
+            table.new = 0;
+        }
+    }
+
+    pub(crate) fn get(&self, caller: &Caller, inode: u64) -> Option<Bytes> {
+        lock(&self.0).find(bearer(caller), inode)
+    }
+
     /// Keeps the handles of an answer to this caller.
     pub(crate) fn learn(&self, caller: &Caller, answer: &mut impl TellsInodes) {
         answer.visit_handles(&mut |inodes, handle| {

@@ -105,7 +105,7 @@ impl Interest {
         }
     }
 
-    fn add(&mut self, mut group: InodeGroup) {
+    pub(crate) fn add(&mut self, mut group: InodeGroup) {
         group.after_index = group.after_index.max(self.filtered.start);
         let may_miss = group.after_index < self.filtered.end;
         if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(&group.number) {

@@ -139,6 +139,10 @@ impl HeldLocks {
         }
     }
 
+    pub(super) fn all(&self) -> BTreeMap<OwnerKey, Option<u64>> {
+        lock(&self.0).owners.clone()
+    }
+
     pub(crate) fn hold(&self, key: OwnerKey, session: u64) {
         lock(&self.0).owners.insert(key, Some(session));
     }

@@ -18,11 +18,11 @@ pub(crate) struct Session {
 
 #[derive(Debug)]
 pub(super) struct SessionState {
-    last_sequence: u64,
+    pub(super) last_sequence: u64,
     unanswered: BTreeSet<u64>,
     /// When the last successful renewal was sent. The namenode's lease starts later.
     pub(super) renewed_at: Moment,
-    ttl: Duration,
+    pub(super) ttl: Duration,
     /// How often the namenode has ended its delegations.
     pub(super) delegation_round: u64,
     pub(super) expired: bool,

@@ -1,13 +1,14 @@
 //! Opens a session on demand, renews its lease in the background, and closes it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_protocol::Method;
 use cairn_protocol::messages::operation::{CloseSession, OperationKind};
 use cairn_protocol::messages::session::{
     KeepAliveReply, KeepAliveRequest, MutateRequest, OpenSessionReply, OpenSessionRequest,
 };
+use cairn_protocol::{ErrorCode, Method};
 use tokio::sync::MutexGuard;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -60,6 +61,9 @@ impl Sessions {
                 None => false,
             };
             if !is_alive {
+                if self.is_pinned.load(Ordering::SeqCst) {
+                    return Err(Error::refused(subject, ErrorCode::SessionExpired));
+                }
                 self.open(subject, patience).await?;
             }
         }
@@ -99,7 +103,7 @@ impl Sessions {
     /// Asks the namenode about a session whose lease expired only by the local clock. The cluster
     /// may have stalled, and does not count that time. Abandoning the session would lose its locks
     /// and its unflushed operations.
-    async fn revive(
+    pub(super) async fn revive(
         &self,
         subject: &Subject,
         session: &Session,
@@ -148,19 +152,26 @@ impl Sessions {
         // A retry with the same nonce finds the same session, whose life may have begun with the
         // first attempt.
         let ttl = Duration::from_millis(reply.ttl_ms.max(1));
-        self.namenode.feed.opened(reply.session);
-        lock(&self.opened).push(reply.session);
+
         let session = Arc::new(Session::new(reply.session, asked_at, ttl));
         debug!(
             session = session.id,
             ttl_ms = reply.ttl_ms,
             "session opened"
         );
+        self.install(session);
+        Ok(())
+    }
+
+    /// Makes a session the current one, and keeps it alive.
+    pub(super) fn install(&self, session: Arc<Session>) {
+        self.namenode.feed.opened(session.id);
+        lock(&self.opened).push(session.id);
+        let ttl = lock(&session.state).ttl;
         let mut keep_alive = JoinSet::new();
         keep_alive.spawn(keep_alive_loop(self.namenode.clone(), session.clone(), ttl));
         *lock(&self.keep_alive) = keep_alive;
         *lock(&self.current) = Some(session);
-        Ok(())
     }
 
     /// Ends the session at the namenode, which then need not wait for it to expire.

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `mutation` | sends a mutation exactly once |
 //! | `lifecycle` | opens, renews and closes a session |
+//! | `transfer` | moves a session to another process |
 //! | `lease` | the state of one session |
 //! | `fence` | restricts changes of a locked file to the session of its locks |
 
@@ -12,8 +13,9 @@ mod fence;
 mod lease;
 mod lifecycle;
 mod mutation;
+mod transfer;
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 use cairn_protocol::{ErrorCode, Failure};
@@ -24,6 +26,8 @@ use self::fence::HeldLocks;
 pub(crate) use self::fence::{Fence, OwnerKey, lock_lost};
 use self::lease::Session;
 pub(crate) use self::mutation::{Answer, MutateError, MutationOptions, Unanswered};
+pub use self::transfer::FrozenSession;
+pub(crate) use self::transfer::SessionRecord;
 use crate::error::{Error, Subject};
 use crate::mutex::lock;
 use crate::rpc::namenode::{CallError, Namenode};
@@ -60,6 +64,8 @@ pub(crate) struct Sessions {
     turns: Semaphore,
     /// Permits of `turns` ever acquired. Incremented while the permit is held.
     turns_taken: AtomicU64,
+    /// No session replaces the current one when it ends.
+    pub(crate) is_pinned: AtomicBool,
     /// Locks that depend on a session.
     pub(crate) held: HeldLocks,
 }
@@ -75,6 +81,7 @@ impl Sessions {
             keep_alive: Mutex::new(JoinSet::new()),
             turns: Semaphore::new(MUTATIONS_MAX),
             turns_taken: AtomicU64::new(0),
+            is_pinned: AtomicBool::new(false),
             held: HeldLocks::default(),
         }
     }

@@ -132,6 +132,23 @@ impl SharedDelegations {
         self.fs.core().sessions.is_alive(session).then_some(index)
     }
 
+    /// The number of the last request, for [`Self::succeed`] in the next process.
+    #[doc(hidden)]
+    pub fn sequence(&self) -> u64 {
+        self.sequence.load(Ordering::SeqCst)
+    }
+
+    /// Returns the delegations that the previous process of this session held.
+    #[doc(hidden)]
+    pub fn succeed(&self, sequence: u64) {
+        // That process may send a few more requests before it stops.
+        self.sequence.store(sequence + (1 << 20), Ordering::SeqCst);
+        let session = self.fs.session();
+        if session != 0 {
+            lock(&self.table).inherit(session);
+        }
+    }
+
     fn active_table(&self) -> MutexGuard<'_, Table> {
         let mut table = lock(&self.table);
         if table.resume() {

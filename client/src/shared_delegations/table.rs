@@ -156,6 +156,11 @@ impl Table {
         self.abandoned_session.take()
     }
 
+    /// Records that the session may hold delegations that this table does not know.
+    pub(super) fn inherit(&mut self, session: u64) {
+        self.abandoned_session = Some(session);
+    }
+
     pub(super) fn session_ended(&mut self, session: u64) {
         self.round.take_if(|round| round.session == session);
     }

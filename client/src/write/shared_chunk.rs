@@ -157,6 +157,13 @@ impl SharedChunks {
         *lock(&self.streams) = None;
     }
 
+    /// Like [`Self::close`], but a later append starts new streams.
+    pub(crate) fn end_streams(&self) {
+        if let Some(streams) = &mut *lock(&self.streams) {
+            streams.clear();
+        }
+    }
+
     fn sender(
         &self,
         subject: &Subject,

@@ -141,3 +141,28 @@ async fn small_files_take_one_query_and_leave_out_what_fails() {
     cluster.state().faults.old_namenodes = true;
     assert!(read().await.is_empty());
 }
+
+#[tokio::test]
+async fn read_files_reads_singly_from_older_namenodes() {
+    let cluster = FakeCluster::start(1, 3).await;
+    let fs = cluster.connect().await;
+    fs.write_file("/a", "one".into(), &WriteOptions::default())
+        .await
+        .unwrap();
+    for lacks_the_query in [false, true] {
+        cluster.state().faults.old_namenodes = lacks_the_query;
+        let results = fs.read_files(&["/gone", "/a", "a"]).await.unwrap();
+        let results: Vec<_> = results
+            .into_iter()
+            .map(|it| it.map_err(|error| error.code()))
+            .collect();
+        assert_eq!(
+            results,
+            [
+                Err(ErrorCode::NotFound),
+                Ok("one".into()),
+                Err(ErrorCode::InvalidArgument)
+            ]
+        );
+    }
+}

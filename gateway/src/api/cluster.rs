@@ -21,10 +21,12 @@ fn fresh(document: impl Serialize) -> Response {
     responses((status = 200, description = "The leader's current view", body = Status), ClusterProblems))]
 pub(super) async fn status(onlooker: Onlooker) -> Answer<Response> {
     let view = onlooker.shared.lookout().look(&onlooker.shared).await;
-    let background = view.background.clone();
+    let (background, mirrors) = (view.background.clone(), view.mirrors.clone());
     let (stored, status) = (view.stored, current_status(view)?);
     Ok(fresh(
-        Status::new(&status, background.as_ref()).with_space(stored),
+        Status::new(&status, background.as_ref())
+            .with_space(stored)
+            .with_mirrors(&mirrors),
     ))
 }
 

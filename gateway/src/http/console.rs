@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 17] = [
+const ASSETS: [Asset; 18] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -59,6 +59,11 @@ const ASSETS: [Asset; 17] = [
         path: "/console/background.js",
         kind: JAVASCRIPT,
         text: include_str!("../../assets/background.js"),
+    },
+    Asset {
+        path: "/console/mirrors.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../../assets/mirrors.js"),
     },
     Asset {
         path: "/console/racks.js",

@@ -1,13 +1,15 @@
 //! What this gateway last saw of the cluster, as metrics: the numbers of `dfs status`, for alerts and dashboards.
 
 mod background;
+mod mirrors;
 mod optional_gauge;
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use cairn_client::{
-    BackgroundStatus, Safety, SpaceBreakdown, has_quorum, is_almost_full, verdict_with_background,
+    BackgroundStatus, Mirror, Safety, SpaceBreakdown, has_quorum, is_almost_full,
+    verdict_with_background,
 };
 use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
 use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
@@ -19,6 +21,7 @@ use cairn_protocol::messages::admin::{
 use cairn_protocol::messages::datanode::VolumeReport;
 
 use self::background::BackgroundMetrics;
+use self::mirrors::MirrorMetrics;
 use self::optional_gauge::OptionalGauge;
 use crate::monitor::lookout::SpaceSample;
 use crate::status::is_unsound;
@@ -28,6 +31,7 @@ use crate::status::is_unsound;
 #[derive(Debug)]
 pub(crate) struct ClusterMetrics {
     background: BackgroundMetrics,
+    mirrors: MirrorMetrics,
     answers: OptionalGauge,
     safety: OptionalGauge,
     files: OptionalGauge,
@@ -84,6 +88,7 @@ impl ClusterMetrics {
         };
         Self {
             background: BackgroundMetrics::new(registry),
+            mirrors: MirrorMetrics::new(registry),
             answers: gauge(
                 "answers",
                 "",
@@ -301,6 +306,10 @@ impl ClusterMetrics {
         }
         self.set_maintenance(status);
         self.background.set(background);
+    }
+
+    pub(crate) fn set_mirrors(&self, mirrors: &[Mirror], now_ms: u64) {
+        self.mirrors.set(mirrors, now_ms);
     }
 
     fn set_maintenance(&self, status: &StatusReply) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{
-    BackgroundStatus, Error, Safety, SpaceBreakdown, cannot_write, datanodes_in_service,
+    BackgroundStatus, Error, Mirror, Safety, SpaceBreakdown, cannot_write, datanodes_in_service,
     has_quorum, is_almost_full, is_awaited, note_answers, verdict_with_background,
 };
 use cairn_protocol::ErrorCode;
@@ -110,6 +110,8 @@ pub(crate) struct View {
     pub(crate) stored: SpaceBreakdown,
     /// The background work of that status.
     pub(crate) background: Option<BackgroundStatus>,
+    /// The mirrors that a leader reported last.
+    pub(crate) mirrors: Arc<[Mirror]>,
     /// Why the last question was not answered.
     pub(crate) failure: Option<String>,
     /// Since when there is the trouble that is told first, or none, in milliseconds since 1970.
@@ -139,6 +141,7 @@ struct Seen {
     status: Option<Arc<StatusReply>>,
     stored: SpaceBreakdown,
     background: Option<BackgroundStatus>,
+    mirrors: Arc<[Mirror]>,
     /// When the poll began that ended at `at`.
     asked_at: Option<Instant>,
     failure: Option<String>,
@@ -167,6 +170,11 @@ impl Lookout {
             let status = cluster_status(shared).await.map(|(report, stored)| {
                 seen.stored = stored;
                 seen.background = report.background;
+                if !report.status.local {
+                    seen.mirrors = report.mirrors.into();
+                }
+                let metrics = shared.cluster_metrics();
+                metrics.set_mirrors(&seen.mirrors, report.status.time_ms);
                 report.status
             });
             seen.asked_at = Some(asked_at);
@@ -402,6 +410,7 @@ impl Seen {
             status: self.status.clone(),
             stored: self.stored,
             background: self.background.clone(),
+            mirrors: self.mirrors.clone(),
             failure: self.failure.clone(),
             since_ms: since.map_or(0, |since| since.ms),
             since_seen: since.is_some_and(|since| since.is_seen),

@@ -130,10 +130,11 @@ pub(crate) async fn of(shared: &Monitor, who: Option<&Who>) -> Overview {
     }
     Overview {
         safety: safety(&view, wanted),
-        status: view
-            .status
-            .as_deref()
-            .map(|status| Status::new(status, view.background.as_ref()).with_space(view.stored)),
+        status: view.status.as_deref().map(|status| {
+            Status::new(status, view.background.as_ref())
+                .with_space(view.stored)
+                .with_mirrors(&view.mirrors)
+        }),
         space,
         traffic: view.traffic.clone(),
         work: view

@@ -11,7 +11,7 @@ use super::context::{Context, Stamp};
 use super::error::OpError;
 use super::quota::Enforcement;
 use super::snapshot::history::{self, Writes};
-use super::{clearance, internal, ops, pass, retry, retry_cache, shared};
+use super::{clearance, fence, internal, ops, pass, retry, retry_cache, shared};
 use crate::store::{StoreError, Txn};
 
 /// Applies one log entry: a pure function of the state and the batch (I7). One outcome for each command, in
@@ -159,6 +159,7 @@ fn apply_operation(
         (Err(error), _) => return Err(error),
     };
     if !matches!(kind, OperationKind::NoteReads(_)) {
+        fence::check_changes(txn, kind, ctx)?;
         shared::check_changes(txn, ctx.session)?;
         clearance::check_changes(txn, ctx)?;
     }

@@ -30,7 +30,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -147,6 +147,8 @@ pub enum CommandKind {
     RevokeUserTokens(RevokeUserTokens),
     #[prost(message, tag = "302")]
     RotateUserKey(RotateUserKey),
+    #[prost(message, tag = "340")]
+    SetMirror(cairn_protocol::messages::mirror::SetMirror),
 }
 
 /// Extends the token of a repeated login.

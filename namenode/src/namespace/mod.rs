@@ -21,6 +21,7 @@
 //! clearance  the same for holders that only the leader knows
 //! locks      advisory locks on ranges (I10)
 //! snapshot   read-only versions of directories (I14)
+//! fence      the read-only side of a mirror
 //! replication a file's wish for replicas reaches its chunks
 //! storage_policy  which layout the bytes of a file should have
 //! ops        what clients ask for; internal: what only the leader proposes; read: queries
@@ -35,6 +36,7 @@ mod context;
 mod delegation;
 mod error;
 mod extents;
+mod fence;
 mod inode;
 mod internal;
 pub mod invariants;

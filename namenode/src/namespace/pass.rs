@@ -56,7 +56,7 @@ pub(super) fn run(txn: &mut Txn, enforcement: Enforcement) -> Result<Option<Inod
 }
 
 /// Leaves the homes to [`links::update`].
-fn collect(txn: &Txn) -> Result<TreeChanges, StoreError> {
+pub(super) fn collect(txn: &Txn) -> Result<TreeChanges, StoreError> {
     let mut changes = TreeChanges::default();
     for KeyChange { key, old, new } in txn.key_changes(&[KeyKind::Inode, KeyKind::Dirent])? {
         let old = old.as_deref();

@@ -125,6 +125,7 @@ impl CommandKind {
             Self::IssueUserToken(token) if token.is_s3_key => level::S3,
             Self::ExpireTrash(it) if it.is_early => level::RESTORES,
             Self::ExpireTrash(_) => level::TRASH,
+            Self::SetMirror(_) => level::MIRRORS,
             Self::SetBackgroundSettings(_) => level::SCALE,
             Self::AllocateCompactionChunk(it) if it.class != 0 || it.capacity != 0 => {
                 level::STORAGE

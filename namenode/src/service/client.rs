@@ -416,6 +416,7 @@ impl NamenodeService {
             }
             QueryResult::Attributes(_)
             | QueryResult::Listing(_)
+            | QueryResult::MarkedListing(_)
             | QueryResult::TreeListing(_)
             | QueryResult::Value(_)
             | QueryResult::DirectorySettings(_)

@@ -177,7 +177,7 @@ pub(super) fn complete_files(
     located: &mut LocatedFiles,
     order: impl Fn(ChunkId) -> Result<Option<ReplicaOrder>, StoreError>,
 ) -> Result<(), RpcError> {
-    let (mut count, mut bytes) = (0, 0);
+    let (mut count, mut bytes) = (0_usize, 0);
     // Small files share their chunks.
     let mut orders = BTreeMap::new();
     let mut order = |id| match orders.entry(id) {
@@ -193,6 +193,10 @@ pub(super) fn complete_files(
         }
         count += 1;
     }
+    let by_inode = located.files.len() - located.path_indexes.len();
+    located
+        .path_indexes
+        .truncate(count.saturating_sub(by_inode));
     located.files.truncate(count);
     Ok(())
 }

@@ -21,6 +21,7 @@ mod limit;
 mod locks;
 mod login;
 mod maintenance;
+mod mirror;
 mod names;
 mod prepare;
 pub(crate) mod principal;
@@ -275,6 +276,9 @@ impl NamenodeService {
             Method::GetStoragePolicy => self.storage_policy(principal, request).await,
             Method::StorageUsage => self.storage_usage(principal, request).await,
             Method::AssessLayout => self.assess_layout(&request),
+            Method::GetMirror => self.get_mirror(principal, request).await,
+            Method::SetMirror => self.set_mirror(principal, request).await,
+            Method::FlushMounts => self.flush_mounts(principal, request).await,
             Method::LocateStripe => self.locate_stripe(request).await,
             Method::Heartbeat => self.heartbeat(request),
             Method::ReplicaReport => self.replica_report(request).await,

@@ -322,6 +322,7 @@ impl NamenodeService {
                 | Method::RegisterNames
                 | Method::RetireName
                 | Method::SetStoragePolicy
+                | Method::SetMirror
         );
         if !denied && !is_change {
             return;

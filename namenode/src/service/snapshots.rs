@@ -10,7 +10,7 @@ use cairn_protocol::{ErrorCode, level};
 use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::namespace::{self, require_level};
-use crate::store::Read;
+use crate::store::{Read, mirror};
 
 impl NamenodeService {
     /// Waits for what the change depends on. Apply reports whatever is wrong with the change itself.
@@ -39,11 +39,19 @@ impl NamenodeService {
             Ok(QueryResult::Attributes(it))
                 if it.snapshottable && [0, it.uid].contains(&caller.uid) =>
             {
-                self.controllers.flush_mounts(it.inode.into()).await
+                // No mount can have changes for the target of a mirror.
+                let mirror = mirror::get(&store.snapshot(), it.inode.into()).map_err(internal)?;
+                if mirror.is_some_and(|it| it.state().is_copy()) {
+                    return Ok(());
+                }
+                self.controllers
+                    .flush_mounts(it.inode.into())
+                    .await
+                    .map(drop)
             }
             // A directory above it is delegated, and other mounts may hold directories below it.
             Err(namespace::OpError::Delegated(directory)) => {
-                self.controllers.flush_mounts(directory).await
+                self.controllers.flush_mounts(directory).await.map(drop)
             }
             _ => Ok(()),
         }

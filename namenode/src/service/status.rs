@@ -10,11 +10,12 @@ use cairn_protocol::messages::admin::{
 use cairn_protocol::messages::status_page::{StatusDetail, StatusPageReply, StatusPageRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
+use prost::Message;
 
 use super::principal::Principal;
 use super::{NamenodeService, grants, internal, status_frame};
 use crate::consensus::group::MemberStatus;
-use crate::store::Read;
+use crate::store::{Read, mirror};
 
 /// Most datanodes of a page, with and without their volumes.
 const FULL_PAGE: usize = 200;
@@ -63,13 +64,18 @@ impl NamenodeService {
             StatusDetail::Datanodes => (BRIEF_PAGE, false),
             StatusDetail::Summary => return Ok(Reply::new(&page)),
         };
-        let controllers = self.controllers.clone();
+        let (controllers, store) = (self.controllers.clone(), self.group.state().store());
         blocking(move || {
+            if is_full && start == 0 {
+                page.mirrors = mirror::all(&store.snapshot()).map_err(internal)?;
+            }
             if is_full && start == 0 && !page.status.local {
                 page.background = Some(controllers.background_status()?);
             }
             let datanodes = controllers.datanode_page(DatanodeId(start), limit + 1, is_full);
-            page.next = status_frame::fill(&mut page.status, datanodes.map_err(internal)?, limit);
+            let bytes = page.encoded_len();
+            page.next =
+                status_frame::fill(&mut page.status, bytes, datanodes.map_err(internal)?, limit);
             Ok(Reply::new(&page))
         })
         .await

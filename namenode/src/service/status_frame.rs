@@ -11,13 +11,13 @@ const STATUS_BYTES_MAX: usize = HEADER_BYTES_MAX - 4096;
 const PREFIX_BYTES: usize = 4;
 
 /// Adds up to `limit` datanodes while they fit, but at least one. Returns the id of the first
-/// that is left out.
+/// that is left out. The reply has `bytes` without them.
 pub(super) fn fill(
     status: &mut StatusReply,
+    mut bytes: usize,
     datanodes: Vec<DatanodeStatus>,
     limit: usize,
 ) -> Option<u64> {
-    let mut bytes = status.encoded_len();
     for datanode in datanodes {
         bytes += PREFIX_BYTES + datanode.encoded_len();
         let count = status.datanodes.len();
@@ -47,7 +47,7 @@ pub(super) fn shrink(status: &mut StatusReply, own: u64) {
         *count
     });
     let total = datanodes.len();
-    let is_cut = fill(status, datanodes, total).is_some();
+    let is_cut = fill(status, status.encoded_len(), datanodes, total).is_some();
     status.datanodes.sort_by_key(|it| it.address.datanode);
     if is_cut && let Some(own) = status.namenodes.iter_mut().find(|it| it.namenode == own) {
         let listed = status.datanodes.len();

@@ -108,6 +108,8 @@ pub enum KeyKind {
     Kept = 0xa6,
     /// inode, name
     XattrBorn = 0xa7,
+    /// directory
+    Mirror = 0xb0,
 }
 
 /// A key under construction.

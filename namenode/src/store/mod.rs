@@ -37,6 +37,7 @@ pub mod lease;
 pub mod link;
 pub mod lock;
 pub mod map_owner;
+pub mod mirror;
 pub mod name;
 pub mod open_chunk;
 pub mod orphan;

@@ -607,6 +607,9 @@ pub struct ClusterRecord {
     /// Absent before the first storage policy or backup. Level 12.
     #[prost(message, optional, tag = "290")]
     pub storage: Option<StorageRecord>,
+    /// Rows of `mirror` that are fenced. Level 14.
+    #[prost(uint64, tag = "340")]
+    pub fence_count: u64,
 }
 
 impl ClusterRecord {

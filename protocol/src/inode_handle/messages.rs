@@ -10,7 +10,7 @@ use crate::ids::InodeId;
 use crate::messages::common::{Attributes, Location};
 use crate::messages::lock::{LockMode, SetLock};
 use crate::messages::operation::{Operation, OperationKind, OutcomeKind};
-use crate::messages::query::{QueryKind, QueryResult};
+use crate::messages::query::{MarkedListing, QueryKind, QueryResult};
 
 /// A request, or a part of one.
 pub trait NamesInodes {
@@ -50,7 +50,7 @@ impl NamesInodes for QueryKind {
     fn add_inodes(&self, inodes: &mut BTreeSet<u64>) {
         match self {
             Self::Stat(it) => it.location.add_inodes(inodes),
-            Self::List(it) => it.location.add_inodes(inodes),
+            Self::List(it) | Self::ListMarked(it) => it.location.add_inodes(inodes),
             Self::Extents(it) => it.location.add_inodes(inodes),
             Self::GetXattr(it) => it.location.add_inodes(inodes),
             Self::ListXattrs(it) => it.location.add_inodes(inodes),
@@ -167,7 +167,7 @@ impl TellsInodes for QueryResult {
                 }
             }
             // Entries have attributes only for those who may search their directory.
-            Self::Listing(it) => {
+            Self::Listing(it) | Self::MarkedListing(MarkedListing { listing: it, .. }) => {
                 for entry in &mut it.entries {
                     entry.attributes.visit_handles(visit);
                 }

@@ -31,7 +31,7 @@ pub struct QueryRequest {
     /// What.
     #[prost(
         oneof = "QueryKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 40, 41, 55, 56, 57, 70, 71, 160"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 40, 41, 55, 56, 57, 70, 71, 160, 340"
     )]
     pub kind: Option<QueryKind>,
     /// Handles of the inodes that it names by number, as far as the client has any: see [`crate::inode_handle`].
@@ -79,6 +79,8 @@ pub enum QueryKind {
     ListTree(ListTree),
     #[prost(message, tag = "160")]
     GetDirectorySettings(snapshot::GetDirectorySettings),
+    #[prost(message, tag = "340")]
+    ListMarked(List),
 }
 
 /// The answer to a read, of the same kind (Stat and Access answer `attributes`).
@@ -97,7 +99,7 @@ pub struct QueryReply {
     /// What.
     #[prost(
         oneof = "QueryResult",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 40, 41, 55, 56, 57, 70, 71, 160"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 40, 41, 55, 56, 57, 70, 71, 160, 340"
     )]
     pub result: Option<QueryResult>,
 }
@@ -140,6 +142,8 @@ pub enum QueryResult {
     TreeListing(TreeListing),
     #[prost(message, tag = "160")]
     DirectorySettings(snapshot::DirectorySettings),
+    #[prost(message, tag = "340")]
+    MarkedListing(MarkedListing),
 }
 
 /// Attributes of one inode.
@@ -210,6 +214,17 @@ pub struct Listing {
     /// Whether there are more after the last.
     #[prost(bool, tag = "2")]
     pub more: bool,
+}
+
+/// A [`Listing`] that also says which entries have extended attributes. It answers `ListMarked`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MarkedListing {
+    /// The page.
+    #[prost(message, required, tag = "1")]
+    pub listing: Listing,
+    /// For each entry, false only if it is known to have no extended attributes other than ACLs.
+    #[prost(bool, repeated, tag = "2")]
+    pub has_xattrs: Vec<bool>,
 }
 
 /// Where a file's bytes are, with tokens to read them. Needs read permission.
@@ -320,6 +335,9 @@ pub struct SmallFiles {
     /// Lifts the limits on sizes, for a client that reads the files one by one.
     #[prost(bool, tag = "2")]
     pub any_size: bool,
+    /// More files, by absolute path. An older namenode ignores them.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub paths: Vec<Vec<u8>>,
 }
 
 /// Answer to [`SmallFiles`]. It leaves out a file that is gone, unreadable, too large, fragmented
@@ -329,6 +347,9 @@ pub struct LocatedFiles {
     /// In the order of the query, each with all its extents.
     #[prost(message, repeated, tag = "1")]
     pub files: Vec<LocatedExtents>,
+    /// For each file that was named by a path, the index of that path. These files come last.
+    #[prost(uint32, repeated, tag = "2")]
+    pub path_indexes: Vec<u32>,
 }
 
 /// One extended attribute.
@@ -420,13 +441,28 @@ mod tests {
         QueryKind::SmallFiles(SmallFiles {
             inodes: vec![2, 3],
             any_size: false,
+            paths: Vec::new(),
         })
         .encode(&mut bytes);
         assert_eq!(bytes, [0x9a, 1, 4, 10, 2, 2, 3]);
         bytes.clear();
         let files = vec![LocatedExtents::default()];
-        QueryResult::LocatedFiles(LocatedFiles { files }).encode(&mut bytes);
+        QueryResult::LocatedFiles(LocatedFiles {
+            files,
+            path_indexes: Vec::new(),
+        })
+        .encode(&mut bytes);
         assert_eq!(bytes, [0x92, 1, 4, 10, 2, 10, 0]);
+        let by_path = SmallFiles {
+            paths: vec![b"/".to_vec()],
+            ..SmallFiles::default()
+        };
+        assert_eq!(by_path.encode_to_vec(), [26, 1, b'/']);
+        let found = LocatedFiles {
+            files: Vec::new(),
+            path_indexes: vec![5],
+        };
+        assert_eq!(found.encode_to_vec(), [18, 1, 5]);
         let location = ChunkLocation {
             preferred_count: 2,
             ..ChunkLocation::default()

@@ -2,6 +2,7 @@
 
 use super::admin::{StatusReply, StatusRequest};
 use super::background::BackgroundStatus;
+use super::mirror::Mirror;
 
 /// How much a status says about datanodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -41,4 +42,7 @@ pub struct StatusPageReply {
     /// On the first page of a leader's full status.
     #[prost(message, optional, tag = "3")]
     pub background: Option<BackgroundStatus>,
+    /// On the first page of a full status.
+    #[prost(message, repeated, tag = "4")]
+    pub mirrors: Vec<Mirror>,
 }

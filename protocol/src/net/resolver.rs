@@ -8,12 +8,14 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+
+use crate::per_process::PerProcess;
 
 /// How long an answer is used without a new lookup. `getaddrinfo` does not return the record's TTL.
 const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -25,14 +27,14 @@ const REFRESH_WAIT: Duration = Duration::from_millis(50);
 /// Hosts without a running lookup are evicted when the cache has this many.
 const HOSTS_MAX: usize = 16_384;
 
-static SYSTEM: LazyLock<Resolver> = LazyLock::new(|| Resolver::new(start_thread));
+static SYSTEM: PerProcess<Resolver> = PerProcess::new(|| Resolver::new(start_thread));
 
 /// The socket addresses of `host:port`, in the resolver's order of preference.
 ///
 /// Waits for the resolver only if the host has never been resolved. Cancel-safe: the lookup goes
 /// on, and a later call gets its answer.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    SYSTEM.resolve(address).await
+    SYSTEM.get().resolve(address).await
 }
 
 /// Uses a thread of its own: the runtime's blocking pool does disk work, and delays shutdown.

@@ -576,6 +576,8 @@ async fn dashboards_and_alerts_name_metrics_that_exist() {
     exposed.insert("dfs_namenode_cluster_certificate_expiry_timestamp_seconds".to_owned());
     // Exported only once a heartbeat has reported it.
     exposed.insert("dfs_namenode_cluster_oldest_unscrubbed_seconds".to_owned());
+    // Exported only with a mirror. A test in `e2e/sync` pins the name.
+    exposed.insert("dfs_namenode_cluster_mirror_lag_seconds".to_owned());
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     for file in ["grafana/cairn.json", "prometheus/cairn.rules.yml"] {
         let text = fs::read_to_string(deploy.join(file)).unwrap();

@@ -28,7 +28,7 @@ fn unpack(level: u32) -> TempDir {
 /// One after the other, because the recorded clusters use the same ports.
 #[test]
 fn a_cluster_that_crashed_at_any_level_opens_whole_and_accepts_changes() {
-    for level in [1, 2, 3, 4, 8, 9, 10, 11, 12, 13] {
+    for level in [1, 2, 3, 4, 8, 9, 10, 11, 12, 13, 14] {
         open_and_change(level);
     }
 }
@@ -80,6 +80,11 @@ fn open_and_change(level: u32) {
     );
     let acl = dfs(&["getfacl", "/tree/empty"]).text();
     assert!(acl.contains("user:4321:r-x"), "{acl}");
+    if level >= 14 {
+        dfs(&["rm", "/mirror/numbers"]).fails(1, "read-only side of a mirror");
+        let round = dfs(&["mirror", "run", "cairn:/mirrored", "cairn:/mirror"]).text();
+        assert!(round.ends_with(": 1 examined, 0 B copied\n"), "{round}");
+    }
 
     let append = ["--user", "0", "append", "-", "/tree/log"];
     cluster.run_with(append, b"line 11\n").ok();

@@ -537,6 +537,8 @@ fn query(state: &mut State, request: QueryRequest) -> Result<QueryReply, Failure
             let files = query.inodes.iter().flat_map(|it| located(state, whole(it)));
             QueryResult::LocatedFiles(LocatedFiles {
                 files: files.collect(),
+                // Ignores paths, as an older namenode does.
+                path_indexes: Vec::new(),
             })
         }
         _ => return Err(ErrorCode::NotSupported.into()),

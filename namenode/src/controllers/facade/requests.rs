@@ -212,7 +212,8 @@ impl Controllers {
 /// The namespace.
 impl Controllers {
     /// Asks all mounts to flush, and waits for those that are not known to be unresponsive.
-    pub async fn flush_mounts(&self, directory: InodeId) -> Result<(), RpcError> {
+    /// Returns all that have not confirmed.
+    pub async fn flush_mounts(&self, directory: InodeId) -> Result<BTreeSet<SessionId>, RpcError> {
         self.leader()?.housekeeping.flush_mounts(directory).await
     }
 

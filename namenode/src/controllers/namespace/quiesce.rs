@@ -57,7 +57,8 @@ impl Housekeeping {
     }
 
     /// Asks all mounts to flush, and waits for those that are not known to be silent.
-    pub async fn flush_mounts(&self, directory: InodeId) -> Result<(), RpcError> {
+    /// Returns those that have not confirmed, the silent ones included.
+    pub async fn flush_mounts(&self, directory: InodeId) -> Result<BTreeSet<SessionId>, RpcError> {
         let mut awaited = BTreeSet::new();
         session::scan(
             &self.term.store().snapshot(),
@@ -75,7 +76,7 @@ impl Housekeeping {
         let spared = self.chunks.sessions.spared_among(awaited.iter().copied());
         awaited.retain(|id| !spared.contains(id));
         if awaited.is_empty() {
-            return Ok(());
+            return Ok(spared);
         }
         let mut confirmations = self.flushed.subscribe();
         let request = CommandKind::RequestFlush(RequestFlush {
@@ -94,7 +95,7 @@ impl Housekeeping {
         if timeout(FLUSH_TIMEOUT, all_confirmed).await.is_err() {
             tracing::info!(sessions = ?awaited, "mounts did not flush in time");
         }
-        Ok(())
+        Ok(&awaited | &spared)
     }
 
     /// A mount has flushed.

@@ -45,6 +45,7 @@ mod seal_open_chunk;
 mod seal_stripe;
 mod set_background_settings;
 mod set_datanode_state;
+mod set_mirror;
 mod set_paused;
 mod set_settings;
 mod set_storage_policy;
@@ -96,6 +97,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
             allocate_compaction_chunk::apply(txn, cmd, ctx)
         }
         CommandKind::SetStoragePolicy(cmd) => set_storage_policy::apply(txn, cmd),
+        CommandKind::SetMirror(cmd) => set_mirror::apply(txn, cmd, ctx),
         CommandKind::AllocateStripe(cmd) => allocate_stripe::apply(txn, cmd, ctx),
         CommandKind::SealStripe(cmd) => seal_stripe::apply(txn, cmd, ctx),
         CommandKind::DeclareLost(cmd) => declare_lost::apply(txn, cmd),

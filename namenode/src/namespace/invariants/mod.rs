@@ -9,6 +9,7 @@ mod file_tables;
 mod lease_tables;
 mod link_table;
 mod lock_tables;
+mod mirror_table;
 mod name_tables;
 mod session_tables;
 mod snapshot_tables;
@@ -100,6 +101,7 @@ pub fn check_while(
         lease_tables::check_inode(read, key, value, &mut page)?;
         let known = link_table::check(read, &cluster, (key, value), &mut page)?
             || usage_tables::check(read, &cluster, (key, value), &mut page)?
+            || mirror_table::check(read, &cluster, (key, value), &mut page)?
             || snapshots.check(key, value, &mut page)?
             || file_tables::check(read, key, value, &mut page)?
             || chunk_tables::check(read, key, value, &mut page)?

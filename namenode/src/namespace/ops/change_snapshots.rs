@@ -10,7 +10,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Node};
 use crate::namespace::snapshot::catalog::{Catalog, note_entry};
-use crate::namespace::{delegation, inode, permission};
+use crate::namespace::{delegation, fence, inode, permission};
 use crate::store::records::Delegation;
 use crate::store::snapshottable::SnapshottableRecord;
 use crate::store::{self, Txn, What};
@@ -24,6 +24,9 @@ pub(super) fn apply(
     let mut node = path::resolve(txn, &ctx.caller, location, true)?;
     if !inode::is_directory(&node.inode) {
         return Err(path::failure(ErrorCode::NotADirectory, location));
+    }
+    if let Some(action) = &cmd.action {
+        fence::check_snapshots(txn, ctx, node.id, action)?;
     }
     let open = |txn: &Txn| {
         if !permission::owns(&ctx.caller, &node.inode) {

@@ -8,7 +8,7 @@ use super::transaction::ITEMS_MAX;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{self, EXECUTE, WRITE};
-use crate::namespace::{delegation, inode, path::Node, quota};
+use crate::namespace::{delegation, fence, inode, path::Node, quota};
 use crate::store::records::Delegation;
 use crate::store::{self, Txn};
 
@@ -63,6 +63,9 @@ fn take(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
         return Err(failed(ErrorCode::QuotaExceeded));
     }
     let mut node = Node { id, inode: record };
+    if fence::covering(txn, &node)?.is_some() {
+        return Err(failed(ErrorCode::NotSupported));
+    }
     let Some(mut session) = store::session::get(txn, ctx.session)? else {
         return Err(OpError::new(
             ErrorCode::SessionExpired,

@@ -1,11 +1,11 @@
-//! May the caller do this, by the mode bits alone? As access(2) with the caller's effective ids.
+//! May the caller do this, by the mode bits and the fence of a mirror? As access(2) with the caller's effective ids.
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::{Attributes, Caller};
 use cairn_protocol::messages::query::Access;
 
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, inode, path, permission};
+use crate::namespace::{delegation, fence, inode, path, permission};
 use crate::store::Read;
 
 const MASK_MAX: u32 = permission::READ | permission::WRITE | permission::EXECUTE;
@@ -23,6 +23,11 @@ pub(super) fn query(
     let node = path::resolve(read, caller, &query.location, true)?;
     if !permission::allows(caller, &node.inode, query.mask) {
         return Err(path::failure(ErrorCode::PermissionDenied, &query.location));
+    }
+    if query.mask & permission::WRITE != 0
+        && let Some(fence) = fence::covering(read, &node)?
+    {
+        return Err(fence::refusal(&fence));
     }
     delegation::check(read, caller, &node)?;
     Ok(inode::attributes(node.id, &node.inode))

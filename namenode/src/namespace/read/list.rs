@@ -5,7 +5,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::HEADER_BYTES_MAX;
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::messages::query::{List, Listing, ListingEntry};
+use cairn_protocol::messages::query::{List, Listing, ListingEntry, MarkedListing};
 use prost::Message;
 
 use crate::namespace::error::OpError;
@@ -20,10 +20,19 @@ const LIMIT_MAX: usize = 10_000;
 const FRAMING_BYTES: usize = 48;
 
 /// A file lists as itself with an empty name.
-pub(super) fn query(read: &impl Read, caller: &Caller, query: &List) -> Result<Listing, OpError> {
+pub(super) fn query(
+    read: &impl Read,
+    caller: &Caller,
+    query: &List,
+) -> Result<MarkedListing, OpError> {
     let node = path::resolve(read, caller, &query.location, true)?;
     if !inode::is_directory(&node.inode) {
-        return Ok(list_itself(query, &node));
+        let listing = list_itself(query, &node);
+        let has_xattrs = vec![node.inode.xattr_count > 0; listing.entries.len()];
+        return Ok(MarkedListing {
+            listing,
+            has_xattrs,
+        });
     }
     if !permission::allows(caller, &node.inode, READ) {
         return Err(path::failure(ErrorCode::PermissionDenied, &query.location));
@@ -50,11 +59,16 @@ pub(super) fn query(read: &impl Read, caller: &Caller, query: &List) -> Result<L
         listing.entries.push(entry);
         Ok(true)
     })?;
-    if with_attributes {
-        add_attributes(read, &mut listing)?;
-    }
+    let mut has_xattrs = match with_attributes {
+        true => add_attributes(read, &mut listing)?,
+        false => vec![true; listing.entries.len()],
+    };
     cut_to_fit(&mut listing);
-    Ok(listing)
+    has_xattrs.truncate(listing.entries.len());
+    Ok(MarkedListing {
+        listing,
+        has_xattrs,
+    })
 }
 
 /// Long names and targets of links fill an answer before the limit of entries does.
@@ -92,7 +106,9 @@ fn list_itself(query: &List, node: &Node) -> Listing {
     }
 }
 
-fn add_attributes(read: &impl Read, listing: &mut Listing) -> Result<(), StoreError> {
+/// Returns whether each entry has extended attributes.
+fn add_attributes(read: &impl Read, listing: &mut Listing) -> Result<Vec<bool>, StoreError> {
+    let mut has_xattrs = Vec::with_capacity(listing.entries.len());
     for entry in &mut listing.entries {
         let id = InodeId(entry.inode);
         let record = store::inode::get(read, id)?.ok_or_else(|| {
@@ -100,6 +116,7 @@ fn add_attributes(read: &impl Read, listing: &mut Listing) -> Result<(), StoreEr
         })?;
         entry.attributes = Some(inode::attributes(id, &record));
         entry.covered = delegation::is_covered(&record);
+        has_xattrs.push(record.xattr_count > 0);
     }
-    Ok(())
+    Ok(has_xattrs)
 }

@@ -57,7 +57,12 @@ pub fn query(read: &impl Read, caller: &Caller, kind: &QueryKind) -> Result<Quer
         }
         QueryKind::Stat(query) => stat::query(read, caller, query).map(QueryResult::Attributes),
         QueryKind::Access(query) => access::query(read, caller, query).map(QueryResult::Attributes),
-        QueryKind::List(query) => list::query(read, caller, query).map(QueryResult::Listing),
+        QueryKind::List(query) => {
+            list::query(read, caller, query).map(|it| QueryResult::Listing(it.listing))
+        }
+        QueryKind::ListMarked(query) => {
+            list::query(read, caller, query).map(QueryResult::MarkedListing)
+        }
         QueryKind::Extents(query) => {
             extents::query(read, caller, query).map(QueryResult::LocatedExtents)
         }

@@ -21,14 +21,23 @@ pub(super) fn query(
     query: &SmallFiles,
 ) -> Result<LocatedFiles, OpError> {
     check_count(query)?;
-    let mut files = Vec::new();
+    let mut located = LocatedFiles::default();
     let (size_max, mut bytes_left) = match query.any_size {
         true => (u64::MAX, u64::MAX),
         false => (SMALL_FILE_BYTES_MAX, SMALL_FILES_BYTES_MAX),
     };
-    for &inode in &query.inodes {
+    let by_inode = query
+        .inodes
+        .iter()
+        .map(|&inode| (Location::inode(InodeId(inode)), None));
+    let by_path = query
+        .paths
+        .iter()
+        .zip(0..)
+        .map(|(path, index)| (Location::path(path.clone()), Some(index)));
+    for (location, path_index) in by_inode.chain(by_path) {
         let whole = Extents {
-            location: Location::inode(InodeId(inode)),
+            location,
             offset: 0,
             length: size_max,
             limit: EXTENTS_MAX,
@@ -39,16 +48,17 @@ pub(super) fn query(
         };
         // A symbolic link resolves to another inode.
         let size = file.attributes.size;
-        if file.attributes.inode == inode
+        if (path_index.is_some() || file.attributes.inode == whole.location.inode)
             && file.attributes.nlink > 0
             && !file.more
             && size <= size_max.min(bytes_left)
         {
             bytes_left -= size;
-            files.push(file);
+            located.files.push(file);
+            located.path_indexes.extend(path_index);
         }
     }
-    Ok(LocatedFiles { files })
+    Ok(located)
 }
 
 /// Removes from the query each `unproved` inode that the caller cannot reach by a path.
@@ -74,7 +84,7 @@ pub fn retain_reachable(
 }
 
 fn check_count(query: &SmallFiles) -> Result<(), OpError> {
-    let count = query.inodes.len();
+    let count = query.inodes.len() + query.paths.len();
     if count <= SMALL_FILES_MAX {
         return Ok(());
     }

@@ -4,14 +4,16 @@ use std::cmp::Reverse;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind};
-use cairn_protocol::messages::quota::{DirectoryUsage, GetUsage, ListQuotas, QuotaListing, Usage};
+use cairn_protocol::messages::quota::{
+    Allowance, DirectoryUsage, GetUsage, ListQuotas, QuotaListing, Usage,
+};
 use cairn_protocol::snapshot::is_read_only;
 use cairn_protocol::{ErrorCode, level};
 
 use super::paths::Paths;
 use crate::namespace::error::OpError;
 use crate::namespace::permission::{self, EXECUTE, READ};
-use crate::namespace::{delegation, inode, links, path, quota, require_level};
+use crate::namespace::{delegation, fence, inode, links, path, quota, require_level};
 use crate::store::{self, Read, StoreError};
 
 /// Entries of a directory among which the largest are looked for.
@@ -41,6 +43,10 @@ pub(super) fn get(read: &impl Read, caller: &Caller, query: &GetUsage) -> Result
     };
     if let Some(directory) = directory.filter(|_| cluster.quota_count > 0) {
         [usage.tightest_names, usage.tightest_space] = quota::tightest(read, directory)?;
+    }
+    if !is_directory && fence::covering(read, &node)?.is_some() {
+        // Mounts of every version then refuse a write instead of buffering it.
+        usage.tightest_space = Some(Allowance { limit: 0, used: 0 });
     }
     if query.limits_only {
         return Ok(usage);

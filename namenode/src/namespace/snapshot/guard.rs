@@ -86,6 +86,9 @@ fn check_removal(txn: &mut Txn, change: &InodeChange) -> Result<(), OpError> {
     }
     if was_snapshottable {
         store::snapshottable::delete(txn, change.id);
+        if store::mirror::get(txn, change.id)?.is_some() {
+            store::mirror::set(txn, change.id, None)?;
+        }
         if let Some(mut record) = store::inode::get(txn, change.id)? {
             record.snapshottable = false;
             store::inode::put_unnoticed(txn, change.id, &record);

@@ -18,6 +18,7 @@ mod level_10;
 mod level_11;
 mod level_12;
 mod level_13;
+mod level_14;
 mod level_2;
 mod level_3;
 mod links;

@@ -15,6 +15,7 @@ fn located(cluster: &Cluster, inodes: &[u64]) -> Result<Vec<u64>, ErrorCode> {
     let query = QueryKind::SmallFiles(SmallFiles {
         inodes,
         any_size: false,
+        paths: Vec::new(),
     });
     let QueryResult::LocatedFiles(located) = cluster.world.query(&user(0), &query)? else {
         panic!("another kind of answer");
@@ -58,9 +59,42 @@ fn a_file_without_a_handle_is_left_out_unless_a_path_leads_to_it() {
         ["/open", "/private/a", "/private/b"].map(|path| cluster.create(path).0);
     let mut query = SmallFiles {
         any_size: false,
+        paths: Vec::new(),
         inodes: vec![hidden, open, proved],
     };
     let snapshot = cluster.world.store.snapshot();
     retain_reachable(&snapshot, &user(7), &mut query, &[open, hidden]).unwrap();
     assert_eq!(query.inodes, [open, proved]);
+}
+
+#[test]
+fn paths_are_checked_like_an_open_and_count_towards_the_limit() {
+    let mut cluster = Cluster::new();
+    cluster.change(1, mkdir("/private", 0o700)).unwrap();
+    let [open, _] = ["/open", "/private/a"].map(|path| cluster.create(path).0);
+    let query = |paths: &[&str]| {
+        let paths = paths.iter().map(|&path| path.into()).collect();
+        let files = SmallFiles {
+            inodes: vec![open],
+            any_size: false,
+            paths,
+        };
+        cluster.world.query(&user(7), &QueryKind::SmallFiles(files))
+    };
+    let Ok(QueryResult::LocatedFiles(located)) = query(&[
+        "/gone",
+        "/open",
+        "/private/a",
+        "private/a",
+        "",
+        "/",
+        "/open",
+    ]) else {
+        panic!("another kind of answer");
+    };
+    assert_eq!((located.files.len(), located.path_indexes), (3, vec![1, 6]));
+    assert_eq!(
+        query(&["/open"; SMALL_FILES_MAX]),
+        Err(ErrorCode::InvalidArgument)
+    );
 }

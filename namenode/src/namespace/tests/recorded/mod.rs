@@ -157,6 +157,11 @@ fn the_logs_of_level_13_replay_to_the_recorded_states() {
     replay(13);
 }
 
+#[test]
+fn the_logs_of_level_14_replay_to_the_recorded_states() {
+    replay(14);
+}
+
 fn replay(level: u32) {
     for log in recording(level).logs {
         let mut world = World::unfounded();
