@@ -27,3 +27,16 @@ program() {
 
 # Whether there are Node.js and npm.
 node_and_npm() { program node nodejs && program npm npm; }
+
+# A virtual environment in the given directory with the packages that follow, installed once per machine.
+python_tools() (
+  directory=$1
+  shift
+  mkdir -p "$directory"
+  exec 9>"$directory.lock"
+  flock 9
+  [ "$(cat "$directory/.done" 2>/dev/null)" != "$*" ] || exit 0
+  say "installing $*"
+  { python3 -m venv --clear "$directory" >/dev/null || { packages python3-venv && python3 -m venv --clear "$directory"; }; } &&
+    "$directory/bin/pip" install --quiet --no-compile --disable-pip-version-check "$@" >&2 && echo "$*" >"$directory/.done"
+)
