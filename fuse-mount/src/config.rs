@@ -18,6 +18,10 @@ pub enum AccessTimes {
 /// The default of [`MountConfig::cache_bytes`].
 pub(crate) const CACHE_BYTES_DEFAULT: usize = 256 << 20;
 
+/// The longest TTL on a mount with a holder. After a crash the successor does not know what the
+/// kernel has cached, so that has to expire.
+pub(crate) const HELD_CACHE_MAX: Duration = Duration::from_secs(30);
+
 /// Settings of one mount.
 #[derive(Clone, Debug)]
 pub struct MountConfig {
@@ -44,6 +48,32 @@ pub struct MountConfig {
     pub strict_access_times: bool,
     /// Options that the kernel understands by itself: `nosuid`, `nodev`, `noexec`, `noatime` …
     pub kernel_options: Vec<String>,
+    /// How the mount passes from one process to the next.
+    pub takeover: TakeoverConfig,
+}
+
+/// Settings for a mount that outlives its process.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct TakeoverConfig {
+    /// Continues the mount that is at the mount point, if there is one.
+    pub is_enabled: bool,
+    /// A socket at which a successor in another network namespace finds this process.
+    pub control: Option<PathBuf>,
+    /// What keeps the mount connected after a crash.
+    pub holder: Option<HolderAddress>,
+    /// The name that this process reports at its control socket.
+    pub instance: String,
+}
+
+/// Where a mount's descriptors are kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HolderAddress {
+    /// In the descriptor store of the service that runs this process.
+    Systemd,
+    /// With the [`Holder`](crate::Holder) at this socket.
+    Socket(PathBuf),
 }
 
 impl MountConfig {
@@ -60,6 +90,7 @@ impl MountConfig {
             access_times: AccessTimes::On,
             strict_access_times: false,
             kernel_options: Vec::new(),
+            takeover: TakeoverConfig::default(),
         }
     }
 }

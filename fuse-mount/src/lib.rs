@@ -11,6 +11,7 @@
 //! | module | job |
 //! |---|---|
 //! | `mount` | the life cycle of a mount and its mount point |
+//! | `holder` | keeps a mount connected while no process serves it |
 //! | `fuse` | the kernel's requests, replies and notifications; the only user of fuser |
 //! | `fs` | POSIX operations and background work, as methods of [`MountedFs`]; needs no kernel |
 //! | `write_behind` | exclusive delegations and the log of pending operations |
@@ -18,7 +19,8 @@
 //! | `coherence` | what the kernel and the mount cache, and its invalidation |
 //! | `inode` | the inode table, open files and open directories |
 //! | `caller` | the process behind a request |
-//! | `errno`, `config` | error numbers; settings |
+//! | `link`, `record` | messages and records for a successor or a holder |
+//! | `errno`, `config`, `sys` | error numbers; settings; raw system calls |
 
 mod caller;
 mod coherence;
@@ -26,20 +28,25 @@ mod config;
 mod errno;
 mod fs;
 mod fuse;
+mod holder;
 mod inode;
+mod link;
 mod locks;
 mod mount;
+mod record;
+mod sys;
 mod write_behind;
 
 pub use caller::{Requester, Thread};
 pub use coherence::invalidate::{
     Invalidation, InvalidationQueue, InvalidationRequest, Invalidator,
 };
-pub use config::{AccessTimes, MountConfig};
+pub use config::{AccessTimes, HolderAddress, MountConfig, TakeoverConfig};
 pub use errno::{Errno, Outcome};
 pub use fs::{MountedFs, NewAttributes};
+pub use holder::{Holder, HolderMonitor, HolderStatus};
 pub use locks::owners::LockCall;
 pub use mount::{
     Mount, Unmounting, check_mountpoint, is_mount, look_up_if_asked, mounted_before,
-    release_killed, remount,
+    release_killed, remount, serving_instance,
 };

@@ -4,17 +4,19 @@ mod background;
 mod disk_cache;
 mod helper;
 mod options;
+mod takeover;
 
+use std::os::unix::process::parent_id;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
 use cairn_daemon::telemetry::init_logs;
-use cairn_fuse_mount::{Mount as Mounted, MountConfig, check_mountpoint, mounted_before, remount};
+use cairn_fuse_mount::{Mount as Mounted, MountConfig, is_mount, mounted_before, remount};
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use self::options::Options;
 use super::ignores_hangups;
@@ -58,6 +60,8 @@ pub(crate) struct Mount {
     /// nodev unless you specify otherwise; this includes remount, which resets all flags.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<String>,
+    #[command(flatten)]
+    succession: takeover::Takeover,
     /// Source name that `mount` and `df` show.
     #[arg(long, hide = true, value_name = "WORD")]
     source: Option<String>,
@@ -72,6 +76,10 @@ pub(crate) struct Mount {
 impl Mount {
     pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
         let options = options::parse(&self.options, self.sloppy)?;
+        if self.succession.check {
+            self.succession.check_served(&self.mountpoint)?;
+            return Ok(Ending::Done);
+        }
         if options.remount {
             // No error, because mount(8) repeats the options from fstab.
             let fixed = options.fixed_at_mount().join(", ");
@@ -85,7 +93,7 @@ impl Mount {
             }
             return Ok(Ending::Done);
         }
-        check_mountpoint(&self.mountpoint)?;
+        self.succession.prepare(&self.mountpoint)?;
         if self.fake {
             return Ok(Ending::Done);
         }
@@ -107,7 +115,8 @@ impl Mount {
         };
         let named = self.source.clone().filter(|word| !word.is_empty());
         let source = named.unwrap_or(of_cluster);
-        let mountpoint = std::fs::canonicalize(&self.mountpoint)
+        // Without a trailing slash, this sends no request to a mount that is there.
+        let mountpoint = std::fs::canonicalize(PathBuf::from_iter(&self.mountpoint))
             .with_context(|| format!("access {}", self.mountpoint.display()))?;
         let mut config = MountConfig::new(mountpoint, source);
         config.allow_other = options.allow_other || rustix::process::geteuid().is_root();
@@ -117,6 +126,7 @@ impl Mount {
         config.access_times = options.access_times;
         config.strict_access_times = options.has("strictatime");
         config.kernel_options.clone_from(&options.kernel);
+        config.takeover = self.succession.config()?;
         Ok(config)
     }
 
@@ -139,7 +149,9 @@ impl Mount {
         // The kernel takes no answer for a program that was killed meanwhile: nothing goes wrong then.
         init_logs("warn,fuser::reply=off,fuser::mnt=off")?;
         let config = self.config(global, &options)?;
-        if let Some(before) = mounted_before(&config.source) {
+        if let Some(before) = mounted_before(&config.source)
+            .filter(|_| !is_mount(&config.mountpoint) || !self.succession.takeover)
+        {
             let [before, here] = [&before, &config.mountpoint]
                 .map(|path| quoted(path.as_os_str().as_encoded_bytes()));
             complain(format!(
@@ -172,39 +184,61 @@ impl Mount {
         }
         let log = background::log(self.log.as_deref().or(options.log.as_deref()))?;
         let runtime = tokio::runtime::Handle::current();
-        let mounted = spawn_blocking(move || Mounted::start(fs, config, runtime))
+        let mut mounted = spawn_blocking(move || Mounted::start(fs, config, runtime))
             .await
             .context("mount")??;
-        if let Some(log) = log
-            && let Err(error) = background::detach(&log)
-        {
-            // Whoever waits for the folder hears that there is none.
-            mounted.detach()?;
-            mounted.finish().await?;
-            return Err(error);
-        }
-        let mut detached = false;
-        while !mounted.has_ended() {
-            if mounted.has_failed() {
-                // It stays mounted, so that programs hear of it by errors and write nothing into the folder beneath. The next mount takes over.
-                break;
+        if let Some(log) = log {
+            let parent = parent_id();
+            match background::detach(&log) {
+                Ok(()) if self.succession.systemd => background::outlive(parent).await,
+                Ok(()) => {}
+                // Programs may depend on this process by now.
+                Err(error) if self.succession.takeover => tracing::warn!(%error, "cannot detach"),
+                Err(error) => {
+                    // The command reports a failure, so no mount may remain.
+                    mounted.detach()?;
+                    mounted.finish().await?;
+                    return Err(error);
+                }
             }
+        }
+        mounted.announce();
+        let mut signalled = async || {
             tokio::select! {
                 biased;
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
                 _ = hangup.recv(), if !stays => {}
-                () = sleep(LOOK) => continue,
+            }
+        };
+        let (mut detached, mut is_stopping) = (false, false);
+        while !mounted.has_ended() && !mounted.is_handed_over() {
+            if mounted.has_failed() {
+                // It stays mounted, so that programs hear of it by errors and write nothing into the folder beneath. The next mount takes over.
+                break;
+            }
+            if timeout(LOOK, signalled()).await.is_err() {
+                continue;
+            }
+            is_stopping = true;
+            if self.succession.holder.is_some() {
+                mounted.leave().await?;
+                return Ok(Ending::Done);
             }
             // Once is enough; a second signal must not end us before those who have files open are done.
-            if !detached {
+            if !detached && !mounted.is_handed_over() {
                 match mounted.detach() {
                     Ok(()) => detached = true,
                     Err(error) => tracing::warn!(%error, "cannot unmount yet"),
                 }
             }
         }
+        let lingers =
+            mounted.is_handed_over() && self.succession.instance.is_some() && !is_stopping;
         mounted.finish().await?;
+        if lingers {
+            signalled().await;
+        }
         Ok(Ending::Done)
     }
 }

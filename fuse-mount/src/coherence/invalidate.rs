@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -25,6 +26,8 @@ pub struct Invalidator {
     /// Ranges of files. The program that waits for one may block others, so they bypass `queue`.
     parts: mpsc::Sender<InvalidationRequest>,
     missed: Missed,
+    /// Has a token for each request that is not complete.
+    pending: TaskTracker,
 }
 
 /// The requested invalidations, in order. Dropping the queue ends every wait for them.
@@ -33,6 +36,8 @@ pub struct InvalidationQueue {
     queue: mpsc::Receiver<InvalidationRequest>,
     parts: mpsc::Receiver<InvalidationRequest>,
     missed: Missed,
+    /// Has a token for each request that is not complete.
+    pending: TaskTracker,
 }
 
 /// Invalidations for which [`Invalidator::invalidate_soon`] found the queue full. The thread has
@@ -91,6 +96,7 @@ pub struct InvalidationRequest {
     pub what: Invalidation,
     /// Shared by the invalidations of one call. The caller waits until all clones are dropped.
     done: Option<Arc<oneshot::Sender<()>>>,
+    _pending: TaskTrackerToken,
 }
 
 impl InvalidationRequest {
@@ -115,19 +121,30 @@ impl Invalidator {
             queue,
             parts,
             missed: missed.clone(),
+            pending: TaskTracker::new(),
         };
         let asked = InvalidationQueue {
             queue: of_queue,
             parts: of_parts,
             missed,
+            pending: caches.pending.clone(),
         };
         (caches, asked)
+    }
+
+    /// Whether the kernel has completed every invalidation.
+    pub(crate) fn is_idle(&self) -> bool {
+        lock(&self.missed).is_empty() && self.pending.is_empty()
     }
 
     /// Queues an invalidation. Never waits, so a write may call it even though the thread may be
     /// waiting for that write's pages.
     pub fn invalidate_soon(&self, what: Invalidation) {
-        let forget = InvalidationRequest { what, done: None };
+        let forget = InvalidationRequest {
+            what,
+            done: None,
+            _pending: self.pending.token(),
+        };
         if let Err(refused) = self.queue.try_send(forget) {
             lock(&self.missed).insert(refused.into_inner().what);
         }
@@ -144,21 +161,25 @@ impl Invalidator {
     /// Cancel-safe.
     pub async fn write_back(&self, inode: InodeId, from: u64, to: u64) {
         let part = Invalidation::PagesOf { inode, from, to };
-        Self::ask(&self.parts, vec![part]).await;
+        self.ask(&self.parts, vec![part]).await;
     }
 
     /// Sends these invalidations and waits until the kernel has completed them. Cancel-safe.
     pub async fn invalidate(&self, all: Vec<Invalidation>) {
-        Self::ask(&self.queue, all).await;
+        self.ask(&self.queue, all).await;
     }
 
-    async fn ask(thread: &mpsc::Sender<InvalidationRequest>, all: Vec<Invalidation>) {
+    async fn ask(&self, thread: &mpsc::Sender<InvalidationRequest>, all: Vec<Invalidation>) {
         let (done, all_done) = oneshot::channel();
         let done = Arc::new(done);
         for what in all {
             let done = Some(done.clone());
             if thread
-                .send(InvalidationRequest { what, done })
+                .send(InvalidationRequest {
+                    what,
+                    done,
+                    _pending: self.pending.token(),
+                })
                 .await
                 .is_err()
             {
@@ -216,7 +237,11 @@ impl InvalidationQueue {
 
     fn next_missed(&self) -> Option<InvalidationRequest> {
         let what = lock(&self.missed).pop_first()?;
-        Some(InvalidationRequest { what, done: None })
+        Some(InvalidationRequest {
+            what,
+            done: None,
+            _pending: self.pending.token(),
+        })
     }
 }
 

@@ -12,6 +12,7 @@
 //! the invalidation does.
 
 use super::listings::ListingCache;
+use crate::record::{CacheRecord, KeyRecord};
 use cairn_protocol::ids::InodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -53,6 +54,28 @@ pub(crate) struct Key {
 }
 
 impl Key {
+    pub(crate) fn export(&self, version: u64) -> KeyRecord {
+        let name = match &self.part {
+            Part::Name(name) => Some(name.to_vec()),
+            Part::Attributes | Part::Pages | Part::AnyName => None,
+        };
+        KeyRecord {
+            inode: self.inode.0,
+            name,
+            is_pages: self.part == Part::Pages,
+            version,
+        }
+    }
+
+    pub(crate) fn import(from: &KeyRecord) -> Self {
+        let inode = InodeId(from.inode);
+        match &from.name {
+            Some(name) => Self::name(inode, name),
+            None if from.is_pages => Self::pages(inode),
+            None => Self::attributes(inode),
+        }
+    }
+
     pub(crate) fn attributes(inode: InodeId) -> Self {
         let part = Part::Attributes;
         Self { inode, part }
@@ -422,6 +445,45 @@ impl CacheTracker {
     /// have processed them after their invalidation.
     pub(crate) fn take_recently_lost(&self) -> Vec<Key> {
         std::mem::take(&mut *self.lost_lately())
+    }
+
+    /// Returns what the kernel may cache, for a successor, or `None` while the feed is lost.
+    pub(crate) fn export(&self) -> Option<CacheRecord> {
+        let keys = self
+            .entries()
+            .iter()
+            .map(|(key, entry)| key.export(entry.version))
+            .collect();
+        // Read after the keys, because `lose` clears it before them.
+        let index = (*self.reached.borrow())?;
+        Some(CacheRecord {
+            index,
+            keys,
+            repeats: Vec::new(),
+            follows_own_changes: self.is_in_doubt(),
+            needs_reset: self.is_in_doubt() || self.mistaken.load(Ordering::SeqCst),
+        })
+    }
+
+    pub(crate) fn import(&self, from: &CacheRecord) {
+        let at = Instant::now();
+        *self.entries() = from
+            .keys
+            .iter()
+            .map(|it| {
+                (
+                    Key::import(it),
+                    CacheEntry {
+                        at,
+                        version: it.version,
+                    },
+                )
+            })
+            .collect();
+        self.subscriptions.fetch_add(1, Ordering::SeqCst);
+        self.doubted
+            .store(from.follows_own_changes, Ordering::SeqCst);
+        self.mistaken.store(from.needs_reset, Ordering::SeqCst);
     }
 
     /// Evicts some keys if the tracker is nearly full. The caller must invalidate them.

@@ -24,6 +24,9 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// On a full cluster, a file of this size may be emptied, because that frees space.
 const WORTH_EMPTYING_BYTES: u64 = 1 << 20;
 
+/// The bit of access(2).
+const WRITE: u32 = 2;
+
 /// How a write proceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
@@ -62,7 +65,7 @@ impl WriteBudgets {
 }
 
 impl MountedFs {
-    /// Fails with `EDQUOT` or `ENOSPC` if the write cannot be stored.
+    /// Fails with `EDQUOT`, `EPERM` or `ENOSPC` if the write cannot be stored.
     pub(super) async fn admit_write(
         &self,
         file: &OpenFile,
@@ -94,7 +97,7 @@ impl MountedFs {
         }
         let beyond_end = offset.saturating_add(length).saturating_sub(file.size());
         if beyond_end.min(length) > headroom {
-            return Err(Errno::EDQUOT);
+            return Err(self.refusal_for(file.inode()).await);
         }
         Ok(Admission::WriteThrough)
     }
@@ -117,10 +120,18 @@ impl MountedFs {
                 .used
                 .saturating_sub(stored.allocated.saturating_mul(replication));
             if quota.limit.saturating_sub(used) < replication {
-                return Err(Errno::EDQUOT);
+                return Err(self.refusal_for(inode).await);
             }
         }
         Ok(())
+    }
+
+    /// The cluster reports a file on the read-only side of a mirror as one without space.
+    async fn refusal_for(&self, inode: InodeId) -> Errno {
+        match timeout(CHECK_TIMEOUT, self.client.access(inode, WRITE)).await {
+            Ok(Err(error)) if error.code() == ErrorCode::NotPermitted => Errno::EPERM,
+            _ => Errno::EDQUOT,
+        }
     }
 
     /// The report alone is no proof: a chunk that is already open may have room.

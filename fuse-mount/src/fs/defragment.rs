@@ -39,7 +39,7 @@ impl MountedFs {
             let next = self.fragmented.lock().pop_first();
             if let Some(inode) = next.filter(|&inode| self.inodes.file(inode).is_none())
                 && self.covers_files()
-                && let Err(error) = self.client.defragment(inode).await
+                && let Some(Err(error)) = self.unless_paused(self.client.defragment(inode)).await
             {
                 tracing::debug!(%inode, %error, "file not defragmented");
             }

@@ -31,6 +31,15 @@ pub(super) const DOUBT: Duration = Duration::from_secs(600);
 /// which includes them.
 pub(super) const AGAIN_MAX: usize = 65_536;
 
+/// What the subscriber keeps between two events.
+#[derive(Debug, Default)]
+pub(crate) struct FeedState {
+    pub(super) again: RepeatQueue,
+    pub(super) follows_own_changes: bool,
+    /// The log index that the previous process had reached.
+    pub(super) resumes_after: Option<u64>,
+}
+
 impl MountedFs {
     /// Follows the change feed and maintains shared delegations until the future is dropped.
     pub async fn follow_changes(&self) {
@@ -49,7 +58,7 @@ impl MountedFs {
                 doubted_at = Some(Instant::now());
             }
             let others_only = doubted_at.is_none_or(|at| at.elapsed() > DOUBT);
-            match self.scope.watch(others_only).await {
+            match self.start_watch(others_only).await {
                 Ok(watch) => {
                     self.tracker.subscribed(watch.index());
                     // Data that was read from open files since the last full invalidation may have
@@ -71,6 +80,16 @@ impl MountedFs {
             }
             sleep(PAUSE).await;
         }
+    }
+
+    async fn start_watch(&self, others_only: bool) -> cairn_client::Result<ScopedWatch> {
+        let mut feed = self.feed.lock().await;
+        feed.follows_own_changes = !others_only;
+        if let Some(index) = feed.resumes_after.take() {
+            return Ok(self.scope.watch_after(others_only, index));
+        }
+        feed.again = RepeatQueue::default();
+        self.scope.watch(others_only).await
     }
 
     /// Whether a change by this mount may still be applied without appearing in its feed, while the
@@ -149,12 +168,12 @@ impl MountedFs {
 
     /// Applies changes from the feed. Returns when changes were missed, or may have been.
     pub(super) async fn listen(&self, mut watch: ScopedWatch) {
-        let mut again = RepeatQueue::default();
         while let Ok(Ok(WatchEvent::Changes(sets))) = timeout(SILENCE, watch.next()).await {
+            let again = &mut self.feed.lock().await.again;
             let mut forget = again.due(Instant::now());
             if !sets.is_empty() {
                 self.note_flush_requests(&sets);
-                forget.extend(self.note_changes(&sets, &mut again));
+                forget.extend(self.note_changes(&sets, again));
             }
             if again.0.len() > AGAIN_MAX {
                 return;

@@ -29,6 +29,9 @@ impl MountedFs {
     /// Opens a file. Everything that other clients have committed becomes visible, in the mount's
     /// caches and in the kernel's. Returns true if the kernel's cached pages are still valid.
     pub async fn open(&self, inode: InodeId) -> Outcome<bool> {
+        if self.lineage.has_untracked_caches() {
+            Box::pin(self.revalidate_after_crash(inode)).await?;
+        }
         let asked = self.tracker.seq();
         self.close_if_gone(inode, false).await?;
         if self.is_local(inode, false).await?
@@ -276,7 +279,7 @@ impl MountedFs {
         self.keep_close_error(inode, flushed);
         self.end_locks(inode, |it, _| it == (LockSpace::Posix, owner))
             .await;
-        flushed
+        flushed.and(self.check_inherited_error(inode, handle))
     }
 
     /// Handles the last close of an open file, and releases the locks that were taken through it.

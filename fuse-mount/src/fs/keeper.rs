@@ -35,6 +35,13 @@ impl MountedFs {
     /// that was lost.
     pub async fn look_after_open_files(&self) {
         self.return_idle();
+        let kept = stream::iter(self.sweep().await);
+        kept.for_each_concurrent(QUESTIONS_MAX, |kept| self.look_after(kept))
+            .await;
+    }
+
+    /// Records lost data and drops closed files. Returns the files that remain.
+    pub(super) async fn sweep(&self) -> Vec<OpenSummary> {
         self.write_behind
             .retain_abandoned(|inode| self.client.is_dirty(inode));
         let Sweep {
@@ -51,9 +58,7 @@ impl MountedFs {
         let claimed = stream::iter(claimed)
             .for_each_concurrent(QUESTIONS_MAX, |inode| self.release_claim(inode));
         claimed.await;
-        let kept =
-            stream::iter(kept).for_each_concurrent(QUESTIONS_MAX, |kept| self.look_after(kept));
-        kept.await;
+        kept
     }
 
     async fn look_after(&self, kept: OpenSummary) {

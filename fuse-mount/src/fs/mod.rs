@@ -19,6 +19,7 @@ mod feed;
 mod file;
 mod flusher;
 mod free_space;
+mod handover;
 mod io;
 mod keeper;
 mod listings;
@@ -30,6 +31,7 @@ mod permissions;
 mod prefetch;
 mod ranges;
 mod readdir;
+mod recovery;
 mod remove;
 mod rename;
 mod shutdown;
@@ -56,6 +58,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::query::FilesystemSpace;
 
 pub use self::attr::NewAttributes;
+pub(crate) use self::handover::FeedPause;
 pub(crate) use self::readdir::GONE;
 use crate::caller::Activity;
 use crate::coherence::invalidate::Invalidator;
@@ -92,6 +95,11 @@ pub struct MountedFs {
     pub(crate) openers: Openers,
     pub(crate) activity: Activity,
     last_handle: AtomicU64,
+    pub(crate) lineage: recovery::Lineage,
+    /// Whether a takeover has suspended the waits for locks, and the defragmenter.
+    pub(crate) paused: tokio::sync::watch::Sender<bool>,
+    /// Held while an event of the change feed is processed, and during a takeover.
+    feed: tokio::sync::Mutex<feed::FeedState>,
     pub(crate) invalidator: Invalidator,
     pub(crate) tracker: CacheTracker,
     pub(crate) write_behind: Arc<WriteBehind>,
@@ -150,6 +158,9 @@ impl MountedFs {
             openers: Openers::default(),
             activity: Activity::default(),
             last_handle: AtomicU64::new(0),
+            lineage: recovery::Lineage::default(),
+            paused: tokio::sync::watch::Sender::default(),
+            feed: tokio::sync::Mutex::default(),
             tracker: CacheTracker::new(keep, cache_bytes / 512),
             write_behind: Arc::new(WriteBehind::new(cache_bytes / 2048)),
             free_space: FreeSpace::default(),

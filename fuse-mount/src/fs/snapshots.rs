@@ -30,11 +30,12 @@ impl MountedFs {
                 stream::iter(dirty)
                     .for_each_concurrent(FILES_MAX, |file| async move { file.try_commit().await })
                     .await;
-                let _ = self.store_closed().await;
+                let is_stored = self.store_closed().await.is_ok();
                 self.write_behind.wait_all_flushed().await;
-                self.client.confirm_flush(index).await
+                // The demotion of a mirror relies on the confirmation.
+                is_stored && self.client.confirm_flush(index).await.is_ok()
             };
-            if !matches!(timeout(self.client.patience(), flushed).await, Ok(Ok(()))) {
+            if timeout(self.client.patience(), flushed).await != Ok(true) {
                 tracing::debug!(index, "flush for a snapshot not confirmed");
             }
         }

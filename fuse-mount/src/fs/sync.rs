@@ -51,6 +51,7 @@ impl MountedFs {
     /// handle.
     pub async fn sync_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         let synced = self.sync_as(inode, handle).await;
+        let synced = synced.and(self.check_inherited_error(inode, handle));
         let closed = self
             .write_behind
             .take_close_error(inode)

@@ -104,10 +104,16 @@ impl Adapter {
         waits: bool,
     ) {
         let (fs, thread) = (self.fs.clone(), Thread(request.pid()));
-        let registration = waits.then(|| self.interrupts.register(request.request_id()));
+        let id = request.request_id();
+        let wait = waits.then(|| (self.interrupts.register(id), self.gate.clone()));
         let work = async move {
-            let wait = registration.as_ref().map(|it| &it.interrupted);
-            fs.set_lock(call?, thread, wait).await
+            match wait {
+                Some((registration, gate)) => {
+                    Box::pin(gate.wait_for_lock(&fs, id, call?, thread, &registration.interrupted))
+                        .await
+                }
+                None => fs.set_lock(call?, thread, None).await,
+            }
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }

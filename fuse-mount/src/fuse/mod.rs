@@ -8,7 +8,9 @@ mod convert;
 mod dispatch;
 mod interrupts;
 pub(crate) mod notify;
+mod pause;
 mod reply;
+mod server;
 pub(crate) mod session;
 mod size;
 mod workers;
@@ -28,9 +30,12 @@ use self::convert::{
     reply_xattr,
 };
 use self::dispatch::Refuse;
-pub(crate) use self::interrupts::Interrupts;
+use self::interrupts::Interrupts;
+use self::pause::Gate;
+pub(crate) use self::pause::{PARK, park_workers};
 use self::reply::{add_entries, reply_if_nothing, reply_lookup, with_attributes};
-pub(crate) use self::workers::Workers;
+pub(crate) use self::server::{Server, Standby, read_init};
+use self::workers::Workers;
 use crate::caller::{Target, Thread};
 use crate::coherence::tracker::CacheTracker;
 use crate::errno::Outcome;
@@ -45,9 +50,9 @@ use cairn_protocol::messages::query::ListingEntry;
 use cairn_protocol::messages::trash::DeletionOrigin;
 use cairn_protocol::snapshot::is_read_only;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents,
-    PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    BsdFileFlags, CopyFileRangeFlags, FileHandle, FileType, Filesystem, FopenFlags, INodeNo,
+    InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags,
+    PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
     ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
     ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask,
     TimeOrNow, WriteFlags,
@@ -64,9 +69,6 @@ const BLOCK_BYTES: u32 = 4096;
 /// Most background requests that the kernel has in flight.
 const BACKGROUND_MAX: u16 = 64;
 
-/// Constant, because inode numbers are never reused.
-const GENERATION: Generation = Generation(0);
-
 /// One mount, as fuser sees it.
 #[derive(Debug)]
 pub(crate) struct Adapter {
@@ -75,6 +77,7 @@ pub(crate) struct Adapter {
     pub(crate) tasks: TaskTracker,
     pub(crate) workers: Arc<Workers>,
     pub(crate) interrupts: Interrupts,
+    gate: Arc<Gate>,
     /// The kernel can map a file that bypasses its cache. Known from `init` on.
     pub(crate) maps_direct: bool,
 }
@@ -104,6 +107,11 @@ impl Adapter {
     fn note_new_name(&self, request: &Request, parent: INodeNo, name: &OsStr) {
         let target = Target::Name(parent.0, name.as_bytes());
         self.fs.activity.note_write(Thread(request.pid()), target);
+    }
+
+    /// Whether a file was opened before a crash. See [`new_handle`] for the low bits.
+    fn is_lost(&self, handle: FileHandle) -> bool {
+        self.fs.lineage.is_lost(handle.0 >> 2)
     }
 
     fn note_use(&self, request: &Request, inode: INodeNo, handle: FileHandle) {
@@ -226,6 +234,9 @@ impl Filesystem for Adapter {
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
+        if handle.is_some_and(|it| self.is_lost(it)) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let specific = |time: Option<TimeOrNow>| match time {
             Some(TimeOrNow::SpecificTime(time)) => Some(file_time::from_system_time(time)),
             Some(TimeOrNow::Now) | None => None,
@@ -503,6 +514,9 @@ impl Filesystem for Adapter {
         _owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         if let Some(bytes) = self.read_here(inode, offset, size as usize) {
             return reply.data(&bytes);
         }
@@ -528,6 +542,9 @@ impl Filesystem for Adapter {
         _owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let (fs, bytes) = (self.fs.clone(), Bytes::copy_from_slice(data));
         // Never more than REQUEST_BYTES_MAX.
         let length = data.len() as u32;
@@ -572,6 +589,9 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         self.note_use(request, inode, handle);
         let fs = self.fs.clone();
         let work = async move {
@@ -595,6 +615,9 @@ impl Filesystem for Adapter {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let fs = self.fs.clone();
         let work = async move { fs.release_for(inode_id(inode), handle.0).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
@@ -612,6 +635,9 @@ impl Filesystem for Adapter {
         _pid: u32,
         reply: ReplyLock,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let pid = request.pid();
         let owner = (LockSpace::Posix, owner);
         let call = lock_call((inode, handle), owner, (start, end), kind, pid);
@@ -639,6 +665,9 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         self.note_use(request, inode, handle);
         let owner = (LockSpace::Posix, owner);
         let call = lock_call((inode, handle), owner, (start, end), kind, pid);
@@ -656,6 +685,9 @@ impl Filesystem for Adapter {
         sleep: bool,
         reply: ReplyEmpty,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         self.note_use(request, inode, handle);
         let owner = (LockSpace::Flock, owner);
         let call = lock_call((inode, handle), owner, (0, u64::MAX), kind, pid);
@@ -675,6 +707,9 @@ impl Filesystem for Adapter {
         _: bool,
         reply: ReplyEmpty,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let fs = self.fs.clone();
         let work = async move { fs.sync_for(inode_id(inode), handle.0).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
@@ -694,6 +729,9 @@ impl Filesystem for Adapter {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
+        if self.fs.lineage.is_lost(handle.0) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let (fs, index) = (self.fs.clone(), entry_index(offset));
         let answered = async move {
             let found = read_directory(&fs, inode, handle, offset, false).await;
@@ -733,6 +771,9 @@ impl Filesystem for Adapter {
         offset: u64,
         mut reply: ReplyDirectoryPlus,
     ) {
+        if self.fs.lineage.is_lost(handle.0) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let (fs, mut offset) = (self.fs.clone(), offset);
         let answered = async move {
             loop {
@@ -790,10 +831,13 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         _: bool,
         reply: ReplyEmpty,
     ) {
+        if self.fs.lineage.is_lost(handle.0) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let fs = self.fs.clone();
         let work = async move { fs.sync_directory(inode_id(inode)).await };
         self.answer(request, reply, work, |reply, ()| reply.ok());
@@ -872,6 +916,10 @@ impl Filesystem for Adapter {
         size: u32,
         reply: ReplyXattr,
     ) {
+        if name == pause::PARK_XATTR {
+            reply.error(fuser::Errno::ENODATA);
+            return self.gate.pass();
+        }
         if let Some(errno) = self.fs.get_xattr_at_once(inode_id(inode), name.as_bytes()) {
             reply.error(fuser::Errno::from_i32(errno.0));
             return self.workers.rest();
@@ -902,12 +950,15 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        _handle: FileHandle,
+        handle: FileHandle,
         offset: u64,
         length: u64,
         mode: i32,
         reply: ReplyEmpty,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let (fs, who) = (self.fs.clone(), requester(request));
         let work = async move {
             fs.allocate(who, inode_id(inode), (offset, length), mode)
@@ -950,11 +1001,14 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         inode: INodeNo,
-        _handle: FileHandle,
+        handle: FileHandle,
         offset: i64,
         whence: i32,
         reply: ReplyLseek,
     ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let data = match whence {
             libc::SEEK_DATA => true,
             libc::SEEK_HOLE => false,
@@ -977,15 +1031,18 @@ impl Filesystem for Adapter {
         &self,
         request: &Request,
         source: INodeNo,
-        _source_handle: FileHandle,
+        source_handle: FileHandle,
         source_offset: u64,
         target: INodeNo,
-        _target_handle: FileHandle,
+        target_handle: FileHandle,
         target_offset: u64,
         length: u64,
         _flags: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
+        if self.is_lost(source_handle) || self.is_lost(target_handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
         let (fs, who) = (self.fs.clone(), requester(request));
         let (from, to) = (
             (inode_id(source), source_offset),

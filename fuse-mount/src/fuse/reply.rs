@@ -7,14 +7,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::query::ListingEntry;
+use fuser::Generation;
 use fuser::{
     FileAttr, FileHandle, FileType, INodeNo, ReplyAttr, ReplyCreate, ReplyDirectoryPlus,
     ReplyEntry, Request,
 };
 
+use super::Adapter;
 use super::convert::{cookie, entry_index, file_attr, inode_id, kernel_inode, open_flags};
 use super::dispatch::Refuse;
-use super::{Adapter, GENERATION};
 use crate::coherence::tracker::{CacheTracker, FeedSeq, ReplyGuard};
 use crate::errno::{Errno, Outcome};
 use crate::fs::{GONE, MountedFs};
@@ -22,6 +23,12 @@ use cairn_protocol::ids::InodeId;
 
 /// Most entries in one reply whose attributes are fetched individually.
 const ASKED_MAX: usize = 64;
+/// Inode numbers are never reused, so only a file that was open at a crash has another generation.
+const GENERATION: Generation = Generation(0);
+
+fn generation(fs: &MountedFs, attributes: &Attributes) -> Generation {
+    Generation(fs.lineage.note_lookup(InodeId(attributes.inode)))
+}
 
 impl Adapter {
     /// Replies with a directory entry that this mount has created.
@@ -75,7 +82,12 @@ fn reply_entry(
     let keep_name = answer.name(inode_id(parent), name.as_bytes());
     let keep = fs.keep_attributes(answer, attributes);
     fs.inodes.note_named(attributes);
-    reply.entry_with_ttls(&keep, &keep_name, &file_attr(attributes), GENERATION);
+    reply.entry_with_ttls(
+        &keep,
+        &keep_name,
+        &file_attr(attributes),
+        generation(fs, attributes),
+    );
 }
 
 /// Replies with a new file that is open as this handle. `name` is `None` for an unnamed file.
@@ -96,7 +108,7 @@ pub(super) fn reply_created(
     }
     let (attr, open) = (file_attr(attributes), open_flags(handle, false));
     fs.inodes.note_named(attributes);
-    reply.created(&keep, &attr, GENERATION, handle, open);
+    reply.created(&keep, &attr, generation(fs, attributes), handle, open);
 }
 
 /// Replies to a lookup. The kernel caches a negative lookup too.
@@ -230,7 +242,14 @@ pub(super) fn add_entries(
         let keep = answer.name(inode_id(directory), &entry.name);
         let keep = keep.min(fs.keep_attributes(answer, attributes));
         let (name, cookie) = (OsStr::from_bytes(&entry.name), cookie(first + count));
-        if reply.add(attr.ino, cookie, name, &keep, &attr, GENERATION) {
+        if reply.add(
+            attr.ino,
+            cookie,
+            name,
+            &keep,
+            &attr,
+            generation(fs, attributes),
+        ) {
             return Some((count, true));
         }
         fs.inodes.note_named(attributes);

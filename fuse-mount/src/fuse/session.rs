@@ -1,37 +1,32 @@
-//! Calls mount(2) with the options of the mount, and starts the FUSE session.
+//! Calls mount(2) with the options of the mount, directly or through `fusermount3`.
 
-use std::ffi::CString;
+use std::ffi::{CString, OsStr};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::process::Command;
 
-use super::Adapter;
-use super::workers::THREADS;
 use crate::config::MountConfig;
-use fuser::{Config, MountOption, Session, SessionACL};
+use crate::link;
 use rustix::io::Errno;
 use rustix::mount::MountFlags;
 
 /// The file system type in the mount table.
 pub(crate) const KIND: &str = "fuse.cairn";
 
-/// Mounts the file system and performs the FUSE handshake. A process that may not mount uses
+/// Mounts the file system and returns the FUSE device. A process that may not mount uses
 /// `fusermount3`.
 ///
 /// # Errors
 /// The message says what the user can do.
-pub(crate) fn mount(adapter: Adapter, config: &MountConfig) -> anyhow::Result<Session<Adapter>> {
+pub(crate) fn mount(config: &MountConfig) -> anyhow::Result<OwnedFd> {
     let shown = config.mountpoint.display();
-    let session = match mount_directly(config) {
-        Ok(Some(device)) => {
-            let options = session_options(config);
-            Session::from_fd(adapter, device, options.acl, options)
-        }
-        Ok(None) => Session::new(adapter, &config.mountpoint, &session_options(config)),
-        Err(error) => Err(error),
-    };
-    session.map_err(|error| {
+    let device = mount_directly(config)
+        .transpose()
+        .unwrap_or_else(|| mount_with_fusermount(config));
+    device.map_err(|error| {
         let way_out = way_out(&error);
         // `fusermount3` ends its reason with a line feed.
         let reason = error.to_string();
@@ -103,9 +98,6 @@ fn way_out(error: &io::Error) -> &'static str {
 
 /// Calls mount(2) and returns the FUSE device, or `None` if this process may not mount.
 fn mount_directly(config: &MountConfig) -> io::Result<Option<OwnedFd>> {
-    if !rustix::process::geteuid().is_root() {
-        return Ok(None);
-    }
     let device: File = OpenOptions::new()
         .read(true)
         .write(true)
@@ -139,47 +131,49 @@ fn mount_directly(config: &MountConfig) -> io::Result<Option<OwnedFd>> {
     );
     match mounted {
         Ok(()) => Ok(Some(device.into())),
-        // For example, root in a container.
+        // An ordinary user, or root in a container.
         Err(Errno::PERM) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-fn session_options(config: &MountConfig) -> Config {
-    let mut mount_options = vec![
-        MountOption::FSName(config.source.clone()),
-        MountOption::Subtype("cairn".to_owned()),
-        MountOption::DefaultPermissions,
-    ];
-    if config.read_only {
-        mount_options.push(MountOption::RO);
+/// Has `fusermount3` mount, which sends the device back over a socket.
+fn mount_with_fusermount(config: &MountConfig) -> io::Result<OwnedFd> {
+    let source = config.source.replace('\\', "\\\\").replace(',', "\\,");
+    let source = format!("fsname={source}");
+    let mut options = vec![&source, "subtype=cairn", "default_permissions"];
+    options.extend(config.read_only.then_some("ro"));
+    options.extend(config.allow_other.then_some("allow_other"));
+    // Not every `fusermount3` knows the rules for access times, which the mount applies itself.
+    let is_known = |option: &&str| match *option {
+        "nodiratime" | "relatime" | "strictatime" => false,
+        option => !option.contains("context=") || is_usable_context(option),
+    };
+    options.extend(
+        config
+            .kernel_options
+            .iter()
+            .map(String::as_str)
+            .filter(is_known),
+    );
+    let run = |program: &OsStr| {
+        let (socket, theirs) = UnixStream::pair()?;
+        let output = Command::new(program)
+            .args(["-o", &options.join(","), "--"])
+            .arg(&config.mountpoint)
+            .env("_FUSE_COMMFD", "0")
+            .stdin(OwnedFd::from(theirs))
+            .output()?;
+        let device = link::receive(socket)?.1.pop();
+        device.ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr)))
+    };
+    if let Some(program) = std::env::var_os("FUSERMOUNT_PATH") {
+        return run(&program);
     }
-    for option in &config.kernel_options {
-        mount_options.push(match option.as_str() {
-            "nosuid" => MountOption::NoSuid,
-            "suid" => MountOption::Suid,
-            "nodev" => MountOption::NoDev,
-            "dev" => MountOption::Dev,
-            "noexec" => MountOption::NoExec,
-            "exec" => MountOption::Exec,
-            "noatime" => MountOption::NoAtime,
-            "dirsync" => MountOption::DirSync,
-            "sync" => MountOption::Sync,
-            other if other == "nosymfollow" || is_usable_context(other) => {
-                MountOption::CUSTOM(other.to_owned())
-            }
-            // Not every `fusermount3` knows the rules for access times, which the mount applies itself.
-            _ => continue,
-        });
+    match run("fusermount3".as_ref()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => run("fusermount".as_ref()),
+        mounted => mounted,
     }
-    let mut options = Config::default();
-    options.mount_options = mount_options;
-    options.n_threads = Some(THREADS);
-    options.clone_fd = true;
-    if config.allow_other {
-        options.acl = SessionACL::All;
-    }
-    options
 }
 
 #[cfg(test)]

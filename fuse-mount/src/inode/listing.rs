@@ -5,6 +5,7 @@
 //! continues after the last name. Attributes are returned only if they were fetched for the same
 //! request, because older ones would undo later changes in the kernel.
 
+use crate::record::{DirectoryRecord, NameRecord};
 use cairn_protocol::messages::query::Listing;
 use std::cmp::max_by_key;
 use std::collections::BTreeMap;
@@ -209,6 +210,58 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
+    /// Returns the last handle and the open directories, for a successor.
+    pub(crate) async fn export(&self) -> (u64, Vec<DirectoryRecord>) {
+        let open = self
+            .open
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        let export = |it: &ListedName| NameRecord {
+            name: it.name.to_vec(),
+            inode: it.inode.0,
+            kind: it.kind,
+        };
+        let mut records = Vec::new();
+        for (handle, directory) in open {
+            let cursor = directory.listed.lock().await;
+            records.push(DirectoryRecord {
+                handle,
+                inode: directory.inode.0,
+                returned: cursor.returned.iter().map(export).collect(),
+                earlier: cursor.earlier.iter().map(export).collect(),
+            });
+        }
+        (self.last.load(Ordering::Relaxed), records)
+    }
+
+    /// Each listing continues after the last name that it has returned.
+    pub(crate) fn import(&self, last: u64, records: Vec<DirectoryRecord>) {
+        self.last.store(last, Ordering::Relaxed);
+        let import = |it: NameRecord| ListedName {
+            name: it.name.into(),
+            inode: InodeId(it.inode),
+            kind: it.kind,
+        };
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        for record in records {
+            let listed = tokio::sync::Mutex::new(Cursor {
+                returned: record.returned.into_iter().map(import).collect(),
+                earlier: record.earlier.into_iter().map(import).collect(),
+                more: true,
+                fits: ENTRIES_FIRST,
+                ..Cursor::default()
+            });
+            open.insert(
+                record.handle,
+                Arc::new(OpenDirectory {
+                    inode: InodeId(record.inode),
+                    listed,
+                }),
+            );
+        }
+    }
+
     pub(crate) fn open(&self, inode: InodeId) -> u64 {
         let handle = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         let listed = tokio::sync::Mutex::new(Cursor {

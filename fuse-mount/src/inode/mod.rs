@@ -1,6 +1,7 @@
 //! Holds the mount's state for each inode, and its open files and directories.
 
 pub(crate) mod atime;
+pub(crate) mod journal;
 pub(crate) mod listing;
 mod open;
 mod sizes;

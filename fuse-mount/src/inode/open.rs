@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::atime::Times;
 use super::table::{InodeTable, State};
+use crate::record::{FileRecord, HandleRecord};
 use cairn_protocol::ids::InodeId;
 
 /// Counts uncommitted data as allocated space, as local file systems do. `tar -S` treats a file
@@ -161,7 +162,11 @@ impl InodeTable {
             None => 0,
         };
         let record = state.records.update(inode);
+        let was_open = record.is_open;
         (record.versions, record.is_open) = (None, true);
+        if !was_open && let Some(journal) = &mut state.journal {
+            journal.set_open(inode, true);
+        }
         let mut shown = attributes.clone();
         state.reads.show(&mut shown);
         let times = Times::of(&shown);
@@ -489,6 +494,47 @@ impl InodeTable {
         drop(closed);
     }
 
+    /// Returns the open files and their handles, for a successor.
+    pub(crate) fn export_files(&self) -> (Vec<FileRecord>, Vec<HandleRecord>) {
+        let state = self.lock();
+        let files = state.open.iter().map(|(inode, it)| FileRecord {
+            inode: inode.0,
+            handles: it.handles,
+            size: it.file.size(),
+            is_claimed: it.claimed,
+            is_temporary: it.is_temporary,
+        });
+        let handles = state.handles.iter().map(|(&handle, file)| HandleRecord {
+            handle,
+            inode: file.inode().0,
+            writer: None,
+            has_error: file.has_unreported_loss() || state.inherited_errors.contains(&handle),
+        });
+        (files.collect(), handles.collect())
+    }
+
+    pub(crate) fn import_file(&self, fs: &FileSystem, from: &FileRecord, attributes: &Attributes) {
+        self.open(fs, attributes);
+        if let Some(open) = self.lock().open.get_mut(&InodeId(from.inode)) {
+            (open.handles, open.claimed, open.is_temporary) =
+                (from.handles, from.is_claimed, from.is_temporary);
+            // The kernel may have pages from other handles, of any version, and padded anywhere.
+            (open.opens, open.cached, open.padded_from) = (2, 0, Some(0));
+        }
+    }
+
+    pub(crate) fn import_handle(&self, from: &HandleRecord) {
+        self.open_as(InodeId(from.inode), from.handle);
+        if from.has_error {
+            self.lock().inherited_errors.insert(from.handle);
+        }
+    }
+
+    /// Returns true, once, if the previous process had a write-back error for this handle.
+    pub(crate) fn take_inherited_error(&self, handle: u64) -> bool {
+        self.lock().inherited_errors.remove(&handle)
+    }
+
     /// All open files.
     pub(crate) fn files(&self) -> Vec<OpenFile> {
         let state = self.lock();
@@ -581,6 +627,9 @@ impl State {
         let Some(open) = self.open.remove(&inode) else {
             return false;
         };
+        if let Some(journal) = &mut self.journal {
+            journal.set_open(inode, false);
+        }
         let record = self.records.update(inode);
         record.is_open = false;
         record.versions = Some(Versions {

@@ -4,7 +4,7 @@
 //! inode with a handle. The least recently used of the others are evicted at the table's capacity.
 //! Losing such a record costs a request or the file's cached pages.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,9 +15,11 @@ use cairn_protocol::messages::common::{Attributes, InodeKind};
 use tokio::time::Instant;
 
 use super::atime::AtimeUpdates;
+use super::journal::Journal;
 use super::open::{OpenInode, Versions};
 use super::sizes::KernelSize;
 use crate::caller::Thread;
+use crate::record::InodeRecord;
 
 /// The kernel retries an open within this time after `ESTALE`.
 const RETRY_WITHIN: Duration = Duration::from_secs(5);
@@ -32,6 +34,10 @@ pub(super) struct State {
     pub(super) open: BTreeMap<InodeId, OpenInode>,
     /// By the kernel's file handle.
     pub(super) handles: BTreeMap<u64, OpenFile>,
+    /// File handles whose write-back error the previous process had not reported.
+    pub(super) inherited_errors: BTreeSet<u64>,
+    /// Kept only for a mount with a holder.
+    pub(super) journal: Option<Journal>,
     pub(super) reads: AtimeUpdates,
     /// Files that were just opened or locked, and until when programs ask for their size.
     pub(super) size_requests: BTreeMap<InodeId, Instant>,
@@ -137,6 +143,46 @@ impl InodeTable {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_journal(&self, journal: Option<Journal>) {
+        self.lock().journal = journal;
+    }
+
+    /// Records the session that a successor should end after a crash.
+    pub(crate) fn note_session(&self, session: u64) {
+        if let Some(journal) = &mut self.lock().journal {
+            journal.set_session(session);
+        }
+    }
+
+    /// Returns the records that a successor cannot rebuild.
+    pub(crate) fn export_records(&self) -> Vec<InodeRecord> {
+        let state = self.lock();
+        let needed = state
+            .records
+            .records
+            .iter()
+            .filter(|(_, it)| it.lookups > 0 || it.size.is_some());
+        needed
+            .map(|(inode, it)| InodeRecord {
+                inode: inode.0,
+                lookups: it.lookups,
+                directory: it.directory.as_deref().cloned(),
+                is_removed: it.is_removed,
+                has_stale_size: it.size.is_some(),
+            })
+            .collect()
+    }
+
+    pub(crate) fn import_record(&self, from: InodeRecord, handle: Bytes) {
+        if from.has_stale_size {
+            self.mark_size_stale(InodeId(from.inode));
+        }
+        let mut state = self.lock();
+        let record = state.records.update(InodeId(from.inode));
+        (record.lookups, record.is_removed) = (from.lookups, from.is_removed);
+        (record.directory, record.handle) = (from.directory.map(Box::new), handle);
     }
 
     /// Counts a reply that gives the kernel a name for this inode.

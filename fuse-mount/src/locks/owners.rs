@@ -1,5 +1,6 @@
 //! Tracks which lock owners of this mount may hold locks.
 
+use crate::record::{LockRecord, LockTables};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -62,6 +63,38 @@ pub struct LockCall {
 }
 
 impl LockCall {
+    pub(crate) fn export(&self) -> LockRecord {
+        LockRecord {
+            handle: self.handle,
+            is_write: self.mode == LockMode::Write,
+            start: self.start,
+            end: self.end,
+            pid: self.pid,
+            ..owner_record(self.inode, (self.space, self.owner))
+        }
+    }
+
+    pub(crate) fn import(from: &LockRecord) -> Self {
+        Self {
+            inode: InodeId(from.inode),
+            handle: from.handle,
+            owner: from.owner,
+            space: if from.is_flock {
+                LockSpace::Flock
+            } else {
+                LockSpace::Posix
+            },
+            mode: if from.is_write {
+                LockMode::Write
+            } else {
+                LockMode::Read
+            },
+            start: from.start,
+            end: from.end,
+            pid: from.pid,
+        }
+    }
+
     /// The largest offset means the end of the file, wherever that will be.
     pub(crate) fn reaches_to_the_end(&self) -> bool {
         self.end >= i64::MAX as u64
@@ -87,7 +120,57 @@ impl LockCall {
     }
 }
 
+fn owner_record(inode: InodeId, (space, owner): Owner) -> LockRecord {
+    LockRecord {
+        inode: inode.0,
+        owner,
+        is_flock: space == LockSpace::Flock,
+        ..LockRecord::default()
+    }
+}
+
 impl Locks {
+    /// Returns the owners, for a successor.
+    pub(crate) fn export(&self) -> LockTables {
+        let (state, mut tables) = (self.lock(), LockTables::default());
+        for (&inode, owners) in &state.owners {
+            tables
+                .owners
+                .extend(owners.iter().map(|(&owner, &handle)| LockRecord {
+                    handle,
+                    ..owner_record(inode, owner)
+                }));
+        }
+        for (&(inode, owner), &(start, end)) in &state.writers {
+            tables.writers.push(LockRecord {
+                start,
+                end,
+                ..owner_record(inode, owner)
+            });
+        }
+        tables.left.extend(
+            state
+                .left
+                .iter()
+                .map(|&(inode, owner)| owner_record(inode, owner)),
+        );
+        tables
+    }
+
+    pub(crate) fn import(&self, from: &LockTables) {
+        for call in from.owners.iter().map(LockCall::import) {
+            self.note(&call);
+        }
+        for call in from.writers.iter().map(LockCall::import) {
+            self.note_writer(call.inode, &call.request());
+        }
+        for call in from.left.iter().map(LockCall::import) {
+            self.lock()
+                .left
+                .insert((call.inode, (call.space, call.owner)));
+        }
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

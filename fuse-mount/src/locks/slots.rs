@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use cairn_protocol::messages::lock::{LockHolder, LockMode};
 
 use super::owners::LockCall;
+use crate::record::LockRecord;
 
 /// `UNIX_SHM_BASE` and the `SQLITE_SHM_NLOCK` bytes from there, in SQLite's `os_unix.c`.
 pub(crate) const SLOTS: RangeInclusive<u64> = 120..=127;
@@ -21,6 +22,29 @@ pub(crate) fn is_within(call: &LockCall) -> bool {
 }
 
 impl Slots {
+    pub(super) fn export(&self) -> Vec<LockRecord> {
+        self.0
+            .iter()
+            .map(|(&(byte, owner), &(mode, pid))| LockRecord {
+                owner,
+                is_write: mode == LockMode::Write,
+                start: byte,
+                end: byte,
+                pid,
+                ..LockRecord::default()
+            })
+            .collect()
+    }
+
+    pub(super) fn import(from: &[LockRecord]) -> Self {
+        let calls = from.iter().map(LockCall::import);
+        Self(
+            calls
+                .map(|it| ((it.start, it.owner), (it.mode, it.pid)))
+                .collect(),
+        )
+    }
+
     /// Returns the first slot lock of another owner that conflicts with this one.
     pub(crate) fn conflict(&self, call: &LockCall) -> Option<LockHolder> {
         let forbids = |mode| match call.mode {

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::owners::LockCall;
 use super::slots::{Slots, is_within};
+use crate::record::ShmRecord;
 
 /// The shared-memory files that this mount holds, or held when its session ended.
 #[derive(Debug, Default)]
@@ -21,6 +22,28 @@ pub(crate) struct SharedMemory {
 }
 
 impl SharedMemory {
+    /// Returns the files, for a successor.
+    pub(crate) fn export(&self) -> Vec<ShmRecord> {
+        self.lock()
+            .iter()
+            .map(|(inode, file)| ShmRecord {
+                inode: inode.0,
+                users: file.users.iter().copied().collect(),
+                has_slots: file.slots.is_some(),
+                slots: file.slots.iter().flat_map(Slots::export).collect(),
+            })
+            .collect()
+    }
+
+    pub(crate) fn import(&self, from: &[ShmRecord]) {
+        for file in from {
+            let users = file.users.iter().copied().collect();
+            let slots = file.has_slots.then(|| Slots::import(&file.slots));
+            self.lock()
+                .insert(InodeId(file.inode), ShmFile { users, slots });
+        }
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<InodeId, ShmFile>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -20,7 +20,9 @@ use tokio::process::Command;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::watchdog::{WATCH, watch};
 use crate::fs::MountedFs;
+use crate::fuse::{PARK, park_workers};
 
 /// The first argument of the child.
 const LOOK_UP: &str = "--look-up-in-mount";
@@ -126,11 +128,20 @@ async fn show_anew(fs: &FileSystem, mountpoint: &Path, inode: u64) -> anyhow::Re
     Ok(())
 }
 
-/// Looks up a directory if a mount started this process for that purpose. A program that mounts
+/// Does the work of a mount's child process, if this is one. A program that mounts
 /// must call this first, and exit if it returns a status. Blocks.
 pub fn look_up_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    if arguments.next()? != LOOK_UP {
+    let task = arguments.next()?;
+    if task == PARK {
+        park_workers(arguments.next()?.as_ref());
+        return Some(ExitCode::SUCCESS);
+    }
+    if task == WATCH {
+        watch(arguments.next()?.to_str()?.parse().ok()?);
+        return Some(ExitCode::SUCCESS);
+    }
+    if task != LOOK_UP {
         return None;
     }
     // Any user may have replaced a component with a symbolic link by now.

@@ -1,15 +1,23 @@
 //! Runs the life cycle of a mount: the checks, the start, and a shutdown that commits everything.
 
+mod acquire;
+mod connection;
+mod control;
 mod cwd;
 mod mountinfo;
 mod mountpoint;
+mod systemd;
 mod unmount;
+mod watchdog;
 
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use self::acquire::Peers;
+use self::connection::Connection;
+use self::control::Control;
+pub use self::control::serving_instance;
 pub use self::cwd::look_up_if_asked;
 use self::mountinfo::{Entry, mounted_at};
 pub use self::mountinfo::{is_mount, mounted_before};
@@ -17,16 +25,17 @@ pub use self::mountpoint::{check_mountpoint, release_killed, remount};
 use self::unmount::ExitSocket;
 pub use self::unmount::Unmounting;
 use crate::coherence::invalidate::Invalidator;
-use crate::config::{AccessTimes, MountConfig};
+use crate::config::{AccessTimes, HELD_CACHE_MAX, MountConfig};
 use crate::fs::MountedFs;
-use crate::fuse::notify::{notify, pass_on};
-use crate::fuse::{Adapter, Interrupts, Workers, session};
+use crate::fuse::Server;
+use crate::inode::journal::Journal;
 use anyhow::Context;
 use cairn_client::FileSystem;
 use cairn_daemon::{Clock, Tasks};
 use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use tokio_util::task::TaskTracker;
+use tokio_util::sync::CancellationToken;
 
 /// What the kernel reads ahead of a sequential reader.
 const READ_AHEAD_KIB: u32 = 1024;
@@ -41,8 +50,15 @@ const LAST_TRY: Duration = Duration::from_secs(30);
 pub struct Mount {
     fs: Arc<MountedFs>,
     /// Serves the kernel's requests until the file system is unmounted.
-    session: thread::JoinHandle<()>,
-    tasks: TaskTracker,
+    server: Arc<Server>,
+    /// Waits for a successor until `stop_control` is cancelled.
+    control: Option<thread::JoinHandle<Control>>,
+    stop_control: CancellationToken,
+    /// Cancelled once another process has the mount.
+    retired: CancellationToken,
+    peers: Peers,
+    /// Only a mount with a holder needs one.
+    watchdog: Option<std::process::Child>,
     /// Maintains open files and follows the change feed. [`Mount::finish`] stops these tasks.
     keepers: Tasks,
     /// Flushes pending operations. It is stopped after all delegations are returned.
@@ -55,52 +71,21 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Mounts the file system, which is usable when this returns. Blocks, so call it on its own
-    /// thread. The program must begin with [`look_up_if_asked`].
+    /// Mounts the file system or takes it over. It is usable when this returns. Blocks, so call it
+    /// on its own thread. The program must begin with [`look_up_if_asked`].
     ///
     /// # Errors
     /// The message says what the user can do.
-    pub fn start(fs: FileSystem, config: MountConfig, runtime: Handle) -> anyhow::Result<Self> {
-        check_mountpoint(&config.mountpoint)?;
+    pub fn start(
+        client: FileSystem,
+        mut config: MountConfig,
+        runtime: Handle,
+    ) -> anyhow::Result<Self> {
+        let _starting = acquire::lock_start(&config)?;
         let mountpoint = config.mountpoint.clone();
-        let (caches, forgets) = Invalidator::new();
-        let fs = MountedFs::with_cache_size(fs, caches, config.cache, config.cache_bytes);
-        let which = if config.read_only {
-            AccessTimes::Off
-        } else {
-            config.access_times
-        };
-        let fs = Arc::new(fs.with_access_times(which, config.strict_access_times, Clock::system()));
-        let tasks = TaskTracker::new();
-        let cpus = thread::available_parallelism().map_or(1, usize::from);
-        let workers = Arc::new(Workers::new(cpus));
-        let adapter = Adapter {
-            fs: fs.clone(),
-            runtime: runtime.clone(),
-            tasks: tasks.clone(),
-            workers: workers.clone(),
-            interrupts: Interrupts::default(),
-            maps_direct: false,
-        };
-        let session = session::mount(adapter, &config)?;
-        let notifier = session.notifier();
-        let device = session.as_fd().try_clone_to_owned();
-        let device = device.context("duplicate the FUSE device descriptor")?;
-        let again = device.try_clone();
-        workers.listen_at(again.context("duplicate the FUSE device descriptor")?);
-        let serve = move || {
-            if let Err(error) = session.run() {
-                tracing::warn!(%error, "the FUSE session failed");
-            }
-        };
-        let session = thread::Builder::new()
-            .name("requests".to_owned())
-            .spawn(serve)
-            .context("start the threads of the mount")?;
-        thread::Builder::new()
-            .name("forgets".to_owned())
-            .spawn(move || pass_on(forgets, |forget| notify(forget, &notifier, &device)))
-            .context("start a thread")?;
+        let mut peers = Peers::default();
+        let (connection, server) = serve(client, &mut config, &mut peers, &runtime)?;
+        let (fs, server) = (server.fs.clone(), Arc::new(server));
         let (keepers, flusher) = start_parts(&fs, &config, &runtime);
         let entry = mounted_at(&mountpoint);
         if let Some(entry) = &entry {
@@ -116,10 +101,35 @@ impl Mount {
         let exit_socket = exit_socket.inspect_err(
             |error| tracing::debug!(%error, "cannot create the socket that `dfs umount` waits on"),
         );
+        let watchdog = config.takeover.holder.as_ref().and_then(|_| {
+            watchdog::start(&connection.device)
+                .inspect_err(|error| tracing::warn!(%error, "cannot start the watchdog"))
+                .ok()
+        });
+        let (stop_control, retired) = (CancellationToken::new(), CancellationToken::new());
+        let mut control = Control {
+            server: server.clone(),
+            connection,
+            config: config.clone(),
+            runtime,
+            holder: peers.holder.take(),
+            retired: retired.clone(),
+        };
+        control.supply_holder();
+        let listeners = control::listen(entry.as_ref(), config.takeover.control.as_deref());
+        let stop = stop_control.clone();
+        let control = thread::Builder::new()
+            .name("control".to_owned())
+            .spawn(move || control.run(listeners, &stop))
+            .context("start a thread")?;
         Ok(Self {
             fs,
-            session,
-            tasks,
+            server,
+            control: Some(control),
+            stop_control,
+            retired,
+            peers,
+            watchdog,
             keepers,
             flusher,
             exit_socket: exit_socket.ok(),
@@ -128,9 +138,43 @@ impl Mount {
         })
     }
 
+    /// Tells systemd that this process serves the mount, and lets the previous one exit. Blocks.
+    pub fn announce(&mut self) {
+        if let Some(Err(error)) = self.peers.systemd.as_ref().map(|it| it.become_main()) {
+            tracing::warn!(%error, "cannot notify systemd");
+        }
+        self.peers.predecessor = None;
+    }
+
+    /// Whether another process has taken the mount over.
+    pub fn is_handed_over(&self) -> bool {
+        self.retired.is_cancelled()
+    }
+
+    /// Waits for a takeover in progress, and accepts no other.
+    async fn stop_control(&mut self) -> Option<Control> {
+        self.stop_control.cancel();
+        let thread = self.control.take()?;
+        spawn_blocking(move || thread.join()).await.ok()?.ok()
+    }
+
+    /// Stops without unmounting, and leaves the open files with the holder for the next process.
+    ///
+    /// # Errors
+    /// The open files are lost, as in a crash. Their data was committed if that was possible.
+    pub async fn leave(mut self) -> anyhow::Result<()> {
+        if let Some(control) = self.stop_control().await.filter(|_| !self.is_handed_over())
+            && let Err(error) = spawn_blocking(move || control.leave()).await?
+        {
+            let _ = timeout(LAST_TRY, self.fs.commit_all()).await;
+            return Err(error.context("leave the open files with the holder"));
+        }
+        self.finish().await
+    }
+
     /// Whether the file system has been unmounted.
     pub fn has_ended(&self) -> bool {
-        self.session.is_finished()
+        self.server.has_ended()
     }
 
     /// Whether a background task has died, so that changes would not be durable. The caller must
@@ -159,11 +203,29 @@ impl Mount {
     }
 
     /// Commits what is left and ends the session with the cluster. Call this once
-    /// [`Mount::has_ended`] or [`Mount::has_failed`] is true.
+    /// [`Mount::has_ended`], [`Mount::is_handed_over`] or [`Mount::has_failed`] is true.
     ///
     /// # Errors
     /// The first commit that failed, or the reason why the mount failed.
-    pub async fn finish(self) -> anyhow::Result<()> {
+    pub async fn finish(mut self) -> anyhow::Result<()> {
+        // After an unmount no takeover can succeed, so the last commits need not wait for the thread.
+        self.stop_control.cancel();
+        let _control = match self.has_ended() {
+            true => None,
+            false => self.stop_control().await,
+        };
+        if self.is_handed_over() {
+            if let Some(watchdog) = &mut self.watchdog {
+                // It must not fail the successor's requests.
+                let _ = watchdog.kill().and_then(|()| watchdog.wait());
+            }
+            self.keepers.kill();
+            self.flusher.kill();
+            if let Some(exit_socket) = &self.exit_socket {
+                exit_socket.say("");
+            }
+            return Ok(());
+        }
         self.fs.stop_waiting();
         let failed = failure(&[&self.keepers, &self.flusher]).await;
         let committed = match failed {
@@ -173,8 +235,8 @@ impl Mount {
                 Err(reason)
             }
             None => {
-                self.tasks.close();
-                self.tasks.wait().await;
+                self.server.tasks.close();
+                self.server.tasks.wait().await;
                 self.keepers.kill();
                 let committed = self.fs.shut_down().await;
                 self.flusher.kill();
@@ -187,6 +249,56 @@ impl Mount {
         }
         committed
     }
+}
+
+/// Gets a connection to the kernel and starts to serve its requests. Blocks.
+fn serve(
+    client: FileSystem,
+    config: &mut MountConfig,
+    peers: &mut Peers,
+    runtime: &Handle,
+) -> anyhow::Result<(Connection, Server)> {
+    let context = format!("take over {}", config.mountpoint.display());
+    let found = peers
+        .find(config, &client.cluster_id())
+        .context(context.clone())?;
+    anyhow::ensure!(
+        !config.read_only || found.as_ref().is_none_or(|(it, _)| it.identity.read_only),
+        "{context}: a takeover cannot make a mount read-only; unmount it first"
+    );
+    config.read_only |= found.as_ref().is_some_and(|(it, _)| it.identity.read_only);
+    let is_held = config.takeover.holder.is_some();
+    if is_held {
+        config.cache = config.cache.min(HELD_CACHE_MAX);
+    }
+    let access_times = if config.read_only {
+        AccessTimes::Off
+    } else {
+        config.access_times
+    };
+    let (invalidator, invalidations) = Invalidator::new();
+    let fs = MountedFs::with_cache_size(client, invalidator, config.cache, config.cache_bytes)
+        .with_access_times(access_times, config.strict_access_times, Clock::system());
+    let (fs, connection, standby) = match found {
+        Some((connection, snapshot)) => {
+            let (fs, standby) = peers
+                .resume(fs, &connection, snapshot, runtime)
+                .context(context)?;
+            (fs, connection, standby)
+        }
+        None => {
+            let fs = Arc::new(fs);
+            let (connection, standby) = peers.mount(&fs, config, runtime)?;
+            (fs, connection, standby)
+        }
+    };
+    if is_held {
+        fs.keep_journal(Journal::read(connection.journal.try_clone()?)?)?;
+    }
+    let server = standby
+        .serve(&connection.device, invalidations, is_held)
+        .context("start the threads of the mount")?;
+    Ok((connection, server))
 }
 
 /// Starts the background tasks. The mount cannot work without any one of them.

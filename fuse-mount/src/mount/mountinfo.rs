@@ -38,7 +38,8 @@ pub(crate) struct Entry {
 /// Returns what is mounted there, if anything. Does not depend on the mount itself, which may be
 /// dead or deny access to other users.
 pub(crate) fn mounted_at(mountpoint: &Path) -> Option<Entry> {
-    let path = std::fs::canonicalize(mountpoint).or_else(|_| {
+    // A trailing slash would make the C library access the directory.
+    let path = std::fs::canonicalize(PathBuf::from_iter(mountpoint)).or_else(|_| {
         // The parent directory can still be resolved.
         let path = std::path::absolute(mountpoint)?;
         match (path.parent(), path.file_name()) {

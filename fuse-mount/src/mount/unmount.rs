@@ -28,7 +28,7 @@ fn instance(device: &str) -> Option<u64> {
 
 /// Returns the socket name up to the process id. It includes the instance, because the process of
 /// an earlier mount with the same device may still be committing.
-fn prefix(mounted: &Entry) -> String {
+pub(super) fn prefix(mounted: &Entry) -> String {
     let instance = instance(&mounted.device).unwrap_or(0);
     format!("cairn-mount-{}-{instance}-", mounted.device)
 }
@@ -59,7 +59,12 @@ impl ExitSocket {
 /// Returns the names of the sockets that listen for a mount. The kernel repeats a name for each
 /// waiting connection, hence the set.
 fn sockets_of(mounted: &Entry) -> io::Result<BTreeSet<String>> {
-    let prefix = format!("@{}", prefix(mounted));
+    sockets_named(&prefix(mounted))
+}
+
+/// Returns the abstract sockets whose names start with `prefix`.
+pub(super) fn sockets_named(prefix: &str) -> io::Result<BTreeSet<String>> {
+    let prefix = format!("@{prefix}");
     let sockets = read_table("/proc/net/unix")?;
     let names = sockets.split_whitespace();
     let ours = names.filter(|name| name.starts_with(&prefix));

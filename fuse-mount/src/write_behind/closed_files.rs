@@ -45,6 +45,7 @@ impl WriteBehind {
         let soon =
             state.phase == Phase::Active && is_new && !state.closed_files.appended.contains(&inode);
         if soon {
+            state.set_unflushed(true);
             state.closed_files.closing.entry(inode).or_insert(losses);
             state.closed_files.closed.insert(inode);
             let own = state.own.get(&inode);
@@ -106,6 +107,7 @@ impl WriteBehind {
             state.closed_files.lost.insert(inode);
         }
         drop(state);
+        self.update_unflushed_flag();
         self.settled.notify_waiters();
     }
 

@@ -8,6 +8,8 @@ use cairn_protocol::messages::operation::{OperationKind, Step};
 
 use super::{State, WriteBehind};
 use crate::errno::Errno;
+use crate::inode::journal::UnflushedFlag;
+use crate::record::ErrorRecord;
 
 /// Most inodes with an unreported error.
 const FAILED_MAX: usize = 1 << 18;
@@ -22,6 +24,8 @@ pub(super) struct Errors {
     pub(super) failed_inodes: FailedInodes,
     /// Errors that only a close has reported. Bounded like `failed_inodes`.
     close_errors: BTreeMap<InodeId, Errno>,
+    /// Only a mount with a holder has one.
+    unflushed: Option<UnflushedFlag>,
 }
 
 /// The inodes with an unreported error. Beyond [`FAILED_MAX`], the lowest numbers are evicted.
@@ -65,6 +69,12 @@ impl FailedInodes {
 }
 
 impl State {
+    pub(super) fn set_unflushed(&mut self, is_set: bool) {
+        if let Some(flag) = &mut self.errors.unflushed {
+            flag.set(is_set);
+        }
+    }
+
     /// Records an error for each inode with an operation after this sequence number.
     pub(super) fn fail_after(&mut self, flushed: u64) {
         let directories = self.delegated.iter().map(|(inode, it)| (inode, &it.step));
@@ -78,6 +88,48 @@ impl State {
 }
 
 impl WriteBehind {
+    pub(crate) fn keep_unflushed_flag(&self, flag: UnflushedFlag) {
+        self.lock().errors.unflushed = Some(flag);
+    }
+
+    pub(super) fn update_unflushed_flag(&self) {
+        let flushed = *self.flushed.borrow();
+        let mut state = self.lock();
+        let is_set = state.log.last > flushed
+            || !state.closed_files.closing.is_empty()
+            || state.errors.failures > state.errors.failures_reported;
+        state.set_unflushed(is_set);
+    }
+
+    /// Returns the unreported errors. The successor reports each as `EIO`.
+    pub(crate) fn export_errors(&self) -> ErrorRecord {
+        let State {
+            errors,
+            closed_files,
+            ..
+        } = &*self.lock();
+        let failed = errors
+            .failed_inodes
+            .0
+            .iter()
+            .chain(errors.close_errors.keys());
+        ErrorRecord {
+            is_unreported: errors.failures > errors.failures_reported,
+            failed: failed.map(|it| it.0).collect(),
+            lost: closed_files.lost.iter().map(|it| it.0).collect(),
+            linked_lost: closed_files.linked_lost.iter().map(|it| it.0).collect(),
+        }
+    }
+
+    pub(crate) fn import_errors(&self, from: ErrorRecord) {
+        let inodes = |numbers: Vec<u64>| numbers.into_iter().map(InodeId).collect();
+        let mut state = self.lock();
+        state.errors.failures = from.is_unreported.into();
+        state.errors.failed_inodes = FailedInodes(inodes(from.failed));
+        state.closed_files.lost = inodes(from.lost);
+        state.closed_files.linked_lost = inodes(from.linked_lost);
+    }
+
     pub(crate) fn record_close_error(&self, inode: InodeId, errno: Errno) {
         let errors = &mut self.lock().errors.close_errors;
         if errors.len() >= FAILED_MAX {

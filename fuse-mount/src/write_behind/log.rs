@@ -164,6 +164,7 @@ impl WriteBehind {
             }
         }
         self.mark_flushed(last);
+        self.update_unflushed_flag();
     }
 
     /// Records that a batch has failed for good. Each operation's error goes to the caller that
@@ -218,7 +219,10 @@ impl WriteBehind {
         let mut state = self.lock();
         // All concurrent waiters see the failure.
         state.errors.failures_reported = state.errors.failures;
-        state.errors.failures == heard
+        let is_clean = state.errors.failures == heard;
+        drop(state);
+        self.update_unflushed_flag();
+        is_clean
     }
 
     /// Like [`Self::wait_flushed`], but leaves failures for another caller to report. Cancel-safe.
@@ -248,6 +252,7 @@ impl State {
         completion: Option<Completion>,
     ) -> u64 {
         self.log.last += 1;
+        self.set_unflushed(true);
         let step = Step {
             operation: operation.into(),
             inode: inode.0,

@@ -193,6 +193,33 @@ fn stat(fs: &FileSystem, path: &'static str) -> Waiting<Result<u64, ErrorCode>> 
     })
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_read_recalls_a_delegation_and_keeps_its_order() {
+    let (_cluster, mut a, b, directory) = held(patient(1)).await;
+    let options = cairn_client::WriteOptions::default();
+    b.write_file("/plain", "one".into(), &options)
+        .await
+        .unwrap();
+    let read = Waiting::start(async move {
+        b.read_files(&["/d/late", "/plain", "/d/never", "/plain"])
+            .await
+    });
+    a.recalled(directory).await;
+    a.make(directory, "late").await;
+    a.delegate(&[], &[directory]).await;
+    let results = read.done().await.unwrap().into_iter();
+    let results: Vec<_> = results.map(|it| it.map_err(|error| error.code())).collect();
+    assert_eq!(
+        results,
+        [
+            Ok("".into()),
+            Ok("one".into()),
+            Err(ErrorCode::NotFound),
+            Ok("one".into())
+        ]
+    );
+}
+
 /// What is made after others began to wait, they see: so they have waited.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn others_wait_until_a_directory_is_given_back_and_see_what_its_holder_did() {

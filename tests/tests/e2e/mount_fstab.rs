@@ -1,12 +1,11 @@
 //! `/etc/fstab`, mount(8) and systemd: what they make of a mount, with files of the test's own in the place of this machine's.
 
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::mounted::{Unmount, can_mount, has, is_mounted, shell, tool};
-use crate::program::{Cluster, eventually, finish, signal};
+use crate::mounted::{can_mount, has, tool};
+use crate::program::{Cluster, finish};
 
 /// Runs in a place of its own among the mounts: mount(8) looks for `mount.cairn` in /sbin, which is the test's there. Ends with all
 /// that it mounted unmounted, and the processes of the mounts gone.
@@ -164,61 +163,6 @@ fn lines_of_fstab_mean_what_they_say() {
     assert_eq!(done.status, Some(0), "{out}\n{}", done.err);
     assert_eq!(out, "one\none\none\ntwo\none\ntwo\n");
     assert_eq!(cluster.run(["cat", "/mine"]).text(), "mine\n");
-}
-
-/// The process that serves a folder.
-fn process_of(folder: &Path) -> Option<u32> {
-    let processes = fs::read_dir("/proc").expect("the processes").flatten();
-    let serves = |pid: &u32| {
-        let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let words: Vec<&[u8]> = line.split(|&byte| byte == 0).collect();
-        words.contains(&folder.as_os_str().as_bytes()) && words.contains(&&b"-f"[..])
-    };
-    let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.find(serves)
-}
-
-#[test]
-fn what_the_unit_runs_takes_a_killed_mount_over() {
-    if !can_mount() {
-        return;
-    }
-    let work = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::up(&work, &[]);
-    let folder = work.path().join("mnt");
-    let _unmount = Unmount(&folder);
-    let unit = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../deploy/systemd/cairn-mount@.service"
-    );
-    let unit = fs::read_to_string(unit).expect("the unit");
-    let dfs = cluster.command(["mount"]).get_program().to_owned();
-    let run = |key: &str| {
-        let lines = unit.lines().filter_map(|line| line.strip_prefix(key));
-        for line in lines {
-            let may_fail = line.starts_with('-');
-            let line = line
-                .trim_start_matches('-')
-                .replace("/usr/local/bin/dfs", dfs.to_str().expect("text"))
-                .replace("/var/log", work.path().to_str().expect("text"))
-                .replace("%f", folder.to_str().expect("text"))
-                .replace("%i", "mnt");
-            let mut command = Command::new("sh");
-            command.args(["-c", &line]);
-            let done = finish(command.env("CAIRN_CLUSTER", &cluster.address), b"");
-            assert!(may_fail || done.status == Some(0), "{line}: {}", done.err);
-        }
-    };
-    run("ExecStartPre=");
-    run("ExecStart=");
-    shell(&folder, "echo kept > file && sync file");
-    signal("KILL", process_of(&folder).expect("it runs"));
-    eventually("the mount is dead", || fs::read_dir(&folder).is_err());
-    run("ExecStartPre=");
-    run("ExecStart=");
-    assert_eq!(shell(&folder, "cat file"), "kept\n");
-    run("ExecStop=");
-    assert!(!is_mounted(&folder));
 }
 
 #[test]

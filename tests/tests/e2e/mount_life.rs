@@ -416,7 +416,7 @@ fn others_than_root_mount_with_the_program_that_may() {
     if has("fusermount3") {
         let others = "exec ./dfs mount -f -o allow_other own";
         run("666", "", others).fails(1, "the line `user_allow_other` to /etc/fuse.conf");
-        let whole = "./dfs mount own && echo abc >own/file && ./dfs umount own";
+        let whole = "./dfs mount own && (./dfs mount own --takeover 3>&- && echo abc >&3) 3>own/file && ./dfs umount own";
         run("666", "", whole).ok();
         assert_eq!(cluster.run(["cat", "/file"]).text(), "abc\n");
         let start =

@@ -51,7 +51,7 @@ const CRATES: &[Crate] = &[
         folder: "fuse-mount",
         parent: "",
         layers: &[
-            &["mount"],
+            &["holder", "mount"],
             &["fuse"],
             &["fs"],
             &["write_behind"],
@@ -59,7 +59,8 @@ const CRATES: &[Crate] = &[
             &["coherence"],
             &["inode"],
             &["caller"],
-            &["config", "errno"],
+            &["link", "record"],
+            &["config", "errno", "sys"],
         ],
         facade: ("MountedFs", "fs"),
     },

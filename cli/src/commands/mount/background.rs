@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 
@@ -75,6 +76,17 @@ pub(super) fn detach(log: &OwnedFd) -> anyhow::Result<()> {
     rustix::stdio::dup2_stdout(log).context("redirect standard output")?;
     rustix::stdio::dup2_stderr(log).context("redirect standard error")?;
     Ok(())
+}
+
+/// Waits up to five seconds for the parent to exit. When a service stops, systemd waits for its main
+/// process only if that was already its own child when it announced itself.
+pub(super) async fn outlive(parent: u32) {
+    for _ in 0..1000 {
+        if std::os::unix::process::parent_id() != parent {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
 
 /// Gives lines to the system's log, or to a file where there is none, as in containers. They vanish only where that cannot be written either.

@@ -1,0 +1,119 @@
+//! Separates what programs had open at a crash from what they open afterwards (ADR 36).
+//!
+//! Old file handles are refused. That is not enough, because the kernel serves reads and maps from
+//! pages that all handles of an inode share. So the mount drops those pages, and reports a new
+//! generation, for which the kernel makes a new inode and fails all calls on the old one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use cairn_protocol::ids::InodeId;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::MountedFs;
+use crate::caller::Thread;
+use crate::coherence::invalidate::Invalidation;
+use crate::config::HELD_CACHE_MAX;
+use crate::errno::{Errno, Outcome};
+use crate::inode::journal::Journal;
+use crate::record::ErrorRecord;
+
+/// What earlier processes of this mount have left in the kernel.
+#[derive(Debug, Default)]
+pub(crate) struct Lineage {
+    /// Lower file and directory handles were lost in a crash.
+    pub(super) first_handle: u64,
+    /// Until this monotonic time the kernel may cache what the tracker does not list. 0 for never.
+    pub(super) untracked_until_ns: u64,
+    generations: OnceLock<BTreeMap<InodeId, u64>>,
+    /// The inodes whose names this process has given to the kernel before `untracked_until_ns`.
+    looked_up: Mutex<BTreeSet<InodeId>>,
+}
+
+impl Lineage {
+    pub(crate) fn is_lost(&self, handle: u64) -> bool {
+        handle < self.first_handle
+    }
+
+    fn looked_up(&self) -> MutexGuard<'_, BTreeSet<InodeId>> {
+        self.looked_up
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the generation for a reply that names the inode.
+    pub(crate) fn note_lookup(&self, inode: InodeId) -> u64 {
+        if self.has_untracked_caches() {
+            self.looked_up().insert(inode);
+        }
+        self.generation(inode)
+    }
+
+    fn generation(&self, inode: InodeId) -> u64 {
+        self.generations
+            .get()
+            .and_then(|all| all.get(&inode).copied())
+            .unwrap_or(0)
+    }
+
+    pub(super) fn has_untracked_caches(&self) -> bool {
+        self.untracked_until_ns != 0 && monotonic_ns() < self.untracked_until_ns
+    }
+}
+
+/// All processes of a machine share this clock.
+fn monotonic_ns() -> u64 {
+    let now = clock_gettime(ClockId::Monotonic);
+    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+}
+
+impl MountedFs {
+    /// Prepares a new file system to continue a mount whose process has died.
+    pub(crate) async fn recover(&mut self, mut journal: Journal) {
+        // No process allocates a handle per nanosecond, so the clock is ahead of all earlier ones.
+        let now_ns = monotonic_ns();
+        self.lineage.first_handle = now_ns;
+        self.lineage.untracked_until_ns = now_ns + HELD_CACHE_MAX.as_nanos() as u64;
+        self.last_handle.store(now_ns, Ordering::Relaxed);
+        self.directories.import(now_ns, Vec::new());
+        journal.note_crash();
+        self.write_behind.import_errors(ErrorRecord {
+            is_unreported: journal.has_unflushed(),
+            ..ErrorRecord::default()
+        });
+        for inode in journal.generations().into_keys() {
+            self.invalidator
+                .invalidate_soon(Invalidation::Pages { inode, from: 0 });
+        }
+        if let Err(error) = self.client.close_orphaned_session(journal.session()).await {
+            tracing::warn!(%error, "the locks of the crashed process last until its session expires");
+        }
+    }
+
+    /// Starts to list the open files. Call this before the first request.
+    pub(crate) fn keep_journal(&self, journal: Journal) -> std::io::Result<()> {
+        self.write_behind
+            .keep_unflushed_flag(journal.unflushed_flag()?);
+        self.lineage
+            .generations
+            .get_or_init(|| journal.generations());
+        self.inodes.set_journal(Some(journal));
+        Ok(())
+    }
+
+    /// Keeps an open from relying on what the kernel cached before the crash.
+    pub(super) async fn revalidate_after_crash(&self, inode: InodeId) -> Outcome<()> {
+        let is_suspect =
+            self.lineage.generation(inode) != 0 || !self.lineage.looked_up().contains(&inode);
+        if is_suspect && self.inodes.is_first_stale_open(inode, Thread::current()) {
+            // The kernel repeats the lookup, and so learns of a new generation or a rename.
+            return Err(Errno::ESTALE);
+        }
+        self.inodes.mark_size_stale(inode);
+        self.invalidator
+            .invalidate(vec![Invalidation::Attributes { inode }])
+            .await;
+        Ok(())
+    }
+}
