@@ -196,6 +196,7 @@ pub(crate) enum Command {
     Up(commands::up::Up),
     Namenode(commands::namenode::Namenode),
     Datanode(commands::datanode::Datanode),
+    Csi(commands::csi::Csi),
     Completions(commands::completions::Completions),
     Man(commands::man::Man),
 }

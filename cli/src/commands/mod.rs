@@ -10,6 +10,7 @@ pub(crate) mod completions;
 pub(crate) mod concat;
 pub(crate) mod count;
 pub(crate) mod cp;
+pub(crate) mod csi;
 pub(crate) mod datanode;
 pub(crate) mod df;
 pub(crate) mod du;
@@ -103,6 +104,7 @@ pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<Ending> {
         Command::Man(man) => man.run(),
         Command::Mount(mount) => mount.run(&global).await,
         Command::Umount(umount) => umount.run().await,
+        Command::Csi(csi) => csi.run(&global).await,
         Command::Up(up) => up.run(&global).await,
         Command::Namenode(namenode) => namenode.run(&global).await,
         Command::Datanode(datanode) => datanode.run(&global).await,
@@ -271,6 +273,7 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         | Command::Man(_)
         | Command::Mount(_)
         | Command::Umount(_)
+        | Command::Csi(_)
         | Command::Up(_)
         | Command::Namenode(_)
         | Command::Datanode(_) => {

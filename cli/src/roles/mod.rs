@@ -58,7 +58,7 @@ fn allow_open_files() {
 }
 
 /// Runs one role until a signal or a failure ends it.
-async fn serve(
+pub(crate) async fn serve(
     follow_stdin: bool,
     start: impl AsyncFnOnce(&Tasks) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {

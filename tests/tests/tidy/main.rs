@@ -17,6 +17,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("datanode", &["protocol", "daemon"]),
     ("fuse-mount", &["client", "daemon", "protocol"]),
     ("gateway", &["client", "daemon", "identity", "protocol"]),
+    ("csi", &["client", "daemon", "fuse-mount"]),
+    ("python", &["client"]),
     ("cli", ALL),
     ("tests", ALL),
     ("bench/scale", &["protocol", "daemon", "namenode"]),
@@ -30,6 +32,7 @@ const ALL: &[&str] = &[
     "namenode",
     "datanode",
     "fuse-mount",
+    "csi",
     "gateway",
 ];
 

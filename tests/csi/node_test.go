@@ -1,0 +1,133 @@
+package csi_test
+
+import (
+	"bufio"
+	"sync"
+	"testing"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	. "github.com/onsi/gomega"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+const asUser = "setpriv --reuid 1234 --regid 1234 --groups 2000 "
+
+func (r *rig) stats(volume, target string) *csi.NodeGetVolumeStatsResponse {
+	return must(r.NodeGetVolumeStats(r.t.Context(), &csi.NodeGetVolumeStatsRequest{VolumeId: volume, VolumePath: r.dir + "/pods/" + target}))
+}
+
+// This version of the specification no longer names the field.
+func (r *rig) condition(volume, target string) string {
+	return string(r.stats(volume, target).ProtoReflect().GetUnknown())
+}
+
+func TestAPodSeesOnlyItsVolume(t *testing.T) {
+	r := newRig(t)
+	r.provide("a", mebibyte, "")
+	request := volumeRequest("b", mebibyte, "")
+	request.Parameters = map[string]string{"mode": "0700", "owner": "5", "csi.storage.k8s.io/pvc/name": "claim"}
+	must(r.CreateVolume(t.Context(), request))
+	must(r.CreateSnapshot(t.Context(), &csi.CreateSnapshotRequest{SourceVolumeId: "b", Name: "s"}))
+	r.Eventually(r.publish).WithArguments("b", "with space", capability("2000")).Should(Equal(codes.OK))
+	r.Expect(r.sh("cd pods/with*; " + asUser + "sh -c 'umask 22; echo x >f; sync f'; stat -c '%%a %%u:%%g' . f")).To(Equal("2770 5:2000\n644 1234:2000"))
+	r.fails("ls pods/a/../b", "No such file")
+	r.fails("ls 'pods/with space/.snapshot'", "No such file")
+	r.fails(asUser+"ls mnt/volumes/a/data", "Permission denied")
+	r.Expect(r.publish("b", "a", capability(""))).To(Equal(codes.AlreadyExists))
+	r.Expect(r.publish("a", "a", capability("", "ro"))).To(Equal(codes.AlreadyExists))
+	r.Expect(r.publish("a", "x", capability("", "suid"))).To(Equal(codes.InvalidArgument))
+	r.sh("mkdir pods/foreign; mount -t tmpfs tmpfs pods/foreign")
+	r.Expect(r.unpublish("b", "foreign")).To(Equal(codes.FailedPrecondition))
+	r.sh("umount pods/foreign; rmdir pods/foreign")
+	r.Expect(r.unpublish("b", "with space")).To(Equal(codes.OK))
+	r.Expect(r.sh("ls pods; dfs cat /volumes/b/data/f")).To(Equal("a\nx"))
+}
+
+func TestReadOnlyReachesTheKubeletsNamespace(t *testing.T) {
+	r := newRig(t)
+	r.provide("a", mebibyte, "")
+	r.sh("mkdir peer; mount --bind pods peer")
+	// What a plugin leaves behind if it is killed halfway.
+	r.sh("mkdir pods/ro pods/ro.cairn-staging; mount --bind pods/a pods/ro.cairn-staging")
+	var callers sync.WaitGroup
+	for range 8 {
+		callers.Go(func() { r.Expect(r.publish("a", "ro", capability("", "ro"))).To(BeElementOf(codes.OK, codes.Aborted)) })
+	}
+	callers.Wait()
+	r.fails("touch peer/ro/f", "Read-only")
+	r.Expect(r.sh("touch pods/a/f; ls peer/ro; grep -c pods/ro /proc/self/mountinfo")).To(Equal("f\n1"))
+}
+
+func TestAPodNeverGetsTheNodesDisk(t *testing.T) {
+	r := newRig(t)
+	r.provide("a", mebibyte, "")
+	r.sh("mkdir pods/private; mount --make-private -t tmpfs tmpfs pods/private")
+	r.Expect(r.publish("a", "private/x", capability(""))).To(Equal(codes.FailedPrecondition))
+	r.sh("umount -l mnt; mkdir -p mnt/volumes/a/data")
+	r.Expect(r.publish("a", "x", capability(""))).To(Equal(codes.Unavailable))
+	r.fails("ls pods/x", "No such file")
+}
+
+func TestVolumesSurviveUpgradesAndCrashes(t *testing.T) {
+	r := newRig(t)
+	r.provide("a", 4096*mebibyte, "")
+	r.provide("b", mebibyte, "")
+	r.sh("mkdir pods/a/nested container; mount -t tmpfs tmpfs pods/a/nested")
+	// A container that restarts binds the target again.
+	const restart = "mountpoint -q pods/a/nested; mount --bind pods/a container; umount container; cd pods/a; /bin/pwd -P >/dev/null; " +
+		asUser + "sh -c 'echo x >>own; cat f'"
+	// Another process holds the file: each child of this one would close it, which needs a mount process.
+	writer := r.command(`exec 3>pods/a/f; while IFS= read -r text; do printf %s "$text" 2>&1 >&3 && echo ok; done`)
+	input, output := must(writer.StdinPipe()), bufio.NewReader(must(writer.StdoutPipe()))
+	r.Expect(writer.Start()).To(Succeed())
+	defer input.Close()
+	write := func(text string) string {
+		must(input.Write([]byte(text + "\n")))
+		return must(output.ReadString('\n'))
+	}
+	r.Expect(write("one ")).To(Equal("ok\n"))
+	old := r.mount
+	r.startMount()
+	r.Expect(old.Wait()).To(Succeed())
+	kill(r.node)
+	r.startNode()
+	r.Expect(write("two")).To(Equal("ok\n"))
+	r.sh("sync pods/a/f")
+	r.Expect(r.sh(restart)).To(Equal("one two"))
+	r.Eventually(r.condition).WithArguments("a", "a").Should(HaveSuffix("ok"))
+
+	r.sh("sync pods/a/own")
+	kill(r.mount)
+	// A call that arrives before the plugin knows of the crash waits for the next mount process.
+	r.await("grep -q 'process is gone' log")
+	r.Expect(r.publish("a", "late", capability(""))).To(Equal(codes.Unavailable))
+	r.Expect(r.condition("a", "a")).To(ContainSubstring("not running"))
+	r.Expect(r.unpublish("b", "b")).To(Equal(codes.OK))
+	r.startMount()
+	r.Eventually(r.condition).WithArguments("a", "a").Should(ContainSubstring("crashed"))
+	r.Expect(write("lost")).To(ContainSubstring("Input/output error"))
+	r.Expect(r.sh(restart)).To(Equal("one two"))
+	r.Expect(r.publish("a", "late", capability(""))).To(Equal(codes.OK))
+	r.Expect(r.condition("a", "late")).To(HaveSuffix("ok"))
+}
+
+func TestADeadBindMountIsReplacedOrRemoved(t *testing.T) {
+	r := newRig(t)
+	r.provide("a", mebibyte, "")
+	r.provide("b", mebibyte, "")
+	kill(r.node)
+	kill(r.mount)
+	// A call that precedes the release of the device is aborted instead.
+	r.fails("touch pods/a/f", "connect")
+	r.fails("touch pods/a/f", "not connected")
+	r.startNode()
+	r.Expect(r.unpublish("b", "b")).To(Equal(codes.OK))
+	r.startMount()
+	r.provide("a", mebibyte, "")
+	r.sh("touch pods/a/f; dfs stat /volumes/a/data/f")
+
+	var info emptypb.Empty
+	r.Expect(r.dial("cairn.csi-reg.sock").Invoke(t.Context(), "/pluginregistration.Registration/GetInfo", &info, &info)).To(Succeed())
+	r.Expect(string(info.ProtoReflect().GetUnknown())).To(MatchRegexp("(?s)CSIPlugin..cairn.csi.." + r.dir + "/node.sock..1.0.0"))
+}
