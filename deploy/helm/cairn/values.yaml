@@ -1,0 +1,83 @@
+# See docs/guide/kubernetes.md.
+
+image:
+  # Where you pushed the result of `make image`. Required.
+  repository: ""
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Whether `helm install` creates a new, empty cluster. Give it once, on the command line. Upgrades ignore it.
+found: false
+
+# TLS and tokens, with the Secrets of `create-secrets`. If false, every pod can act as the superuser.
+secure: true
+
+# Whether pods of one role need separate nodes. If false, all replicas of a file may be on one node.
+antiAffinity: true
+
+clusterDomain: cluster.local
+
+namenode:
+  # 1, 3 or 5.
+  replicas: 3
+  size: 20Gi
+  # Empty: the default class.
+  storageClass: ""
+  # Keys of namenode.toml (docs/reference/configuration.md). `cluster` is read only when the cluster is founded.
+  settings:
+    cluster:
+      # Longer than the restart of a pod.
+      datanode_dead_after: 5m
+  # Names of further Secrets, such as a keytab. Each appears in /secrets/NAME.
+  secrets: []
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+  nodeSelector: {}
+  tolerations: []
+
+datanode:
+  replicas: 3
+  size: 100Gi
+  storageClass: ""
+  # Keys of datanode.toml.
+  settings: {}
+  secrets: []
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+  nodeSelector: {}
+  tolerations: []
+
+csi:
+  # The driver needs a namespace that admits privileged pods. The rest meets the restricted Pod Security Standard.
+  enabled: true
+  # Each release in a Kubernetes cluster needs its own.
+  driverName: cairn.csi
+  kubeletDirectory: /var/lib/kubelet
+  # Images. An empty one leaves that sidecar and its permissions out.
+  sidecars:
+    provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
+    resizer: registry.k8s.io/sig-storage/csi-resizer:v2.2.1
+    snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0
+  # Runs the snapshotter and creates a VolumeSnapshotClass. Needs Kubernetes' snapshot controller and its CRDs.
+  snapshots: false
+  storageClass:
+    # Also the name of the VolumeSnapshotClass. Empty: the name of the release.
+    name: ""
+    reclaimPolicy: Delete
+    # mode, owner and group, as strings.
+    parameters: {}
+  mount:
+    # Empty: image.tag.
+    tag: ""
+    # For `dfs mount -o`. Without wsync small files are faster, but a write-back error can reach the wrong pod.
+    options: [hard, wsync]
+    # A mount that is killed at a memory limit breaks the open files of all pods on its node.
+    resources:
+      requests: {cpu: 100m, memory: 512Mi}
+  # Of the mount and the node plugin. Volumes work only on nodes that run both.
+  priorityClassName: system-node-critical
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations: [{operator: Exists}]
