@@ -165,6 +165,7 @@ pub(crate) enum Command {
     Logout(commands::login::Logout),
     Ls(commands::ls::Ls),
     Mkdir(commands::mkdir::Mkdir),
+    Mirror(commands::mirror::Mirror),
     Mount(commands::mount::Mount),
     Mv(commands::mv::Mv),
     #[command(alias = "copyFromLocal")]
@@ -179,6 +180,7 @@ pub(crate) enum Command {
     Setrep(commands::setrep::Setrep),
     Snapshot(commands::snapshot::Snapshot),
     Stat(commands::stat::Stat),
+    Sync(commands::sync::SyncCommand),
     Tail(commands::tail::Tail),
     Test(commands::test::Test),
     Text(commands::text::Text),

@@ -154,8 +154,34 @@ pub(crate) async fn connect(
 ) -> anyhow::Result<FileSystem> {
     let mut config = reached(global, purpose).await?;
     set(&mut config);
+    connect_as(global.user.as_deref(), config).await
+}
+
+/// Connects to the configured cluster, or to that of `clusters/NAME.toml`. Also returns who the
+/// caller is there.
+pub(crate) async fn connect_named(
+    global: &Global,
+    name: Option<&str>,
+    purpose: &str,
+) -> anyhow::Result<(FileSystem, Caller)> {
+    let cluster = match name {
+        Some(name) => Cluster::named(name)?,
+        None => find(global)?,
+    };
+    let config = reach(global, cluster, purpose).await?;
+    if config.tls.is_none() {
+        let fs = connect_as(global.user.as_deref(), config).await?;
+        let caller = fs.asker();
+        return Ok((fs, caller));
+    }
+    let fs = connect_with(config).await?;
+    let (caller, _) = authenticated(global, &fs).await?;
+    Ok((fs, caller))
+}
+
+async fn connect_as(user: Option<&str>, config: ClusterConfig) -> anyhow::Result<FileSystem> {
     let fs = connect_with(config.clone()).await?;
-    let Some(user) = &global.user else {
+    let Some(user) = user else {
         return Ok(fs);
     };
     let caller = users::registered_caller(&fs, user).await?;
@@ -168,7 +194,10 @@ pub(crate) async fn connect(
 
 /// How to connect to a cluster of which at least one namenode accepts connections.
 async fn reached(global: &Global, purpose: &str) -> anyhow::Result<ClusterConfig> {
-    let cluster = find(global)?;
+    reach(global, find(global)?, purpose).await
+}
+
+async fn reach(global: &Global, cluster: Cluster, purpose: &str) -> anyhow::Result<ClusterConfig> {
     let config = cluster.secure(probe(global, &cluster, purpose).await?)?;
     crate::credentials::maintain(cluster, &config).await;
     Ok(config)
@@ -286,19 +315,7 @@ pub(crate) async fn session(global: &Global, purpose: &str) -> anyhow::Result<Se
     }
     let mut user = None;
     if is_proved {
-        // A token is somebody, whoever runs this.
-        let told = waiting::said(&fs, global.timeout, fs.who_am_i()).await;
-        let (known, token) = told?;
-        if let (Some(token), Some(asked)) = (&token, &global.user)
-            && *asked != token.user
-            && *asked != known.uid.to_string()
-        {
-            bail!(
-                "--user {asked} (or CAIRN_USER): the token determines the user, and this one belongs to {}; use another with --token-file",
-                token.user
-            );
-        }
-        (caller, user) = (known, token.map(|token| token.user));
+        (caller, user) = authenticated(global, &fs).await?;
     }
     let claimed_user = global.user.clone().filter(|_| user.is_none());
     let named = claimed_user
@@ -324,6 +341,25 @@ pub(crate) async fn session(global: &Global, purpose: &str) -> anyhow::Result<Se
     session.claimed_user = claimed_user;
     session.is_authenticated = is_proved;
     Ok(session)
+}
+
+/// The caller that the credentials prove, and the name in its token.
+async fn authenticated(
+    global: &Global,
+    fs: &FileSystem,
+) -> anyhow::Result<(Caller, Option<String>)> {
+    let told = waiting::said(fs, global.timeout, fs.who_am_i()).await;
+    let (known, token) = told?;
+    if let (Some(token), Some(asked)) = (&token, &global.user)
+        && *asked != token.user
+        && *asked != known.uid.to_string()
+    {
+        bail!(
+            "--user {asked} (or CAIRN_USER): the token determines the user, and this one belongs to {}; use another with --token-file",
+            token.user
+        );
+    }
+    Ok((known, token.map(|token| token.user)))
 }
 
 /// Whether a home can have it.

@@ -6,6 +6,7 @@
 //! session     what the file commands share           transfer/   engines of put and get
 //! paths uri completion   names in the cluster        crew        many operations at once
 //! mode users quantity instant output progress        what people read and type
+//! sync/       makes one tree equal to another        mirror/     repeats that between snapshots
 //! ```
 //!
 //! Exit status: 0 all done, 1 something failed and was named on standard error, 2 the command line makes no sense,
@@ -21,6 +22,7 @@ mod crew;
 mod habits;
 mod hadoop;
 mod instant;
+mod mirror;
 mod mode;
 mod output;
 mod paths;
@@ -30,6 +32,7 @@ mod quantity;
 mod reference;
 mod roles;
 mod session;
+mod sync;
 mod transfer;
 mod uri;
 mod users;

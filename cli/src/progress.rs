@@ -72,6 +72,11 @@ impl Progress {
         self.show();
     }
 
+    /// Removes the bar for good.
+    pub(crate) fn clear(&self) {
+        self.bar.finish_and_clear();
+    }
+
     /// Runs `print` while the bar is out of the way.
     pub(crate) fn suspend<R>(&self, print: impl FnOnce() -> R) -> R {
         self.bar.suspend(print)

@@ -28,6 +28,7 @@ pub(crate) mod locks;
 pub(crate) mod login;
 pub(crate) mod ls;
 pub(crate) mod man;
+pub(crate) mod mirror;
 pub(crate) mod mkdir;
 pub(crate) mod mount;
 pub(crate) mod mv;
@@ -45,6 +46,7 @@ pub(crate) mod snapshot;
 pub(crate) mod stat;
 pub(crate) mod status;
 pub(crate) mod storage;
+pub(crate) mod sync;
 pub(crate) mod tail;
 pub(crate) mod test;
 pub(crate) mod text;
@@ -102,6 +104,8 @@ pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<Ending> {
         Command::Login(login) => login.run(&global).await,
         Command::Logout(logout) => logout.run(&global).await,
         Command::Man(man) => man.run(),
+        Command::Mirror(mirror) => mirror.run(&global).await,
+        Command::Sync(sync) => sync.run(&global).await,
         Command::Mount(mount) => mount.run(&global).await,
         Command::Umount(umount) => umount.run().await,
         Command::Csi(csi) => csi.run(&global).await,
@@ -271,6 +275,8 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         | Command::Login(_)
         | Command::Logout(_)
         | Command::Man(_)
+        | Command::Mirror(_)
+        | Command::Sync(_)
         | Command::Mount(_)
         | Command::Umount(_)
         | Command::Csi(_)

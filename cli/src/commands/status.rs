@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cairn_client::status::{self, datanode_space, datanode_state};
 use cairn_client::{
-    BackgroundStatus, ClusterReport, SpaceBreakdown, counted, has_quorum, is_awaited,
+    BackgroundStatus, ClusterReport, Mirror, SpaceBreakdown, counted, has_quorum, is_awaited,
     verdict_with_background,
 };
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, NamenodeStatus, StatusReply};
@@ -48,7 +48,10 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         let ClusterReport {
-            status, background, ..
+            status,
+            background,
+            mirrors,
+            ..
         } = match timeout(LEADER_PATIENCE, session.fs.cluster_report(Vec::new())).await {
             Ok(status) => status,
             // Nobody leads: those that can be reached tell what they know.
@@ -62,12 +65,14 @@ impl Status {
         }
         let space = session.fs.space_breakdown(&status).await?;
         if self.json {
-            print_json(
-                &mut session.out,
-                &as_json(&status, background.as_ref(), space),
-            )?;
+            let document = as_json(&status, background.as_ref(), space, &mirrors);
+            print_json(&mut session.out, &document)?;
         } else {
             print(&mut session.out, &status, background.as_ref(), space)?;
+            if !mirrors.is_empty() {
+                writeln!(session.out, "\nMirrors")?;
+                super::mirror::print(&mut session.out, "  ", &mirrors, status.time_ms)?;
+            }
         }
         Ok(())
     }
@@ -77,8 +82,13 @@ fn as_json(
     status: &StatusReply,
     background: Option<&BackgroundStatus>,
     space: SpaceBreakdown,
+    mirrors: &[Mirror],
 ) -> Value {
-    json!(status::Status::new(status, background).with_space(space))
+    json!(
+        status::Status::new(status, background)
+            .with_space(space)
+            .with_mirrors(mirrors)
+    )
 }
 
 fn print(
@@ -392,7 +402,7 @@ mod tests {
         );
         assert!(!text.contains("DEAD"), "{text}");
         assert_eq!(
-            as_json(&status, None, Default::default())["safe"].as_bool(),
+            as_json(&status, None, Default::default(), &[])["safe"].as_bool(),
             Some(false)
         );
     }
@@ -434,7 +444,7 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("unscrubbed replica: 2 d 0 h"), "{text}");
-        let json = as_json(&status(), Some(&background), Default::default());
+        let json = as_json(&status(), Some(&background), Default::default(), &[]);
         assert_eq!(json["safe"], false);
         assert_eq!(json["background"]["jobs"][0]["seconds_left"], 90);
     }
@@ -465,7 +475,7 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        let json = as_json(&status(), Some(&background), Default::default());
+        let json = as_json(&status(), Some(&background), Default::default(), &[]);
         assert_eq!(json["background"]["storage"]["saved_bytes"], 160);
         assert_eq!(json["background"]["ssd_datanodes"][21], 22);
     }
@@ -501,7 +511,7 @@ mod tests {
             text.contains("h:1") && text.contains("in service") && text.contains("now"),
             "{text}"
         );
-        let json = as_json(&status(), None, Default::default());
+        let json = as_json(&status(), None, Default::default(), &[]);
         assert_eq!(
             (
                 json["safe"].as_bool(),

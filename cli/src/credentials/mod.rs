@@ -4,7 +4,8 @@
 pub(crate) mod method;
 pub(crate) mod store;
 
-use std::sync::Once;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use cairn_client::discovery::Cluster;
@@ -31,7 +32,8 @@ fn now_ms() -> u64 {
 
 /// Renews the login if that is due, and then goes on in the background.
 pub(crate) async fn maintain(cluster: Cluster, config: &ClusterConfig) {
-    static STARTED: Once = Once::new();
+    /// The namenodes of the clusters whose task runs.
+    static STARTED: Mutex<BTreeSet<Vec<String>>> = Mutex::new(BTreeSet::new());
     let Some(tls) = config.tls.clone() else {
         return;
     };
@@ -39,13 +41,17 @@ pub(crate) async fn maintain(cluster: Cluster, config: &ClusterConfig) {
     if let Some(renewal) = &mut renewal {
         renewal.attempt().await;
     }
+    let mut started = STARTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if !started.insert(cluster.namenodes.clone()) {
+        return;
+    }
     let reloading = reload_certificates(cluster.with_absolute_paths(), tls);
     let renewing = futures::future::OptionFuture::from(renewal.map(Renewal::run));
     #[expect(
         clippy::disallowed_methods,
         reason = "the task lasts as long as the process"
     )]
-    STARTED.call_once(|| drop(tokio::spawn(futures::future::join(reloading, renewing))));
+    drop(tokio::spawn(futures::future::join(reloading, renewing)));
 }
 
 async fn reload_certificates(cluster: Cluster, tls: Tls) {

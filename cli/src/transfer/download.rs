@@ -7,8 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cairn_client::FileSystem;
 use cairn_client::walk::{Found, Step, Walk};
-use cairn_client::{FileSystem, ReadStream};
 use cairn_daemon::blocking;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
@@ -21,9 +21,10 @@ use super::local_write::{
     Preserved, Target, Unnamed, make_directory, preserve_existing, preserve_link, take_back,
 };
 use super::losses::{Loss, Losses};
+use super::pieces::{Piece, next_piece};
 use super::{
-    FILLING, LARGE_AT_ONCE, PIECES_BETWEEN, Piece, SMALL_BYTES, checksum_of, lent_mode,
-    mode_to_fill, xattrs,
+    FILLING, LARGE_AT_ONCE, PIECES_BETWEEN, SMALL_BYTES, checksum_of, lent_mode, mode_to_fill,
+    xattrs,
 };
 use crate::commands::stat_named;
 use crate::crew::{Crew, MANY};
@@ -402,10 +403,7 @@ impl Download {
                 Ok(None) => break,
                 Err(error) => return Err(error.to_string()),
             };
-            self.progress.advance(match &piece {
-                Piece::Bytes(bytes) => bytes.len() as u64,
-                Piece::Hole(length) => *length,
-            });
+            self.progress.advance(piece.len());
             if sender.send(Some(piece)).await.is_err() {
                 // The thread has failed and says why.
                 break;
@@ -490,13 +488,6 @@ fn local_target(above: &[PathBuf], source: &Source, found: &Found) -> Result<Tar
             escape(&found.path),
             escape(&source.remote)
         )),
-    }
-}
-
-async fn next_piece(stream: &mut ReadStream) -> cairn_client::Result<Option<Piece>> {
-    match stream.skip_hole().await? {
-        0 => Ok(stream.next().await?.map(Piece::Bytes)),
-        length => Ok(Some(Piece::Hole(length))),
     }
 }
 

@@ -121,10 +121,7 @@ impl Unnamed {
         if self.temporary.is_none() {
             return io::copy(&mut io::repeat(0).take(length), &mut self.file).map(|_| ());
         }
-        let end = self.file.stream_position()?.saturating_add(length);
-        // The size first: a file system that has no such large files says so.
-        self.file.set_len(end)?;
-        self.file.seek(SeekFrom::Start(end)).map(|_| ())
+        append_hole(&mut self.file, length)
     }
 
     /// Gives it the attributes of `like`. Only the superuser can keep a foreign owner; for others it is theirs, and its set-id
@@ -159,6 +156,14 @@ impl Drop for Unnamed {
     }
 }
 
+/// Extends a file whose position is at its end. Blocks.
+pub(crate) fn append_hole(file: &mut File, length: u64) -> io::Result<()> {
+    let end = file.stream_position()?.saturating_add(length);
+    // The size first: a file system that has no such large files says so.
+    file.set_len(end)?;
+    file.seek(SeekFrom::Start(end)).map(|_| ())
+}
+
 fn rename(from: &Path, to: &Path, replace: bool) -> io::Result<()> {
     if replace {
         return fs::rename(from, to);
@@ -191,16 +196,20 @@ pub(crate) fn take_back(path: &Path, bits: u32) -> io::Result<()> {
 /// Gives a symbolic link the times of `like`, and its owner if we may. Blocks.
 pub(crate) fn preserve_link(path: &Path, like: &Attributes) -> io::Result<Vec<Loss>> {
     let owner = lchown(path, Some(like.uid), Some(like.gid));
+    let times = timestamps(like.atime_ns, like.mtime_ns);
+    utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+    Ok(Vec::from_iter(owner_loss(owner, like)))
+}
+
+pub(crate) fn timestamps(atime_ns: u64, mtime_ns: u64) -> Timestamps {
     let time = |ns: u64| Timespec {
         tv_sec: file_time::seconds(ns),
         tv_nsec: file_time::decode(ns).rem_euclid(1_000_000_000) as _,
     };
-    let times = Timestamps {
-        last_access: time(like.atime_ns),
-        last_modification: time(like.mtime_ns),
-    };
-    utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
-    Ok(Vec::from_iter(owner_loss(owner, like)))
+    Timestamps {
+        last_access: time(atime_ns),
+        last_modification: time(mtime_ns),
+    }
 }
 
 /// Gives a directory, or a file that was there, the attributes of `like`. Blocks.

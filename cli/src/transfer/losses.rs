@@ -17,9 +17,15 @@ const NAMED_MAX: u64 = 5;
 /// An attribute of a file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Attribute<'a> {
-    Owner { uid: u32, gid: u32 },
+    Owner {
+        uid: u32,
+        gid: u32,
+    },
+    /// An owner or group that is known by its name.
+    Ownership,
     Acl,
     DefaultAcl,
+    Time,
     Xattr(&'a [u8]),
 }
 
@@ -39,8 +45,10 @@ impl Loss {
     pub(crate) fn failure(attribute: Attribute<'_>, cause: impl Display) -> Self {
         let (kind, detail) = match attribute {
             Attribute::Owner { uid, gid } => ("ownership", format!(" {uid}:{gid}")),
+            Attribute::Ownership => ("ownership", String::new()),
             Attribute::Acl => ("ACL", String::new()),
             Attribute::DefaultAcl => ("default ACL", String::new()),
+            Attribute::Time => ("modification time", String::new()),
             Attribute::Xattr(name) => ("extended attribute", format!(" {}", escape(name))),
         };
         Self {
@@ -49,6 +57,10 @@ impl Loss {
             cause: cause.to_string(),
             is_failure: true,
         }
+    }
+
+    pub(crate) fn is_failure(&self) -> bool {
+        self.is_failure
     }
 
     /// A loss that leaves the exit status alone.
@@ -97,6 +109,13 @@ impl Losses {
 
     /// Reports how many losses were not named, and sets the exit status.
     pub(crate) fn finish(&self, session: &mut Session) {
+        if self.summarize() {
+            session.fail();
+        }
+    }
+
+    /// Reports how many losses were not named. Returns whether any loss is a failure.
+    pub(crate) fn summarize(&self) -> bool {
         let tally = self.tally();
         for ((kind, cause), count) in &tally.counts {
             let more = count.saturating_sub(NAMED_MAX);
@@ -105,9 +124,7 @@ impl Losses {
                 self.progress.suspend(|| complain(line));
             }
         }
-        if tally.has_failure {
-            session.fail();
-        }
+        tally.has_failure
     }
 
     fn tally(&self) -> MutexGuard<'_, Tally> {

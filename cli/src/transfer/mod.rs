@@ -1,4 +1,5 @@
 //! The engines of `put` and `get`: many small files and a few large ones at once, in bounded memory.
+//! `sync` moves file contents with the same code.
 
 pub(crate) mod attributes;
 pub(crate) mod download;
@@ -7,6 +8,7 @@ pub(crate) mod local_walk;
 pub(crate) mod local_write;
 pub(crate) mod losses;
 pub(crate) mod mounted;
+pub(crate) mod pieces;
 pub(crate) mod upload;
 mod upload_attributes;
 pub(crate) mod xattrs;
@@ -15,7 +17,6 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use bytes::Bytes;
 use cairn_client::FileChecksum;
 use cairn_protocol::checksum::Crc32c;
 use cairn_protocol::limits::BUFFER_BYTES;
@@ -28,13 +29,6 @@ pub(crate) const LARGE_AT_ONCE: usize = 4;
 
 /// Pieces of 1 MiB between the local disk and the cluster, for each large file.
 pub(crate) const PIECES_BETWEEN: usize = 4;
-
-/// Something of a large file on its way.
-pub(crate) enum Piece {
-    Bytes(Bytes),
-    /// So many zeros that take no space.
-    Hole(u64),
-}
 
 /// The checksum of a local file. Blocks.
 pub(crate) fn checksum_of(path: &Path) -> io::Result<FileChecksum> {

@@ -21,7 +21,7 @@ pub(crate) fn mount_with(local: &Path) -> Option<PathBuf> {
 }
 
 /// What there is of a path: a target may still have to be made.
-fn existing(local: &Path) -> Option<PathBuf> {
+pub(crate) fn existing(local: &Path) -> Option<PathBuf> {
     let absolute = std::path::absolute(local).ok()?;
     let mut above = absolute.ancestors();
     above.find_map(|path| fs::canonicalize(path).ok())

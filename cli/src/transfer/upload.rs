@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
-use std::ops::Range;
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,36 +13,27 @@ use cairn_client::walk::about_path;
 use cairn_client::{AccessLists, AttributeChange, FileChecksum, FileSystem, WriteOptions, Writer};
 use cairn_daemon::blocking;
 use cairn_protocol::ErrorCode;
-use cairn_protocol::buffer;
-use cairn_protocol::checksum::{Crc32c, append_zeros, combine, crc32c};
+use cairn_protocol::checksum::crc32c;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::limits::BUFFER_BYTES;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::IfExists;
-use rustix::fs::seek;
-use rustix::io::Errno;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::attributes::{Keeping, found, give, lists_of};
 use super::local_remove::Stored;
 use super::local_walk::{self, Item, Links, What};
 use super::losses::Losses;
+use super::pieces::{LocalReader, Source, read_small};
 use super::upload_attributes::{as_here, has_same_owner, preserve, times, unavoidable_losses};
 use super::xattrs::is_portable;
-use super::{
-    FILLING, LARGE_AT_ONCE, PIECES_BETWEEN, Piece, SMALL_BYTES, checksum_of, lent_mode,
-    mode_to_fill,
-};
+use super::{FILLING, LARGE_AT_ONCE, SMALL_BYTES, checksum_of, lent_mode, mode_to_fill};
 use crate::commands::through_links;
 use crate::crew::{Crew, MANY};
 use crate::output::{escape, is_directory, kind};
 use crate::paths::parent;
 use crate::progress::Progress;
 use crate::session::{Session, about, local_error, no_directory};
-
-/// Smaller holes between data are written as zeros: each would cost the namenodes an extent.
-const HOLE_BYTES_MIN: u64 = 1 << 20;
 
 /// Directories that are remembered.
 const GIVING_MAX: usize = 4096;
@@ -562,27 +552,15 @@ impl Upload {
     async fn stream(&self, source: Source, name: &Path, place: &Place<'_>) -> Result<(), String> {
         let writer = self.fs.create_writer(&place.remote, place.options.clone());
         let mut writer = writer.map_err(|error| error.to_string())?;
-        let (sender, mut pieces) = mpsc::channel(PIECES_BETWEEN);
-        let mut thread = JoinSet::new();
-        thread.spawn(blocking(move || source.read(&sender)));
-        while let Some(piece) = pieces.recv().await {
+        let mut reader = LocalReader::start(source);
+        while let Some(piece) = reader.next().await {
             let before = writer.written();
-            let written = match piece {
-                Piece::Bytes(bytes) => writer.write_bytes(bytes).await,
-                Piece::Hole(length) => writer.skip(length).await,
-            };
+            let written = piece.write_to(&mut writer).await;
             written.map_err(|error| error.to_string())?;
             self.progress.advance(writer.written() - before);
         }
-        let crc = match thread.join_next().await {
-            Some(Ok(read)) => read.map_err(|error| local_error(name, &error))?,
-            _ => {
-                return Err(format!(
-                    "{}: reading was interrupted",
-                    escape(name.as_os_str().as_bytes())
-                ));
-            }
-        };
+        let crc = reader.finish().await;
+        let crc = crc.map_err(|error| local_error(name, &error))?;
         let length = writer.written();
         let expected = FileChecksum {
             crc32c: crc,
@@ -630,217 +608,4 @@ fn is_file(item: &Item) -> bool {
 fn exists(remote: &[u8]) -> String {
     let text = ErrorCode::AlreadyExists.text();
     format!("{}: {text} (put -f replaces it)", escape(remote))
-}
-
-/// The content of a small file; of one that is not small any more, its beginning and the rest to read.
-fn read_small(path: &Path) -> io::Result<(Vec<u8>, Option<File>)> {
-    let mut file = File::open(path)?;
-    let length = usize::try_from(file.metadata()?.len())
-        .unwrap_or(0)
-        .min(SMALL_BYTES as usize);
-    let mut content = Vec::with_capacity(length + 1);
-    file.by_ref().take(SMALL_BYTES).read_to_end(&mut content)?;
-    let more = content.len() as u64 == SMALL_BYTES;
-    Ok((content, more.then_some(file)))
-}
-
-/// What is read to its end.
-enum Source {
-    Stream(Box<dyn Read + Send>),
-    /// Of which holes are kept.
-    File(File),
-}
-
-impl Source {
-    /// Sends everything; the CRC32C of it, holes as zeros. Ends early when nobody takes the pieces. Blocks.
-    fn read(self, sender: &mpsc::Sender<Piece>) -> io::Result<u32> {
-        match self {
-            Self::Stream(mut reader) => Ok(read_pieces(&mut reader, sender)?.crc32c),
-            Self::File(file) => read_file(file, sender),
-        }
-    }
-}
-
-fn read_file(mut file: File, sender: &mpsc::Sender<Piece>) -> io::Result<u32> {
-    let metadata = file.metadata()?;
-    // Of a file that has all its blocks nobody is asked about holes: there are file systems that see some in what was just written.
-    if metadata.blocks() * 512 >= metadata.len() {
-        return Ok(read_pieces(&mut file, sender)?.crc32c);
-    }
-    let (mut crc, mut offset) = (0, 0);
-    loop {
-        let data = next_data(&file, offset);
-        // The end is the one that the file has by now.
-        let hole = match &data {
-            Some(data) => data.start - offset,
-            None => file.metadata()?.len().saturating_sub(offset),
-        };
-        if hole > 0 {
-            crc = append_zeros(crc, hole);
-            if sender.blocking_send(Piece::Hole(hole)).is_err() {
-                return Ok(crc);
-            }
-        }
-        let Some(data) = data else { return Ok(crc) };
-        file.seek(SeekFrom::Start(data.start))?;
-        let mut run = file.by_ref().take(data.end - data.start);
-        let read = read_pieces(&mut run, sender)?;
-        crc = combine(crc, read.crc32c, read.length);
-        offset = data.start + read.length;
-        if offset < data.end || sender.is_closed() {
-            return Ok(crc);
-        }
-    }
-}
-
-/// Where a file has data at or after `offset`, small holes included; `None` if there is only a hole. Where nobody knows of holes,
-/// all is data.
-fn next_data(file: &File, offset: u64) -> Option<Range<u64>> {
-    let start = match seek(file, rustix::fs::SeekFrom::Data(offset)) {
-        Ok(start) => start,
-        Err(Errno::NXIO) => return None,
-        Err(_) => return Some(offset..u64::MAX),
-    };
-    let mut end = start;
-    loop {
-        let Ok(hole) = seek(file, rustix::fs::SeekFrom::Hole(end)) else {
-            return Some(start..u64::MAX);
-        };
-        end = hole;
-        match seek(file, rustix::fs::SeekFrom::Data(end)) {
-            Ok(next) if next - end < HOLE_BYTES_MIN => end = next,
-            _ => return Some(start..end),
-        }
-    }
-}
-
-/// Reads to the end, in whole buffers; the checksum of everything. Ends early when nobody takes the pieces.
-fn read_pieces(reader: &mut dyn Read, sender: &mpsc::Sender<Piece>) -> io::Result<FileChecksum> {
-    let (mut crc, mut length) = (Crc32c::new(), 0);
-    loop {
-        let mut piece = buffer::pool().take(BUFFER_BYTES);
-        let mut filled = 0;
-        while filled < BUFFER_BYTES {
-            match reader.read(&mut piece[filled..]) {
-                Ok(0) => break,
-                Ok(count) => filled += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        piece.truncate(filled);
-        crc.update(&piece);
-        length += filled as u64;
-        // Whoever types would have to end it twice if it were asked for more.
-        let is_end = filled < BUFFER_BYTES;
-        let is_unwanted = filled > 0 && sender.blocking_send(Piece::Bytes(piece.freeze())).is_err();
-        if is_end || is_unwanted {
-            let crc32c = crc.value();
-            return Ok(FileChecksum { crc32c, length });
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs::File;
-    use std::io::{self, Cursor};
-    use std::os::unix::fs::{FileExt, MetadataExt};
-
-    use cairn_protocol::checksum::crc32c;
-    use rustix::fs::seek;
-    use tokio::sync::mpsc;
-
-    use super::{Piece, SMALL_BYTES, Source, read_small};
-
-    /// A piece: its length, and its bytes unless it is a hole.
-    type Read = (usize, Option<Vec<u8>>);
-
-    /// Everything that a source gives, and the checksum that it tells.
-    fn read(source: Source) -> (Vec<Read>, u32) {
-        let (sender, mut receiver) = mpsc::channel(64);
-        let crc = source.read(&sender).unwrap();
-        drop(sender);
-        let mut pieces = Vec::new();
-        while let Some(piece) = receiver.blocking_recv() {
-            pieces.push(match piece {
-                Piece::Bytes(bytes) => (bytes.len(), Some(bytes.to_vec())),
-                Piece::Hole(length) => (length as usize, None),
-            });
-        }
-        (pieces, crc)
-    }
-
-    #[test]
-    fn pieces_are_whole_buffers_with_the_checksum_of_everything() {
-        let content: Vec<u8> = (0..2_500_000_u32).map(|n| n as u8).collect();
-        let (pieces, crc) = read(Source::Stream(Box::new(Cursor::new(content.clone()))));
-        assert_eq!(crc, crc32c(&content));
-        let lengths: Vec<usize> = pieces.iter().map(|(length, _)| *length).collect();
-        assert_eq!(lengths, [1 << 20, 1 << 20, 402_848]);
-        let bytes: Vec<_> = pieces.into_iter().filter_map(|(_, bytes)| bytes).collect();
-        assert_eq!(bytes.concat(), content);
-    }
-
-    /// A terminal, on which somebody ends the input once.
-    struct Typed {
-        line: &'static [u8],
-        has_ended: bool,
-    }
-
-    impl io::Read for Typed {
-        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            assert!(!self.has_ended, "it waits for more to be typed");
-            let count = self.line.read(buffer)?;
-            self.has_ended = count == 0;
-            Ok(count)
-        }
-    }
-
-    #[test]
-    fn who_types_ends_it_once() {
-        let typed = Typed {
-            line: b"hello\n",
-            has_ended: false,
-        };
-        let (pieces, _) = read(Source::Stream(Box::new(typed)));
-        assert_eq!(pieces, [(6, Some(b"hello\n".to_vec()))]);
-    }
-
-    #[test]
-    fn holes_count_as_zeros_and_are_told_where_the_file_system_knows_them() {
-        const MIB: u64 = 1 << 20;
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("sparse");
-        let file = File::create(&path).unwrap();
-        // Two small holes, a large one between data, and one at the end.
-        for at in [MIB / 2, MIB, 9 * MIB] {
-            file.write_all_at(&[7; 100_000], at).unwrap();
-        }
-        file.set_len(12 * MIB + 5).unwrap();
-        let (pieces, crc) = read(Source::File(File::open(&path).unwrap()));
-        let content = std::fs::read(&path).unwrap();
-        assert_eq!(crc, crc32c(&content));
-        let (mut rebuilt, mut held) = (Vec::new(), 0);
-        for (length, bytes) in pieces {
-            held += bytes.as_ref().map_or(0, Vec::len);
-            rebuilt.extend(bytes.unwrap_or_else(|| vec![0; length]));
-        }
-        assert!(rebuilt == content);
-        let is_known = seek(&file, rustix::fs::SeekFrom::Hole(0)) == Ok(0)
-            && file.metadata().unwrap().blocks() * 512 < 3 * MIB;
-        assert!(!is_known || held < 3 * MIB as usize, "{held} bytes held");
-    }
-
-    #[test]
-    fn a_file_that_has_grown_is_read_on() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("x");
-        std::fs::write(&path, "abc").unwrap();
-        let (content, rest) = read_small(&path).unwrap();
-        assert!(content == b"abc" && rest.is_none());
-        std::fs::write(&path, vec![1; SMALL_BYTES as usize + 5]).unwrap();
-        let (content, rest) = read_small(&path).unwrap();
-        assert!(content.len() as u64 == SMALL_BYTES && rest.is_some());
-    }
 }

@@ -33,11 +33,22 @@ pub(crate) struct Xattr {
 }
 
 /// A copy gets its SELinux label from the policy of the machine that it is on, as with `cp -p`.
+pub(crate) const SELINUX_LABEL: &[u8] = b"security.selinux";
+
 fn is_preserved(name: &[u8]) -> bool {
-    !name.starts_with(b"system.posix_acl_") && name != b"security.selinux"
+    !name.starts_with(b"system.posix_acl_") && name != SELINUX_LABEL
 }
 
-fn is_privileged(name: &[u8]) -> bool {
+/// Linux removes a program's capabilities when the file is written. The cluster does not.
+pub(crate) fn check_capability(name: &[u8], source: &Attributes) -> std::result::Result<(), Loss> {
+    if name == b"security.capability" && (source.uid != 0 || source.mode & 0o022 != 0) {
+        let cause = "users other than root can write to the source";
+        return Err(Loss::failure(Attribute::Xattr(name), cause));
+    }
+    Ok(())
+}
+
+pub(crate) fn is_privileged(name: &[u8]) -> bool {
     name.starts_with(b"trusted.") || name.starts_with(b"security.")
 }
 
@@ -48,17 +59,24 @@ pub(crate) fn is_portable(name: &[u8]) -> bool {
 
 /// The names of a local file's attributes. Follows symbolic links. Blocks.
 pub(crate) fn local_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let mut names = all_local_names(path)?;
+    names.retain(|name| is_preserved(name));
+    Ok(names)
+}
+
+/// The same with the names of ACLs and labels.
+pub(crate) fn all_local_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut list = vec![0_u8; BYTES_MAX];
     let length = match listxattr(path, &mut list[..]) {
         Err(Errno::NOTSUP) => 0,
         listed => listed?,
     };
     let names = list[..length].split(|byte| *byte == 0);
-    let names = names.filter(|name| !name.is_empty() && is_preserved(name));
+    let names = names.filter(|name| !name.is_empty());
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
-fn local_value(path: &Path, name: &[u8]) -> rustix::io::Result<Vec<u8>> {
+pub(crate) fn local_value(path: &Path, name: &[u8]) -> rustix::io::Result<Vec<u8>> {
     let mut value = vec![0_u8; BYTES_MAX];
     let length = getxattr(path, name, &mut value[..])?;
     value.truncate(length);
@@ -148,11 +166,7 @@ pub(crate) fn set_local(
 fn set_one(file: &File, xattr: &Xattr, source: &Attributes) -> std::result::Result<(), Loss> {
     let name = xattr.name.as_slice();
     let attribute = Attribute::Xattr(name);
-    // Linux removes a program's capabilities when the file is written. The cluster does not.
-    if name == b"security.capability" && (source.uid != 0 || source.mode & 0o022 != 0) {
-        let cause = "users other than root can write to the source";
-        return Err(Loss::failure(attribute, cause));
-    }
+    check_capability(name, source)?;
     fsetxattr(file, name, &xattr.value, XattrFlags::empty()).map_err(|error| match error {
         Errno::PERM if is_privileged(name) => Loss::warning(attribute, error),
         // ext4 limits a file's attributes to one block, and reports that as a full disk.

@@ -57,6 +57,7 @@ mod security;
 mod settings;
 mod snapshots;
 mod stragglers;
+mod sync;
 mod takeover;
 mod terminal;
 mod tools;

@@ -4,7 +4,7 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.AclEntry;
 import org.apache.hadoop.fs.permission.FsPermission;
 
-/** Creates the tree that the migration guide copies. Usage: SampleTree URL */
+/** The tree that the migration guide copies. Usage: SampleTree URL create|change|open */
 final class SampleTree {
   private static final long USUAL_BLOCK = 128L << 20;
 
@@ -15,7 +15,14 @@ final class SampleTree {
   }
 
   public static void main(String[] arguments) {
-    Checks.exitAfter(() -> new SampleTree(Checks.connect(arguments[0])).create());
+    Checks.exitAfter(() -> {
+      SampleTree tree = new SampleTree(Checks.connect(arguments[0]));
+      switch (arguments[1]) {
+        case "create": tree.create(); break;
+        case "change": tree.change(); break;
+        default: tree.leaveOpen();
+      }
+    });
   }
 
   private void create() throws Exception {
@@ -31,6 +38,26 @@ final class SampleTree {
     fs.modifyAclEntries(new Path("/data/table"), AclEntry.parseAclSpec("user:hive:rwx,default:group:bi:r-x", true));
     fs.modifyAclEntries(new Path("/data/logs/2026.log"), AclEntry.parseAclSpec("group:auditors:r--", true));
     fs.setXAttr(new Path("/data/logs/2026.log"), "user.source", "web".getBytes());
+  }
+
+  private void change() throws Exception {
+    try (FSDataOutputStream out = fs.append(new Path("/data/logs/2026.log"))) {
+      out.write(Checks.content(1, 1000));
+    }
+    attributes(new Path("/data/logs/2026.log"), "flume", 0640);
+    fs.delete(new Path("/data/private/locked"), false);
+    fs.delete(new Path("/data/empty"), false);
+    file("/data/empty", 7, USUAL_BLOCK, "hdfs", 0644);
+    fs.rename(new Path("/data/tmp/script"), new Path("/data/table/script"));
+    fs.setOwner(new Path("/data/table/_SUCCESS"), "hive", null);
+    fs.setXAttr(new Path("/data/table"), "trusted.format", "orc".getBytes());
+  }
+
+  /** The listed length of this file leaves out its last block. */
+  private void leaveOpen() throws Exception {
+    FSDataOutputStream out = fs.create(new Path("/data/logs/open.log"), false, 4096, (short) 1, Checks.BLOCK);
+    out.write(Checks.content(2, 1_436_160));
+    out.hflush();
   }
 
   private void file(String name, int length, long blockSize, String owner, int mode) throws Exception {

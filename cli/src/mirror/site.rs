@@ -1,0 +1,215 @@
+//! One side of a mirror: its cluster, its record and its snapshots.
+
+use std::fmt;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use cairn_client::{Caller, ErrorCode, FileSystem, InodeId, Mirror, SnapshotInfo};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use tokio::time::timeout;
+
+use crate::arguments::Global;
+use crate::output::is_directory;
+use crate::session::about;
+use crate::sync::location::ClusterPath;
+
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
+
+/// A failure that only the operator can end, so that trying again is of no use.
+#[derive(Debug)]
+pub(crate) struct Refusal(String);
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Refusal {}
+
+pub(super) fn refuse<T>(cause: String) -> Result<T> {
+    Err(Refusal(cause).into())
+}
+
+/// Keeps the connections of a command, so that their sessions end with it.
+pub(crate) struct Connections<'a> {
+    global: &'a Global,
+    open: Vec<FileSystem>,
+}
+
+impl<'a> Connections<'a> {
+    pub(crate) fn new(global: &'a Global) -> Self {
+        Self {
+            global,
+            open: Vec::new(),
+        }
+    }
+
+    pub(crate) async fn connect(&mut self, path: &ClusterPath) -> Result<(FileSystem, Caller)> {
+        let connecting =
+            crate::cluster::connect_named(self.global, path.cluster.as_deref(), "dfs mirror");
+        let (fs, caller) = connecting.await.with_context(|| path.to_string())?;
+        self.open.push(fs.clone());
+        // The snapshots keep what a round deletes or replaces.
+        Ok((fs.skipping_trash(), caller))
+    }
+
+    pub(super) async fn connect_as_superuser(&mut self, path: &ClusterPath) -> Result<FileSystem> {
+        match self.connect(path).await? {
+            (fs, caller) if caller.uid == 0 => Ok(fs),
+            _ => refuse(format!("{path}: only the superuser may manage mirrors")),
+        }
+    }
+
+    pub(crate) async fn open(&mut self, path: &ClusterPath) -> Result<Site> {
+        Site::new(self.connect_as_superuser(path).await?, path).await
+    }
+
+    pub(crate) async fn close(&mut self) {
+        for fs in self.open.drain(..) {
+            if let Ok(Err(error)) = timeout(CLOSE_TIMEOUT, fs.close()).await {
+                tracing::debug!(%error, "session not closed");
+            }
+        }
+    }
+}
+
+pub(crate) struct Site {
+    pub(super) fs: FileSystem,
+    pub(super) path: ClusterPath,
+    pub(super) directory: InodeId,
+}
+
+/// Names the side in an error.
+pub(super) fn at<T>(path: &ClusterPath, result: cairn_client::Result<T>) -> Result<T> {
+    result.map_err(|error| anyhow!(about(path.to_string().as_bytes(), &error)))
+}
+
+impl Site {
+    pub(super) async fn new(fs: FileSystem, path: &ClusterPath) -> Result<Self> {
+        let attributes = at(path, fs.stat(&path.path).await)?;
+        ensure!(is_directory(&attributes), "{path}: Not a directory");
+        Ok(Self {
+            fs,
+            path: path.clone(),
+            directory: InodeId(attributes.inode),
+        })
+    }
+
+    pub(super) fn check<T>(&self, result: cairn_client::Result<T>) -> Result<T> {
+        at(&self.path, result)
+    }
+
+    pub(super) async fn find_record(&self) -> Result<Option<Mirror>> {
+        self.check(self.fs.mirror(self.directory).await)
+    }
+
+    pub(super) async fn record(&self) -> Result<Mirror> {
+        match self.find_record().await? {
+            Some(record) => Ok(record),
+            None => refuse(format!(
+                "{} belongs to no mirror: `dfs mirror init` creates one",
+                self.path
+            )),
+        }
+    }
+
+    /// Fails if the record has changed since it was read.
+    pub(super) async fn store(&self, mut record: Mirror) -> Result<Mirror> {
+        record.path.clone_from(&self.path.path);
+        self.check(self.fs.set_mirror(record).await)
+    }
+
+    /// Opens the session with which this process can become the writer. A writer that is replaced
+    /// loses that session, and must not open another.
+    pub(super) async fn writer_session(&self) -> Result<u64> {
+        self.check(self.fs.allow_snapshots(self.directory).await)?;
+        let session = self.fs.pin_session();
+        ensure!(session != 0, "{}: the session has expired", self.path);
+        Ok(session)
+    }
+
+    pub(super) async fn now_ms(&self) -> Result<u64> {
+        Ok(self.check(self.fs.status_summary().await)?.time_ms)
+    }
+
+    /// The snapshots of the pair, oldest first.
+    pub(super) async fn snapshots(&self, record: &Mirror) -> Result<Vec<SnapshotInfo>> {
+        let mut all = self
+            .check(self.fs.list_snapshots(self.directory).await)?
+            .snapshots;
+        let prefix = record.snapshot_prefix();
+        all.retain(|it| it.name.starts_with(prefix.as_bytes()));
+        Ok(all)
+    }
+
+    pub(super) async fn take_snapshot(&self, name: &str) -> Result<()> {
+        self.check(self.fs.create_snapshot(self.directory, name).await)
+    }
+
+    pub(super) async fn delete_snapshots(
+        &self,
+        snapshots: impl IntoIterator<Item = &SnapshotInfo>,
+    ) -> Result<()> {
+        for snapshot in snapshots {
+            match self
+                .fs
+                .delete_snapshot(self.directory, &*snapshot.name)
+                .await
+            {
+                Err(error) if error.code() == ErrorCode::NotFound => {}
+                deleted => self.check(deleted)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A time for the name of a snapshot.
+pub(super) fn time_text(ms: u64) -> String {
+    let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
+    time.strftime(TIME_FORMAT).to_string()
+}
+
+/// `mirror-PAIR-TIME-RANDOM`. The time is the source's, from just before the snapshot.
+pub(super) fn snapshot_name(record: &Mirror, time_ms: u64) -> String {
+    format!(
+        "{}{}-{:08x}",
+        record.snapshot_prefix(),
+        time_text(time_ms),
+        rand::random::<u32>()
+    )
+}
+
+/// The time in the name of a snapshot.
+pub(super) fn time_in(name: &[u8]) -> Option<u64> {
+    let text = name.split(|&byte| byte == b'-').nth(2)?;
+    let time = DateTime::strptime(TIME_FORMAT, text)
+        .ok()?
+        .to_zoned(TimeZone::UTC)
+        .ok()?;
+    u64::try_from(time.timestamp().as_millisecond()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_client::Mirror;
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::{snapshot_name, time_in};
+
+    #[test]
+    fn a_snapshot_name_keeps_its_time() {
+        let mut rng = StdRng::seed_from_u64(51);
+        for _ in 0..1000 {
+            let time_ms = rng.random_range(0..1 << 43) / 10 * 10;
+            let name = snapshot_name(&Mirror::default(), time_ms);
+            assert_eq!(time_in(name.as_bytes()), Some(time_ms), "{name}");
+            assert_eq!(time_in(&name.as_bytes()[..rng.random_range(0..40)]), None);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! `dfs sync` and `dfs mirror` (ADR 38). The cases are in Python, and compare trees through mounts.
+
+use std::process::Command;
+
+use crate::mounted::{can_mount, has};
+use crate::program::binary;
+
+fn run(class: &str, case: &str) {
+    if !can_mount() || !["python3", "cc", "curl", "ip"].into_iter().all(has) {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let status = Command::new("unshare")
+        .args(["--mount", "--net", "--pid", "--kill-child", "--mount-proc"])
+        .args(["python3", "-B", "-W", "ignore", "-m", "unittest"])
+        .arg(format!("{class}.test_{case}"))
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/sync"))
+        .env("DFS", binary())
+        .env("WORK", work.path())
+        .status();
+    assert!(status.expect("run Python").success());
+}
+
+macro_rules! cases {
+    ($class:literal: $($name:ident,)*) => {
+        $(#[test]
+        fn $name() {
+            run($class, stringify!($name));
+        })*
+    };
+}
+
+cases! {
+    "sync_cases.Sync":
+    everything_is_kept_in_each_direction,
+    every_kind_of_change_is_found,
+    times_before_1970_match_at_the_coarser_precision,
+    hdfs_is_dialled_as_written,
+    kinds_replace_each_other_and_no_link_is_followed,
+    a_missing_empty_or_unreadable_source_deletes_nothing,
+    excluded_names_survive_inside_a_deleted_directory,
+    a_user_updates_read_only_directories_below_a_default_acl,
+    hard_links_are_split_joined_and_moved,
+    overlapping_trees_are_refused_by_identity,
+    a_token_goes_only_to_its_own_cluster,
+    names_without_accounts_are_mapped_by_name,
+    a_file_that_grows_meanwhile_keeps_its_old_copy,
+    a_killed_run_leaves_whole_files_and_the_next_one_resumes,
+    a_large_file_continues_where_it_stopped,
+    a_copy_of_one_file_removes_only_its_own_leftovers,
+    a_full_local_target_keeps_its_old_files,
+}
+
+cases! {
+    "mirror_cases.Mirror":
+    only_changed_ranges_are_sent,
+    a_renamed_file_with_other_changes_is_compared,
+    hard_links_follow_outside_writes_and_moves,
+    the_fence_refuses_every_other_writer,
+    s3_cannot_change_a_mirrored_bucket,
+    a_planned_switch_loses_nothing,
+    a_silent_mount_stops_a_demotion,
+    the_target_keeps_its_own_settings,
+    a_failback_stops_at_diverged_files_and_keeps_them,
+    a_restored_source_has_not_diverged,
+    erasure_coding_between_or_during_rounds_changes_nothing,
+    a_deleted_base_costs_a_comparison,
+    a_full_target_keeps_its_snapshot_and_piles_nothing_up,
+    a_recovered_source_does_not_overwrite_the_newer_target,
+    a_recovered_target_catches_up,
+    the_lag_is_in_status_metrics_and_the_console,
+    a_repeating_run_survives_an_outage_and_yields_to_a_promotion,
+    wrong_pairs_are_refused_and_a_removed_mirror_leaves_its_files,
+}
+
+cases! {
+    "model.Model":
+    a_kill_at_each_step,
+    two_runs_at_once,
+    a_promotion_in_mid_round_and_the_way_back,
+}
+
+cases! {
+    "drill.Drill":
+    the_source_is_destroyed_in_mid_round,
+}
