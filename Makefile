@@ -9,9 +9,9 @@ SEEDS ?= 60
 TEST_PROFILE ?= short
 OPERATIONS ?= 100000
 
-.PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools identity-tools build debug package demo demo-small check test test-long fmt-check clippy \
-	lint unit quick-tests doctests test-bench test-package test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
-	bench-scale bench-movement bench-erasure bench-hadoop-security bench-straggler test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
+.PHONY: help bootstrap http-clients hdfs-clients s3-clients web-tools identity-tools build debug package image test-deploy test-guest demo demo-small check test test-long fmt-check clippy \
+	lint unit quick-tests doctests test-bench test-package test-csi test-upgrade sim sim-mutants mount-proof three-machines doc reference fix bench bench-http bench-mount bench-peers bench-recovery \
+	wheel test-python test-pip-git bench-python bench-sync bench-scale bench-movement bench-erasure bench-hadoop-security bench-straggler test-hadoop-contract test-hadoop test-parity test-distcp test-terasort test-hbase
 
 help: ## Lists the targets.
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 22
@@ -30,6 +30,14 @@ package: ## Builds a Debian package and a tarball in dist/.
 	@scripts/bootstrap --from-source
 	@$(ENV) cargo build --locked --release -p cairn-cli && scripts/package $(RELEASE_DFS) dist
 
+image: ## Builds a container image in dist/, without a daemon.
+	@scripts/bootstrap --from-source
+	@$(ENV) cargo build --locked --release -p cairn-cli && scripts/image $(RELEASE_DFS) dist
+
+# Selecting cairn-cli too gives dependencies the same features as in `make build`, so nothing compiles twice.
+wheel: build ## Builds the Python package cairnfs, which carries dfs, in dist/python/.
+	@$(ENV) cargo build --release -p cairn-cli -p cairn-python && scripts/wheel "$$CARGO_TARGET_DIR/release" dist/python
+
 demo: build ## Starts a cluster, stores a real tree, kills a leader and a datanode, compares every byte.
 	@$(ENV) scripts/demo
 
@@ -40,14 +48,15 @@ check: ## Formatting, lints and the quick tests, which need no root, browser or 
 	@scripts/with-skip-report $(MAKE) fmt-check clippy lint quick-tests
 
 test: ## Everything that guards the project; what CI runs.
-	@scripts/with-skip-report $(MAKE) fmt-check clippy lint test-bench unit doctests test-hadoop-contract demo-small three-machines test-package sim doc
+	@scripts/with-skip-report $(MAKE) fmt-check clippy lint test-bench unit doctests test-hadoop-contract demo-small three-machines test-package test-python test-deploy test-csi sim doc
 	@echo "all checks passed"
 
 test-long: ## The long variants, and the release packages and `cargo install`; needs root.
 	@scripts/with-skip-report $(MAKE) unit TEST_PROFILE=default test-hadoop test-parity test-distcp test-terasort test-hbase \
 		test-upgrade mount-proof sim SEEDS=300 package
-	@scripts/test-install dist/*
+	@scripts/test-install dist/*.deb dist/*.tar.gz
 	@scripts/test-git-install
+	@$(MAKE) test-pip-git
 
 fmt-check:
 	@cargo fmt --all --check
@@ -87,6 +96,25 @@ test-bench:
 
 test-package: debug ## Packs the debug build, then installs and uses the package and the tarball; needs root.
 	@$(ENV) out=$$CARGO_TARGET_DIR/debug/dist && rm -rf "$$out" && scripts/package $(DEBUG_DFS) "$$out" && scripts/test-install "$$out"/*
+
+test-csi: debug ## csi-sanity and the other tests of the CSI driver; needs root and Go.
+	@tests/csi/run
+
+test-deploy: debug ## The image with the Compose file's services, and the Helm chart on a real API server; needs root.
+	@$(ENV) DFS=$(DEBUG_DFS) python3 -B tests/kubernetes/test_compose.py
+	@$(ENV) DFS=$(DEBUG_DFS) python3 -B tests/kubernetes/test_chart.py
+
+test-guest: build ## The mount's systemd unit and the chart's pods, in QEMU; needs root and Debian on x86-64.
+	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_mount_unit.py
+	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_pods.py
+
+test-python: bootstrap ## Packs the debug build as a wheel, and tests it in a new environment: make test-python ARGS='-k fork'
+	@$(ENV) cargo build --workspace --lib --bins --examples --tests && debug=$$CARGO_TARGET_DIR/debug && \
+		scripts/wheel "$$debug" "$$debug/wheel" && scripts/test-python "$$debug"/wheel/*.whl $(ARGS)
+
+# Cargo would mistake the clone's crates for the checkout's, so this shares the directory of scripts/test-git-install.
+test-pip-git: bootstrap ## Installs the committed tree with pip from its git URL, and tests that.
+	@$(ENV) env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC CARGO_TARGET_DIR="$$CARGO_TARGET_DIR-install" scripts/test-python "git+file://$$PWD"
 
 test-upgrade: debug ## Upgrades and downgrades a cluster of each release under load; needs root.
 	@scripts/test-upgrade
@@ -135,6 +163,13 @@ bench: build ## Measures the client library; writes bench-results/core.json.
 
 bench-http: build ## Measures WebHDFS; writes bench-results/http.json.
 	@$(ENV) scripts/bench-http && { [ -n "$${OUT:-}" ] || bench/report --stamp http; }
+
+bench-python: wheel ## Measures the Python package beside `dfs cat` and s3fs; prints a table.
+	@$(ENV) env=$$CAIRN_CACHE/bench/python && python3 -m venv --clear "$$env" && \
+		"$$env/bin/pip" install --quiet dist/python/*.whl s3fs==2026.9.0 && "$$env/bin/python" -B bench/python_client.py $(ARGS)
+
+bench-sync: build ## Measures `dfs sync` beside `dfs put` and rclone, and a mirror's traffic; needs root and rclone.
+	@$(ENV) unshare --net --mount sh -c 'ip link set lo up && exec "$$@"' sh python3 -B bench/sync.py --dfs $(RELEASE_DFS) $(ARGS)
 
 bench-recovery: build ## Measures backup, recovery and repair; prints a table.
 	@scripts/bench-recovery
