@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::Attributes;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::MountedFs;
@@ -29,6 +30,8 @@ pub(crate) struct Lineage {
     generations: OnceLock<BTreeMap<InodeId, u64>>,
     /// The inodes whose names this process has given to the kernel before `untracked_until_ns`.
     looked_up: Mutex<BTreeSet<InodeId>>,
+    /// The inodes for which the kernel may still have pages from before the crash.
+    stale_pages: Mutex<BTreeSet<InodeId>>,
 }
 
 impl Lineage {
@@ -36,16 +39,10 @@ impl Lineage {
         handle < self.first_handle
     }
 
-    fn looked_up(&self) -> MutexGuard<'_, BTreeSet<InodeId>> {
-        self.looked_up
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the generation for a reply that names the inode.
     pub(crate) fn note_lookup(&self, inode: InodeId) -> u64 {
         if self.has_untracked_caches() {
-            self.looked_up().insert(inode);
+            lock(&self.looked_up).insert(inode);
         }
         self.generation(inode)
     }
@@ -60,6 +57,10 @@ impl Lineage {
     pub(super) fn has_untracked_caches(&self) -> bool {
         self.untracked_until_ns != 0 && monotonic_ns() < self.untracked_until_ns
     }
+}
+
+fn lock(inodes: &Mutex<BTreeSet<InodeId>>) -> MutexGuard<'_, BTreeSet<InodeId>> {
+    inodes.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// All processes of a machine share this clock.
@@ -83,6 +84,7 @@ impl MountedFs {
             ..ErrorRecord::default()
         });
         for inode in journal.generations().into_keys() {
+            lock(&self.lineage.stale_pages).insert(inode);
             self.invalidator
                 .invalidate_soon(Invalidation::Pages { inode, from: 0 });
         }
@@ -102,10 +104,24 @@ impl MountedFs {
         Ok(())
     }
 
+    /// Like [`Self::before_reply`], for a reply that carries the inode's generation.
+    ///
+    /// No invalidation reaches the old inode once the kernel has replaced it, so its maps would
+    /// accept writes that are never stored. Other replies must not wait here: a truncation blocks
+    /// the write-back that the invalidation needs.
+    pub(crate) async fn before_entry_reply(&self, attributes: &Attributes) {
+        let (inode, stale) = (InodeId(attributes.inode), &self.lineage.stale_pages);
+        if self.lineage.generation(inode) != 0 && lock(stale).contains(&inode) {
+            Box::pin(self.invalidator.invalidate_pages(inode, 0)).await;
+            lock(stale).remove(&inode);
+        }
+        self.before_reply(attributes).await;
+    }
+
     /// Keeps an open from relying on what the kernel cached before the crash.
     pub(super) async fn revalidate_after_crash(&self, inode: InodeId) -> Outcome<()> {
         let is_suspect =
-            self.lineage.generation(inode) != 0 || !self.lineage.looked_up().contains(&inode);
+            self.lineage.generation(inode) != 0 || !lock(&self.lineage.looked_up).contains(&inode);
         if is_suspect && self.inodes.is_first_stale_open(inode, Thread::current()) {
             // The kernel repeats the lookup, and so learns of a new generation or a rename.
             return Err(Errno::ESTALE);

@@ -168,7 +168,7 @@ impl Filesystem for Adapter {
         let answered = async move {
             let found = fs.lookup(inode_id(parent), name.as_bytes()).await;
             if let Ok(attributes) = &found {
-                fs.before_reply(attributes).await;
+                fs.before_entry_reply(attributes).await;
             }
             reply_lookup(reply, &fs, asked, (parent, &name), found);
         };

@@ -44,7 +44,7 @@ impl Adapter {
         let answered = async move {
             match work.await {
                 Ok(attributes) => {
-                    fs.before_reply(&attributes).await;
+                    fs.before_entry_reply(&attributes).await;
                     let answer = fs.tracker.change_guard(asked);
                     reply_entry(reply, &fs, &answer, (parent, &name), &attributes);
                 }
@@ -204,7 +204,7 @@ pub(super) async fn with_attributes(
         };
     }
     for attributes in entries.iter().filter_map(|entry| entry.attributes.as_ref()) {
-        fs.before_reply(attributes).await;
+        fs.before_entry_reply(attributes).await;
     }
     Ok(entries)
 }

@@ -131,6 +131,29 @@ class Cases(Rig):
             self.complete(new, path="/volume/file")
             new.run("os.truncate('file', 0)")
 
+    def test_after_a_crash_no_lookup_leaves_an_old_map_writable(self) -> None:
+        self.up()
+        self.hold()
+        mount = self.mount(self.holder_flag)
+        lookups = {"listing": "os.listdir()", "open": "open('199').close()", "link": "os.link('199', 'new')"}
+        for name, lookup in lookups.items():
+            (self.top / name).mkdir()
+            old, new = (Program(self, self.top / name) for _ in range(2))
+            old.run("files = [os.open(str(n), os.O_RDWR | os.O_CREAT) for n in range(200)]")
+            old.run("for f in files: os.ftruncate(f, 1 << 16)")
+            old.run("for f in files: os.fsync(f)")
+            # Dirty pages are slow to invalidate, so the lookup is ready before the last file's turn.
+            old.run("maps = [mmap.mmap(f, 0) for f in files]; [m.write(b'x' * len(m)) for m in maps]")
+            mount.kill()
+            mount.wait(60)
+            new.begin(lookup)
+            mount = self.mount(self.holder_flag)
+            self.assertEqual(new.result(), "ok")
+            new.run("open('199').close()")
+            # A system call gets EFAULT where a store would get SIGBUS.
+            with self.subTest(name):
+                old.run("os.readv(os.open('/dev/zero', os.O_RDONLY), maps[-1:])", "EFAULT")
+
     def test_a_recovery_reports_lost_changes_and_distrusts_cached_names(self) -> None:
         cluster = self.up()
         self.hold()

@@ -35,6 +35,7 @@ cases! {
     fifty_takeovers_cause_no_error,
     the_successor_invalidates_what_the_kernel_has_cached,
     after_a_crash_old_descriptors_fail_and_bind_mounts_work,
+    after_a_crash_no_lookup_leaves_an_old_map_writable,
     a_process_that_is_killed_during_an_invalidation_exits,
     a_restarted_holder_keeps_open_files_between_two_processes,
     without_its_holder_a_stopped_process_commits_and_does_not_unmount,
