@@ -2,6 +2,7 @@
 //! headers, and time without progress.
 
 mod heads;
+mod request_body;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,6 +37,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::heads::bounded_head;
 use self::heads::{Answers, last_words};
+use self::request_body::CloseFlag;
 use crate::error::GatewayError;
 use crate::metrics::Metrics;
 
@@ -232,9 +234,13 @@ impl Service<Request<Incoming>> for From {
             error
         };
         let held = |body: Body| Body::new(body.map_err(holding));
+        let close = CloseFlag::default();
         self.inner
-            .call(request)
-            .map_ok(|answer| answer.map(held))
+            .call(request.map(|body| close.watch(body)))
+            .map_ok(move |mut answer| {
+                close.announce(answer.headers_mut());
+                answer.map(held)
+            })
             .boxed()
     }
 }

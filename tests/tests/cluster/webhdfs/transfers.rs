@@ -560,6 +560,23 @@ async fn who_may_not_write_hears_it_before_sending() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_response_that_leaves_the_body_unread_announces_the_close() {
+    let cluster = MiniCluster::start(options()).await.unwrap();
+    let address = cluster.datanode_http(0).unwrap().to_string();
+    let append = "/webhdfs/v1/missing?op=APPEND&namenoderpcaddress=x&user.name=root";
+    for (target, expect) in [(append, "Expect: 100-continue\r\n"), ("/healthz", "")] {
+        let mut stream = cairn_protocol::net::connect(&address).await.unwrap();
+        let head =
+            format!("POST {target} HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n{expect}\r\n");
+        stream.write_all(head.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 4"), "{response}");
+        assert!(response.contains("connection: close\r\n"), "{response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_stall_hold_nobody_up() {
     let cluster = MiniCluster::start(options()).await.unwrap();
     let address = cluster.datanode_http(0).unwrap();

@@ -59,6 +59,7 @@ scenarios! {
     multipart::checksums_of_parts_are_combined(SMALL);
     multipart::ten_thousand_parts_complete(SMALL);
     multipart::parts_that_are_resent_do_not_break_a_completion(SMALL);
+    multipart::a_part_that_is_refused_before_its_body_announces_the_close(SMALL);
     multipart::a_completion_survives_its_gateway(REPLICATED);
     signing::every_kind_of_body_is_decoded_and_verified(SMALL);
     signing::every_kind_of_body_is_decoded_and_verified_over_https(SECURE);

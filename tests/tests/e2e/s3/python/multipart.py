@@ -8,6 +8,7 @@ import time
 import zlib
 from functools import partial
 
+from raw import signed, start
 from support import (
     BUCKET,
     MIB,
@@ -157,6 +158,17 @@ def parts_that_are_resent_do_not_break_a_completion():
         parts = [upload.copy(1), upload.send(2, b"last")]
         together([partial(resend, upload)] * 3 + [partial(upload.complete, parts)] * 2)
         assert get(s3, "k") == PART + b"last"
+
+
+def a_part_that_is_refused_before_its_body_announces_the_close():
+    s3 = client()
+    upload = Upload(s3, "k")
+    target = f"/{BUCKET}/k?partNumber=1&uploadId={upload.where['UploadId']}"
+    accepted = start(*signed("PUT", target, b"part", expect="100-continue")).getresponse()
+    assert (accepted.status, accepted.will_close) == (200, False)
+    s3.abort_multipart_upload(**upload.where)
+    refused = start(*signed("PUT", target, content_length=4, expect="100-continue")).getresponse()
+    assert (refused.status, refused.will_close) == (404, True)
 
 
 def a_completion_survives_its_gateway():
