@@ -6,7 +6,7 @@
 mod target;
 
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -20,7 +20,9 @@ use bytes::Bytes;
 use cairn_client::{Attributes, InodeKind, file_time};
 use cairn_daemon::blocking;
 use futures::{StreamExt, TryStreamExt, stream};
-use rustix::fs::{FileType, Mode, OFlags, llistxattr};
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, StatxFlags, StatxTimestamp, llistxattr, makedev, statx,
+};
 use rustix::io::Errno;
 
 use super::tree::{Directory, Entry, ITSELF, Listing, Pieces, Xattrs};
@@ -88,9 +90,8 @@ impl LocalDirectory {
             &self.path(&entry.name),
             flags | OFlags::NOFOLLOW | OFlags::NONBLOCK,
         )?;
-        let now = file.metadata()?;
-        let is_same = (now.dev(), now.ino(), kind(&now))
-            == (entry.device, entry.attributes.inode, entry.kind());
+        let now = describe(b"", &file)?;
+        let is_same = (now.id(), now.kind()) == (entry.id(), entry.kind());
         ensure!(is_same, "another program has replaced it meanwhile");
         Ok(file)
     }
@@ -110,9 +111,8 @@ impl LocalDirectory {
     /// Blocks.
     fn examine(&self, name: &[u8]) -> io::Result<Option<Entry>> {
         let path = self.path(name);
-        let examined = fs::symlink_metadata(&path).and_then(|metadata| {
-            let mut entry = describe(name, &metadata);
-            if metadata.is_symlink() {
+        let examined = describe_at(&self.directory, name).and_then(|mut entry| {
+            if entry.kind() == InodeKind::Symlink {
                 entry.attributes.symlink_target = fs::read_link(&path)?.into_os_string().into_vec();
             }
             let mut names = [0; SELINUX_LABEL.len() + 1];
@@ -143,46 +143,58 @@ impl LocalDirectory {
     }
 }
 
-fn kind(metadata: &Metadata) -> InodeKind {
-    let file_type = FileType::from_raw_mode(metadata.mode());
-    let known = KINDS.iter().find(|(it, _)| *it == file_type);
-    known.map_or(InodeKind::Unspecified, |(_, kind)| *kind)
+/// Describes an open file under a name. Blocks.
+fn describe(name: &[u8], file: &File) -> io::Result<Entry> {
+    Ok(Entry {
+        name: name.to_vec(),
+        ..describe_at(file, b"")?
+    })
 }
 
-fn describe(name: &[u8], metadata: &Metadata) -> Entry {
-    let time = |seconds: i64, rest: i64| {
-        file_time::encode_clamped(i128::from(seconds) * 1_000_000_000 + i128::from(rest))
+/// Describes a name in `base`, or with an empty name `base` itself. This saves the kernel the walk
+/// through `/proc`. Blocks.
+fn describe_at(base: &File, name: &[u8]) -> io::Result<Entry> {
+    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH;
+    let status = statx(base, name, flags, StatxFlags::BASIC_STATS)?;
+    let time = |it: StatxTimestamp| {
+        file_time::encode_clamped(i128::from(it.tv_sec) * 1_000_000_000 + i128::from(it.tv_nsec))
     };
     // No call reports a file system's precision. It shows in the ctime, which no program can set.
-    let divides =
-        |unit: &i64| metadata.ctime_nsec() % unit == 0 && metadata.mtime_nsec() % unit == 0;
+    let nanoseconds = [status.stx_ctime.tv_nsec, status.stx_mtime.tv_nsec];
     let unit = [1_000_000_000, 10_000_000, 1_000_000, 1000, 100]
         .into_iter()
-        .find(divides);
-    let is_device = matches!(
-        kind(metadata),
-        InodeKind::CharDevice | InodeKind::BlockDevice
-    );
-    Entry {
+        .find(|&unit| nanoseconds.iter().all(|it| it.is_multiple_of(unit)));
+    let mode = u32::from(status.stx_mode);
+    let known = KINDS
+        .iter()
+        .find(|(it, _)| *it == FileType::from_raw_mode(mode));
+    let kind = known.map_or(InodeKind::Unspecified, |(_, kind)| *kind);
+    let rdev = match kind {
+        InodeKind::CharDevice | InodeKind::BlockDevice => {
+            makedev(status.stx_rdev_major, status.stx_rdev_minor)
+        }
+        _ => 0,
+    };
+    Ok(Entry {
         name: name.to_vec(),
         attributes: Attributes {
-            inode: metadata.ino(),
-            kind: kind(metadata).into(),
-            mode: metadata.mode() & 0o7777,
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-            nlink: u32::try_from(metadata.nlink()).unwrap_or(u32::MAX),
-            size: metadata.len(),
-            atime_ns: time(metadata.atime(), metadata.atime_nsec()),
-            mtime_ns: time(metadata.mtime(), metadata.mtime_nsec()),
-            version: time(metadata.ctime(), metadata.ctime_nsec()),
-            rdev: if is_device { metadata.rdev() } else { 0 },
+            inode: status.stx_ino,
+            kind: kind.into(),
+            mode: mode & 0o7777,
+            uid: status.stx_uid,
+            gid: status.stx_gid,
+            nlink: status.stx_nlink,
+            size: status.stx_size,
+            atime_ns: time(status.stx_atime),
+            mtime_ns: time(status.stx_mtime),
+            version: time(status.stx_ctime),
+            rdev,
             ..Attributes::default()
         },
-        device: metadata.dev(),
+        device: makedev(status.stx_dev_major, status.stx_dev_minor),
         may_have_xattrs: true,
-        time_unit_ns: unit.unwrap_or(1) as u32,
-    }
+        time_unit_ns: unit.unwrap_or(1),
+    })
 }
 
 #[async_trait]
@@ -214,7 +226,7 @@ impl Directory for LocalDirectory {
     async fn stat(&self, name: &[u8]) -> Result<Option<Entry>> {
         let name = name.to_vec();
         self.with(move |it| match name.as_slice() {
-            ITSELF => Ok(Some(describe(ITSELF, &it.directory.metadata()?))),
+            ITSELF => Ok(Some(describe(ITSELF, &it.directory)?)),
             name => Ok(it.examine(name)?),
         })
         .await
@@ -264,8 +276,7 @@ impl Directory for LocalDirectory {
             );
             let mut content = Vec::with_capacity(size as usize + 1);
             (&file).take(size + 1).read_to_end(&mut content)?;
-            let is_unchanged =
-                describe(b"", &file.metadata()?).fingerprint() == entry.fingerprint();
+            let is_unchanged = describe(b"", &file)?.fingerprint() == entry.fingerprint();
             Ok(is_unchanged.then(|| content.into()))
         })
         .await

@@ -46,7 +46,7 @@ impl LocalDirectory {
             )
             .map_err(io::Error::from)?;
         }
-        Ok(describe(&entry.name, &file.metadata()?))
+        Ok(describe(&entry.name, &file)?)
     }
 
     /// Blocks.
@@ -60,7 +60,7 @@ impl LocalDirectory {
             bail!("another `dfs sync` is copying this file");
         }
         file.seek(SeekFrom::Start(staging.offset))?;
-        let staged = describe(&staging.name, &file.metadata()?);
+        let staged = describe(&staging.name, &file)?;
         Ok((file, staged))
     }
 }
