@@ -14,7 +14,7 @@ use crate::quantity;
 use crate::session::{Ending, Usage, complain};
 use crate::sync::endpoint::{self, Endpoint};
 use crate::sync::exclude::{Excludes, Pattern};
-use crate::sync::location::Location;
+use crate::sync::location::{Destination, Location};
 use crate::sync::report::{Format, Report};
 use crate::sync::{Deletion, Options, Run};
 
@@ -36,8 +36,8 @@ pub(crate) struct SyncCommand {
     #[arg(value_parser = Location::parser())]
     source: Location,
     /// The copy. It is created if it is missing, with the directories above it.
-    #[arg(value_parser = Location::parser())]
-    target: Location,
+    #[arg(value_parser = Destination::parser())]
+    target: Destination,
     /// Delete what the source does not have. This comes last, and only if nothing has failed.
     #[arg(long)]
     delete: bool,
@@ -79,7 +79,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
 
 impl SyncCommand {
     pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
-        if matches!(self.target, Location::Hdfs { .. }) {
+        if matches!(self.target.location, Location::Hdfs { .. }) {
             return Usage::error(
                 "hdfs:// can only be the source; write a cluster's path as cairn:/PATH",
             );
@@ -92,7 +92,7 @@ impl SyncCommand {
             let source = Endpoint::connect(global, self.source.clone()).await?;
             anyhow::Ok((
                 source,
-                Endpoint::connect(global, self.target.clone()).await?,
+                Endpoint::connect(global, self.target.location.clone()).await?,
             ))
         };
         let (source, target) = match unless_interrupted(connecting).await {
@@ -112,6 +112,17 @@ impl SyncCommand {
     }
 
     async fn sync(&self, source: &Endpoint, target: &Endpoint) -> anyhow::Result<Ending> {
+        if self.target.names_directory && source.is_file() {
+            return Usage::error(
+                "the target names a directory, but the source is not one: add the name of the copy",
+            );
+        }
+        for top in [source, target].into_iter().flat_map(Endpoint::spellings) {
+            let mut patterns = self.exclude.iter();
+            if let Err(cause) = patterns.try_for_each(|it| it.check_relative_to(&top)) {
+                return Usage::error(cause);
+            }
+        }
         let roots = endpoint::open(source, target, self.dry_run).await?;
         let excludes = Excludes(self.exclude.clone());
         if self.delete && !self.allow_empty {
@@ -134,7 +145,7 @@ impl SyncCommand {
             (true, false) => Format::Text,
             (true, true) => Format::Json,
         };
-        let (from, to) = (self.source.to_string(), self.target.to_string());
+        let (from, to) = (self.source.to_string(), self.target.location.to_string());
         let report = Arc::new(Report::new(from, to, format, self.quiet || self.dry_run));
         let owners = Arc::new(endpoint::owners(source, target, self.dry_run));
         Run::new(roots, options, owners, report.clone(), None)

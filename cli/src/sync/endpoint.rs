@@ -134,6 +134,25 @@ impl Endpoint {
         }
     }
 
+    /// Whether it exists and is not a directory.
+    pub(crate) fn is_file(&self) -> bool {
+        self.is_directory == Some(false)
+    }
+
+    /// Its path without symbolic links, as it was typed, and as an absolute path.
+    pub(crate) fn spellings(&self) -> Vec<PathBuf> {
+        let mut paths = vec![local(&self.path)];
+        match &self.location {
+            Location::Local(typed) => {
+                paths.push(typed.clone());
+                paths.extend(std::path::absolute(typed));
+            }
+            Location::Cluster(typed) => paths.push(local(&typed.path)),
+            Location::Hdfs { .. } => {}
+        }
+        paths
+    }
+
     fn fail<T>(&self, result: Result<T>) -> Result<T> {
         result.map_err(|error| named(&self.location, &error))
     }

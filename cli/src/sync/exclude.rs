@@ -5,17 +5,27 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use globset::{GlobBuilder, GlobMatcher};
 
+const RELATIVE: &str = "a pattern starts at the top of the tree";
+/// Beginnings of a location, which would match nothing as a pattern.
+const LOCATIONS: [&str; 4] = ["file:", "cairn:", "hdfs:", "~/"];
+
 #[derive(Clone, Debug)]
 pub(crate) struct Pattern {
+    typed: String,
     glob: GlobMatcher,
     is_for_directories: bool,
 }
 
 impl Pattern {
     pub(crate) fn parse(typed: &str) -> Result<Self, String> {
+        let lowercase = typed.to_ascii_lowercase();
+        if let Some(start) = LOCATIONS.iter().find(|it| lowercase.starts_with(**it)) {
+            return Err(format!("{RELATIVE}, as in `/logs`, and not with `{start}`"));
+        }
         let names = typed.split('/').filter(|name| !matches!(*name, "" | "."));
         let names: Vec<_> = names.collect();
         if names.is_empty() || names.contains(&"..") {
@@ -35,9 +45,29 @@ impl Pattern {
             .build()
             .map_err(|error| error.kind().to_string())?;
         Ok(Self {
+            typed: typed.to_owned(),
             glob: glob.compile_matcher(),
             is_for_directories: typed.ends_with('/'),
         })
+    }
+
+    /// Refuses a pattern that begins with the path of a tree. It would miss the names that it was
+    /// meant for, and `--delete` would remove them.
+    pub(crate) fn check_relative_to(&self, top: &Path) -> Result<(), String> {
+        let [pattern, top] =
+            [Path::new(&self.typed), top].map(|it| it.strip_prefix(".").unwrap_or(it));
+        let rest = pattern.strip_prefix(top).ok();
+        let (Some(rest), Some(name)) =
+            (rest.filter(|it| it.file_name().is_some()), top.file_name())
+        else {
+            return Ok(());
+        };
+        Err(format!(
+            "--exclude {:?} begins with the path of the source or target, but {RELATIVE}: write {:?}. If the tree has that path inside it too, put one name in braces: {{{}}}",
+            self.typed,
+            Path::new("/").join(rest),
+            name.to_string_lossy().escape_debug(),
+        ))
     }
 }
 
@@ -86,8 +116,28 @@ mod tests {
             assert_eq!(matches(pattern, path, false), expected, "{pattern}");
         }
         assert!(matches("b/", b"a/b", true));
-        for bad in ["", "/", ".", "../a", "[", "a**"] {
+        for bad in ["", "/", ".", "../a", "[", "a**", "~/a", "Cairn:/a"] {
             assert!(Pattern::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn only_a_pattern_below_the_path_of_a_tree_is_refused() {
+        for (pattern, top, is_accepted) in [
+            ("/srv/data/logs", "/srv/data/", false),
+            ("/srv//data/*.tmp", "/srv/data", false),
+            ("data/logs/", "./data", false),
+            ("./data/logs", "data", false),
+            ("/srv/database/logs", "/srv/data", true),
+            ("/srv/{data}/logs", "/srv/data", true),
+            ("/logs/", "/logs", true),
+            ("/logs/old", "/", true),
+            ("./logs/old", ".", true),
+        ] {
+            let checked = Pattern::parse(pattern)
+                .unwrap()
+                .check_relative_to(top.as_ref());
+            assert_eq!(checked.is_ok(), is_accepted, "{pattern} in {top}");
         }
     }
 

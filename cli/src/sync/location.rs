@@ -29,6 +29,26 @@ pub(crate) enum Location {
     Hdfs { authority: String, path: String },
 }
 
+/// The target of `dfs sync`.
+#[derive(Clone, Debug)]
+pub(crate) struct Destination {
+    pub(crate) location: Location,
+    /// It was typed with a trailing slash, so it cannot be the name of a file.
+    pub(crate) names_directory: bool,
+}
+
+impl Destination {
+    pub(crate) fn parser() -> impl TypedValueParser<Value = Self> {
+        OsStringValueParser::new().try_map(|typed: OsString| {
+            let typed = typed.as_bytes();
+            Location::parse(typed).map(|location| Self {
+                location,
+                names_directory: typed.ends_with(b"/") || typed.ends_with(b"/."),
+            })
+        })
+    }
+}
+
 impl Location {
     pub(crate) fn parser() -> impl TypedValueParser<Value = Self> {
         OsStringValueParser::new().try_map(|typed: OsString| Self::parse(typed.as_bytes()))

@@ -193,6 +193,20 @@ class Mirror(Pair):
         (kept,) = (it for it in self.target.snapshots() if it.startswith("diverged-"))
         self.assertEqual(self.target.cluster.dfs("cat", f"/data/.snapshot/{kept}/sub/file"), "diverged")
 
+    def test_a_failback_without_a_base_leaves_no_stale_snapshot_to_promote(self):
+        write(self.pair() / "file", b"stale")
+        name = self.round()["snapshot"]
+        dfs("mirror", "promote", self.target.url)
+        self.swap()
+        self.source.cluster.dfs("snapshot", "rm", "/data", name)
+        write(self.source.top / "file", os.urandom(8 * MIB))
+        dfs("mirror", "demote", self.target.url)
+        self.target.cluster.dfs("quota", "set", "--space", "1MiB", "/data")
+        refused("quota", *self.command(), "--discard")
+        refused("no complete copy", "mirror", "promote", self.target.url)
+        self.target.cluster.dfs("quota", "set", "--space", "1GiB", "/data")
+        self.round()
+
     def test_a_restored_source_has_not_diverged(self):
         top = self.pair()
         fill(top)

@@ -154,6 +154,27 @@ class Sync(Case):
         for top in (WORK / "t", self.back):
             self.assertEqual(set(describe(top)), {".", "stays", "old", "old/a.tmp", "logs", "logs/d"})
 
+    def test_an_exclusion_with_the_path_of_a_tree_is_refused(self):
+        for name in ("stays", "logs/old", "t/logs/old"):
+            write(self.source / name, b"x")
+        dfs(*self.up)
+        for name in ("logs", "t"):
+            remove(self.source / name)
+        (WORK / "alias").symlink_to(self.source)
+        command = ["sync", "file:alias/", "cairn://a/t", "--delete"]
+        for top in (self.source, WORK / "alias", "alias", "./alias", "~/source", "/t", "cairn://a/t"):
+            refused("top of the tree", *command, f"--exclude={top}/logs", cwd=WORK)
+        dfs(*command, "--exclude=/logs", "--exclude=/{t}/logs", cwd=WORK)
+        self.assertEqual(self.a.dfs("cat", "/t/logs/old", "/t/t/logs/old"), "xx")
+
+    def test_a_file_is_not_copied_to_a_name_that_ends_in_a_slash(self):
+        write(self.source / "file", b"new")
+        write(self.copy, b"old")
+        for target in ("cairn://a/new/", "cairn://a/t/", f"file:{self.back}/", f"file:{self.back}/."):
+            refused("add the name of the copy", "sync", f"file:{self.source}/file", target)
+        self.assertEqual((self.a.dfs("ls", "/"), self.a.dfs("cat", "/t")), ("t\n", "old"))
+        self.assertFalse(self.back.exists())
+
     def test_a_user_updates_read_only_directories_below_a_default_acl(self):
         write(self.source / "read-only/file", b"old")
         write(self.source / "read-only/gone/file", b"old")
