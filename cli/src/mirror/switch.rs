@@ -189,7 +189,7 @@ async fn flush_mounts(site: &Site, is_forced: bool) -> Result<()> {
     );
     ensure!(
         is_forced,
-        "{} is still writable: {cause}. Try again when each responds, or give those changes up with --force",
+        "{} is still writable: {cause}. Try again when each responds and the cluster can store them, or give those changes up with --force",
         site.path
     );
     complain(cause);

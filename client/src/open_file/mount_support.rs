@@ -115,6 +115,12 @@ impl OpenFile {
         self.handle.has_unreported_loss()
     }
 
+    /// Whether the file has dirty bytes, and the last attempt to commit has failed.
+    #[doc(hidden)]
+    pub fn is_retrying(&self) -> bool {
+        lock(&self.inner().state).is_retrying()
+    }
+
     /// Tries to commit all earlier writes, as [`OpenFile::flush`] does, but leaves errors for the
     /// next flush to report. Cancel-safe.
     #[doc(hidden)]

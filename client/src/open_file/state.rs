@@ -553,6 +553,11 @@ impl State {
         is_first
     }
 
+    /// Only a commit resets the pause.
+    pub(super) fn is_retrying(&self) -> bool {
+        self.is_dirty() && self.retry_pause > RETRY_PAUSE_MIN
+    }
+
     pub(super) fn failed_version(&self) -> u64 {
         self.failed_version.unwrap_or(0)
     }

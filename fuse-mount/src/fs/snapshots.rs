@@ -30,7 +30,8 @@ impl MountedFs {
                 stream::iter(dirty)
                     .for_each_concurrent(FILES_MAX, |file| async move { file.try_commit().await })
                     .await;
-                let is_stored = self.store_closed().await.is_ok();
+                let is_stored = self.store_closed().await.is_ok()
+                    && !self.inodes.files().iter().any(|file| file.is_retrying());
                 self.write_behind.wait_all_flushed().await;
                 // The demotion of a mirror relies on the confirmation.
                 is_stored && self.client.confirm_flush(index).await.is_ok()

@@ -163,6 +163,22 @@ class Mirror(Pair):
             os.fsync(file.fileno())
         self.assertEqual(a.dfs("ls", "-lR", "/data"), before)
 
+    def test_a_mount_that_cannot_store_an_open_file_stops_a_demotion(self):
+        a = Cluster("a", "--port=9100")
+        log = self.pair(a) / "log"
+        a.dfs("touch", "/data/log")
+        a.dfs("setrep", "3", "/data/log")
+        # Each child of this process would close the file, so another process keeps it open.
+        writer = subprocess.Popen(["tee", log], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0)
+        writer.stdin.write(b"buffered")
+        eventually(lambda: log.exists() and log.stat().st_size)
+        self.assertEqual(a.dfs("cat", "/data/log"), "")
+        refused("did not confirm", "mirror", "demote", self.source.url)
+        a.kill()
+        a = Cluster("a", "--port=9100", "--datanodes=3")
+        eventually(lambda: attempt("mirror", "demote", self.source.url).returncode == 0)
+        self.assertEqual(a.dfs("cat", "/data/log"), "buffered")
+
     def test_the_target_keeps_its_own_settings(self):
         b = Cluster("b", "--datanodes=3")
         write(self.pair(b=b) / "sub/file", b"x")

@@ -62,6 +62,7 @@ cases! {
     s3_cannot_change_a_mirrored_bucket,
     a_planned_switch_loses_nothing,
     a_silent_mount_stops_a_demotion,
+    a_mount_that_cannot_store_an_open_file_stops_a_demotion,
     the_target_keeps_its_own_settings,
     a_failback_stops_at_diverged_files_and_keeps_them,
     a_failback_without_a_base_leaves_no_stale_snapshot_to_promote,
