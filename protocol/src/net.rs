@@ -3,6 +3,8 @@
 //! Nagle's algorithm is off on every connection: frames that belong together are already gathered into one write.
 //! A [`Stream`] is such a connection in the clear or under TLS; [`Tls`] is what a process shows and whom it trusts.
 
+#[doc(hidden)]
+pub mod lookup_gate;
 #[cfg(not(cairn_sim))]
 mod race;
 #[cfg(not(cairn_sim))]

@@ -55,6 +55,7 @@ class Connection:
 # Keys begin with the process id, so a forked child uses no connection or lock of its parent.
 _connections: dict[tuple[int, Options], Connection] = {}
 _locks: dict[tuple[int, Options], threading.Lock] = {}
+os.register_at_fork(before=_native.pause_lookups, after_in_parent=_native.resume_lookups)
 
 
 def shared_client(options: Options) -> _native.Client:

@@ -18,8 +18,19 @@ mod runtime;
 mod settings;
 mod writer;
 
+use cairn_client::protocol::net::lookup_gate;
 use pyo3::types::{PyModule, PyModuleMethods};
-use pyo3::{Bound, PyResult, pymodule};
+use pyo3::{Bound, PyResult, pyfunction, pymodule, wrap_pyfunction};
+
+#[pyfunction]
+fn pause_lookups() {
+    lookup_gate::pause();
+}
+
+#[pyfunction]
+fn resume_lookups() {
+    lookup_gate::resume();
+}
 
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
@@ -30,6 +41,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         "OutcomeUnknown",
         module.py().get_type::<error::OutcomeUnknown>(),
     )?;
+    module.add_function(wrap_pyfunction!(pause_lookups, module)?)?;
+    module.add_function(wrap_pyfunction!(resume_lookups, module)?)?;
     module.add_class::<settings::Settings>()?;
     module.add_class::<client::Client>()?;
     module.add_class::<reader::Reader>()?;

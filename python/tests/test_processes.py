@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -72,6 +73,22 @@ def fork_while_reading(path):
 
 def test_500_forks_while_threads_read(path):
     run(fork_while_reading, path)
+
+
+def fork_around_first_lookups(path):
+    def fork_after(seconds):
+        fs = by_name()
+        threading.Thread(target=fs.exists, args=[path], daemon=True).start()
+        time.sleep(seconds)
+        in_child(lambda: fs.exists(path))
+        return fs.exists(path)
+
+    for step in range(200):
+        in_child(partial(fork_after, step * 15e-6))
+
+
+def test_a_child_inherits_no_lock_of_a_lookup(path):
+    run(fork_around_first_lookups, path)
 
 
 def fork_during_lookup(path):

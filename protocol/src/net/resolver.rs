@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use super::lookup_gate;
 use crate::per_process::PerProcess;
 
 /// How long an answer is used without a new lookup. `getaddrinfo` does not return the record's TTL.
@@ -43,7 +44,7 @@ fn start_thread(lookup: Lookup) {
     let started = thread::Builder::new()
         .name("resolver".to_owned())
         .spawn(move || {
-            let answer = (running.name.as_str(), 0).to_socket_addrs();
+            let answer = lookup_gate::pass(|| (running.name.as_str(), 0).to_socket_addrs());
             running.finish(answer.map(Iterator::collect));
         });
     if let Err(error) = started {
