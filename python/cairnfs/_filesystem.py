@@ -74,12 +74,14 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
             )
         if cluster is not None and not cluster:
             raise ValueError("cluster is empty: write host:port, or leave the option out")
+        if auto_mkdir not in (True, False):
+            raise TypeError(f"auto_mkdir must be True or False, not {auto_mkdir!r}")
         super().__init__()
         namenodes = tuple(cluster.split(",") if isinstance(cluster, str) else cluster or ())
         self._options = Options(
             namenodes, _local(ca), _local(token_file), _local(certificate), _local(key), timeout
         )
-        self.auto_mkdir = auto_mkdir
+        self.auto_mkdir = bool(auto_mkdir)
 
     @property
     def _client(self) -> _native.Client:

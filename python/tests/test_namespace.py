@@ -39,6 +39,7 @@ def test_errors_have_an_errno_and_a_filename(fs, top, method, name, number):
         ({"cluster": ""}, "empty"),
         ({"clutser": "x"}, "clutser"),
         ({"timeout": float("nan")}, "timeout"),
+        ({"auto_mkdir": "false"}, "auto_mkdir"),
         ({"ca": "/no/ca.pem"}, "/no/ca.pem"),
         ({"key": "k"}, "together"),
     ],

@@ -1,6 +1,7 @@
 """Forks, threads and exits. A scenario runs in an interpreter of its own, with this file as its script."""
 
 import errno
+import faulthandler
 import gc
 import multiprocessing
 import os
@@ -27,11 +28,16 @@ def run(scenario, *arguments, **variables):
     assert done.returncode == 0 and not done.stderr, done.stderr
 
 
-def in_child(work, leave=os._exit):
+def start_child(work, leave=os._exit):
     if (child := os.fork()) == 0:
+        faulthandler.register(signal.SIGALRM, chain=True)
         signal.alarm(120)
         leave(0 if work() else 1)
-    assert os.waitpid(child, 0)[1] == 0
+    return child
+
+
+def in_child(work, leave=os._exit):
+    assert os.waitpid(start_child(work, leave), 0)[1] == 0
 
 
 @contextmanager
@@ -89,6 +95,34 @@ def fork_around_first_lookups(path):
 
 def test_a_child_inherits_no_lock_of_a_lookup(path):
     run(fork_around_first_lookups, path)
+
+
+def fork_during_first_call(path, name):
+    fs = CairnFileSystem()
+    call = {
+        "info": lambda: fs.info(path)["size"] == len(DATA),
+        "read": lambda: fs.cat_file(path, 0, 5000) == DATA[:5000],
+        "mistyped": lambda: pytest.raises(TypeError, fs.chmod, path, "rw"),
+    }[name]
+
+    def fork_repeatedly():
+        assert fs._client.session == 0
+        thread, children = threading.Thread(target=call), []
+        thread.start()
+        while thread.is_alive() and len(children) < 30:
+            children.append(start_child(call))
+        thread.join()
+        return all(os.waitpid(child, 0)[1] == 0 for child in children)
+
+    # The forking thread gets the GIL nearly whenever the calling thread releases it.
+    sys.setswitchinterval(1e-6)
+    for _ in range(200):
+        in_child(fork_repeatedly)
+
+
+@pytest.mark.parametrize("name", ["info", "read", "mistyped"])
+def test_a_child_inherits_no_half_initialized_static(path, name):
+    run(fork_during_first_call, path, name)
 
 
 def fork_during_lookup(path):
