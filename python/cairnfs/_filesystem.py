@@ -8,6 +8,8 @@ from datetime import UTC, datetime
 from glob import has_magic
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
+# fsspec imports this in the first copy, and a child that is forked meanwhile would inherit the import's lock.
+import fsspec.implementations.local  # noqa: F401
 from fsspec import AbstractFileSystem
 from fsspec.callbacks import DEFAULT_CALLBACK, Callback
 from fsspec.compression import compr

@@ -125,6 +125,27 @@ def test_a_child_inherits_no_half_initialized_static(path, name):
     run(fork_during_first_call, path, name)
 
 
+FIRST_CALLS = """
+import sys, cairnfs
+top, local = sys.argv[1:]
+fs, loaded = cairnfs.CairnFileSystem(), set(sys.modules)
+with fs.transaction:
+    fs.write_text(f"{top}/d/a", "text")
+fs.get(f"{top}/d", local, recursive=True)
+fs.put(f"{local}/d/a", f"{top}/b")
+fs.copy(f"{top}/b", f"{top}/c")
+fs.mv(f"{top}/c", f"{top}/e")
+assert len(fs.cat(fs.glob(f"{top}/[be]"))) == 2 and fs.read_text(f"{top}/e") == "text"
+assert fs.du(top) == 12 and fs.get_mapper(top)["b"] == b"text" and list(fs.walk(top))
+fs.rm(f"{top}/d", recursive=True)
+print(sorted(sys.modules.keys() - loaded))
+"""
+
+
+def test_calls_import_no_module_whose_lock_a_child_could_inherit(top, tmp_path):
+    assert subprocess.check_output([sys.executable, "-c", FIRST_CALLS, top, tmp_path], text=True) == "[]\n"
+
+
 def fork_during_lookup(path):
     fs = by_name()
     threading.Thread(target=fs.exists, args=[path], daemon=True).start()
