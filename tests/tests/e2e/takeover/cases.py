@@ -10,7 +10,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from rig import DFS, Program, Rig, Systemd, eventually, is_mounted
+from rig import DFS, Program, Rig, Systemd, eventually, freeze, has_blocked_invalidation, is_mounted
 
 CONTAINER = "unshare --pid --fork --kill-child"
 OPEN = "f = os.open('file', os.O_RDWR | os.O_CREAT)"
@@ -161,7 +161,7 @@ class Cases(Rig):
         mount = self.mount(self.holder_flag)
         program = Program(self, self.top)
         program.run("open('file').read(); os.mkdir('d'); [os.mknod(f'd/{n}') for n in range(50)]")
-        cluster.send_signal(signal.SIGSTOP)
+        freeze(cluster)
         program.run("os.mknod('d/lost')")
         mount.kill()
         mount.wait(60)
@@ -182,11 +182,9 @@ class Cases(Rig):
         program = Program(self, self.top)
         program.run("for _ in range(20): os.stat('.'); os.stat('file'); time.sleep(0.05)")
         # The silent feed invalidates the name, whose directory the request has locked.
-        cluster.send_signal(signal.SIGSTOP)
+        freeze(cluster)
         program.begin("os.mkdir('new')")
-        threads = Path(f"/proc/{mount.pid}/task")
-        notifiers = [it / "stat" for it in threads.iterdir() if (it / "comm").read_text() == "forgets\n"]
-        eventually(lambda: any(") D " in it.read_text() for it in notifiers))
+        eventually(lambda: has_blocked_invalidation(mount.pid))
         mount.kill()
         mount.wait(60)
         self.assertEqual(program.result(), "ECONNABORTED")
@@ -195,19 +193,23 @@ class Cases(Rig):
         program.run("assert open('file').read() == 'one'")
 
     def test_a_process_that_is_killed_during_the_write_back_of_a_map_exits(self) -> None:
-        self.up()
+        cluster = self.up()
         self.hold()
+        self.dfs("put", "-", "/file", input="x" * (32 << 20))
         mount = self.mount(self.holder_flag)
-        program = self.writer(self.top)
-        program.run("os.ftruncate(f, 64 << 20); os.fsync(f); m = mmap.mmap(f, 0); m[:] = b'x' * len(m)")
-        counters = Path(f"/proc/{mount.pid}/io")
-        bytes_read = int(counters.read_text().split()[1])
+        program = Program(self, self.top)
+        program.run(f"{OPEN}; {TRY_LOCK}; m = mmap.mmap(f, 0); m.madvise(mmap.MADV_RANDOM); m[-1] = 0")
+        # The write-back waits for an earlier page, whose read fails only with the kill. It then
+        # queues a write of the dirty page, which no process serves.
+        freeze(cluster)
+        program.run("os.posix_fadvise(f, 16 << 20, 1, os.POSIX_FADV_WILLNEED)")
         program.begin("fcntl.lockf(f, fcntl.LOCK_UN)")
-        eventually(lambda: int(counters.read_text().split()[1]) > bytes_read + (1 << 18))
+        eventually(lambda: has_blocked_invalidation(mount.pid))
         mount.kill()
         mount.wait(60)
-        program.result()
+        cluster.send_signal(signal.SIGCONT)
         self.mount(self.holder_flag)
+        program.result()
         program.run("assert os.listdir() == ['file']")
 
     def test_a_restarted_holder_keeps_open_files_between_two_processes(self) -> None:
@@ -310,7 +312,7 @@ class Cases(Rig):
         self.mount()
         writer = self.writer(self.top)
         link, request = self.relay()
-        cluster.send_signal(signal.SIGSTOP)
+        freeze(cluster)
         link.send(request)
         self.refused("namenode", "--timeout=2s")
         self.assertIn(b"cannot flush", link.recv(4096))

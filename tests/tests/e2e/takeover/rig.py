@@ -10,6 +10,7 @@ import threading
 import time
 import unittest
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,20 @@ def has_exited(pid: int) -> bool:
     except OSError:
         return True
     return "State:\tZ" in status and "Threads:\t1\n" in status
+
+
+def has_blocked_invalidation(pid: int) -> bool:
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if "(forgets) D " in (thread / "stat").read_text():
+                return True
+    return False
+
+
+def freeze(process: subprocess.Popen[str]) -> None:
+    """Sends SIGSTOP, and waits until every thread has stopped."""
+    process.send_signal(signal.SIGSTOP)
+    eventually(lambda: os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOHANG))
 
 
 class Rig(unittest.TestCase):
