@@ -8,6 +8,8 @@ pub mod lookup_gate;
 #[cfg(not(cairn_sim))]
 mod race;
 #[cfg(not(cairn_sim))]
+mod reservation;
+#[cfg(not(cairn_sim))]
 mod resolver;
 mod stream;
 mod tls;
@@ -26,6 +28,8 @@ pub use turmoil::net::{
     tcp::{OwnedReadHalf, OwnedWriteHalf},
 };
 
+#[cfg(not(cairn_sim))]
+pub use reservation::PortReservation;
 #[cfg(not(cairn_sim))]
 pub use resolver::resolve;
 pub use stream::{ReadHalf, Stream, WriteHalf};

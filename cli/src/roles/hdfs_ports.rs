@@ -49,13 +49,25 @@ pub(super) async fn free_or_other(
         let is_ours = layout.addresses().any(|taken| taken == address);
         listeners.push(match net::listen(&address).await {
             Ok(listener) if !is_ours => listener,
-            _ => net::listen(&loopback(0))
-                .await
-                .context("find a free port")?,
+            _ => listen_outside(layout).await.context("find a free port")?,
         });
     }
     listeners
         .iter()
         .map(|listener| Ok(listener.local_addr()?.to_string()))
         .collect()
+}
+
+/// Listens on a free port that the layout does not use.
+async fn listen_outside(layout: &Layout) -> std::io::Result<net::TcpListener> {
+    // Rejected listeners stay open, so that the kernel offers another port.
+    let mut rejected = Vec::new();
+    loop {
+        let listener = net::listen(&loopback(0)).await?;
+        let address = listener.local_addr()?.to_string();
+        if layout.addresses().all(|taken| taken != address) {
+            return Ok(listener);
+        }
+        rejected.push(listener);
+    }
 }

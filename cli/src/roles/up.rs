@@ -17,7 +17,7 @@ use cairn_datanode::DatanodeError;
 use cairn_protocol::config;
 use cairn_protocol::messages::admin::StatusReply;
 use cairn_protocol::messages::common::Caller;
-use cairn_protocol::net::{self, Tls};
+use cairn_protocol::net::{PortReservation, Tls};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -39,14 +39,17 @@ pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
     let began = Instant::now();
     let mut held = Folder::open(&up.dir)?;
     let layout = layout(&up, &held.path).await?;
+    // Roles start one by one and may restart, so their ports stay reserved until the cluster stops.
+    let mut reservations = Vec::new();
     for address in layout.addresses() {
-        let free = net::listen(&address).await;
-        free.with_context(|| match any_still_runs(&held.path) {
+        let reservation = PortReservation::new(&address).await;
+        let reservation = reservation.with_context(|| match any_still_runs(&held.path) {
             Some(text) => format!("{address} is in use: {text}"),
             None => format!(
                 "{address} cannot be used: another program has the port; choose other ports with --port and --http, in a new directory"
             ),
         })?;
+        reservations.push(reservation);
     }
     held.keep();
     let folder = &held.path;

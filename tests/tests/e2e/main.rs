@@ -63,6 +63,7 @@ mod terminal;
 mod tools;
 mod traces;
 mod trash;
+mod up_ports;
 mod upgrade;
 mod user_names;
 mod verdicts;
