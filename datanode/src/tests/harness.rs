@@ -121,10 +121,7 @@ impl Cluster {
             shutdown.clone(),
         );
         server.spawn(async move { serving.await.unwrap() });
-        let dir = match std::env::var_os("CAIRN_BENCH_DIR") {
-            Some(path) => tempfile::tempdir_in(path).unwrap(),
-            None => tempfile::tempdir().unwrap(),
-        };
+        let dir = tempfile::tempdir().unwrap();
         let mut cluster = Self {
             namenode,
             nodes: Vec::new(),
@@ -274,16 +271,7 @@ impl Cluster {
         length: u32,
         token: Vec<u8>,
     ) -> Result<(ReadReply, Bytes), ErrorCode> {
-        Self::read_over(&self.connection(index).await, chunk, offset, length, token).await
-    }
-
-    pub(super) async fn read_over(
-        connection: &Connection,
-        chunk: u64,
-        offset: u64,
-        length: u32,
-        token: Vec<u8>,
-    ) -> Result<(ReadReply, Bytes), ErrorCode> {
+        let connection = self.connection(index).await;
         let request = ReadReplica {
             chunk,
             offset,
@@ -308,25 +296,6 @@ impl Cluster {
             .call_typed(method, &request, Bytes::new(), TIMEOUT)
             .await;
         reply.map(|(reply, _)| reply).map_err(|error| error.code())
-    }
-
-    /// Reads a whole replica in pieces of 1 MiB, several at once, and verifies them.
-    pub(super) async fn read_all(&self, index: usize, chunk: u64, len: u64, at_once: u64) {
-        let connection = self.connection(index).await;
-        let token = self.token(chunk, GrantKind::Read { offset: 0, len });
-        let lanes = (0..at_once).map(|lane| {
-            let (connection, token) = (&connection, &token);
-            async move {
-                let mut offset = lane << 20;
-                while offset < len {
-                    let read = Self::read_over(connection, chunk, offset, 1 << 20, token.clone());
-                    let (reply, bytes) = read.await.unwrap();
-                    verify(&reply, &bytes);
-                    offset += at_once << 20;
-                }
-            }
-        });
-        futures::future::join_all(lanes).await;
     }
 
     pub(super) async fn instruct_with(

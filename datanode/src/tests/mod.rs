@@ -8,5 +8,4 @@ mod ranges;
 mod reads;
 mod reports;
 mod restart;
-mod throughput;
 mod volumes;

@@ -21,7 +21,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("python", &["client"]),
     ("cli", ALL),
     ("tests", ALL),
-    ("bench/scale", &["protocol", "daemon", "namenode"]),
+    (
+        "bench",
+        &["protocol", "daemon", "client", "namenode", "datanode"],
+    ),
 ];
 
 const ALL: &[&str] = &[

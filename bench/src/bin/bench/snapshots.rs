@@ -1,4 +1,4 @@
-//! The costs of snapshots and directory totals. `bench/snapshots.py` runs these parts and compares the figures.
+//! The costs of snapshots and directory totals. `make bench-snapshots` runs these parts and compares the figures.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What the chunk store costs on a real disk, without network: `cargo run --release --example chunk_store_bench [dir]`.
+//! What the chunk store costs on a real disk, without network: `cargo run --release -p cairn-bench --bin chunk_store_bench [dir]`.
 //!
 //! Prints MiB/s (or operations/s) and CPU seconds per GiB of large appends, small appends one by one and many at once,
 //! reads, verification, syncs, and the start-up of a volume with many sealed replicas.

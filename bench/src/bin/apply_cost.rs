@@ -1,7 +1,7 @@
 //! What a namenode pays to apply the changes of names, without the log and the network: makes, renames and removes entries of
 //! one directory through the real commands, in log entries of the size that 64 callers make.
 //!
-//! `cargo run --release -p cairn-namenode --example apply_cost -- [count] [commands of an entry]`
+//! `cargo run --release -p cairn-bench --bin apply_cost -- [count] [commands of an entry]`
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Measures group commit of the Raft log alone on a real disk: proposers append 200-byte entries, one each at a time,
 //! and wait until they are durable.
 //!
-//! `cargo run --release --example raft_log_bench -- [directory] [seconds]`
+//! `cargo run --release -p cairn-bench --bin raft_log_bench -- [directory] [seconds]`
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! What calls and streams cost over loopback, with client and server in processes of their own.
 //!
-//! `cargo run --release -p cairn-protocol --example rpc_bench [seconds]` starts its own server and prints small calls per
+//! `cargo run --release -p cairn-bench --bin rpc_bench [seconds]` starts its own server and prints small calls per
 //! second, 1, 64 and 256 in flight, and the rate of a 1 GiB stream of 1 MiB frames, each with the CPU time of both processes.
 
 use std::env;

@@ -1,7 +1,7 @@
 //! How large the namenode's state is, and how fast it applies and reads: makes small files through the real commands, with
 //! the sizes, times and checksums of no pattern that real ones have, then prints bytes per file on disk, memory, rates, and how long a restart takes to the first read.
 //!
-//! `cargo run --release -p cairn-namenode --example store_size -- [files] [directory]`
+//! `cargo run --release -p cairn-bench --bin store_size -- [files] [directory]`
 
 use std::error::Error;
 use std::path::Path;

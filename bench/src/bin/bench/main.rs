@@ -1,6 +1,6 @@
 //! `make bench`: the numbers of the core, each beside the same work on the local disk. See docs/reference/performance.md.
 //!
-//! Works against a running cluster (scripts/bench starts one of separate processes) and charges the CPU time of all its
+//! Works against a running cluster (bench/run starts one of separate processes) and charges the CPU time of all its
 //! processes and of this one. Figures belong here and never into tests.
 
 mod cpu;
