@@ -42,8 +42,19 @@ pub const IDENTITY: u32 = 13;
 /// Adds mirrors, and the fence around their read-only side.
 pub const MIRRORS: u32 = 14;
 
+/// The one level that all changes of version 0.4.0 share.
+pub const V0_4: u32 = 15;
+
 /// The highest level that this software supports.
-pub const SUPPORTED: u32 = MIRRORS;
+pub const SUPPORTED: u32 = V0_4;
+
+/// The highest level whose rules are final. Tests require its recordings.
+pub const RECORDED: u32 = MIRRORS;
+
+const _: () = assert!(
+    SUPPORTED - RECORDED <= 1,
+    "record the open level before adding another"
+);
 
 /// The level that a message field stands for. Software of level 1 does not send the field.
 pub fn reported(field: u32) -> u32 {

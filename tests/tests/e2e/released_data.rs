@@ -28,7 +28,7 @@ fn unpack(level: u32) -> TempDir {
 /// One after the other, because the recorded clusters use the same ports.
 #[test]
 fn a_cluster_that_crashed_at_any_level_opens_whole_and_accepts_changes() {
-    for level in [1, 2, 3, 4, 8, 9, 10, 11, 12, 13, 14] {
+    for level in (1..=4).chain(8..=cairn_protocol::level::RECORDED) {
         open_and_change(level);
     }
 }

@@ -158,8 +158,8 @@ fn the_logs_of_level_13_replay_to_the_recorded_states() {
 }
 
 #[test]
-fn the_logs_of_level_14_replay_to_the_recorded_states() {
-    replay(14);
+fn the_logs_of_level_14_and_later_replay_to_the_recorded_states() {
+    (14..=cairn_protocol::level::RECORDED).for_each(replay);
 }
 
 fn replay(level: u32) {
