@@ -8,6 +8,7 @@ pub mod checksum;
 pub mod config;
 pub mod digest;
 pub mod error;
+pub mod extension;
 pub mod file_time;
 pub mod frame;
 pub mod ids;

@@ -1,8 +1,8 @@
 //! One program for each release, with a full literal of every struct and an exhaustive match on
 //! every enum that the library takes or returns.
 //!
-//! Never edit them. If one does not compile, the change breaks programs: give the wire a type of its
-//! own, or offer the new value through a method.
+//! Never edit them. If one does not compile, the change breaks programs: extend the message
+//! (ADR 39), or offer the new value through a method.
 
 macro_rules! literals {
     ($($($path:ident)::+ => [$($field:ident),*];)*) => {$(
@@ -26,3 +26,4 @@ macro_rules! exhaustive_matches {
 
 mod v0_1_0;
 mod v0_2_0;
+mod v0_3_0;
