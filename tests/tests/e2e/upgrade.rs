@@ -94,6 +94,12 @@ fn a_cluster_of_0_2_0_is_upgraded_downgraded_and_upgraded_under_load() {
     upgrade("b725415", level::S3);
 }
 
+#[test]
+#[ignore = "needs the released program: make test-upgrade"]
+fn a_cluster_of_0_3_0_is_upgraded_downgraded_and_upgraded_under_load() {
+    upgrade("53da619b", level::MIRRORS);
+}
+
 fn upgrade(commit: &str, old_level: u32) {
     let releases = PathBuf::from(std::env::var_os("CAIRN_RELEASES").expect("the old programs"));
     let old = releases.join(commit).join("dfs");
