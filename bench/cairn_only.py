@@ -1,6 +1,6 @@
 """Presents core.json (`make bench`) and http.json (`make bench-http`), which measure Cairn without peers.
 
-Each file is a list of figures, named by tests/src/bin/bench. A stamp beside it, such as core.origin.json,
+Each file is a list of figures, named by bench/src/bin/bench. A stamp beside it, such as core.origin.json,
 records the build and the host. The stamp holds the file's checksum, so it cannot describe a later run.
 """
 

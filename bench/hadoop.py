@@ -1,4 +1,4 @@
-"""Runs Hadoop's Java classes from the jars of scripts/hadoop-jars, without a Hadoop installation."""
+"""Runs Hadoop's Java classes from the jars of `scripts/tools hadoop`, without a Hadoop installation."""
 
 import select
 import subprocess

@@ -4,6 +4,8 @@ import mmap
 import os
 import platform
 import re
+import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 from processes import Failed, run
@@ -21,19 +23,23 @@ _VARIABLES = [
     "PARTS",
     "SECURE_PARTS",
     "FILES",
+    "MIB",
     "PERCENT",
+    "PROFILE",
 ]
 # Commits that only change these paths do not make a different build.
 _NOT_THE_BUILD = [":!bench", ":!bench-results", ":!docs", ":!*.md"]
 
 
-def origin(target: str) -> Origin:
+def origin(target: str, arguments: Sequence[str] = ()) -> Origin:
     """Describes a run of `make TARGET` from this checkout on this machine."""
     variables = [
         f"{name}={value}" if value.isalnum() else f'{name}="{value}"'
         for name in _VARIABLES
         if (value := os.environ.get(name)) is not None
     ]
+    if arguments:
+        target += f" ARGS={shlex.quote(shlex.join(arguments))}"
     return Origin(command=" ".join([*variables, "make", target]), commit=_commit(), hardware=_hardware())
 
 
@@ -61,6 +67,10 @@ def _hardware() -> str:
 def _memory(field: str) -> int:
     lines = Path("/proc/meminfo").read_text().splitlines()
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith(f"{field}:"))
+
+
+def process_mib(pid: int, field: str = "VmRSS") -> float:
+    return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
 
 
 def cpu_seconds() -> float:

@@ -1,4 +1,4 @@
-"""The main program of a run. Start it through bench/run, which provides the tools and the namespaces."""
+"""Compares Cairn with its peers. Start it through bench/run, which provides the tools and the namespaces."""
 
 import argparse
 import os
@@ -56,7 +56,7 @@ def publishable(settings: Settings, done: list[Job]) -> list[str]:
 def isolate_environment() -> None:
     """Keeps the user's cluster, credentials, proxies and git settings out of the run."""
     for name in list(os.environ):
-        if name.startswith(("CAIRN_", "HADOOP_", "GIT_")) or name.lower().endswith("_proxy"):
+        if name.startswith(("AWS_", "CAIRN_", "HADOOP_", "GIT_")) or name.lower().endswith("_proxy"):
             del os.environ[name]
     os.environ.update(GIT_CONFIG_GLOBAL=os.devnull, GIT_CONFIG_SYSTEM=os.devnull, LC_ALL="C")
 
@@ -69,7 +69,7 @@ def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
     isolate_environment()
     inputs.build(scratch / "inputs", Sizes(settings))
     remote.connect(scratch)
-    hadoop = Hadoop(settings.tools.parent / "hadoop3/hadoop", scratch / "hadoop")
+    hadoop = Hadoop(settings.jars, scratch / "hadoop")
     done = []
     for job in jobs:
         start = time.monotonic()

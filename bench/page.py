@@ -71,6 +71,15 @@ def fill(page: str, generated: dict[str, str]) -> str:
     return page
 
 
+def update(generated: dict[str, str], check: bool = False) -> None:
+    old = PAGE.read_text(encoding="utf-8")
+    new = fill(old, generated)
+    if new != old and check:
+        raise ValueError(f"{PAGE.relative_to(REPOSITORY)} does not match bench-results/: run bench/report")
+    if new != old:
+        PAGE.write_text(new, encoding="utf-8")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="bench/report", description="Updates the performance page.")
     mode = parser.add_mutually_exclusive_group()
@@ -79,12 +88,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.stamp:
         cairn_only.stamp(PUBLISHED / f"{arguments.stamp}.json", host.origin(_TARGETS[arguments.stamp]))
-    old = PAGE.read_text(encoding="utf-8")
-    new = fill(old, blocks(PUBLISHED))
-    if new != old and arguments.check:
-        raise ValueError(f"{PAGE.relative_to(REPOSITORY)} does not match bench-results/: run bench/report")
-    if new != old:
-        PAGE.write_text(new, encoding="utf-8")
+    update(blocks(PUBLISHED), arguments.check)
 
 
 if __name__ == "__main__":

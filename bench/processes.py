@@ -44,26 +44,38 @@ def stop(process: subprocess.Popen[bytes], grace: float = 0) -> None:
     ended(process, 10)
 
 
-def run(command: Command, timeout: float = 60, env: Mapping[str, str] | None = None) -> str:
+def run(
+    command: Command, timeout: float = 60, env: Mapping[str, str] | None = None, shows_errors: bool = False
+) -> str:
     """Returns the standard output. Raises Failed with the end of the standard error, or TimedOut."""
     with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
         process = subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
             stdout=output,
-            stderr=errors,
+            stderr=None if shows_errors else errors,
             env={**os.environ, **(env or {})},
             start_new_session=True,
         )
-        if not ended(process, timeout):
+        try:
+            if not ended(process, timeout):
+                raise TimedOut(f"no result after {timeout:g} s: {_shown(command)}")
+        except BaseException:
             stop(process)
-            raise TimedOut(f"no result after {timeout:g} s: {_shown(command)}")
+            raise
         if process.returncode != 0:
             errors.seek(0)
             reason = errors.read()[-1000:].decode(errors="replace").strip()
             raise Failed(f"exit status {process.returncode}: {_shown(command)}: {reason}")
         output.seek(0)
         return output.read().decode(errors="replace")
+
+
+def seconds(command: Command, timeout: float, env: Mapping[str, str] | None = None) -> float:
+    """Times a command, and discards its output."""
+    began = time.perf_counter()
+    run(["sh", "-c", 'exec "$@" >/dev/null', "sh", *command], timeout, env)
+    return time.perf_counter() - began
 
 
 def start(command: Command, log: Path, env: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:

@@ -18,6 +18,8 @@ class Settings:
     out: Path | None
     scale: float
     timeout: float
+    jars: Path = Path()
+    """Hadoop's jars, if they are installed."""
 
     @staticmethod
     def parse(environment: Mapping[str, str]) -> "Settings":
@@ -31,6 +33,7 @@ class Settings:
             out=out,
             scale=_number(environment, "SCALE", default=1, most=1),
             timeout=_number(environment, "TIMEOUT", default=120, most=86400),
+            jars=Path(environment.get("HADOOP_JARS", "")),
         )
 
     @property

@@ -31,8 +31,6 @@ class System(ABC):
     """A cluster with three replicas. The suites need `mount_command`, `endpoints` and `start_s3`."""
 
     suites: ClassVar[tuple[str, ...]]
-    shutdown_seconds: ClassVar[float] = 0
-    """The data is discarded, so by default the servers are killed at once."""
 
     def __init__(self, settings: Settings, hadoop: Hadoop, directory: Path, logs: Path) -> None:
         self.settings = settings
@@ -113,7 +111,7 @@ class System(ABC):
                 self.unmount(path)
         finally:
             for server in reversed(self._servers):
-                processes.stop(server, grace=self.shutdown_seconds)
+                processes.stop(server)
 
 
 def _is_mounted(path: Path) -> bool:

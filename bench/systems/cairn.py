@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from cluster import THREE_OF_EACH, Cluster
 from processes import Command
 from systems.base import Endpoints, System
 
@@ -13,22 +14,22 @@ _S3_PORT = 9878
 
 class Cairn(System):
     suites = ("mount", "batch", "s3")
-    # `dfs up` must stop the processes that it started.
-    shutdown_seconds = 30
 
     def title(self) -> str:
         return "Cairn"
 
     def start(self) -> None:
-        self.env["CAIRN_CLUSTER"] = ",".join(f"127.0.0.1:{_PORT + index}" for index in range(3))
-        ports = [f"--port={_PORT}", f"--http={_HTTP_PORT}", f"--hdfs={_HDFS_PORT}", f"--s3={_S3_PORT}"]
-        layout = ["--processes", "--namenodes=3", "--datanodes=3", *ports]
-        self.serve("up", [self.settings.dfs, "up", "--dir", self.directory / "cluster", *layout])
-        self.wait_for("dfs up", lambda: "Cairn is up" in (self.logs / "up.log").read_text())
+        self._cluster = Cluster(self.settings.dfs, self.directory, self.logs, _PORT)
+        self._cluster.up(*THREE_OF_EACH, f"--http={_HTTP_PORT}", f"--hdfs={_HDFS_PORT}", f"--s3={_S3_PORT}")
+        self.env["CAIRN_CLUSTER"] = self._cluster.address
+
+    def stop(self) -> None:
+        with self._cluster:
+            super().stop()
 
     def start_s3(self) -> None:
-        self.env["GATEWAY_PID_FILE"] = str(self.directory / "cluster/pids/namenode-1")
-        self.use_s3(_S3_PORT, "root", (self.directory / "cluster/s3-secret").read_text().strip())
+        self.env["GATEWAY_PID_FILE"] = str(self._cluster.state / "pids/namenode-1")
+        self.use_s3(_S3_PORT, "root", (self._cluster.state / "s3-secret").read_text().strip())
 
     def mount_command(self, path: Path) -> Command:
         return [self.settings.dfs, "mount", "-f", path]

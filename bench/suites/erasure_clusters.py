@@ -11,8 +11,12 @@ from collections.abc import Iterable
 from pathlib import Path
 from urllib.request import Request, urlopen
 
+import host
 import processes
-from movement import TIMEOUT, Cluster
+from cluster import Cluster
+from suites.run import Run
+
+TIMEOUT = 120
 
 # The size of a data fragment, and the number of the node that holds it.
 DataFragment = tuple[int, int]
@@ -25,35 +29,32 @@ def _locate(paths: Iterable[Path], root: Path) -> list[DataFragment]:
 class Cairn(Cluster):
     """One namenode, which also serves WebHDFS, and K + M datanodes without a bandwidth limit."""
 
-    def __init__(
-        self, options: argparse.Namespace, cleanup: contextlib.ExitStack, data: int, parity: int
-    ) -> None:
+    def __init__(self, run: Run, cleanup: contextlib.ExitStack, data: int, parity: int) -> None:
+        options = run.options
+        super().__init__(options.dfs, run.scratch, run.logs, options.port)
+        cleanup.push(self)
         gateway = f"127.0.0.1:{options.port + 20}"
         self.url = f"http://{gateway}/webhdfs/v1/coded/{{}}?op=OPEN&user.name=root"
-        self.namenode_settings = (
+        self.found(
             f'http = "{gateway}"\nbalance_threshold = 100\n[gateway]\nauth = "simple"\n'
             '[cluster]\ndatanode_dead_after = "5s"\nreclaim_grace = "1s"'
         )
-        super().__init__(options, cleanup)
         self.data, self.width, self.code = data, data + parity, f"rs-{data}-{parity}"
         self._sources: set[Path] = set()
         self._idle_mib: dict[int, float] = {}
         self._growth_mib = 0.0
         for _ in range(self.width):
-            self.add_datanode()
+            self._add_node()
         self.dfs("admin", "settings", "background_bandwidth=1TiB", "repair_delay_max=0s", *options.set)
 
-    def create_volume(self, volume: Path) -> None:
-        volume.mkdir()
-
-    def add_datanode(self) -> None:
-        super().add_datanode()
-        self._idle_mib[self.datanodes[-1].pid] = _memory_mib(self.datanodes[-1].pid, "VmRSS")
+    def _add_node(self) -> None:
+        pid = self.add_datanode()
+        self._idle_mib[pid] = host.process_mib(pid)
 
     def memory_growth_mib(self) -> float:
         """The most by which any datanode has exceeded the resident memory that it had when empty."""
         for pid in (process.pid for process in self.datanodes if process.poll() is None):
-            self._growth_mib = max(self._growth_mib, _memory_mib(pid, "VmHWM") - self._idle_mib[pid])
+            self._growth_mib = max(self._growth_mib, host.process_mib(pid, "VmHWM") - self._idle_mib[pid])
         return self._growth_mib
 
     def store(self, files: list[Path]) -> None:
@@ -83,21 +84,13 @@ class Cairn(Cluster):
         """Kills a node and adds an empty one. Nothing is repaired before `rebuild`."""
         self.dfs("admin", "pause")
         self.memory_growth_mib()
-        processes.stop(self.datanodes[number - 1])
-        self.wait_for_datanodes()
-        self.add_datanode()
-        processes.wait_until("degraded stripes", self._is_degraded, [self.namenode])
+        self.kill_datanode(number)
+        self._add_node()
+        processes.wait_until("degraded stripes", self.is_degraded, [self.process])
 
     def rebuild(self) -> None:
         self.dfs("admin", "resume")
-        processes.wait_until("the rebuild", lambda: not self._is_degraded(), [self.namenode])
-
-    def _is_degraded(self) -> bool:
-        return bool(json.loads(self.dfs("status", "--json"))["counts"]["chunks_under_replicated"])
-
-
-def _memory_mib(pid: int, field: str) -> float:
-    return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
+        processes.wait_until("the rebuild", lambda: not self.is_degraded(), [self.process])
 
 
 class SeaweedFs:

@@ -1,0 +1,99 @@
+"""Starts the Cairn clusters of all suites, on loopback."""
+
+import contextlib
+import json
+import re
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import processes
+
+TIMEOUT = 3600
+THREE_OF_EACH = ("--processes", "--namenodes=3", "--datanodes=3")
+
+
+class Cluster(contextlib.ExitStack):
+    """Start it with `up`, or node by node with `found`. Closing it stops it and deletes its data."""
+
+    def __init__(self, program: Path, parent: Path, logs: Path, port: int) -> None:
+        super().__init__()
+        self.program, self.port, self._logs = program, port, logs
+        self.root = Path(self.enter_context(tempfile.TemporaryDirectory(dir=parent)))
+        self.state = self.root / "cluster"
+        self.env = {"CAIRN_CLUSTER": f"127.0.0.1:{port}"}
+        self.datanodes: list[subprocess.Popen[bytes]] = []
+
+    @property
+    def address(self) -> str:
+        return self.env["CAIRN_CLUSTER"]
+
+    def dfs(self, *arguments: str | Path) -> str:
+        return processes.run([self.program, *arguments], TIMEOUT, self.env)
+
+    def status(self) -> Any:
+        return json.loads(self.dfs("status", "--json"))
+
+    def is_degraded(self) -> bool:
+        return bool(self.status()["counts"]["chunks_under_replicated"])
+
+    def up(self, *flags: str, wait: bool = True) -> None:
+        """Runs `dfs up`. Waiting also adds the variables that it prints to `env`."""
+        log = self._logs / f"up-{self.port}.log"
+        log.write_text("")
+        self.process = processes.start(
+            [self.program, "up", "--dir", self.state, f"--port={self.port}", *flags], log
+        )
+        self.callback(self.stop)
+        if wait:
+            processes.wait_until("dfs up", lambda: "Ctrl-C stops it" in log.read_text(), [self.process])
+            for line in re.findall(r"^ *export .*", log.read_text(), re.MULTILINE):
+                self.env.update(re.findall(r"(\w+)=(\S+)", line))
+
+    def stop(self) -> None:
+        """Gives `dfs up` time to stop the processes that it started, and keeps the data."""
+        if self.process.returncode is None:
+            processes.stop(self.process, grace=30)
+
+    def pids(self, pattern: str = "*") -> list[int]:
+        """The nodes of `dfs up --processes` whose names match."""
+        return [int(path.read_text()) for path in sorted(self.state.glob(f"pids/{pattern}"))]
+
+    def found(self, settings: str) -> None:
+        """Starts a single namenode with these lines of TOML."""
+        self.process = self._start("namenode", self.port, f'directory = "{self.state}"\n{settings}')
+        self.dfs("namenode", "found", self.address)
+
+    def add_datanode(self, tmpfs_mib: int = 0) -> int:
+        """Follows `found`, and returns the process id. With a size, the volume is a tmpfs."""
+        number = len(self.datanodes) + 1
+        volume = self.root / f"volume-{number}"
+        volume.mkdir()
+        if tmpfs_mib:
+            processes.run(["mount", "-t", "tmpfs", "-o", f"size={tmpfs_mib}m", "none", volume])
+            self.callback(processes.run, ["umount", volume])
+        settings = f'http = ""\nnamenodes = ["{self.address}"]\nvolumes = ["{volume}"]\nreserve = "64 MiB"'
+        # A host name of its own keeps the client from reading the volume directly.
+        self.datanodes.append(self._start("datanode", self.port + number, f'{settings}\nhost = "h{number}"'))
+        self._wait_for_datanodes()
+        return self.datanodes[-1].pid
+
+    def kill_datanode(self, number: int) -> None:
+        processes.stop(self.datanodes[number - 1])
+        self._wait_for_datanodes()
+
+    def _wait_for_datanodes(self) -> None:
+        running = [process for process in self.datanodes if process.poll() is None]
+        processes.wait_until(
+            "the leader to count the running datanodes",
+            lambda: sum(datanode["alive"] for datanode in self.status()["datanodes"]) == len(running),
+            [self.process, *running],
+        )
+
+    def _start(self, role: str, port: int, settings: str) -> subprocess.Popen[bytes]:
+        config, address = self.root / f"{role}-{port}.toml", f"127.0.0.1:{port}"
+        config.write_text(f'listen = "{address}"\nadvertise = "{address}"\n{settings}\n')
+        process = processes.start([self.program, role, "--config", config], self._logs / f"{config.stem}.log")
+        self.callback(processes.stop, process)
+        return process

@@ -1,0 +1,86 @@
+"""The suites of bench/run that measure one feature, and their options.
+
+To add one, write a module with a function `measure(run)`, and list it here. Modules are imported only
+when they run, because some need packages that bench/install has yet to provide.
+"""
+
+import argparse
+import ast
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from settings import BENCH, Settings
+
+
+@dataclass(frozen=True)
+class Number:
+    flag: str
+    default: int
+    meaning: str
+    least: int = 1
+    variable: str = ""
+    """The environment variable that replaces the default."""
+
+    def integer(self, text: str) -> int:
+        if int(text) < self.least:
+            raise argparse.ArgumentTypeError(f"must be at least {self.least}")
+        return int(text)
+
+
+_ROUNDS = Number("--rounds", 3, "measurements of each figure")
+_LARGE_FILE = Number("--mebibytes", 1024, "size of the large file")
+_PORT = Number("--port", 9400, "the first of 200 free ports", variable="PORT")
+SUITES = {
+    "core": [Number("--files", 5_000_000, "files of the large namespace; 0 skips it", 0, "FILES")],
+    "erasure": [
+        Number("--mib", 1024, "MiB in all large files together", least=16),
+        Number("--files", 4096, "small files", least=256),
+        Number("--passes", 3, "timed passes of each read"),
+    ],
+    "hadoop-security": [Number("--mib", 256, "size of the stream"), _ROUNDS],
+    "http": [Number("--percent", 100, "part of the work to do", variable="PERCENT")],
+    "movement": [Number("--mib", 1536, "MiB of data, before replication", least=128)],
+    "python": [_LARGE_FILE, Number("--files", 2048, "small files"), Number("--rounds", 5, _ROUNDS.meaning)],
+    "recovery": [
+        Number("--files", 5_000_000, "files in the namespace", variable="FILES"),
+        Number("--mib", 2048, "size of the stream", variable="MIB"),
+    ],
+    "snapshots": [
+        Number("--files", 1_000_000, "files in the large tree"),
+        Number("--operations", 100_000, "operations for each rate"),
+        _ROUNDS,
+    ],
+    "straggler": [],
+    "sync": [
+        _LARGE_FILE,
+        Number("--files", 100_000, "files of the unchanged tree", least=5),
+        Number("--many", 1_000_000, "files of the memory test; 0 skips it", least=0),
+        _ROUNDS,
+    ],
+}
+
+
+def parser(suite: str, settings: Settings) -> argparse.ArgumentParser:
+    about = ast.get_docstring(ast.parse((BENCH / f"suites/{suite.replace('-', '_')}.py").read_text()))
+    result = argparse.ArgumentParser(
+        f"bench/run {suite}", description=about, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = result.add_argument
+    add("--dfs", type=Path, default=settings.dfs, help="the program to measure")
+    for number in (*SUITES[suite], _PORT):
+        shown = f"${number.variable} or {number.default}" if number.variable else number.default
+        default = os.environ.get(number.variable) or number.default
+        add(number.flag, type=number.integer, default=default, help=f"{number.meaning} (default: {shown})")
+    if suite in ("core", "http", "recovery", "snapshots"):
+        add("--bench", type=Path, default=Path(os.environ["BIN"], "bench"), help="the load generator")
+    if suite in ("erasure", "movement"):
+        add("--set", action="append", default=[], metavar="KEY=VALUE", help="passed to `dfs admin settings`")
+    if suite == "erasure":
+        sections = ("large", "small", "peer")
+        add("--sections", nargs="+", choices=sections, default=sections, help="default: all")
+        add("--weed", type=Path, default=settings.tools / "seaweedfs/env/bin/weed", help="SeaweedFS")
+    if suite == "snapshots":
+        add("--baseline", type=Path, help="an earlier dfs; without it, rates are not measured")
+        add("--directory", type=Path, help="where the clusters keep their data (default: $TMPDIR)")
+    return result

@@ -1,0 +1,94 @@
+"""One run of a suite: its options, its clusters, and its results with their origin."""
+
+import argparse
+import contextlib
+import os
+import shutil
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import cairn_only
+import host
+import page
+import processes
+from cluster import TIMEOUT, Cluster
+from results import Results, Value
+from runner import say
+from settings import PUBLISHED, Settings
+from tables import cell, markdown
+
+MIB = 1 << 20
+_COLUMNS = ("Result", "Reference", "Ratio", "Goal")
+
+
+def _cell(value: Value | None) -> str:
+    """Counts are exact."""
+    return f"{value:,}" if isinstance(value, int) else cell(value)
+
+
+class Run:
+    def __init__(
+        self, suite: str, settings: Settings, options: argparse.Namespace, arguments: Sequence[str]
+    ) -> None:
+        self.suite, self.settings, self.options = suite, settings, options
+        self.scratch: Path = options.scratch
+        self.results = Results(host.origin("bench" if suite == "core" else f"bench-{suite}", arguments))
+        self.has_miss = False
+        release = Path(os.environ["CARGO_TARGET_DIR"], "release/dfs")
+        if options.dfs not in (release, settings.tools / "python/bin/dfs"):
+            self.results.origin = replace(self.results.origin, commit=f"unknown, of {options.dfs}")
+        self.may_publish = options.dfs == release and not settings.out and not settings.smoke
+        # For core and http, OUT names the file of `save_figures`.
+        self.out = (None if suite in ("core", "http") else settings.out) or settings.tools / "last-run"
+        self.logs = self.out / f"logs-{suite}"
+        shutil.rmtree(self.logs, ignore_errors=True)
+        self.logs.mkdir(parents=True)
+        self.figures = self.scratch / "figures.json"
+
+    def cluster(self, dfs: Path | None = None, port: int | None = None) -> Cluster:
+        port = self.options.port if port is None else port
+        return Cluster(dfs or self.options.dfs, self.scratch, self.logs, port)
+
+    @contextlib.contextmanager
+    def up(self, *flags: str, dfs: Path | None = None, port: int | None = None) -> Iterator[Cluster]:
+        with self.cluster(dfs, port) as cluster:
+            cluster.up(*flags)
+            yield cluster
+
+    def record(
+        self, title: str, unit: str, value: float, reference: float = 0, least: float = 0, most: float = 0
+    ) -> None:
+        """Prints and saves a row. `least` or `most` is a goal for the ratio of `value` to `reference`."""
+        values: dict[str, Value] = {"Result": value}
+        if reference:
+            values.update(Reference=reference, Ratio=value / reference)
+        if least or most:
+            is_met = value >= least * reference if least else value <= most * reference
+            self.has_miss |= not is_met
+            values["Goal"] = (
+                f"at {'least' if least else 'most'} {least or most}: {'met' if is_met else 'MISSED'}"
+            )
+        self.results.row(self.suite, "", title, unit).values = values
+        self.results.write(self.out / f"{self.suite}.json")
+        print(self.table() if len(self.results.rows) == 1 else self.table().splitlines()[-1], flush=True)
+
+    def table(self) -> str:
+        rows = [[it.title, it.unit, *map(_cell, map(it.values.get, _COLUMNS))] for it in self.results.rows]
+        return markdown(["Figure", "Unit", *_COLUMNS], rows, text_columns=2)
+
+    def load(self, cluster: Cluster, part: str, *flags: str, nodes: str = "*") -> str:
+        """Adds a part of src/bin/bench to `figures`, with the costs of `nodes`. Returns all as a table."""
+        places = ["--local", str(cluster.root / "local"), "--out", str(self.figures)]
+        pids = ",".join(map(str, cluster.pids(nodes)))
+        command = [str(self.options.bench), "--cluster", cluster.address, "--pids", pids, "--part", part]
+        return processes.run([*command, *places, *flags], 24 * TIMEOUT, cluster.env, shows_errors=True)
+
+    def save_figures(self) -> None:
+        path = self.settings.out or (PUBLISHED if self.may_publish else self.out) / f"{self.suite}.json"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(self.figures, path)
+        cairn_only.stamp(path, self.results.origin)
+        say(f"wrote {path}")
+        if self.may_publish:
+            page.update(page.blocks(PUBLISHED))
