@@ -8,8 +8,9 @@ import threading
 import time
 
 import pytest
+from cairn_rig import freeze, running
 from cairnfs import CairnFileSystem, OutcomeUnknown
-from clusters import running, started
+from clusters import started
 
 
 @pytest.fixture
@@ -18,15 +19,10 @@ def own(tmp_path):
         yield cluster
 
 
-def freeze(cluster):
-    cluster.process.send_signal(signal.SIGSTOP)
-    os.waitpid(cluster.process.pid, os.WUNTRACED)
-
-
 def test_an_outage_is_not_a_missing_file(own):
     fs = CairnFileSystem(own.address, timeout=1)
     fs.mkdir("/d")
-    freeze(own)
+    freeze(own.process)
     error = pytest.raises(OutcomeUnknown, fs.rmdir, "/d").value
     assert pickle.loads(pickle.dumps(error)).filename == "/d"
     own.process.kill()
@@ -52,7 +48,7 @@ fs.exists("/f")
 def test_ctrl_c_ends_a_waiting_interpreter(own):
     with running(sys.executable, "-c", WAITER, own.address) as waiter:
         assert waiter.stdout.readline() == "connected\n"
-        freeze(own)
+        freeze(own.process)
         print(file=waiter.stdin, flush=True)
         assert waiter.stdout.readline() == "waiting\n"
         time.sleep(0.3)
@@ -64,7 +60,7 @@ def test_a_file_with_an_interrupted_write_cannot_be_published(own):
     fs = CairnFileSystem(own.address)
     fs.pipe("/f", b"old")
     file, data = fs.open("/f", "wb"), bytes(32 << 20)
-    freeze(own)
+    freeze(own.process)
     signal.signal(signal.SIGUSR1, signal.default_int_handler)
     threading.Timer(1, os.kill, [os.getpid(), signal.SIGUSR1]).start()
     pytest.raises(KeyboardInterrupt, file.write, data)

@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from cairn_rig import eventually
 from cairnfs import CairnFileSystem
-from clusters import wait_for
 
 DATA = bytes(range(251)) * 12_000
 
@@ -149,7 +149,7 @@ def test_calls_import_no_module_whose_lock_a_child_could_inherit(top, tmp_path):
 def fork_during_lookup(path):
     fs = by_name()
     threading.Thread(target=fs.exists, args=[path], daemon=True).start()
-    wait_for(Path(os.environ["LOOKUP_MARKER"]).exists)
+    eventually(Path(os.environ["LOOKUP_MARKER"]).exists)
     in_child(lambda: fs.cat(path) == DATA)
 
 

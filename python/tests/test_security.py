@@ -9,8 +9,9 @@ import sys
 import time
 
 import pytest
+from cairn_rig import eventually, running
 from cairnfs import CairnFileSystem
-from clusters import DFS, running, started, wait_for
+from clusters import DFS, started
 
 
 @pytest.fixture(scope="module")
@@ -70,7 +71,7 @@ def test_a_replaced_token_is_picked_up(secured, tmp_path):
     secured.dfs("token", "revoke", "--user", "4004")
     secured.dfs("token", "issue", "4004", "--out", tmp_path / "next")
     os.replace(tmp_path / "next", tmp_path / "token")
-    wait_for(lambda: fs._client is not client)
+    eventually(lambda: fs._client is not client)
     assert reader.read() == b"before"
     fs.pipe("/rotated", b"after")
     assert fs.cat("/rotated") == b"after"

@@ -31,7 +31,8 @@ if (WHEEL := os.environ["TESTED_PACKAGE"]).endswith(".whl"):
 
 FIRST_USE = """
 import sys, pandas, pytest
-from clusters import DFS, running
+from cairn_rig import running
+from clusters import DFS
 
 with pytest.raises(ConnectionRefusedError, match="dfs up"):
     pandas.read_parquet("cairn:///t")

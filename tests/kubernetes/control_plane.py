@@ -6,13 +6,14 @@ import secrets
 from pathlib import Path
 from typing import Any
 
-from rig import CHECKOUT, attempt, run, start, wait_until
+from cairn_rig import REPOSITORY, eventually, start
+from rig import attempt, run
 
 ADDRESS = "10.99.0.1"
 NAMESPACE = "storage"
 KUBECONFIG = Path(".kube/config")
-CHART = CHECKOUT / "deploy/helm/cairn"
-CREATE_SECRETS = CHECKOUT / "deploy/helm/create-secrets"
+CHART = REPOSITORY / "deploy/helm/cairn"
+CREATE_SECRETS = REPOSITORY / "deploy/helm/create-secrets"
 
 
 def start_api_server() -> None:
@@ -21,9 +22,8 @@ def start_api_server() -> None:
     run("ip", "address", "add", ADDRESS, "dev", "lo")
     request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=api -addext subjectAltName=IP:{ADDRESS}"
     run("openssl", *request.split(), "-keyout", "api.key", "-out", "api.crt")
-    start("etcd", "etcd", "--data-dir=etcd")
+    start("etcd", "--data-dir=etcd", log="etcd.log")
     start(
-        "api-server",
         "kube-apiserver",
         "--etcd-servers=http://127.0.0.1:2379",
         f"--advertise-address={ADDRESS}",
@@ -38,6 +38,7 @@ def start_api_server() -> None:
         "--service-account-key-file=api.key",
         "--service-account-signing-key-file=api.key",
         "--kubelet-preferred-address-types=InternalIP",
+        log="api-server.log",
     )
     authority = base64.b64encode(Path("api.crt").read_bytes()).decode()
     cluster = {"server": f"https://{ADDRESS}:6443", "certificate-authority-data": authority}
@@ -51,19 +52,24 @@ def start_api_server() -> None:
     KUBECONFIG.parent.mkdir()
     KUBECONFIG.touch(0o600)
     KUBECONFIG.write_text(json.dumps(config))
-    wait_until("the API server is ready", lambda: attempt("kubectl", "get", "--raw=/readyz").stdout == "ok")
+    eventually(
+        lambda: attempt("kubectl", "get", "--raw=/readyz").stdout == "ok",
+        "the API server is ready",
+        seconds=300,
+    )
     run("kubectl", "create", "namespace", NAMESPACE)
 
 
 def start_controller(program: str) -> None:
-    start(program, program, f"--kubeconfig={KUBECONFIG}", "--leader-elect=false", "--secure-port=0")
+    flags = [f"--kubeconfig={KUBECONFIG}", "--leader-elect=false", "--secure-port=0"]
+    start(program, *flags, log=f"{program}.log")
 
 
 def start_dns() -> None:
     """Caches for as long as kubeadm's CoreDNS does, so a restarted pod's name is stale for a while."""
     plugin = f"kubernetes cluster.local {{\nkubeconfig {KUBECONFIG} test\nttl 30\n}}"
     Path("Corefile").write_text(f". {{\nbind {ADDRESS}\n{plugin}\ncache 30\n}}\n")
-    start("dns", "coredns")
+    start("coredns", log="dns.log")
 
 
 def get(*what: str) -> Any:

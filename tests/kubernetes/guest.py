@@ -6,20 +6,23 @@ import socket
 import subprocess
 from pathlib import Path
 
-from rig import CHECKOUT, Word, run, start, wait_until
+from cairn_rig import REPOSITORY, await_port, start
+from rig import Word, run
 
 ADDRESS = "10.99.0.2"
 SHELL_PORT = 2323
 
 
 def prepare() -> None:
-    os.symlink(subprocess.check_output(CHECKOUT / "tests/kubernetes/build-guest", text=True).strip(), "guest")
+    os.symlink(
+        subprocess.check_output(REPOSITORY / "tests/kubernetes/build-guest", text=True).strip(), "guest"
+    )
 
 
 def boot(files: dict[str, Word]) -> None:
     """Boots a new disk with guest-files/, and with `files` by their paths in the guest."""
     run("cp", "-a", "guest/root", "root")
-    run("cp", "-r", f"{CHECKOUT}/tests/kubernetes/guest-files/.", "root/etc")
+    run("cp", "-r", f"{REPOSITORY}/tests/kubernetes/guest-files/.", "root/etc")
     for target, source in files.items():
         Path("root" + target).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(source, "root" + target)
@@ -40,14 +43,8 @@ def boot(files: dict[str, Word]) -> None:
         -device virtio-rng-pci -kernel guest/kernel -append
     """
     kernel = "root=/dev/nvme0n1 rootwait rw console=ttyS0 net.ifnames=0 mitigations=off apparmor=0 quiet"
-    process = start("guest", *machine.split(), kernel)
-
-    def listens() -> bool:
-        assert process.poll() is None, Path("guest.log").read_text()
-        with socket.socket() as probe:
-            return probe.connect_ex((ADDRESS, SHELL_PORT)) == 0
-
-    wait_until("the guest has booted", listens, 900)
+    process = start(*machine.split(), kernel, log="guest.log")
+    await_port(SHELL_PORT, process, "guest.log", host=ADDRESS, seconds=900)
 
 
 def shell(script: str) -> str:

@@ -1,4 +1,4 @@
-"""What the tests of this directory share: private namespaces, commands and waiting.
+"""What the tests of this directory share: private namespaces, tools and commands.
 
 DFS names the program under test. A failed test keeps its directory; with HOLD=1 it also keeps running.
 """
@@ -9,40 +9,29 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import traceback
 from collections.abc import Callable
 from pathlib import Path
+from typing import NoReturn
 
-CHECKOUT = Path(__file__).resolve().parents[2]
+import cairn_rig
+from cairn_rig import REPOSITORY
+
+UNSHARE = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
 Word = str | Path
 
 
 def attempt(*command: Word, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=1800, check=False)
+    return cairn_rig.run(*command, input=stdin, timeout=1800, check=False)
 
 
 def run(*command: Word, stdin: str = "") -> str:
-    result = attempt(*command, stdin=stdin)
-    assert result.returncode == 0, f"{command}:\n{result.stdout}{result.stderr}"
-    return result.stdout.strip()
+    return cairn_rig.run(*command, input=stdin, timeout=1800).stdout.strip()
 
 
 def refused(cause: str, *command: Word) -> None:
     result = attempt(*command)
     assert result.returncode != 0 and cause in result.stderr, result
-
-
-def start(name: str, *command: Word) -> subprocess.Popen[bytes]:
-    with open(f"{name}.log", "ab") as log:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-
-def wait_until(what: str, condition: Callable[[], object], seconds: int = 300) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(seconds / 300)
 
 
 def check(test: Callable[..., None], *arguments: object) -> None:
@@ -51,7 +40,14 @@ def check(test: Callable[..., None], *arguments: object) -> None:
 
 
 def build_image() -> Path:
-    return Path(run(CHECKOUT / "scripts/image", os.environ["DFS"], "."))
+    return Path(run(REPOSITORY / "scripts/image", os.environ["DFS"], "."))
+
+
+def skip(script: Path, reason: str) -> NoReturn:
+    print(f"{script.name}: skipped: {reason}")
+    with open(os.environ.get("CAIRN_SKIPPED", os.devnull), "a") as skipped:
+        print(reason, script.relative_to(REPOSITORY), sep="\t", file=skipped)
+    sys.exit(os.environ.get("CAIRN_TOOLS") == "required")
 
 
 def isolated(test: Callable[[], None], prepare: Callable[[], object] = lambda: None) -> None:
@@ -70,14 +66,12 @@ def isolated(test: Callable[[], None], prepare: Callable[[], object] = lambda: N
                 signal.pause()
             raise
     script = Path(sys.argv[0]).resolve()
-    if os.geteuid() != 0:
-        print(f"{script.name}: skipped: needs root")
-        with open(os.environ.get("CAIRN_SKIPPED", os.devnull), "a") as skipped:
-            print(f"needs root\t{script.relative_to(CHECKOUT)}", file=skipped)
-        sys.exit(os.environ.get("CAIRN_TOOLS") == "required")
-    tools = subprocess.check_output(CHECKOUT / "scripts/kubernetes-tools", text=True).strip()
-    if not tools:
-        return
+    # Root in an unprivileged container cannot do this either.
+    if (probe := attempt(*UNSHARE, "ip", "link", "set", "lo", "up")).returncode:
+        skip(script, f"needs root with private namespaces ({probe.stderr.strip()})")
+    if (lookup := attempt(REPOSITORY / "scripts/tools", "kubernetes")).returncode:
+        skip(script, " ".join(lookup.stderr.split()))
+    tools = lookup.stdout.strip()
     dfs = os.environ["DFS"] = os.path.abspath(os.environ["DFS"])
     work = tempfile.mkdtemp(prefix=f"cairn-{script.stem}-")
     os.chdir(work)
@@ -88,9 +82,9 @@ def isolated(test: Callable[[], None], prepare: Callable[[], object] = lambda: N
     environment = {
         "HOME": work,
         "PATH": f"{work}/bin:{tools}:/usr/sbin:/usr/bin:/sbin:/bin",
+        "PYTHONPATH": str(REPOSITORY / "tests/rig"),
         "HOLD": os.environ.get("HOLD", ""),
     }
-    unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-    if subprocess.call([*unshare, sys.executable, "-B", script, "--isolated"], env=environment):
+    if subprocess.call([*UNSHARE, sys.executable, "-B", script, "--isolated"], env=environment):
         sys.exit(f"{script.name}: failed; the logs are in {work}")
     shutil.rmtree(work)

@@ -5,8 +5,9 @@ import json
 import tomllib
 from pathlib import Path
 
+from cairn_rig import eventually
 from control_plane import CHART, CREATE_SECRETS, NAMESPACE, get, start_api_server, start_controller
-from rig import attempt, check, isolated, refused, run, wait_until
+from rig import attempt, check, isolated, refused, run
 
 IMAGE = "--set=image.repository=cairn"
 
@@ -45,7 +46,9 @@ def the_api_server_accepts_the_chart_and_its_pods() -> None:
     node = {"name": "node", "labels": {"kubernetes.io/os": "linux"}}
     run("kubectl", "create", "-f-", stdin=json.dumps({"apiVersion": "v1", "kind": "Node", "metadata": node}))
     run("helm", "install", "cairn", CHART, IMAGE, "--set=found=true")
-    wait_until("six nodes, the Job and the driver's three pods exist", lambda: len(names("pods")) == 10)
+    eventually(
+        lambda: len(names("pods")) == 10, "six nodes, the Job and the driver's three pods exist", seconds=300
+    )
     image, secrets = "cairn:" + run("dfs", "--version").split()[1], names("secrets")
     for pod in get("pods")["items"]:
         assert pod["spec"]["containers"][0]["image"] == image, "update Chart.yaml"
@@ -100,7 +103,7 @@ def without_the_driver_a_restricted_namespace_admits_the_pods() -> None:
     run("kubectl", "create", "namespace", "strict")
     run("kubectl", "label", "namespace", "strict", "pod-security.kubernetes.io/enforce=restricted")
     run("helm", "install", "-nstrict", "other", CHART, IMAGE, "--set=csi.enabled=false,secure=false")
-    wait_until("six pods exist", lambda: len(names("-nstrict", "pods")) == 6)
+    eventually(lambda: len(names("-nstrict", "pods")) == 6, "six pods exist", seconds=300)
     assert not names("-nstrict", "jobs")
 
 

@@ -11,7 +11,8 @@ import subprocess
 from graphlib import TopologicalSorter
 from pathlib import Path
 
-from rig import CHECKOUT, attempt, build_image, check, isolated, refused, run, start, wait_until
+from cairn_rig import REPOSITORY, eventually, start
+from rig import attempt, build_image, check, isolated, refused, run
 
 ROOT = "bundle/rootfs"
 CURL = ("curl", "--silent", "--show-error", "--cacert", "volumes/operator-tls/ca.pem")
@@ -19,10 +20,10 @@ CURL = ("curl", "--silent", "--show-error", "--cacert", "volumes/operator-tls/ca
 
 class Project:
     def __init__(self) -> None:
-        file = CHECKOUT / "deploy/compose/compose.yaml"
+        file = REPOSITORY / "deploy/compose/compose.yaml"
         model = json.loads(run("docker-compose", "-f", file, "--profile=*", "config", "--format=json"))
         self.services, self.configs = model["services"], model["configs"]
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.running: dict[str, subprocess.Popen[str]] = {}
         [manifest] = json.loads(Path("oci/manifest.json").read_text())
         [tag] = manifest["RepoTags"]
         assert {it["image"] for it in self.services.values()} == {tag}, "update compose.yaml"
@@ -78,7 +79,7 @@ class Project:
             if "restart" not in self.services[name]:
                 run(*self.command(name))
             elif name not in self.running:
-                self.running[name] = start(name, *self.command(name))
+                self.running[name] = start(*self.command(name), log=f"{name}.log")
 
     def stop(self, name: str) -> None:
         process = self.running.pop(name)
@@ -96,7 +97,7 @@ def await_probe(name: str, status: int, text: str) -> None:
         reply = attempt(*CURL, "--write-out", "%{http_code}", url).stdout
         return text in reply and reply.endswith(str(status))
 
-    wait_until(f"{url} answers {status} {text}", matches, 120)
+    eventually(matches, f"{url} answers {status} {text}", seconds=120)
 
 
 def the_image_has_kerberos_and_ca_roots_but_no_shell() -> None:

@@ -1,7 +1,8 @@
 """cairn-mount@.service under a real systemd, in the guest."""
 
 import guest
-from rig import CHECKOUT, check, isolated, wait_until
+from cairn_rig import REPOSITORY, eventually
+from rig import check, isolated
 
 UNIT = "cairn-mount@mnt-cairn"
 MAIN_PID = f"$(systemctl show --property=MainPID --value {UNIT})"
@@ -45,10 +46,12 @@ def a_stop_flushes_and_unmounts() -> None:
 
 
 def main() -> None:
-    unit = CHECKOUT / "deploy/systemd/cairn-mount@.service"
+    unit = REPOSITORY / "deploy/systemd/cairn-mount@.service"
     guest.boot({"/usr/local/bin/dfs": "bin/dfs", f"/etc/systemd/system/{unit.name}": unit})
     guest.shell("systemd-run dfs up --dir /cluster")
-    wait_until("the cluster stores data", lambda: not guest.shell("dfs put -f /etc/hostname / || true"))
+    eventually(
+        lambda: not guest.shell("dfs put -f /etc/hostname / || true"), "the cluster stores data", seconds=300
+    )
     guest.shell(f"systemctl start {UNIT}; cd /mnt/cairn; mkdir shared /bound; mount --bind shared /bound")
     check(a_reload_keeps_open_files)
     check(after_a_kill_old_descriptors_fail_and_bind_mounts_work)

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import control_plane
 import guest
+from cairn_rig import eventually
 from control_plane import CHART, CREATE_SECRETS, KUBECONFIG, NAMESPACE, create, get
-from rig import attempt, build_image, check, isolated, run, wait_until
+from rig import attempt, build_image, check, isolated, run
 
 TIMEOUT = "--timeout=25m"
 SMALL = {"resources": {"requests": {"cpu": "100m", "memory": "100Mi"}}}
@@ -116,7 +117,7 @@ def await_writes() -> None:
         return len(log.splitlines())
 
     before = count()
-    wait_until("the writer goes on", lambda: count() >= before + 3, 900)
+    eventually(lambda: count() >= before + 3, "the writer goes on", seconds=900)
 
 
 def the_pods_form_a_cluster() -> None:
@@ -160,7 +161,7 @@ def two_pods_share_the_volume() -> None:
 def upgrade(value: str, *components: str) -> None:
     before = {component: pods(component) for component in components}
     run("helm", "upgrade", "cairn", CHART, "--reuse-values", f"--set={value}", "--wait", TIMEOUT)
-    wait_until("the old pods are gone", lambda: not any(pods(it) & before[it] for it in before), 900)
+    eventually(lambda: not any(pods(it) & before[it] for it in before), "the old pods are gone", seconds=900)
     await_writes()
 
 
@@ -187,16 +188,18 @@ def the_volume_works_again_after_the_mount_is_killed_or_deleted() -> None:
 
     [status] = get("pods", "-lapp.kubernetes.io/component=mount")["items"][0]["status"]["containerStatuses"]
     guest.shell(f"ctr -n k8s.io tasks kill --signal SIGKILL {status['containerID'].split('/')[-1]}")
-    wait_until("the volume works after a kill", is_writable, 600)
+    eventually(is_writable, "the volume works after a kill", seconds=600)
     run("kubectl", "delete", "pods", "-lapp.kubernetes.io/component=mount")
-    wait_until("the volume works after a deletion", is_writable, 600)
+    eventually(is_writable, "the volume works after a deletion", seconds=600)
     assert run(*in_reader("cat /volume/after")) == dfs("cat", "/volumes/shared/data/after")
 
 
 def deleted_pods_leave_their_data_and_no_bind_mount() -> None:
     written = run("kubectl", "logs", "writer")
     run("kubectl", "delete", "pod", "writer", "reader", TIMEOUT)
-    wait_until("one mount is left", lambda: guest.shell("grep -c fuse.cairn /proc/mounts") == "1")
+    eventually(
+        lambda: guest.shell("grep -c fuse.cairn /proc/mounts") == "1", "one mount is left", seconds=300
+    )
     assert dfs("cat", "/volumes/shared/data/numbers") == written
 
 

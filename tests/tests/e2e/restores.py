@@ -9,8 +9,9 @@ import random
 import shutil
 import subprocess
 import sys
-import time
 from pathlib import Path
+
+from cairn_rig import await_no_difference
 
 SEED = int(os.environ.get("DFS_SEED", "1"))
 dice = random.Random(SEED)
@@ -56,15 +57,11 @@ def copy_of(top):
 
 def expect(top, copy, what):
     """The mount learns of a restore from the change feed, a moment later."""
-    for _ in range(50):
-        try:
-            difference = copy_of(top) ^ copy
-        except OSError as error:
-            difference = {(str(error), 0, 0)}
-        if not difference:
-            return
-        time.sleep(0.1)
-    raise AssertionError((f"seed {SEED}", what, sorted(name for name, _, _ in difference)))
+
+    def differing():
+        return sorted(name for name, _, _ in copy_of(top) ^ copy)
+
+    await_no_difference(differing, f"seed {SEED}: {what}", seconds=10)
 
 
 class Project:

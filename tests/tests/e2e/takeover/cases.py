@@ -10,7 +10,8 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from rig import DFS, Program, Rig, Systemd, eventually, freeze, has_blocked_invalidation, is_mounted
+from cairn_rig import eventually, freeze, is_mounted
+from rig import DFS, Program, Rig, Systemd, has_blocked_invalidation
 
 CONTAINER = "unshare --pid --fork --kill-child"
 OPEN = "f = os.open('file', os.O_RDWR | os.O_CREAT)"

@@ -7,26 +7,15 @@ import socket
 import subprocess
 import tempfile
 import threading
-import time
 import unittest
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from cairn_rig import REPOSITORY, await_cluster, eventually, run, start, stop, unmount
+
 DFS = os.environ["DFS"]
-UNIT = Path(__file__).parents[4] / "deploy/systemd/cairn-mount@.service"
-
-
-def eventually(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.02)
-
-
-def is_mounted(path: Path) -> bool:
-    return f" {path} ".encode() in Path("/proc/self/mounts").read_bytes()
+UNIT = REPOSITORY / "deploy/systemd/cairn-mount@.service"
 
 
 def has_exited(pid: int) -> bool:
@@ -45,12 +34,6 @@ def has_blocked_invalidation(pid: int) -> bool:
     return False
 
 
-def freeze(process: subprocess.Popen[str]) -> None:
-    """Sends SIGSTOP, and waits until every thread has stopped."""
-    process.send_signal(signal.SIGSTOP)
-    eventually(lambda: os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOHANG))
-
-
 class Rig(unittest.TestCase):
     """Ends every process and mount that a test has started."""
 
@@ -64,26 +47,18 @@ class Rig(unittest.TestCase):
 
     def tearDown(self) -> None:
         for path in (self.bound, self.top, self.other):
-            subprocess.run(["umount", "-cifl", path], capture_output=True, check=False)
-        for process in reversed(self.processes):
-            process.kill()
-        for process in self.processes:
-            process.wait(60)
+            unmount(path)
+        stop(*reversed(self.processes))
 
     def spawn(self, *command: object, **options: Any) -> subprocess.Popen[str]:
-        self.processes.append(subprocess.Popen(map(str, command), env=self.env, text=True, **options))
+        self.processes.append(start(*command, env=self.env, **options))
         return self.processes[-1]
 
     def attempt(self, *arguments: object, **options: Any) -> subprocess.CompletedProcess[str]:
-        command = [DFS, *map(str, arguments)]
-        return subprocess.run(
-            command, env=self.env, text=True, capture_output=True, timeout=120, check=False, **options
-        )
+        return run(DFS, *arguments, env=self.env, timeout=120, check=False, **options)
 
     def dfs(self, *arguments: object, **options: Any) -> str:
-        done = self.attempt(*arguments, **options)
-        self.assertEqual(done.returncode, 0, done.stderr)
-        return done.stdout
+        return run(DFS, *arguments, env=self.env, timeout=120, **options).stdout
 
     def refused(self, reason: str, *flags: object, **options: Any) -> None:
         done = self.attempt("mount", self.top, "-f", "--takeover", *flags, **options)
@@ -93,12 +68,10 @@ class Rig(unittest.TestCase):
     def up(self, *flags: str, name: str = "cluster") -> subprocess.Popen[str]:
         ports = ["--port=0", "--http=0", "--s3=0"]
         cluster = self.spawn(DFS, "up", "--dir", self.work / name, *ports, *flags, stdout=subprocess.PIPE)
-        for line in self.enterContext(cluster.stdout):
-            if line.strip().startswith("export "):
-                self.env.update(re.findall(r"(CAIRN_\w+)=([^\s$]+)", line))
-            if line.startswith("Ctrl-C"):
-                return cluster
-        self.fail("the cluster did not start")
+        self.enterContext(cluster.stdout)
+        _, variables = await_cluster(cluster)
+        self.env.update(variables)
+        return cluster
 
     def mount(self, *flags: object, at: Path | None = None, prefix: str = "") -> subprocess.Popen[str]:
         """Starts a mount process, and waits until it serves."""
@@ -128,8 +101,8 @@ class Rig(unittest.TestCase):
 
     def bind(self) -> None:
         (self.top / "volume").mkdir()
-        subprocess.run(["sync", self.top], check=True)
-        subprocess.run(["mount", "--bind", self.top / "volume", self.bound], check=True)
+        run("sync", self.top)
+        run("mount", "--bind", self.top / "volume", self.bound)
 
 
 class Program:

@@ -5,8 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import chdb
+from cairn_rig import eventually
 from hdfs_native import Client
-from support import BLOCK, kill_gateway, main, wait_until
+from support import BLOCK, kill_gateway, main
 
 # Lines of 8 bytes, which fill two blocks and a half.
 NUMBERS = range(1_000_000, 1_000_000 + 5 * BLOCK // 16)
@@ -62,7 +63,7 @@ def lose_gateway(url):
         with open("pipe", "wb") as pipe:
             pipe.write(lines(numbers[: BLOCK // 2]))
             pipe.flush()
-            wait_until(lambda: insert.done() or any(file.length for file in client.list_status("/")))
+            eventually(lambda: insert.done() or any(file.length for file in client.list_status("/")))
             kill_gateway()
             pipe.write(lines(numbers[BLOCK // 2 :]))
         insert.result()

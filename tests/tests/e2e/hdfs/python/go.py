@@ -5,8 +5,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from cairn_rig import eventually
 from hdfs_native import Client
-from support import BLOCK, content, main, wait_until
+from support import BLOCK, content, main
 
 FILES = {
     "blocks": content(1, 2 * BLOCK + 12345),
@@ -45,7 +46,7 @@ def await_block_size(url):
         client.delete("/probe")
         return size == BLOCK
 
-    wait_until(is_announced)
+    eventually(is_announced)
 
 
 def hdfs_cli(url):

@@ -1,7 +1,8 @@
 """hdfs-native, the Rust client, through its Python package and through deltalake."""
 
+from cairn_rig import eventually
 from hdfs_native import AclEntry, Client, WriteOptions
-from support import BLOCK, content, kill_gateway, main, wait_until
+from support import BLOCK, content, kill_gateway, main
 
 
 def create(client, path):
@@ -58,7 +59,7 @@ def lose_gateway(url):
     data = content(1, 2 * BLOCK + 12345)
     with create(client, "/survivor") as writer:
         writer.write(data[: BLOCK // 2])
-        wait_until(lambda: client.get_file_info("/survivor").length > 0)
+        eventually(lambda: client.get_file_info("/survivor").length > 0)
         kill_gateway()
         writer.write(data[BLOCK // 2 :])
     assert read(client, "/survivor") == data

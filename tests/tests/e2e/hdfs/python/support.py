@@ -5,7 +5,6 @@ import os
 import random
 import socket
 import sys
-import time
 
 BLOCK = 1 << 20
 
@@ -18,12 +17,6 @@ def main(*scenarios):
 
 def content(seed, length):
     return random.Random(seed).randbytes(length)
-
-
-def wait_until(condition):
-    """Polls without a deadline, because the harness has one."""
-    while not condition():
-        time.sleep(0.02)
 
 
 def kill_gateway():

@@ -77,8 +77,7 @@ class Credentials(unittest.TestCase):
             kdc().keytab.unlink()
             kdc().add("nn/localhost", kdc().keytab)
             site.dfs("token", "rotate-key")
-            while block.status(READ_BLOCK) != ERROR_ACCESS_TOKEN:
-                time.sleep(1)
+            rig.eventually(lambda: block.status(READ_BLOCK) == ERROR_ACCESS_TOKEN, seconds=400)
             self.assertIn("the block token has expired", plain.logs())
             rig.eventually(lambda: rig.run("klist", "-s", brief, check=False).returncode)
             for client in (job, witness):

@@ -1,9 +1,7 @@
 """Secured clusters with Hadoop settings, and the Java clients of java/SecureClient.java."""
 
-import atexit
 import functools
 import itertools
-import os
 import subprocess
 
 import rig
@@ -52,15 +50,7 @@ def _jvm():
     sources = [*rig.HERE.glob("java/Secure*.java"), rig.HERE.parent / "hdfs/java/Checks.java"]
     jars = rig.run("hadoop", "classpath", env=env).stdout.strip()
     rig.run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", jars, "-d", classes, *sources)
-    process = subprocess.Popen(
-        ["hadoop", "SecureClient"],
-        env=os.environ | env,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    )
-    atexit.register(rig.stop, process)
-    return process
+    return rig.start("hadoop", "SecureClient", env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
 
 def ticket(principal, *options):

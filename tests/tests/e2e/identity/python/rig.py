@@ -6,16 +6,16 @@ import json
 import os
 import re
 import shutil
-import socket
-import subprocess
 import tempfile
 import time
 import urllib.parse
 import urllib.request
 from pathlib import Path
 
+import cairn_rig
+from cairn_rig import REPOSITORY, await_port, eventually, free_port, stop
+
 HERE = Path(__file__).resolve().parent.parent
-REPOSITORY = HERE.parents[3]
 DFS = os.environ["DFS"]
 TOOLS = json.loads(os.environ["TOOLS"])
 REALM = "CAIRN.TEST"
@@ -40,75 +40,13 @@ def directory(name):
     return Path(tempfile.mkdtemp(prefix=f"{name}-", dir=WORK))
 
 
-def _free_ports():
-    """Reserves ranges as `free_ports` in program.rs does."""
-    reservations = []
-    for place in range(1000):
-        first = 11_000 + (os.getpid() + place) % 1000 * 20
-        try:
-            reservations.append(socket.socket(type=socket.SOCK_DGRAM))
-            reservations[-1].bind(("127.0.0.1", first))
-            for port in range(first, first + 20):
-                socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            reservations.pop().close()
-            continue
-        yield from range(first + 1, first + 20)
+def run(*command, env=None, cwd=WORK, **options):
+    """Here and in `start`, `env` adds to the environment."""
+    return cairn_rig.run(*command, env=os.environ | (env or {}), cwd=cwd, **options)
 
 
-free_port = _free_ports().__next__
-
-
-def run(*command, env=None, check=True, **options):
-    """Runs a command with more variables, and returns its CompletedProcess."""
-    options = {"text": True, "timeout": 400, "cwd": WORK, **options}
-    done = subprocess.run(
-        [str(it) for it in command],
-        env={**os.environ, **(env or {})},
-        capture_output=True,
-        check=False,
-        **options,
-    )
-    assert not check or done.returncode == 0, f"{command}\n{done.stdout}\n{done.stderr}"
-    return done
-
-
-def start(*command, log, env=None):
-    """Starts a server. Call this on the main thread: the server is killed when that thread ends."""
-    with open(log, "a") as output:
-        process = subprocess.Popen(
-            ["setpriv", "--pdeathsig", "KILL", *map(str, command)],
-            env={**os.environ, **(env or {})},
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            cwd=WORK,
-        )
-    atexit.register(stop, process)
-    return process
-
-
-def stop(process):
-    process.kill()
-    process.wait()
-
-
-def eventually(probe):
-    """Returns the first true result of `probe`."""
-    deadline = time.monotonic() + 120
-    while not (result := probe()):
-        assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(0.1)
-    return result
-
-
-def await_port(port, process, log):
-    def listens():
-        assert process.poll() is None, Path(log).read_text()
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    eventually(listens)
+def start(*command, env=None, **options):
+    return cairn_rig.start(*command, env=os.environ | (env or {}), cwd=WORK, **options)
 
 
 def recipes(page, heading, language="sh"):
@@ -373,10 +311,8 @@ key = "{keys}/{node.role}.key"
     def mount(self, env, *options):
         """Returns the mount point, or None if the mount is refused."""
         path = directory("mount")
-        process = start(DFS, "mount", "-f", path, *options, log=f"{path}.log", env=env)
-        atexit.register(run, "fusermount3", "-uz", path, check=False)
-        eventually(lambda: process.poll() is not None or path.is_mount())
-        return path if process.poll() is None else None
+        process = cairn_rig.mount(DFS, path, *options, log=f"{path}.log", env=os.environ | env, cwd=WORK)
+        return path if process else None
 
     def logs(self):
         return "".join(it.log.read_text() for it in self.nodes)

@@ -4,10 +4,10 @@ import datetime
 import hashlib
 import json
 import random
-import time
 from pathlib import Path
 
 import botocore.exceptions
+from cairn_rig import eventually
 from support import BUCKET, CLUSTER, MIB, client, content, dfs, get, head, keys, main, outcome, put, refused
 
 ROOT = f"/buckets/{BUCKET}"
@@ -36,8 +36,7 @@ def buckets_are_private_directories():
     pages = s3.get_paginator("list_buckets").paginate(MaxBuckets=1)
     assert [[it["Name"] for it in page["Buckets"]] for page in pages] == [[BUCKET], ["second"]]
     log = CLUSTER / "logs/namenode-1.audit.log"
-    while "/buckets/second" not in log.read_text():
-        time.sleep(0.05)
+    eventually(lambda: "/buckets/second" in log.read_text())
     lines = [json.loads(line) for line in log.read_text().split("\n")[:-1]]
     audited = [(it["user"], it["operation"], it["path"], it["outcome"]) for it in lines]
     assert ("s3-stranger", "GetObject", f"{ROOT}/k", "AccessDenied") in audited
@@ -320,8 +319,16 @@ def a_download_outlives_the_replacement_of_its_object():
     s3 = client()
     body = start_download(s3)
     put(s3, "k", b"new")
-    # Twice the reclaim_grace of `dfs up`.
-    time.sleep(10)
+    dfs("trash", "purge", f"{ROOT}/k")
+
+    def live_bytes():
+        return json.loads(dfs("status", "--json"))["counts"]["live_bytes"]
+
+    # Once a file that was deleted later is reclaimed, only the download's claim keeps the old object.
+    put(s3, "later", content(5, MIB))
+    before = live_bytes()
+    dfs("rm", "--skip-trash", f"{ROOT}/later")
+    eventually(lambda: live_bytes() <= before - MIB, "the later file is reclaimed")
     assert body.read() == content(3, 5 * MIB) + content(4, 100_000) * 300
 
 

@@ -2,24 +2,18 @@
 
 import hashlib
 import os
-import time
 from pathlib import Path
 
+from cairn_rig import eventually
 from support import BUCKET, MIB, client, content, get, head, keys, main, outcome, put
 
 MOUNTED = Path(os.environ["MOUNT"], "buckets", BUCKET)
 
 
-def wait_for(path):
-    """A mount learns of others' changes from the change feed."""
-    while not path.exists():
-        time.sleep(0.02)
-
-
 def a_mount_changes_the_etag():
     s3, path = client(), MOUNTED / "k"
     etags = [put(s3, "k", b"first", Metadata={"digest": "of first"})["ETag"]]
-    wait_for(path)
+    eventually(path.exists)
     for mode, data in [("r+b", b"FIRST"), ("ab", b" more"), ("wb", b"again")]:
         with path.open(mode) as file:
             file.write(data)
@@ -59,7 +53,7 @@ def each_reads_what_the_others_wrote():
         with hdfs.read(f"/buckets/{BUCKET}/{key}") as reader:
             return reader.read()
 
-    wait_for(MOUNTED)
+    eventually(MOUNTED.exists)
     sizes, written = {"empty": 0, "day=1/small ü": 1000, "day=2/large": 9 * MIB + 1}, {}
     for write in [write_s3, write_hdfs, write_mount]:
         for name, size in sizes.items():
@@ -68,7 +62,7 @@ def each_reads_what_the_others_wrote():
             write(key, written[key])
     assert [key for key in keys(s3) if not key.endswith("/")] == sorted(written)
     for key, data in written.items():
-        wait_for(MOUNTED / key)
+        eventually((MOUNTED / key).exists)
         assert get(s3, key) == read_hdfs(key) == (MOUNTED / key).read_bytes() == data, key
 
 

@@ -2,9 +2,9 @@
 
 import base64
 import os
-import time
 import zlib
 
+from cairn_rig import eventually
 from raw import Signer, request, send, sha256
 from support import (
     BUCKET,
@@ -123,8 +123,7 @@ def a_presigned_url_permits_only_what_it_says():
         summing.meta.events.register("before-sign.s3", add_checksum)
         assert send("PUT", url("put_object", signer=summing), body=b"sent") == expected
     brief = url("get_object", 1)
-    while (answer := send("GET", brief)) == b"sent":
-        time.sleep(0.2)
+    (answer,) = eventually(lambda: {send("GET", brief)} - {b"sent"}, "the URL expires")
     assert answer == "AccessDenied"
 
 

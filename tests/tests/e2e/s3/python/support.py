@@ -7,13 +7,13 @@ import random
 import signal
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
+from cairn_rig import eventually
 
 MIB = 1 << 20
 BUCKET = "data"
@@ -101,14 +101,17 @@ def is_outage(error):
 
 
 def insist(action):
-    """Repeats a request through outages. The harness has the deadline."""
-    while True:
+    """Repeats a request through outages."""
+
+    def replies():
         try:
-            return action()
+            return [action()]
         except (BotoCoreError, ClientError) as error:
             if not is_outage(error):
                 raise
-            time.sleep(0.1)
+            return []
+
+    return eventually(replies, "the outage ends", seconds=400)[0]
 
 
 def together(actions, threads=32):
@@ -118,13 +121,14 @@ def together(actions, threads=32):
 
 def leader():
     """The index of the leading namenode, once all namenodes answer."""
-    while True:
+
+    def settled_roles():
         status = subprocess.run([os.environ["DFS"], "status", "--json"], stdout=subprocess.PIPE, check=False)
         namenodes = json.loads(status.stdout or "{}").get("namenodes", [])
         roles = [namenode["role"] for namenode in sorted(namenodes, key=lambda it: it["address"])]
-        if sorted(roles) == ["follower", "follower", "leader"]:
-            return roles.index("leader")
-        time.sleep(0.1)
+        return sorted(roles) == ["follower", "follower", "leader"] and roles
+
+    return eventually(settled_roles, "all namenodes answer").index("leader")
 
 
 def kill_namenode(index):
