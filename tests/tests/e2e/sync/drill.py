@@ -5,8 +5,9 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from cairn_rig import eventually, run
 from pair import Pair, Side
-from rig import WORK, Cluster, assert_same, dfs, eventually, run, start
+from rig import WORK, Cluster, assert_same, dfs, start
 from trees import MIB, describe, fill, patch, remove, write
 
 LINK = Path(__file__).parents[4] / "bench/load/link.c"
@@ -44,7 +45,7 @@ def site(name, port, prefix):
 class Drill(Pair):
     def test_the_source_is_destroyed_in_mid_round(self):
         connect()
-        top = self.pair(site("far", 9200, FAR), site("near", 9100, []))
+        top = self.pair(site("far", 9200, FAR), site("near", 9100, []), mounted=True)
         far, near = self.source.cluster, self.target.cluster
         fill(top)
         self.round()
@@ -67,7 +68,7 @@ class Drill(Pair):
         process.kill()
 
         write(self.target.top / "after", b"after the promotion")
-        self.source, self.target = self.target, Side(site("far", 9200, FAR))
+        self.source, self.target = self.target, Side(site("far", 9200, FAR), mounted=True)
         dfs("mirror", "init", self.source.url, self.target.url)
         self.round()
         patch(self.source.top / "large", 2 * MIB, b"back")

@@ -7,22 +7,9 @@ import signal
 import subprocess
 import urllib.request
 
+from cairn_rig import eventually, free_port, run
 from pair import Pair
-from rig import (
-    WORK,
-    Cluster,
-    assert_same,
-    attempt,
-    changes,
-    dfs,
-    eventually,
-    finish,
-    refused,
-    resume,
-    run,
-    start,
-    until_step,
-)
+from rig import WORK, Cluster, assert_same, attempt, changes, dfs, finish, refused, resume, start, until_step
 from trees import ACCESS_ACL, MIB, acl, describe, fill, patch, patch_unnoticed, remove, write
 
 FENCED = "read-only side of a mirror"
@@ -30,7 +17,7 @@ FENCED = "read-only side of a mirror"
 
 class Mirror(Pair):
     def test_only_changed_ranges_are_sent(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         fill(top)
         self.round()
         idle = self.round()
@@ -45,7 +32,7 @@ class Mirror(Pair):
         self.assertEqual(json.loads(self.target.cluster.dfs("trash", "ls", "--json", "/")), [])
 
     def test_a_renamed_file_with_other_changes_is_compared(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         for name in ("acl", "xattr", "bytes"):
             write(top / name, b"0123456789")
         self.round()
@@ -61,7 +48,7 @@ class Mirror(Pair):
         self.assertEqual(sorted(line[0] for line in listed), list("MMMMRRR"))
 
     def test_hard_links_follow_outside_writes_and_moves(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         write(top / "one/file", b"old")
         (top / "two").mkdir()
         os.link(top / "one/file", top / "two/file")
@@ -75,7 +62,7 @@ class Mirror(Pair):
         self.round()
 
     def test_the_fence_refuses_every_other_writer(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         a, b = self.source.cluster, self.target.cluster
         write(top / "sub/file", b"old")
         write(self.source.outside / "other", b"other")
@@ -110,28 +97,36 @@ class Mirror(Pair):
         self.assertEqual(b.dfs("cat", "/data/sub/file"), "new")
 
     def test_s3_cannot_change_a_mirrored_bucket(self):
-        a, b = Cluster("a", "--s3=9878"), Cluster("b", "--s3=9888")
+        a, b = (Cluster(name, f"--s3={free_port()}") for name in "ab")
         pair = ["cairn://a/buckets/logs", "cairn://b/buckets/logs"]
 
-        def request(port, method, path):
-            client = ["curl", "-s", "-w", " %{http_code}", "-X", method, f"http://127.0.0.1:{port}{path}"]
+        def request(cluster, method, path):
+            client = [
+                "curl",
+                "-s",
+                "-w",
+                " %{http_code}",
+                "-X",
+                method,
+                cluster.env["AWS_ENDPOINT_URL"] + path,
+            ]
             body = ["--data-binary", "body"] if method == "PUT" and path.count("/") > 1 else []
-            key = "{AWS_ACCESS_KEY_ID}:{AWS_SECRET_ACCESS_KEY}".format_map((a if port == 9878 else b).env)
-            signature = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", key]
+            superuser = f"000:{cluster.env['AWS_SECRET_ACCESS_KEY']}"
+            signature = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", superuser]
             unsigned = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
             return subprocess.check_output([*client, *body, *signature, *unsigned], text=True)
 
         a.dfs("mkdir", "-p", "/buckets/logs")
-        self.assertEqual(request(9878, "PUT", "/logs/key"), " 200")
+        self.assertEqual(request(a, "PUT", "/logs/key"), " 200")
         dfs("mirror", "init", *pair)
         dfs("mirror", "run", *pair)
         for method, path in [("PUT", "/logs/key"), ("PUT", "/logs/new"), ("DELETE", "/logs/key")]:
-            self.assertRegex(request(9888, method, path), " 403$")
-        self.assertEqual(request(9888, "GET", "/logs/key"), "body 200")
+            self.assertRegex(request(b, method, path), " 403$")
+        self.assertEqual(request(b, "GET", "/logs/key"), "body 200")
         self.assertEqual(b.dfs("ls", "/buckets/logs"), "key\n")
 
     def test_a_planned_switch_loses_nothing(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         fill(top)
         self.round()
         for _ in range(2):
@@ -148,7 +143,7 @@ class Mirror(Pair):
         self.assertEqual(self.target.cluster.dfs("cat", "/data/log"), "not flushed\n" * 2)
 
     def test_a_silent_mount_stops_a_demotion(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         a = self.source.cluster
         write(top / "held/file", b"buffered")
         a.mounter.send_signal(signal.SIGSTOP)
@@ -165,7 +160,7 @@ class Mirror(Pair):
 
     def test_a_mount_that_cannot_store_an_open_file_stops_a_demotion(self):
         a = Cluster("a", "--port=9100")
-        log = self.pair(a) / "log"
+        log = self.pair(a, mounted=True) / "log"
         a.dfs("touch", "/data/log")
         a.dfs("setrep", "3", "/data/log")
         # Each child of this process would close the file, so another process keeps it open.
@@ -224,7 +219,7 @@ class Mirror(Pair):
         self.round()
 
     def test_a_restored_source_has_not_diverged(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         fill(top)
         name = self.round()["snapshot"]
         remove(top / "odd")
@@ -236,7 +231,7 @@ class Mirror(Pair):
         self.round()
 
     def test_erasure_coding_between_or_during_rounds_changes_nothing(self):
-        top = self.pair(Cluster("a", "--datanodes=3"), Cluster("b", "--datanodes=3"))
+        top = self.pair(Cluster("a", "--datanodes=3"), Cluster("b", "--datanodes=3"), mounted=True)
         write(top / "file", os.urandom(12 * MIB))
         self.round()
 
@@ -257,7 +252,7 @@ class Mirror(Pair):
         self.round()
 
     def test_a_deleted_base_costs_a_comparison(self):
-        top = self.pair()
+        top = self.pair(mounted=True)
         fill(top)
         name = self.round()["snapshot"]
         self.source.cluster.dfs("snapshot", "rm", "/data", name)
@@ -287,7 +282,8 @@ class Mirror(Pair):
         b.dfs("quota", "set", "--space", "1GiB", "/data")
         used = os.statvfs(disk)
         run("mount", "-o", f"remount,size={(used.f_blocks - used.f_bfree) * 4 + 150 * 1024}k", disk)
-        eventually(lambda: attempt("put", "-f", top / "file", "/probe", env=b.env).returncode)
+        write(WORK / "probe", os.urandom(8 * MIB))
+        eventually(lambda: attempt("put", "-f", WORK / "probe", "/probe", env=b.env).returncode)
         attempt("trash", "purge", "/", env=b.env)
         fail("space")
         run("mount", "-o", "remount,size=2G", disk)
@@ -296,7 +292,6 @@ class Mirror(Pair):
 
     def recover(self, side, backups):
         cluster = side.cluster
-        cluster.mounter.kill()
         cluster.kill()
         namenode, datanode = (cluster.directory / f"config/{it}-1.toml" for it in ("namenode", "datanode"))
         remove(cluster.directory / "namenode-1")
@@ -305,7 +300,6 @@ class Mirror(Pair):
         start("namenode", "--config", namenode, **quiet)
         start("datanode", "--config", datanode, "--adopt", **quiet)
         eventually(lambda: attempt("admin", "end-recovery", env=cluster.env).returncode == 0)
-        side.remount()
 
     def backed_up_and_changed(self):
         top = self.pair(Cluster("a", "--processes"), Cluster("b", "--processes"))
@@ -332,7 +326,8 @@ class Mirror(Pair):
         self.round()
 
     def test_the_lag_is_in_status_metrics_and_the_console(self):
-        self.pair(b=Cluster("b", "--http=9870"))
+        port = free_port()
+        self.pair(b=Cluster("b", f"--http={port}"))
         b = self.target.cluster
         self.assertRegex(b.dfs("mirror", "status"), "/data +target +no copy yet +cairn://a/data")
         self.round()
@@ -343,7 +338,7 @@ class Mirror(Pair):
         self.assertRegex(b.dfs("status"), r"/data +target +\d")
 
         def page(path):
-            with urllib.request.urlopen(f"http://127.0.0.1:9870{path}") as reply:
+            with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}") as reply:
                 return reply.read().decode()
 
         eventually(lambda: 'dfs_namenode_cluster_mirror_lag_seconds{path="/data"}' in page("/metrics"))

@@ -15,7 +15,7 @@ class Model(Pair):
     def setUp(self):
         super().setUp()
         self.rng = random.Random(os.environ.get("SEED", "1"))
-        self.pair()
+        self.pair(mounted=True)
         self.change(25)
         self.known = {self.round()["snapshot"]: describe(self.source.top)}
 

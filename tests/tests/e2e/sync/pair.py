@@ -1,16 +1,15 @@
-"""The two sides of a mirror, each with a mount."""
+"""The two sides of a mirror."""
 
-from rig import Case, Cluster, assert_same, dfs, run, summary
+from cairn_rig import run
+from rig import Case, Cluster, assert_same, dfs, summary
+from stored import Stored
 from trees import describe
 
 
 class Side:
-    def __init__(self, cluster, path="/data"):
-        self.cluster, self.path, self.url = cluster, path, cluster.url(path)
-        self.remount()
-
-    def remount(self):
-        self.root = self.cluster.mount()
+    def __init__(self, cluster, mounted):
+        self.cluster, self.path, self.url = cluster, "/data", cluster.url("/data")
+        self.root = cluster.mount() if mounted else Stored(cluster)
         self.top, self.outside = self.root / self.path[1:], self.root / "outside"
 
     def snapshots(self):
@@ -22,8 +21,12 @@ class Side:
 
 
 class Pair(Case):
-    def pair(self, a=None, b=None):
-        self.source, self.target = Side(a or Cluster("a")), Side(b or Cluster("b"))
+    def setUp(self):
+        super().setUp()
+        self.act_as_superuser()
+
+    def pair(self, a=None, b=None, mounted=False):
+        self.source, self.target = Side(a or Cluster("a"), mounted), Side(b or Cluster("b"), mounted)
         for path in (self.source.top, self.source.outside, self.target.outside):
             path.mkdir()
         dfs("mirror", "init", self.source.url, self.target.url)

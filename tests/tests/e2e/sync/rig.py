@@ -1,6 +1,6 @@
 """Clusters and mounts for the tests of `dfs sync` and `dfs mirror`. DFS names the program.
 
-A test runs in its own mount, network and PID namespaces, so its processes and mounts end with it.
+Where the machine allows it, a test is process 1 of its own mount, network and PID namespaces.
 """
 
 import ctypes
@@ -10,10 +10,12 @@ import re
 import signal
 import subprocess
 import tempfile
-import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
+import cairn_rig
+from cairn_rig import await_cluster, await_no_difference, run
 from trees import describe, differences
 
 MNT_DETACH = 2
@@ -22,21 +24,9 @@ DFS = WORK / "dfs"
 ENV = {"PATH": os.environ["PATH"], "HOME": str(WORK), "XDG_CONFIG_HOME": str(WORK / "config")}
 
 
-def eventually(condition):
-    deadline = time.monotonic() + 90
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.05)
-    return result
-
-
-def run(*command):
-    subprocess.run(map(str, command), check=True)
-
-
 def start(*arguments, env=None, prefix=(), **options):
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "errors": "replace"}
-    return subprocess.Popen([*prefix, DFS, *map(str, arguments)], env=ENV | (env or {}), **pipes | options)
+    return cairn_rig.start(*prefix, DFS, *arguments, env=ENV | (env or {}), **pipes | options)
 
 
 def finish(process):
@@ -44,14 +34,13 @@ def finish(process):
     return subprocess.CompletedProcess(process.args, process.returncode, out, err)
 
 
-def attempt(*arguments, **options):
-    return finish(start(*arguments, **options))
+def attempt(*arguments, env=None, prefix=(), check=False, text=True, **options):
+    options |= {"text": text, "errors": "replace" if text else None}
+    return run(*prefix, DFS, *arguments, env=ENV | (env or {}), check=check, timeout=180, **options)
 
 
-def dfs(*arguments, **options):
-    done = attempt(*arguments, **options)
-    assert done.returncode == 0, done
-    return done.stdout
+def dfs(*arguments, check=True, **options):
+    return attempt(*arguments, check=check, **options).stdout
 
 
 def refused(reason, *arguments, **options):
@@ -87,17 +76,7 @@ def resume(process):
 
 
 def assert_same(expected, top):
-    """Waits, because a mount learns of other clients' changes a moment later."""
-    deadline = time.monotonic() + 20
-    while True:
-        try:
-            found = differences(expected, describe(top))
-        except OSError as error:
-            found = error
-        if not found:
-            return
-        assert time.monotonic() < deadline, f"{top} differs: {found}"
-        time.sleep(0.1)
+    await_no_difference(lambda: differences(expected, describe(top)), top, seconds=20)
 
 
 class Cluster:
@@ -112,12 +91,8 @@ class Cluster:
 
     def start(self):
         arguments = ["up", "--dir", self.directory, *self.flags]
-        self.process, self.env = start(*arguments, prefix=self.prefix, stderr=None, process_group=0), {}
-        for line in self.process.stdout:
-            if line.strip().startswith("export "):
-                self.env.update(re.findall(r"(\w+)=([^\s$]+)", line))
-            if line.startswith("Ctrl-C"):
-                break
+        self.process = start(*arguments, prefix=self.prefix, stderr=None, process_group=0)
+        _, self.env = await_cluster(self.process)
         settings = f"namenodes = {json.dumps(self.env['CAIRN_CLUSTER'].split(','))}\n"
         if "--secure" in self.flags:
             files = {"ca": "ca.pem", "certificate": "operator.pem", "key": "operator.key"}
@@ -142,14 +117,16 @@ class Cluster:
     def dfs(self, *arguments, **options):
         return dfs(*arguments, env=self.env, prefix=self.prefix, **options)
 
+    def spawn(self, *arguments):
+        return start(*arguments, env=self.env, prefix=self.prefix)
+
     def refused(self, reason, *arguments):
         return refused(reason, *arguments, env=self.env, prefix=self.prefix)
 
     def mount(self, *flags):
         top = Path(tempfile.mkdtemp(prefix=f"mount-{self.name}-", dir=WORK))
-        arguments = ["mount", "-f", top, *flags]
-        self.mounter = start(*arguments, env=self.env, prefix=self.prefix, stdout=None, stderr=None)
-        eventually(top.is_mount)
+        self.mounter = cairn_rig.mount(DFS, top, *flags, env=ENV | self.env, prefix=self.prefix)
+        assert self.mounter, "the mount was refused"
         return top
 
     def snapshots(self, path):
@@ -168,9 +145,18 @@ def detach_inherited_mounts():
 
 class Case(unittest.TestCase):
     def setUp(self):
+        if os.getpid() != 1:
+            DFS.symlink_to(os.environ["DFS"])
+            # Only root could remove the read-only directories otherwise.
+            self.addCleanup(run, "chmod", "-R", "u+rwX", WORK, check=False)
+            return
         detach_inherited_mounts()
         run("ip", "link", "set", "lo", "up")
         # Other users must reach the program.
         WORK.chmod(0o755)
         DFS.touch()
         run("mount", "--bind", os.environ["DFS"], DFS)
+
+    def act_as_superuser(self):
+        if os.geteuid() != 0:
+            self.enterContext(mock.patch.dict(ENV, CAIRN_USER="0"))

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 
+from cairn_rig import eventually, free_port, run
 from rig import (
     WORK,
     Case,
@@ -12,14 +13,13 @@ from rig import (
     attempt,
     changes,
     dfs,
-    eventually,
     refused,
     resume,
-    run,
     start,
     summary,
     until_step,
 )
+from stored import Stored
 from trees import DEFAULT_ACL, MIB, acl, describe, fill, patch, patch_unnoticed, remove, write
 
 NOBODY = 65534
@@ -30,7 +30,7 @@ class Sync(Case):
     def setUp(self):
         super().setUp()
         self.a = Cluster("a")
-        self.source, self.back, self.copy = WORK / "source", WORK / "back", self.a.mount() / "t"
+        self.source, self.back, self.copy = WORK / "source", WORK / "back", Stored(self.a, "/t")
         self.source.mkdir()
         self.up = ["sync", f"file:{self.source}", "cairn://a/t"]
         self.down = ["sync", "cairn://a/t", f"file:{self.back}"]
@@ -50,7 +50,7 @@ class Sync(Case):
         self.round_trip()
         b = Cluster("b")
         dfs("sync", "cairn://a/t/", "cairn://b/deep/below//")
-        assert_same(describe(self.source), b.mount() / "deep/below")
+        assert_same(describe(self.source), Stored(b, "/deep/below"))
         dfs("sync", "cairn://b/deep/below", f"file:{WORK}/third/")
         assert_same(describe(self.source), WORK / "third")
         self.assertLess((WORK / "third/sparse").stat().st_blocks * 512, 4 * MIB)
@@ -85,18 +85,21 @@ class Sync(Case):
         dfs(*self.up, "--dry-run")
 
     def test_hdfs_is_dialled_as_written(self):
-        h = Cluster("h", "--hdfs=8020")
+        port, closed = free_port(), free_port()
+        h = Cluster("h", f"--hdfs={port}")
         write(self.source / "sub/file", os.urandom(3 * MIB))
         os.setxattr(self.source / "sub/file", "user.origin", b"hdfs")
         os.setxattr(self.source / "sub", DEFAULT_ACL, acl(1))
         (self.source / "sub").chmod(0o1777)
         run("find", self.source, "-exec", "touch", "-d@1500000000.123", "{}", "+")
         dfs("sync", f"file:{self.source}", h.url("/t"))
-        self.a.refused("8021", "sync", "hdfs://127.0.0.1:8021/t", "cairn:/t", "--delete", "--timeout=1s")
-        self.a.dfs("sync", "hdfs://127.0.0.1:8020/t", "cairn:/t")
+        self.a.refused(
+            str(closed), "sync", f"hdfs://127.0.0.1:{closed}/t", "cairn:/t", "--delete", "--timeout=1s"
+        )
+        self.a.dfs("sync", f"hdfs://127.0.0.1:{port}/t", "cairn:/t")
         assert_same(describe(self.source), self.copy)
-        self.a.dfs("sync", "hdfs://127.0.0.1:8020/t", "cairn:/t", "--dry-run", "--checksum")
-        h.refused("overlap", "sync", "hdfs://127.0.0.1:8020/t", "cairn:/t/sub/copy")
+        self.a.dfs("sync", f"hdfs://127.0.0.1:{port}/t", "cairn:/t", "--dry-run", "--checksum")
+        h.refused("overlap", "sync", f"hdfs://127.0.0.1:{port}/t", "cairn:/t/sub/copy")
 
     def test_kinds_replace_each_other_and_no_link_is_followed(self):
         write(WORK / "outside/precious", b"precious")
@@ -180,11 +183,11 @@ class Sync(Case):
         write(self.source / "read-only/gone/file", b"old")
         self.copy.mkdir()
         self.back.mkdir()
-        for top in (self.copy, self.back):
-            os.setxattr(top, DEFAULT_ACL, acl(77))
-        run("chown", "-R", f"{NOBODY}:{NOBODY}", self.source, self.copy, self.back)
+        os.setxattr(self.back, DEFAULT_ACL, acl(77))
+        self.a.dfs("setfattr", "-n", DEFAULT_ACL, "-v", f"0x{acl(77).hex()}", "/t")
+        self.a.dfs("chown", f"{NOBODY}:{NOBODY}", "/t")
+        run("chown", "-R", f"{NOBODY}:{NOBODY}", self.source, self.back)
         run("chmod", "-R", "a-w", self.source / "read-only")
-        run("sync", self.copy)
         self.round_trip(**AS_NOBODY)
         write(self.source / "read-only/file", b"newer")
         remove(self.source / "read-only/gone")
@@ -211,7 +214,7 @@ class Sync(Case):
             ("cairn:/t", "cairn://a/t"),
             ("cairn://a/t", "cairn:/t/sub/new"),
             ("cairn:/alias", "cairn://a/t"),
-            (f"file:{self.copy}", "cairn:/t/sub"),
+            (f"file:{self.a.mount()}/t", "cairn:/t/sub"),
         ]:
             self.a.refused("overlap", "sync", *pair, "--delete", "--allow-empty")
         self.assertEqual(self.a.dfs("ls", "/t/sub"), "")
@@ -232,6 +235,7 @@ class Sync(Case):
         self.assertEqual((s.dfs("ls", "/"), t.dfs("ls", "/")), ("f\n", "f\n"))
 
     def test_names_without_accounts_are_mapped_by_name(self):
+        self.act_as_superuser()
         b = Cluster("b")
         for cluster, first in [(self.a, "ann"), (b, "bob")]:
             cluster.dfs("mkdir", "/d")
@@ -276,9 +280,9 @@ class Sync(Case):
         write(self.source / "huge", os.urandom(400 * MIB))
         patch(self.source / "huge", 1100 * MIB, b"end")
         self.a.dfs("mkdir", "/t")
-        self.a.dfs("quota", "set", "--space", "300MiB", "/t")
+        self.a.dfs("--user=0", "quota", "set", "--space", "300MiB", "/t")
         refused("quota", *self.up)
-        self.a.dfs("quota", "set", "--space", "2GiB", "/t")
+        self.a.dfs("--user=0", "quota", "set", "--space", "2GiB", "/t")
         self.assertLess(summary(*self.up)["bytes"], 350 * MIB)
         assert_same(describe(self.source), self.copy)
 

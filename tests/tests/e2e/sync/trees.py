@@ -1,4 +1,4 @@
-"""Builds, changes and describes trees through the kernel, so that no check relies on `dfs sync`."""
+"""Builds, changes and describes trees. No check relies on `dfs sync`."""
 
 import hashlib
 import os
@@ -6,8 +6,9 @@ import shutil
 import stat
 import struct
 
+from stored import ACCESS_ACL, DEFAULT_ACL, Stored
+
 MIB = 1 << 20
-ACCESS_ACL, DEFAULT_ACL = "system.posix_acl_access", "system.posix_acl_default"
 
 
 def acl(user):
@@ -25,6 +26,8 @@ def walk(top):
 
 def describe(top):
     """All that a copy must keep, by path."""
+    if isinstance(top, Stored):
+        return top.describe()
     tree, first_names = {}, {}
     for path in [top, *walk(top)]:
         name, it = str(path.relative_to(top)), path.lstat()
@@ -80,10 +83,11 @@ def fill(top):
     os.link(top / "deep/er/small", top / "link")
     os.link(top / "large", top / "deep/large")
     (top / "symlink").symlink_to("deep/../missing")
-    os.chown(top / "symlink", 7, 8, follow_symlinks=False)
     os.mkfifo(top / "fifo")
     write(top / "setuid", b"#!/bin/sh")
-    os.chown(top / "setuid", 1234, 5678)
+    if os.geteuid() == 0:
+        os.chown(top / "symlink", 7, 8, follow_symlinks=False)
+        os.chown(top / "setuid", 1234, 5678)
     (top / "setuid").chmod(0o6755)
     os.setxattr(top / "large", "user.origin", b"\0\xff")
     os.setxattr(top / "deep", "user.empty", b"")
