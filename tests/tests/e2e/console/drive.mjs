@@ -5,7 +5,7 @@
 // standard output, and goes on when a line comes back.
 
 import { createRequire } from "node:module";
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
 const settings = JSON.parse(process.argv[2]);
@@ -46,7 +46,7 @@ async function violations(page, where) {
 }
 
 async function picture(page, name) {
-  if (!settings.screenshots) return;
+  if (!settings.screenshots || !name) return;
   mkdirSync(settings.screenshots, { recursive: true });
   await page.screenshot({ path: `${settings.screenshots}/${name}.png` });
 }
@@ -505,13 +505,31 @@ async function description(page) {
   await picture(page, "console-api");
 }
 
+// Uploads a local tree over WebHDFS.
+async function store(local, remote) {
+  for (const entry of readdirSync(local, { withFileTypes: true })) {
+    const [from, to] = [`${local}/${entry.name}`, `${remote}/${encodeURIComponent(entry.name)}`];
+    if (entry.isDirectory()) await store(from, to);
+    if (!entry.isFile()) continue;
+    const reply = await fetch(`${settings.base}/webhdfs/v1${to}?user.name=root&op=CREATE`, { method: "PUT", body: new Blob([readFileSync(from)]) });
+    is(reply.status, 201, to);
+  }
+}
+
+// The README's picture shows a cluster that holds a real tree.
+async function frontPage() {
+  await store(`${settings.modules}/playwright-core`, "/projects");
+  await overview(await open({ colorScheme: "light", viewport: { width: 1320, height: 1088 } }), "console-overview");
+}
+
 try {
   const page = await open({ colorScheme: "light" });
-  await overview(page, "console-overview");
+  await overview(page);
   for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, space, snapshots, traffic, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);
+  if (settings.screenshots) await frontPage();
 } catch (error) {
   wrong.push(error.stack);
 }
