@@ -5,7 +5,7 @@ import time
 import unittest
 
 import rig
-from hadoop_support import BLOCK, Java, Site, kdc, rpc_address, ticket
+from hadoop_support import BLOCK, Java, Site, jvm, kdc, rpc_address, ticket
 from hadoop_wire import ERROR_ACCESS_TOKEN, READ_BLOCK, Block, Refused, Rpc, read_token
 
 PROXIES = """
@@ -67,6 +67,8 @@ class Credentials(unittest.TestCase):
     def test_a_job_outlives_its_ticket_its_block_tokens_and_the_keytab(self):
         short = 'login_lifetime = "4s"'
         with Site(security=short) as site, Site(security=short, protection=["authentication"]) as plain:
+            # Compiling the client can take longer than the ticket lasts.
+            jvm()
             brief = ticket("ada", "-l", "30s")
             job, witness = (Java(it, STAYS_CONNECTED, ticket=brief) for it in (site, plain))
             for client in (job, witness):

@@ -44,7 +44,7 @@ class Site(rig.Cluster):
 
 
 @functools.cache
-def _jvm():
+def jvm():
     classes = rig.directory("classes")
     env = {**java_env(), "HADOOP_CONF_DIR": str(classes)}
     sources = [*rig.HERE.glob("java/Secure*.java"), rig.HERE.parent / "hdfs/java/Checks.java"]
@@ -73,8 +73,8 @@ class Java:
         self("connect", site.conf, *(f"{name}={value}" for name, value in settings.items()))
 
     def __call__(self, *words):
-        print(self.number, *words, sep="\t", file=_jvm().stdin, flush=True)
-        status, _, result = _jvm().stdout.readline().strip().partition(" ")
+        print(self.number, *words, sep="\t", file=jvm().stdin, flush=True)
+        status, _, result = jvm().stdout.readline().strip().partition(" ")
         if status != "ok":
             raise Refused(result)
         return result
