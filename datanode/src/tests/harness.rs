@@ -451,14 +451,6 @@ impl WriteClient {
         }
     }
 
-    /// The next acknowledgement of a stream that does not fail.
-    pub(super) async fn acknowledgement(&mut self) -> u64 {
-        let frame = self.from.recv().await.unwrap().expect("an acknowledgement");
-        let ack = PacketAck::decode(frame.header).unwrap();
-        assert_eq!(ack.code, 0, "{ack:?}");
-        ack.sequence
-    }
-
     /// Everything that was sent is acknowledged, or the failure.
     pub(super) async fn acknowledged(&mut self) -> Result<(), (u64, ErrorCode)> {
         let wait = async {
