@@ -32,6 +32,8 @@ impl<T: Send + 'static> Crew<T> {
         } else {
             None
         };
+        // With one type of future, the task machinery is compiled once for each result.
+        let work = futures::FutureExt::boxed(work);
         self.tasks.spawn(trace::within(trace::current(), work));
         finished
     }

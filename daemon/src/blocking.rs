@@ -2,11 +2,21 @@
 //!
 //! In the simulator there is one thread and every call is instantaneous, so the closure runs in place.
 
+#[cfg(not(cairn_sim))]
+use std::any::Any;
+
 /// Runs `work`, which may block, and gives its result. A panic in `work` goes on in the caller.
 ///
 /// Not cancel-safe in effect: dropping the future does not stop work that has begun.
 #[cfg(not(cairn_sim))]
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let result = on_thread(Box::new(move || Box::new(work()))).await;
+    *result.downcast().expect("the closure returns a T")
+}
+
+/// Not generic, so that Tokio's task machinery is compiled once instead of for every caller.
+#[cfg(not(cairn_sim))]
+async fn on_thread(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

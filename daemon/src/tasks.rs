@@ -13,7 +13,7 @@ use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
@@ -102,11 +102,14 @@ impl Tasks {
         E: Into<anyhow::Error>,
     {
         let stop = CancellationToken::new();
-        let future = start(stop.clone());
+        self.spawn_component(name, erased(start(stop.clone())), stop);
+    }
+
+    fn spawn_component(&self, name: &'static str, future: Work, stop: CancellationToken) {
         let tasks = self.clone();
         let handle = spawn(async move {
             let ending = caught(future).await;
-            tasks.component_ended(name, ending.map(|result| result.map_err(Into::into)));
+            tasks.component_ended(name, ending);
         });
         let abort = handle.abort_handle();
         let component = Component {
@@ -146,6 +149,10 @@ impl Tasks {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Into<anyhow::Error>,
     {
+        self.spawn_request(name, erased(future));
+    }
+
+    fn spawn_request(&self, name: &'static str, future: Work) {
         let abandon = self.inner.abandon.clone();
         spawn(self.inner.requests.track_future(async move {
             let ending = tokio::select! {
@@ -156,7 +163,6 @@ impl Tasks {
             match ending {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
-                    let error: anyhow::Error = error.into();
                     warn!(
                         request = name,
                         error = format!("{error:#}"),
@@ -270,6 +276,15 @@ impl Tasks {
 )]
 fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     tokio::spawn(future)
+}
+
+/// The work of a task. With one type for all, Tokio's task machinery is compiled once.
+type Work = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
+
+fn erased<E: Into<anyhow::Error>>(
+    future: impl Future<Output = Result<(), E>> + Send + 'static,
+) -> Work {
+    Box::pin(async move { future.await.map_err(Into::into) })
 }
 
 /// Runs a future and turns a panic into its message.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_protocol::messages::storage::StorageClass;
+use futures::future::BoxFuture;
 use futures::future::join_all;
 use rand::RngCore;
 use rand::rngs::StdRng;
@@ -62,7 +63,17 @@ pub struct Datanode {
 impl Datanode {
     /// Opens the volumes, listens, and starts everything else in `tasks`. Returns as soon as connections are accepted;
     /// registration goes on in the background. `rng` gives new volumes their ids and this process its nonce.
-    pub async fn start(
+    pub fn start(
+        config: DatanodeConfig,
+        disk: Arc<dyn Disk>,
+        tasks: &Tasks,
+        rng: StdRng,
+    ) -> BoxFuture<'_, Result<Self, DatanodeError>> {
+        // The box keeps every crate that starts one from compiling all its components again.
+        Box::pin(Self::assemble(config, disk, tasks, rng))
+    }
+
+    async fn assemble(
         config: DatanodeConfig,
         disk: Arc<dyn Disk>,
         tasks: &Tasks,

@@ -15,6 +15,7 @@ use cairn_protocol::level;
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::net::{self, Role, TcpListener, Tls};
 use cairn_protocol::rpc::{self, ConnectionOptions, Hello, Peers, RpcError, ServerOptions};
+use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use tokio::sync::watch;
@@ -98,7 +99,16 @@ pub struct Namenode {
 impl Namenode {
     /// Opens the directory and serves. Returns when it listens; it may not lead or know a leader yet. With a new directory it
     /// belongs to no cluster, and waits until one is founded with it ([`Namenode::found`]) or it is added to one.
-    pub async fn start(
+    pub fn start(
+        config: NamenodeConfig,
+        doors: Doors,
+        tasks: &Tasks,
+    ) -> BoxFuture<'_, anyhow::Result<Self>> {
+        // The box keeps every crate that starts one from compiling all its components again.
+        Box::pin(Self::assemble(config, doors, tasks))
+    }
+
+    async fn assemble(
         config: NamenodeConfig,
         mut doors: Doors,
         tasks: &Tasks,

@@ -24,3 +24,8 @@ pub(crate) mod namenode;
 pub(crate) mod retry;
 pub(crate) mod selection;
 pub(crate) mod stragglers;
+
+/// A future whose type is hidden. Rust compiles an `async fn` again in every crate that awaits it,
+/// with all that it calls, so the paths that every operation shares return this instead. Unlike
+/// `BoxFuture` it is `Sync`, as the library's public futures must stay.
+pub(crate) type ErasedFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;

@@ -18,6 +18,7 @@ use super::lease::Ticket;
 use super::{MUTATIONS_MAX, OPENINGS_MAX, Sessions, is_expired};
 use crate::cancel::unless_given_up;
 use crate::error::{Error, Result, Subject};
+use crate::rpc::ErasedFuture;
 use crate::rpc::namenode::CallError;
 
 /// A mutation whose outcome is unknown. While this is kept, it can be resent under its sequence
@@ -181,7 +182,18 @@ impl Sessions {
         .await
     }
 
-    pub(crate) async fn mutate_once(
+    pub(crate) fn mutate_once<'a>(
+        &'a self,
+        subject: &'a Subject,
+        operation: OperationKind,
+        caller: Caller,
+        fence: Fence,
+        options: MutationOptions,
+    ) -> ErasedFuture<'a, std::result::Result<(u64, OutcomeKind), MutateError>> {
+        Box::pin(self.send_in_session(subject, operation, caller, fence, options))
+    }
+
+    async fn send_in_session(
         &self,
         subject: &Subject,
         operation: OperationKind,

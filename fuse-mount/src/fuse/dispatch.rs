@@ -18,6 +18,7 @@ use fuser::{
     INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
     ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
 };
+use futures::future::BoxFuture;
 
 /// A reply that can carry an error.
 pub(super) trait Refuse: Send + 'static {
@@ -56,7 +57,9 @@ impl Adapter {
     ) {
         let _runtime = self.runtime.enter();
         let thread = Thread(request.pid());
-        let mut answered = Box::pin(thread.scope(until(thread.killed(), answered)));
+        // One type for all requests, so that the task machinery is compiled once.
+        let mut answered: BoxFuture<'static, ()> =
+            Box::pin(thread.scope(until(thread.killed(), answered)));
         // A pending future is polled again as a task, which registers the real waker.
         let mut context = Context::from_waker(Waker::noop());
         if answered.as_mut().poll(&mut context).is_pending() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
+use cairn_protocol::rpc::Reply;
 use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::future::join_all;
 use prost::Message;
@@ -14,9 +15,11 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::Namenode;
+use super::encoded::EncodedRequest;
 use crate::cancel::{self, is_given_up, unless_given_up};
 use crate::error::{Error, Subject};
 use crate::mutex::lock;
+use crate::rpc::ErasedFuture;
 use crate::rpc::retry::Backoff;
 
 /// Most leader hints followed in a row without a pause.
@@ -87,9 +90,8 @@ impl Namenode {
         request: &impl Message,
         patience: Duration,
     ) -> std::result::Result<R, CallError> {
-        // Boxed because the future takes kilobytes, which every caller would carry even if it sends
-        // nothing.
-        Box::pin(self.call_within(method, request, self.timeouts.request, patience)).await
+        self.call_within(method, request, self.timeouts.request, patience)
+            .await
     }
 
     /// Like [`Namenode::call`], with another limit for a single answer.
@@ -100,6 +102,35 @@ impl Namenode {
         answer_timeout: Duration,
         patience: Duration,
     ) -> std::result::Result<R, CallError> {
+        let request = EncodedRequest::new(request);
+        let (reply, maybe_done) = self
+            .call_encoded(method, &request, answer_timeout, patience)
+            .await?;
+        reply.decode().map_err(|failure| CallError {
+            failure,
+            answered: true,
+            maybe_done,
+        })
+    }
+
+    fn call_encoded<'a>(
+        &'a self,
+        method: Method,
+        request: &'a EncodedRequest,
+        answer_timeout: Duration,
+        patience: Duration,
+    ) -> ErasedFuture<'a, std::result::Result<(Reply, bool), CallError>> {
+        Box::pin(self.retry(method, request, answer_timeout, patience))
+    }
+
+    /// Returns the reply, and whether an earlier attempt may have taken effect.
+    async fn retry(
+        &self,
+        method: Method,
+        request: &EncodedRequest,
+        answer_timeout: Duration,
+        patience: Duration,
+    ) -> std::result::Result<(Reply, bool), CallError> {
         if is_given_up() {
             return Err(CallError {
                 failure: cancel::failure(),
@@ -120,7 +151,7 @@ impl Namenode {
             let address = lock(&self.members).target();
             let limit = answer_timeout.min(backoff.remaining());
             let result = {
-                let attempt = pin!(self.attempt(&address, method, request, limit));
+                let attempt = pin!(self.send_once(&address, method, request, limit));
                 let silence = self.silence(method, answer_timeout);
                 let answered = self.unless_replaced(&address, silence, attempt);
                 let given_up = |failure| Err(AttemptError::Failed(failure, None));
@@ -137,7 +168,7 @@ impl Namenode {
                 Ok(reply) => {
                     self.learn_leader(address, method);
                     *lock(&self.failing) = None;
-                    return Ok(reply);
+                    return Ok((reply, maybe_done));
                 }
                 // A retry would fail too, but another member may succeed: this one's certificate
                 // may be at fault.
@@ -281,20 +312,29 @@ impl Namenode {
         request: &impl Message,
         limit: Duration,
     ) -> std::result::Result<R, AttemptError> {
+        let request = EncodedRequest::new(request);
+        let reply = self.send_once(address, method, &request, limit).await?;
+        reply
+            .decode()
+            .map_err(|failure| AttemptError::Failed(failure, None))
+    }
+
+    async fn send_once(
+        &self,
+        address: &str,
+        method: Method,
+        request: &EncodedRequest,
+        limit: Duration,
+    ) -> std::result::Result<Reply, AttemptError> {
         let connection = self
             .peers
             .get(address)
             .await
             .map_err(AttemptError::NotSent)?;
-        match connection
+        connection
             .call(method as u16, request, Bytes::new(), limit)
             .await
-        {
-            Ok(reply) => reply
-                .decode()
-                .map_err(|failure| AttemptError::Failed(failure, None)),
-            Err(error) => Err(AttemptError::Failed(error.failure, error.leader_hint)),
-        }
+            .map_err(|error| AttemptError::Failed(error.failure, error.leader_hint))
     }
 
     /// The request that has been failing for the longest, if any.

@@ -7,6 +7,7 @@
 //! | `failover` | abandons a silent namenode that was replaced as leader |
 
 mod call;
+mod encoded;
 mod failover;
 mod members;
 
@@ -38,6 +39,7 @@ use crate::boot_time::Moment;
 use crate::config::{ClusterConfig, Timeouts};
 use crate::error::{Error, Result, Subject};
 use crate::mutex::lock;
+use crate::rpc::ErasedFuture;
 
 /// The group of namenodes as this client knows it.
 #[derive(Debug)]
@@ -187,7 +189,17 @@ impl Namenode {
     }
 
     /// Sends one query.
-    pub(crate) async fn query(
+    pub(crate) fn query<'a>(
+        &'a self,
+        subject: &'a Subject,
+        kind: QueryKind,
+        caller: Caller,
+        freshness: Freshness,
+    ) -> ErasedFuture<'a, Result<QueryResult>> {
+        Box::pin(self.send_query(subject, kind, caller, freshness))
+    }
+
+    async fn send_query(
         &self,
         subject: &Subject,
         kind: QueryKind,
