@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use cairn_client::discovery::{Cluster, DEFAULT_PORT, Source, host_name};
+use cairn_client::discovery::{Cluster, DEFAULT_PORT, Source, host_name, local_namenode};
 use cairn_client::{ClusterConfig, Error, FileSystem, Timeouts, belong_to_no_cluster};
 use cairn_gateway::Accounts;
 use cairn_protocol::ErrorCode;
@@ -43,12 +43,7 @@ struct Probe {
 }
 
 impl Probe {
-    fn of(mut namenodes: Vec<String>, source: Source) -> Self {
-        if source == Source::Default {
-            // `dfs up` may have up to five namenodes, and the first of them may be the one that is down.
-            let ports = DEFAULT_PORT..DEFAULT_PORT + 5;
-            namenodes = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-        }
+    fn of(namenodes: Vec<String>, source: Source) -> Self {
         Self { namenodes, source }
     }
 
@@ -74,10 +69,6 @@ impl Probe {
             let (mut reasons, mut is_known, mut is_final) = (Vec::new(), false, true);
             for address in &self.namenodes {
                 match timeout(ATTEMPT, net::connect(address)).await {
-                    // Of addresses that nobody named, others may belong to other programs.
-                    Ok(Ok(_)) if self.source == Source::Default => {
-                        return Ok(vec![address.clone()]);
-                    }
                     Ok(Ok(_)) => return Ok(self.namenodes.clone()),
                     Ok(Err(error)) => {
                         let text = without_number(&error.to_string());
@@ -100,9 +91,6 @@ impl Probe {
                     reasons.join(", "),
                     self.origin()
                 );
-            }
-            if self.source == Source::Default {
-                reasons.truncate(1);
             }
             if Instant::now() >= deadline {
                 bail!(
@@ -214,9 +202,15 @@ pub(crate) async fn probe(
         Source::Override | Source::File(_) if global.timeout == FOR_EVER => STARTING_HARD,
         Source::Override | Source::File(_) => STARTING.min(global.timeout),
     };
-    let probe = Probe::of(cluster.namenodes.clone(), cluster.source.clone());
-    probe.resolve_any(global.timeout).await;
-    let namenodes = probe.reach(patience).await?;
+    let namenodes = if cluster.source == Source::Default
+        && let Some(address) = local_namenode(cluster.tls()?).await
+    {
+        vec![address]
+    } else {
+        let probe = Probe::of(cluster.namenodes.clone(), cluster.source.clone());
+        probe.resolve_any(global.timeout).await;
+        probe.reach(patience).await?
+    };
     Ok(client_config(
         namenodes,
         caller(global).await?,

@@ -4,10 +4,12 @@
 //! 1. [`Overrides`], such as command-line options;
 //! 2. `CAIRN_CLUSTER`;
 //! 3. `cairn/cluster.toml` in `XDG_CONFIG_HOME` or `~/.config`, then in `/etc`;
-//! 4. `127.0.0.1:9000`, where `dfs up` listens.
+//! 4. `127.0.0.1:9000`, where `dfs up` listens. [`local_namenode`] also tries its other ports.
 //!
 //! The credentials in a file apply only if the namenodes come from that file, so they never reach
-//! another cluster. Everything here reads small local files, and may block.
+//! another cluster. The synchronous functions read small local files, and may block.
+
+mod local;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -21,6 +23,7 @@ use cairn_protocol::net::Tls;
 use cairn_protocol::user_token::UserToken;
 use serde::Deserialize;
 
+pub use self::local::local_namenode;
 use crate::config::ClusterConfig;
 
 /// The port of a namenode whose address has none.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use std::{env, process};
 
 use cairn_client::discovery::{self, Cluster, DEFAULT_PORT, Overrides, Source};
-use cairn_client::protocol::net;
 use cairn_client::{ClusterConfig, FileSystem};
 use pyo3::exceptions::{PyOSError, PyValueError};
 use pyo3::{PyErr, PyResult, Python, pyclass, pymethods};
@@ -14,9 +13,6 @@ use pyo3::{PyErr, PyResult, Python, pyclass, pymethods};
 use crate::client::Client;
 use crate::error::exception;
 use crate::runtime::wait;
-
-/// `dfs up` starts at most this many namenodes, on consecutive ports.
-const LOCAL_NAMENODES_MAX: u16 = 5;
 
 #[pyclass(frozen, module = "cairnfs._native")]
 pub(crate) struct Settings {
@@ -87,7 +83,8 @@ impl Settings {
     fn connect(&self, py: Python<'_>) -> PyResult<Client> {
         let mut config = self.config.clone();
         if self.cluster.source == Source::Default {
-            config.namenodes = vec![wait(py, local_namenode())?.ok_or_else(no_cluster)?];
+            let local = discovery::local_namenode(config.tls.clone());
+            config.namenodes = vec![wait(py, local)?.ok_or_else(no_cluster)?];
         }
         let addresses = config.namenodes.join(",");
         let connected = wait(py, FileSystem::connect(config))?;
@@ -95,16 +92,6 @@ impl Settings {
             .map(Client::new)
             .map_err(|error| exception(&error, Some(addresses.as_ref())))
     }
-}
-
-async fn local_namenode() -> Option<String> {
-    for port in DEFAULT_PORT..DEFAULT_PORT + LOCAL_NAMENODES_MAX {
-        let address = format!("127.0.0.1:{port}");
-        if net::connect(&address).await.is_ok() {
-            return Some(address);
-        }
-    }
-    None
 }
 
 fn no_cluster() -> PyErr {
