@@ -16,6 +16,8 @@ use crate::session::about;
 use crate::sync::location::ClusterPath;
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A round changes a record at most three times.
+const UPDATE_ATTEMPTS: u32 = 8;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
 
 /// A failure that only the operator can end, so that trying again is of no use.
@@ -121,6 +123,29 @@ impl Site {
     pub(super) async fn store(&self, mut record: Mirror) -> Result<Mirror> {
         record.path.clone_from(&self.path.path);
         self.check(self.fs.set_mirror(record).await)
+    }
+
+    /// Stores a change of `record`. If a round has updated the record since it was read, the change
+    /// is applied to the newer one. Fails if the state or the pair has changed.
+    pub(super) async fn update(
+        &self,
+        mut record: Mirror,
+        change: impl Fn(&mut Mirror),
+    ) -> Result<Mirror> {
+        let mut attempts = 1;
+        loop {
+            let mut changed = record.clone();
+            change(&mut changed);
+            let error = match self.store(changed).await {
+                Err(error) if attempts < UPDATE_ATTEMPTS => error,
+                result => return result,
+            };
+            let is_updated = |newer: &Mirror| {
+                *newer != record && (newer.pair, newer.state()) == (record.pair, record.state())
+            };
+            record = self.record().await.ok().filter(is_updated).ok_or(error)?;
+            attempts += 1;
+        }
     }
 
     /// Opens the session with which this process can become the writer. A writer that is replaced

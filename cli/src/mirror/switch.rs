@@ -100,39 +100,48 @@ pub(crate) async fn promote(site: Site) -> Result<String> {
     if record.state() == MirrorState::Source {
         return Ok(format!("{path} is writable already."));
     }
-    let mut text = format!("{path} is writable again, with the contents that it had.");
-    if record.state().is_copy() {
-        if site.snapshots(&record).await?.is_empty() {
-            return refuse(format!(
-                "{path} has no complete copy yet: `dfs mirror remove {path}` makes the partial one writable"
-            ));
-        }
-        record.writer = site.writer_session().await?;
-        record.set_state(MirrorState::Promoting);
-        record = site.store(record).await?;
-        // A round may have ended just before the takeover.
-        let snapshots = site.snapshots(&record).await?;
-        let Some((last, older)) = snapshots.split_last() else {
-            return refuse(format!("{path} has no complete copy"));
-        };
-        Transfer::rollback(&site, last).execute(false, None).await?;
-        site.delete_snapshots(older).await?;
-        let time_ms = time_in(&last.name).unwrap_or(last.created_ms);
-        let caveat = match record.is_final && record.data_time_ms == time_ms {
-            true => {
-                "The source was demoted by then, so nothing is missing unless it was promoted again."
-            }
-            false => "Later changes of the source are missing, and its writers are not stopped.",
-        };
-        text = format!(
-            "{path} is writable, with the source's contents of {} UTC ({} ago). {caveat}",
-            utc_to_second(time_ms * 1_000_000),
-            duration_short(site.now_ms().await?.saturating_sub(time_ms) / 1000),
-        );
-        (record.data_time_ms, record.promoted_ms) = (time_ms, site.now_ms().await?);
+    let make_source = |record: &mut Mirror| {
+        (record.writer, record.is_final) = (0, false);
+        record.set_state(MirrorState::Source);
+    };
+    if !record.state().is_copy() {
+        site.update(record, make_source).await?;
+        return Ok(format!(
+            "{path} is writable again, with the contents that it had."
+        ));
     }
-    (record.writer, record.is_final) = (0, false);
-    record.set_state(MirrorState::Source);
+    if site.snapshots(&record).await?.is_empty() {
+        return refuse(format!(
+            "{path} has no complete copy yet: `dfs mirror remove {path}` makes the partial one writable"
+        ));
+    }
+    let writer = site.writer_session().await?;
+    let take_over = |record: &mut Mirror| {
+        record.writer = writer;
+        record.set_state(MirrorState::Promoting);
+    };
+    record = site.update(record, take_over).await?;
+    // A round may have ended just before the takeover.
+    let snapshots = site.snapshots(&record).await?;
+    let Some((last, older)) = snapshots.split_last() else {
+        return refuse(format!("{path} has no complete copy"));
+    };
+    Transfer::rollback(&site, last).execute(false, None).await?;
+    site.delete_snapshots(older).await?;
+    let time_ms = time_in(&last.name).unwrap_or(last.created_ms);
+    let caveat = match record.is_final && record.data_time_ms == time_ms {
+        true => {
+            "The source was demoted by then, so nothing is missing unless it was promoted again."
+        }
+        false => "Later changes of the source are missing, and its writers are not stopped.",
+    };
+    let text = format!(
+        "{path} is writable, with the source's contents of {} UTC ({} ago). {caveat}",
+        utc_to_second(time_ms * 1_000_000),
+        duration_short(site.now_ms().await?.saturating_sub(time_ms) / 1000),
+    );
+    (record.data_time_ms, record.promoted_ms) = (time_ms, site.now_ms().await?);
+    make_source(&mut record);
     site.store(record).await?;
     Ok(text)
 }
@@ -156,14 +165,13 @@ pub(crate) async fn demote(site: Site, is_forced: bool) -> Result<String> {
 
 /// Reads the record again, because a round may have updated its lag.
 async fn advance(site: &Site, from: MirrorState, to: MirrorState) -> Result<()> {
-    let mut record = site.record().await?;
+    let record = site.record().await?;
     ensure!(
         record.state() == from,
         "another `dfs mirror` command has changed {} meanwhile",
         site.path
     );
-    record.set_state(to);
-    site.store(record).await.map(drop)
+    site.update(record, |it| it.set_state(to)).await.map(drop)
 }
 
 /// Each mount must confirm one of the attempts.

@@ -356,6 +356,30 @@ class Mirror(Pair):
         dfs("mirror", "promote", self.target.url)
         self.assertEqual(finish(process).returncode, 1)
 
+    def test_a_promotion_succeeds_whenever_a_round_overtakes_it(self):
+        top = self.pair()
+        write(top / "file", b"x")
+        self.round()
+        # Find the last message after which a stopped promotion has not yet fenced the rounds.
+        for step in range(1, 100):
+            process, is_stopped = until_step(step, signal.SIGSTOP, "mirror", "promote", self.target.url)
+            self.assertTrue(is_stopped)
+            is_fenced = attempt(*self.command()).returncode != 0
+            process.kill()
+            finish(process)
+            if is_fenced:
+                break
+        dfs("mirror", "promote", self.target.url)
+        dfs("mirror", "demote", self.target.url)
+        dfs(*self.command())
+
+        process, _ = until_step(step - 1, signal.SIGSTOP, "mirror", "promote", self.target.url)
+        write(top / "file", b"newer")
+        is_copied = attempt(*self.command()).returncode == 0
+        done = resume(process)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertEqual(self.target.cluster.dfs("cat", "/data/file"), "newer" if is_copied else "x")
+
     def test_wrong_pairs_are_refused_and_a_removed_mirror_leaves_its_files(self):
         top = self.pair()
         write(top / "sub/file", b"x")
