@@ -14,6 +14,16 @@ use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
 use crate::session::Usage;
 use crate::{commands, quantity};
 
+/// What `--version` prints. Scripts read the number from its second word.
+const LONG_VERSION: &str = if cfg!(debug_assertions) {
+    concat!(
+        env!("CARGO_PKG_VERSION"),
+        " (unoptimised; `make build` builds the fast one)"
+    )
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// Use, administer and run Cairn, a distributed file system.
 ///
 /// Absolute cluster paths start with `/`. Relative paths start at your home directory, /user/YOU;
@@ -29,6 +39,7 @@ use crate::{commands, quantity};
     name = "dfs",
     bin_name = "dfs",
     version,
+    long_version = LONG_VERSION,
     disable_help_flag = true,
     max_term_width = 100
 )]

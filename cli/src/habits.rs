@@ -35,7 +35,24 @@ const QUOTAS: &str = "`dfs quota` sets, clears and lists quotas, and `dfs count 
 const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it runs, or `kill` that process; the data is kept";
 
 /// Commands that people know from HDFS and elsewhere, and what there is instead.
-const ADVICE: [(&str, &str); 13] = [
+const ADVICE: [(&str, &str); 18] = [
+    (
+        "backup",
+        "`dfs namenode backup` saves the metadata; `dfs snapshot` and `dfs mirror` protect files",
+    ),
+    (
+        "restore",
+        "use `dfs trash restore`, `dfs snapshot restore` or `dfs namenode recover`",
+    ),
+    (
+        "undelete",
+        "`dfs trash ls` lists deleted files, and `dfs trash restore` brings them back",
+    ),
+    (
+        "upgrade",
+        "`dfs admin upgrade` raises the feature level once every node runs the new version",
+    ),
+    ("version", "use `dfs --version`"),
     ("down", STOPPING),
     ("stop", STOPPING),
     (
@@ -91,6 +108,9 @@ pub(crate) fn advice(line: &[OsString]) -> Option<String> {
     });
     if let Some((_, option, instead)) = on_option {
         return Some(format!("{word} {option}: {instead}"));
+    }
+    if word == "--version" {
+        return None;
     }
     let bare = word.trim_start_matches('-');
     let (_, instead) = ADVICE.iter().find(|(name, _)| *name == bare)?;

@@ -1,7 +1,7 @@
 //! `dfs`, the one binary: every role of a cluster, and the commands of its users and operators.
 //!
 //! ```text
-//! arguments   what can be typed; habits, hadoop           commands/   one file per command
+//! arguments   what can be typed; habits, hadoop, overview commands/   one file per command
 //! cluster waiting  where the cluster is, connecting, and saying what is waited for   roles/      namenode, datanode, `dfs up`
 //! session     what the file commands share           transfer/   engines of put and get
 //! paths uri completion   names in the cluster        crew        many operations at once
@@ -25,6 +25,7 @@ mod instant;
 mod mirror;
 mod mode;
 mod output;
+mod overview;
 mod paths;
 mod progress;
 mod quantity;
@@ -61,7 +62,10 @@ fn main() -> ExitCode {
             return Ending::Usage.into();
         }
     };
-    let matches = grammar().try_get_matches_from(&line);
+    // Only a line that ends in help or an error pays for the layout of the help.
+    let matches = grammar()
+        .try_get_matches_from(&line)
+        .or_else(|_| overview::with_groups(grammar()).try_get_matches_from(&line));
     let matches = matches.unwrap_or_else(|error| with_whole_usage(error, &line).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let runtime = match tokio::runtime::Builder::new_multi_thread()

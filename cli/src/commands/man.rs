@@ -112,6 +112,7 @@ fn titled(command: Command, title: &'static str) -> Command {
     command
         .name(title)
         .version(version)
+        .long_version(version)
         .disable_version_flag(true)
 }
 

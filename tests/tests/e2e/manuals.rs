@@ -119,9 +119,9 @@ fn every_command_has_a_manual_page() {
     let help = finish(dfs(work.path()).arg("--help"), b"").text();
     let listed: Vec<&str> = help
         .lines()
-        .skip_while(|line| *line != "Commands:")
-        .skip(1)
-        .take_while(|line| !line.is_empty())
+        .skip_while(|line| *line != "Start here:")
+        .take_while(|line| *line != "Options:")
+        .filter(|line| line.starts_with("  "))
         // A line further to the right goes on with the one before.
         .filter(|line| !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
@@ -142,4 +142,26 @@ fn every_command_has_a_manual_page() {
     for part in [".TH dfs-put 1", ".SH SYNOPSIS", "\\-\\-remove\\-source"] {
         assert!(one.contains(part), "{part} is not in {one}");
     }
+}
+
+#[test]
+fn a_guessed_command_names_the_right_one() {
+    let work = tempdir().unwrap();
+    let run = |line: &str| finish(dfs(work.path()).args(line.split(' ')), b"");
+    for (guess, right) in [
+        ("backup", "namenode backup"),
+        ("restore", "namenode recover"),
+        ("undelete", "trash restore"),
+        ("upgrade", "admin upgrade"),
+        ("version", "--version"),
+    ] {
+        run(guess).fails(2, &format!("`dfs {right}`"));
+        run(&format!("{right} --help")).ok();
+    }
+    let version = run("--version").text();
+    assert_eq!(
+        version.split_whitespace().nth(1),
+        Some(env!("CARGO_PKG_VERSION"))
+    );
+    assert_eq!(version.contains("unoptimised"), cfg!(debug_assertions));
 }
