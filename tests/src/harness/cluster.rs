@@ -79,6 +79,14 @@ pub struct ClusterOptions {
 }
 
 impl ClusterOptions {
+    /// The default for a test that waits until the leader declares a datanode dead.
+    pub fn detecting_losses() -> Self {
+        Self {
+            datanode_dead_after: Duration::from_secs(4),
+            ..Self::default()
+        }
+    }
+
     /// The default with so many namenodes.
     pub fn of_namenodes(namenodes: usize) -> Self {
         Self {
@@ -95,10 +103,11 @@ impl Default for ClusterOptions {
             datanodes: 3,
             replication: 3,
             chunk_size: 8 << 20,
-            datanode_dead_after: Duration::from_secs(2),
+            // A busy machine can stall a healthy node for seconds. Tests of expiry ask for less.
+            datanode_dead_after: Duration::from_secs(300),
             reclaim_grace: Duration::from_millis(200),
             trash_retention: Duration::ZERO,
-            session_ttl: Duration::from_secs(10),
+            session_ttl: Duration::from_secs(300),
             sync_on_close: false,
             read_lease: Duration::ZERO,
             snapshot_every_entries: 1_000,

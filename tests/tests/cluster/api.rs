@@ -21,12 +21,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const SESSION_TTL: Duration = Duration::from_secs(1);
 
 async fn cluster() -> MiniCluster {
+    cluster_with(ClusterOptions::default()).await
+}
+
+async fn cluster_with(options: ClusterOptions) -> MiniCluster {
     let options = ClusterOptions {
         http: Some(GatewaySettings {
             auth: GatewayAuth::Simple,
             ..GatewaySettings::default()
         }),
-        ..ClusterOptions::default()
+        ..options
     };
     MiniCluster::start(options).await.unwrap()
 }
@@ -352,7 +356,7 @@ async fn feeds_tell_what_changes_and_what_changed_before() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_overview_says_what_is_at_risk_and_that_it_is_over() {
-    let mut cluster = cluster().await;
+    let mut cluster = cluster_with(ClusterOptions::detecting_losses()).await;
     let root = Api::of(&cluster);
     root.put("/a", "content").await;
     let level = |overview: &Value| overview["safety"]["level"].as_str().unwrap().to_owned();

@@ -12,7 +12,7 @@ async fn a_write_outlives_a_datanode_whose_replicas_are_made_again_and_go_when_i
     let options = ClusterOptions {
         datanodes: 4,
         chunk_size: 4 << 20,
-        ..ClusterOptions::default()
+        ..ClusterOptions::detecting_losses()
     };
     let mut cluster = MiniCluster::start(options).await.unwrap();
     let fs = cluster.client().await.unwrap();
@@ -72,7 +72,7 @@ async fn a_write_outlives_a_datanode_whose_replicas_are_made_again_and_go_when_i
 async fn small_files_outlive_a_datanode() {
     let mut cluster = MiniCluster::start(ClusterOptions {
         datanodes: 4,
-        ..ClusterOptions::default()
+        ..ClusterOptions::detecting_losses()
     })
     .await
     .unwrap();
@@ -103,7 +103,9 @@ async fn small_files_outlive_a_datanode() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_no_datanode_to_spare_replicas_wait_for_one_that_returns() {
-    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let mut cluster = MiniCluster::start(ClusterOptions::detecting_losses())
+        .await
+        .unwrap();
     let fs = cluster.client().await.unwrap();
     let bytes = content(3, 3 << 20);
     fs.write_file("/file", bytes.clone(), &WriteOptions::default())
@@ -128,7 +130,9 @@ async fn with_no_datanode_to_spare_replicas_wait_for_one_that_returns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_written_with_too_few_replicas_is_told_though_the_datanode_is_back() {
-    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let mut cluster = MiniCluster::start(ClusterOptions::detecting_losses())
+        .await
+        .unwrap();
     let fs = cluster.client().await.unwrap();
     cluster.kill_datanode(0).await;
     let alive = async |wanted: usize| {

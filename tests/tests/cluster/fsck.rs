@@ -6,7 +6,9 @@ use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_files_of_a_chunk_are_named_across_pages_and_checked_alone() {
-    let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
+    let mut cluster = MiniCluster::start(ClusterOptions::detecting_losses())
+        .await
+        .unwrap();
     let fs = cluster.client().await.unwrap();
     let paths = ["/a", "/b", "/c"];
     for path in paths {

@@ -159,6 +159,7 @@ async fn what_was_opened_stays_open_when_its_directory_is_closed() {
 async fn a_number_does_not_take_the_lock_of_a_sleeper_away() {
     let work = tempdir().unwrap();
     let cluster = cluster_with_tree(&work);
+    cluster.run(["admin", "settings", "session_ttl=5s"]).ok();
     let (sleeper, config) = (Sleeper::new().unwrap(), config(&cluster));
     let locked = sleeper.run(async move {
         let fs = FileSystem::connect(config).await.unwrap();

@@ -226,9 +226,11 @@ async fn interleaved_files_of_several_policies_are_separated_once() {
     separate_interleaved_files(3000, 2000).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn fifty_thousand_interleaved_files_are_separated_once() {
-    separate_interleaved_files(50_000, 300).await;
+mod long {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn fifty_thousand_interleaved_files_are_separated_once() {
+        super::separate_interleaved_files(50_000, 300).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,8 +33,7 @@ struct Archive {
 fn options(datanodes: usize) -> ClusterOptions {
     ClusterOptions {
         datanodes,
-        datanode_dead_after: Duration::from_secs(4),
-        ..ClusterOptions::default()
+        ..ClusterOptions::detecting_losses()
     }
 }
 

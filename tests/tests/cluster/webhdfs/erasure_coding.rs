@@ -114,7 +114,7 @@ async fn before_the_upgrade_only_replication_can_be_set() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_api_counts_stripes_and_lists_no_decoder_as_a_replica() {
-    let mut cluster = MiniCluster::start(options()).await.unwrap();
+    let mut cluster = MiniCluster::start(super::detecting_losses()).await.unwrap();
     let (web, fs) = (Web::new(&cluster), cluster.client().await.unwrap());
     let api = Web {
         base: web.base.replace("webhdfs", "api"),

@@ -27,6 +27,14 @@ fn options() -> ClusterOptions {
     }
 }
 
+/// The same for a test that waits until the leader declares a datanode dead.
+fn detecting_losses() -> ClusterOptions {
+    ClusterOptions {
+        http: options().http,
+        ..ClusterOptions::detecting_losses()
+    }
+}
+
 /// Asks a gateway in the name of a user.
 struct Web {
     client: Client,

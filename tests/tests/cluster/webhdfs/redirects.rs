@@ -44,7 +44,7 @@ async fn transfers_are_not_sent_to_a_datanode_that_was_killed() {
         namenodes: 3,
         datanodes: 4,
         replication: 2,
-        ..options()
+        ..super::detecting_losses()
     };
     let mut cluster = MiniCluster::start(wanted).await.unwrap();
     let fs = cluster.client().await.unwrap();
