@@ -1,10 +1,16 @@
 # Sourced by the Makefile and the scripts: where things are built. Override CAIRN_CACHE to move all of it.
 export CAIRN_CACHE="${CAIRN_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/cairn}"
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$CAIRN_CACHE/target}"
-# Every profile links one static RocksDB per machine (scripts/rocksdb): the compiled one if it exists, else the prebuilt one.
+# Builds link one static RocksDB per machine (scripts/rocksdb): the first of these that exists.
 CAIRN_ROCKSDB_VERSION="$(sed -n 's/^rocksdb = .*version = "=\([0-9.]*\)".*/\1/p' Cargo.toml)"
-export ROCKSDB_LIB_DIR="$CAIRN_CACHE/rocksdb-$CAIRN_ROCKSDB_VERSION"
-if [ ! -f "$ROCKSDB_LIB_DIR/librocksdb.a" ]; then ROCKSDB_LIB_DIR="$ROCKSDB_LIB_DIR-prebuilt"; fi
+for ROCKSDB_LIB_DIR in "$CAIRN_CACHE/rocksdb-$CAIRN_ROCKSDB_VERSION"{,-prebuilt,-unoptimised}; do
+  if [ -f "$ROCKSDB_LIB_DIR/librocksdb.a" ]; then break; fi
+done
+export ROCKSDB_LIB_DIR
+# With this set, a release build of the namenode does not compile.
+case $ROCKSDB_LIB_DIR in *-unoptimised) export CAIRN_ROCKSDB_UNOPTIMISED=1 ;; *) unset CAIRN_ROCKSDB_UNOPTIMISED ;; esac
 export ROCKSDB_STATIC=1
 export CAIRN_ROCKSDB_VERSION
 if [ -d "$HOME/.cargo/bin" ]; then export PATH="$HOME/.cargo/bin:$PATH"; fi
+# The Python tests share one rig.
+case :${PYTHONPATH:-}: in ":$PWD/tests/rig:"*) ;; *) export PYTHONPATH="$PWD/tests/rig${PYTHONPATH:+:$PYTHONPATH}" ;; esac

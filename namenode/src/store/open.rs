@@ -10,6 +10,13 @@ use rocksdb::{
 use super::error::StoreError;
 use super::key::{Key, KeyKind};
 
+// `scripts/rocksdb --for-debug` provides a library that is many times slower (ADR 6).
+#[cfg(not(debug_assertions))]
+const _: () = assert!(
+    option_env!("CAIRN_ROCKSDB_UNOPTIMISED").is_none() || option_env!("ROCKSDB_LIB_DIR").is_none(),
+    "this RocksDB is unoptimised: run `make build`, then source scripts/env.sh again"
+);
+
 /// Newest format of keys and values that this version reads, and the one that it writes.
 pub const FORMAT_VERSION: u32 = 1;
 
