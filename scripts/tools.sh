@@ -1,4 +1,4 @@
-# Sourced by the scripts that install what tests run against; they set `script`, their name.
+# Sourced by the scripts that need other programs; they set `script`, their name.
 
 say() { printf '%s: %s\n' "$script" "$*" >&2; }
 
@@ -18,25 +18,5 @@ packages() {
   { $sudo apt-get update -qq && DEBIAN_FRONTEND=noninteractive $sudo apt-get install -y -qq --no-install-recommends "$@"; } >&2
 }
 
-# Whether there is such a program, from the Debian packages that come after its name if need be.
-program() {
-  local name=$1
-  shift
-  command -v "$name" >/dev/null || { packages "$@" && command -v "$name" >/dev/null; }
-}
-
-# Whether there are Node.js and npm.
-node_and_npm() { program node nodejs && program npm npm; }
-
-# A virtual environment in the given directory with the packages that follow, installed once per machine.
-python_tools() (
-  directory=$1
-  shift
-  mkdir -p "$directory"
-  exec 9>"$directory.lock"
-  flock 9
-  [ "$(cat "$directory/.done" 2>/dev/null)" != "$*" ] || exit 0
-  say "installing $*"
-  { python3 -m venv --clear "$directory" >/dev/null || { packages python3-venv && python3 -m venv --clear "$directory"; }; } &&
-    "$directory/bin/pip" install --quiet --no-compile --disable-pip-version-check "$@" >&2 && echo "$*" >"$directory/.done"
-)
+# Whether scripts/tools finds a tool. If not, it says how to install it.
+has() { scripts/tools "$1" >/dev/null; }

@@ -29,12 +29,11 @@ isolate() {
     return
   fi
   local unshare=(unshare --net --uts --pid --fork --kill-child --mount-proc)
-  if ! "${unshare[@]}" true || ! program ip iproute2; then
+  if ! "${unshare[@]}" true || ! has ip; then
     missing "namespaces, which need root and ip(8): tests/hadoop/$script is skipped"
     exit 0
   fi
-  jars=$(scripts/hadoop-jars "$1")
-  [ -n "$jars" ] || exit 0
+  has "$1" || { missing "jars of $1: tests/hadoop/$script is skipped"; exit 0; }
   scratch=$(mktemp -d "${TMPDIR:-/var/tmp}/cairn-hadoop.XXXXXX")
   trap clean_up EXIT
   # The first process of a namespace ignores Ctrl-C unless it has a handler, which `timeout` does.
@@ -55,7 +54,7 @@ clean_up() {
 
 prepare_site() {
   scratch=$CAIRN_HADOOP_SCRATCH
-  jars=$CAIRN_CACHE/hadoop3/$1
+  jars=$(scripts/tools "$1")
   unset "${!HADOOP_@}" "${!CAIRN_@}" XDG_CONFIG_HOME
   export HOME=$scratch LC_ALL=C.UTF-8 CLASSPATH="$scratch/conf:$jars/*" CAIRN_CLUSTER=127.0.0.1:9000
   ip link set lo up

@@ -1,6 +1,6 @@
 //! The console in a real browser, and `/api/v1` under a machine that tries what people do not.
 //!
-//! `scripts/web-tools` installs browser and tools. `CAIRN_SCREENSHOTS=docs/console` makes the pictures of the documentation anew.
+//! `make test-tools` installs browser and tools. `CAIRN_SCREENSHOTS=docs/console` makes the pictures of the documentation anew.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,24 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::program::{Cluster, Running, eventually, finish, free_ports, signal};
-
-/// What `scripts/web-tools` found or made.
-struct Tools(String);
-
-impl Tools {
-    fn installed() -> Self {
-        let found = finish(&mut Command::new(root().join("scripts/web-tools")), b"");
-        assert_eq!(found.status, Some(0), "{}", found.err);
-        // Says what is left out, and why.
-        eprint!("{}", found.err);
-        Self(String::from_utf8(found.out).expect("text"))
-    }
-
-    fn path(&self, what: &str) -> Option<PathBuf> {
-        let line = self.0.lines().find_map(|line| line.strip_prefix(what));
-        line.map(|path| PathBuf::from(path.trim()))
-    }
-}
+use crate::tools::Tools;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -131,10 +114,10 @@ fn status_over_http_says_what_the_command_says() {
 
 #[test]
 fn no_answer_of_the_api_is_a_surprise() {
-    let Some(program) = Tools::installed().path("schemathesis ") else {
-        eprintln!("not tested: schemathesis is missing");
+    let Some(tools) = Tools::with(&["schemathesis"]) else {
         return;
     };
+    let program = tools.path("schemathesis");
     let served = Served::up();
     // What the examples of the description speak of.
     for path in ["/a", "/f", "/log", "/counter"] {
@@ -172,11 +155,10 @@ fn no_answer_of_the_api_is_a_surprise() {
 
 #[test]
 fn the_console_is_used_in_a_browser() {
-    let tools = Tools::installed();
-    let (Some(modules), Some(chromium)) = (tools.path("modules "), tools.path("chromium ")) else {
-        eprintln!("not tested: Chromium or Node.js is missing");
+    let Some(tools) = Tools::with(&["playwright", "chromium"]) else {
         return;
     };
+    let (modules, chromium) = (tools.path("playwright"), tools.path("chromium"));
     let served = Served::up();
     let screenshots = std::env::var_os("CAIRN_SCREENSHOTS").map(|path| root().join(path));
     let settings = json!({

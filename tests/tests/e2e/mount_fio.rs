@@ -1,6 +1,6 @@
 //! fio writes in every way that programs write and verifies each block: at once, on another mount, on a fresh one, and in a copy.
 //!
-//! `scripts/test-tools` installs it where that is possible.
+//! `make test-tools` installs it where that is possible.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! What others have written to find out whether a file system is one: pjdfstest and fsx, on a mount.
 //!
-//! `scripts/test-tools` installs them; `make test` calls it.
+//! `make test-tools` installs them.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -16,6 +16,7 @@ use tempfile::TempDir;
 
 use crate::mounted::{Mounted, can_mount};
 use crate::program::{Cluster, Finished, Running, finish};
+use crate::tools::Tools;
 
 /// Tests of pjdfstest that cannot run, and why. Those of other systems (flags and ACLs of BSD) are not counted.
 const SKIPPED: [(&str, &str); 1] = [(
@@ -31,16 +32,8 @@ const STARTING: Duration = Duration::from_secs(120);
 const OPERATION: Duration = Duration::from_millis(20);
 
 fn installed(name: &str) -> PathBuf {
-    let cache = std::env::var_os("CAIRN_CACHE").map(PathBuf::from);
-    let home = std::env::var_os("HOME").map(PathBuf::from);
-    let cache = cache.or_else(|| Some(home?.join(".cache/cairn")));
-    let path = cache.expect("a home").join("tools/bin").join(name);
-    assert!(
-        path.is_file(),
-        "{} is not there: run scripts/test-tools first (`make test` does)",
-        path.display()
-    );
-    path
+    let tools = Tools::with(&[name]).expect("the test has checked this");
+    tools.path(name).to_owned()
 }
 
 fn pjdfstest(
@@ -74,7 +67,7 @@ fn pjdfstest(
 
 #[test]
 fn pjdfstest_finds_nothing() {
-    if !can_mount() {
+    if !can_mount() || Tools::with(&["pjdfstest"]).is_none() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
@@ -117,7 +110,7 @@ fn fsx(work: &TempDir, file: &Path, seed: &str) {
 
 #[test]
 fn fsx_finds_no_difference() {
-    if !can_mount() {
+    if !can_mount() || Tools::with(&["fsx"]).is_none() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
@@ -177,7 +170,7 @@ impl Drop for Turns {
 
 #[test]
 fn fsx_finds_no_difference_when_two_mounts_take_turns() {
-    if !can_mount() {
+    if !can_mount() || Tools::with(&["fsx"]).is_none() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");

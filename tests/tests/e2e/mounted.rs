@@ -2,44 +2,51 @@
 
 use std::fs;
 use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::program::{Cluster, Finished, eventually, finish, signal};
+pub(crate) use crate::tools::has;
+use crate::tools::{requires, succeeds};
 
 /// How long the process of a mount may take to end by itself.
 const ENDING: Duration = Duration::from_secs(20);
 
-/// No test may be left out, as in CI.
-fn is_required() -> bool {
-    std::env::var("CAIRN_TOOLS").is_ok_and(|tools| tools == "required")
+/// Requires root and the right to mount FUSE. The probe mounts without `dfs`, so that a fault of
+/// the product never looks like a reason to skip.
+pub(crate) fn can_mount() -> bool {
+    let mount =
+        "mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 probe \"$0\" 3<>/dev/fuse";
+    let place = tempfile::tempdir().expect("a directory");
+    let mut probe = Command::new("unshare");
+    probe.args(["--mount", "sh", "-c", mount]).arg(place.path());
+    requires(
+        succeeds(&mut probe),
+        "root and the right to mount /dev/fuse",
+    )
 }
 
-/// False, with a word about it, where nothing can be mounted: not root, or no `/dev/fuse`. In CI that is a failure.
-pub(crate) fn can_mount() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    let possible = root && Path::new("/dev/fuse").exists();
-    if !possible {
-        assert!(!is_required(), "a mount needs root and /dev/fuse");
-        eprintln!("not tested: a mount needs root and /dev/fuse");
+/// Like [`can_mount`], but `fusermount3` will do instead of root.
+pub(crate) fn can_mount_as_user() -> bool {
+    if rustix::process::geteuid().is_root() {
+        return can_mount();
     }
-    possible
+    let place = tempfile::tempdir().expect("a directory");
+    // The helper sends the device over this socket. Closing it leaves a dead mount.
+    let (ours, theirs) = UnixStream::pair().expect("a socket");
+    let mut probe = Command::new("fusermount3");
+    probe.env("_FUSE_COMMFD", "0").stdin(OwnedFd::from(theirs));
+    let works = succeeds(probe.arg(place.path()));
+    drop((ours, Unmount(place.path())));
+    requires(works, "fusermount3 and access to /dev/fuse")
 }
 
 /// Names, kinds, modes, sizes, link targets and contents below a directory, whatever file system it is on.
 pub(crate) const LISTING: &str = "find . -mindepth 1 -not -path './.git/*' -printf '%P %y %m %l\\n' | sort; \
     find . -type f -not -path './.git/*' -exec sha256sum {} + | sort -k 2";
-
-/// False, with a word about it, where a program is not installed (`scripts/test-tools`). In CI that is a failure.
-pub(crate) fn has(program: &str) -> bool {
-    let found = tool("sh", &["-c", &format!("command -v {program}")]).status == Some(0);
-    if !found {
-        assert!(!is_required(), "there is no {program} here");
-        eprintln!("not tested: there is no {program} here");
-    }
-    found
-}
 
 /// Ends what a command left mounted, also if the test fails.
 pub(crate) struct Unmount<'a>(pub(crate) &'a Path);
@@ -48,8 +55,9 @@ impl Drop for Unmount<'_> {
     fn drop(&mut self) {
         // Also where a new one has taken its place: the test is over.
         while is_mounted(self.0) {
-            let lazily = Command::new("umount").arg("-l").arg(self.0).output();
-            if !lazily.is_ok_and(|done| done.status.success()) {
+            if !succeeds(Command::new("umount").arg("-l").arg(self.0))
+                && !succeeds(Command::new("fusermount3").arg("-uz").arg(self.0))
+            {
                 break;
             }
         }

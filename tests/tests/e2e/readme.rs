@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::tempdir;
 
-use super::mounted::{Unmount, can_mount};
+use super::mounted::{Unmount, can_mount_as_user};
 use super::program::{Cluster, dfs, eventually, finish, free_ports, signal};
 
 const QUICKSTART: &str = "docs/quickstart.md";
@@ -104,7 +104,7 @@ fn the_quick_tour_goes_as_it_is_told() {
 
 #[test]
 fn the_three_ways_of_the_readme_reach_the_same_file() {
-    if !can_mount() {
+    if !can_mount_as_user() {
         return;
     }
     let work = tempdir().unwrap();

@@ -120,6 +120,7 @@ fn drive(function: &str) {
             env!("CARGO_MANIFEST_DIR"),
             "/tests/e2e/restores.py"
         ))
+        .envs(crate::tools::python_variables())
         .arg(function)
         .arg(binary())
         .args(dfs.get_args())

@@ -1,7 +1,7 @@
 //! HTTP as people and their programs use it: the recipes of the README as written, clients of others unchanged, and a leader that is killed
 //! under them.
 //!
-//! `scripts/http-clients` installs the clients; `make test` calls it.
+//! `make test-tools` installs the clients.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -11,51 +11,20 @@ use tempfile::tempdir;
 
 use super::program::{Cluster, Finished, eventually, finish, free_ports, signal};
 use super::readme::{is_like, recipes};
+use super::tools::Tools;
 
-/// What `scripts/http-clients` found or made.
-struct Clients {
-    /// One with the clients of PyPI.
-    python: Option<PathBuf>,
-    /// Where npm installed.
-    node: Option<PathBuf>,
-    java: bool,
-}
-
-impl Clients {
-    fn installed() -> Self {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let listed = finish(&mut Command::new(root.join("scripts/http-clients")), b"");
-        assert_eq!(listed.status, Some(0), "{}", listed.err);
-        // Says what is left out, and why.
-        eprint!("{}", listed.err);
-        let text = String::from_utf8(listed.out).expect("text");
-        let path = |what: &str| {
-            let found = text.lines().find_map(|line| line.strip_prefix(what));
-            found.map(PathBuf::from)
-        };
-        Self {
-            python: path("python "),
-            node: path("node "),
-            java: text.lines().any(|line| line == "java"),
-        }
-    }
-
-    /// A client of PyPI, if those are here.
-    fn python(&self, work: &Path, arguments: &[&str]) -> Option<Command> {
-        let Some(python) = &self.python else {
-            let client = arguments.last().unwrap_or(&"");
-            eprintln!("skipped: no clients of PyPI for {client}; scripts/http-clients says why");
-            return None;
-        };
-        let mut command = Command::new(python);
-        command
-            .arg(tests_file("clients.py"))
-            .args(arguments)
-            .env("HOME", work)
-            .env("PYSPARK_PYTHON", python)
-            .current_dir(work);
-        Some(command)
-    }
+/// A client of PyPI, if those are installed.
+fn python(work: &Path, arguments: &[&str]) -> Option<Command> {
+    let tools = Tools::with(&["spark"])?;
+    let python = tools.path("spark");
+    let mut command = Command::new(python);
+    command
+        .arg(tests_file("clients.py"))
+        .args(arguments)
+        .env("HOME", work)
+        .env("PYSPARK_PYTHON", python)
+        .current_dir(work);
+    Some(command)
 }
 
 fn tests_file(name: &str) -> PathBuf {
@@ -128,13 +97,12 @@ fn went_well(done: &Finished, says: &str) {
 
 #[test]
 fn clients_of_others_make_their_round_trips() {
-    let clients = Clients::installed();
     let cluster = HttpCluster::up();
     let user = whoami();
     let round_trip = |index: usize, name: &str| {
         let url = cluster.url(index);
         let arguments = [url.as_str(), &user, name];
-        if let Some(mut client) = clients.python(cluster.work.path(), &arguments) {
+        if let Some(mut client) = python(cluster.work.path(), &arguments) {
             went_well(
                 &finish(&mut client, b""),
                 &format!("{name}: round trip done"),
@@ -144,20 +112,15 @@ fn clients_of_others_make_their_round_trips() {
     for name in ["hdfscli", "fsspec", "pyhdfs"] {
         round_trip(1, name);
     }
-    match &clients.node {
-        None => eprintln!("skipped: no Node.js for webhdfs of npm"),
-        Some(modules) => {
-            let mut node = Command::new("node");
-            node.arg(tests_file("clients.js"))
-                .args([&cluster.addresses[2], &user])
-                .env("NODE_PATH", modules.join("node_modules"));
-            went_well(&finish(&mut node, b""), "webhdfs: round trip done");
-        }
+    if let Some(tools) = Tools::with(&["webhdfs-js"]) {
+        let mut node = Command::new("node");
+        node.arg(tests_file("clients.js"))
+            .args([&cluster.addresses[2], &user])
+            .env("NODE_PATH", tools.path("webhdfs-js"));
+        went_well(&finish(&mut node, b""), "webhdfs: round trip done");
     }
-    if clients.java {
+    if Tools::with(&["jars"]).is_some() {
         round_trip(0, "pyspark");
-    } else {
-        eprintln!("skipped: no Java for PySpark; scripts/http-clients says how to get one");
     }
     let fsck = cluster.cluster.run(["--user", "0", "fsck"]);
     assert_eq!(fsck.status, Some(0), "{}", fsck.out.escape_ascii());
@@ -165,11 +128,10 @@ fn clients_of_others_make_their_round_trips() {
 
 #[test]
 fn jobs_finish_though_the_leader_dies_under_them() {
-    let clients = Clients::installed();
     let cluster = HttpCluster::up();
     let (urls, user) = (cluster.urls(), whoami());
     let arguments = [urls.as_str(), &user, "failover"];
-    let Some(mut command) = clients.python(cluster.work.path(), &arguments) else {
+    let Some(mut command) = python(cluster.work.path(), &arguments) else {
         return;
     };
     let mut job = command
@@ -192,14 +154,12 @@ fn jobs_finish_though_the_leader_dies_under_them() {
 
 /// `hadoop fs` on `swebhdfs://`, as docs/guide/security.md tells it.
 pub(crate) fn hadoop_comes_with_a_token(ca: &Path, http: &str, token: &str, work: &Path) {
-    let clients = Clients::installed();
     let url = format!("https://{http}");
-    match clients.python(work, &[&url, token, "swebhdfs"]) {
-        Some(mut client) if clients.java => {
-            let done = finish(client.env("CAIRN_CA", ca), b"");
-            went_well(&done, "swebhdfs: round trip done");
-        }
-        _ => eprintln!("skipped: no Hadoop for swebhdfs; scripts/http-clients says why"),
+    if Tools::with(&["jars"]).is_some()
+        && let Some(mut client) = python(work, &[&url, token, "swebhdfs"])
+    {
+        let done = finish(client.env("CAIRN_CA", ca), b"");
+        went_well(&done, "swebhdfs: round trip done");
     }
 }
 

@@ -3,6 +3,7 @@
 mod layers;
 mod links;
 mod systemd;
+mod tiers;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

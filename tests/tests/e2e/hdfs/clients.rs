@@ -10,7 +10,7 @@ use crate::program::{content, finish};
 
 #[test]
 fn spark_writes_partitioned_parquet_and_its_event_log() {
-    let Some(site) = Site::up(&["spark"]) else {
+    let Some(site) = Site::up(&["spark", "jars"]) else {
         return;
     };
     site.cluster.run(["--user", "0", "mkdir", "/events"]).ok();

@@ -15,7 +15,7 @@ fn run(site: &Site, line: &str, status: i32) -> String {
         "-XX:-UsePerfData",
         "-cp",
     ])
-    .arg(format!("conf:{}/*", site.tools.path("hdfs").display()))
+    .arg(format!("conf:{}/*", site.tools.path("hadoop").display()))
     .args(format!("org.apache.hadoop.{line}").split(' '));
     let ended = finish(&mut java, b"");
     let text = format!("{}{}", String::from_utf8_lossy(&ended.out), ended.err);
@@ -25,7 +25,7 @@ fn run(site: &Site, line: &str, status: i32) -> String {
 
 #[test]
 fn ec_admin_sets_and_shows_policies() {
-    let Some(site) = Site::up(&["hdfs"]) else {
+    let Some(site) = Site::up(&["hadoop"]) else {
         return;
     };
     let ec = |line: &str, status, expected: &str| {
@@ -60,7 +60,7 @@ fn ec_admin_sets_and_shows_policies() {
 
 #[test]
 fn a_degraded_stripe_is_counted_once_by_dfsadmin_and_fsck() {
-    let Some(site) = Site::up(&["hdfs"]) else {
+    let Some(site) = Site::up(&["hadoop"]) else {
         return;
     };
     let dfs = |line: &str| {

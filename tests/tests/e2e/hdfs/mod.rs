@@ -1,7 +1,7 @@
 //! `hdfs://` with unmodified clients, and beside a real HDFS.
 //!
 //! The tests here start a cluster and run the programs in `java/` and `python/`, which hold most of
-//! the assertions. `scripts/hdfs-clients` installs the clients; `make test` calls it. A *trap* is a
+//! the assertions. `make test-tools` installs the clients. A *trap* is a
 //! numbered case in the design of the protocol where a client could break.
 
 mod clients;

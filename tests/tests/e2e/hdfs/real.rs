@@ -22,7 +22,7 @@ impl RealHdfs {
         let mut process = site
             .command("python3")
             .arg(source("python/real_hdfs.py"))
-            .args([site.tools.path("hdfs"), &directory])
+            .args([site.tools.path("hadoop"), &directory])
             .args([&free_ports().to_string(), "1"])
             .env("PYTHONPATH", repository("bench"))
             .stdin(Stdio::piped())
@@ -44,7 +44,7 @@ impl Drop for RealHdfs {
 
 #[test]
 fn snapshot_calls_give_the_same_results_as_on_hdfs() {
-    let Some(site) = Site::up(&["jars", "hdfs"]) else {
+    let Some(site) = Site::up(&["jars", "hadoop"]) else {
         return;
     };
     let hdfs = RealHdfs::start(&site);
@@ -92,38 +92,42 @@ fn follow(site: &Site, hdfs: &RealHdfs, section: &str) {
     }
 }
 
-#[test]
-fn the_migration_guide_copies_a_tree_from_hdfs_and_updates_it() {
-    let Some(site) = Site::up(&["jars", "hdfs"]) else {
-        return;
-    };
-    let hdfs = RealHdfs::start(&site);
-    site.hadoop(&["SampleTree", &hdfs.url, "create"]);
-    follow(&site, &hdfs, "Copy");
-    site.hadoop(&["SampleTree", &hdfs.url, "change"]);
-    follow(&site, &hdfs, "Switch over");
+mod long {
+    use super::{COMPARE, RealHdfs, Site, follow, fs, shell};
 
-    assert_eq!(shell(&site, &hdfs, COMPARE).text(), "");
-    let description = fs::read_to_string(site.directory().join("new.txt")).unwrap();
-    for part in [
-        "regular file flume analysts 640 1500000000123 2110497 1048576\t/data/logs/2026.log",
-        "regular file Dora.Lee analysts 600 1500000000123 513 134217728\t/data/private/ü [1]",
-        "/data/logs/2026.log\tMD5-of-2048MD5-of-512CRC32C\t",
-        "default:group:bi:r-x",
-        "user.source=\"web\"",
-        "trusted.format=\"orc\"",
-    ] {
-        assert!(description.contains(part), "no {part} in\n{description}");
+    #[test]
+    fn the_migration_guide_copies_a_tree_from_hdfs_and_updates_it() {
+        let Some(site) = Site::up(&["jars", "hadoop"]) else {
+            return;
+        };
+        let hdfs = RealHdfs::start(&site);
+        site.hadoop(&["SampleTree", &hdfs.url, "create"]);
+        follow(&site, &hdfs, "Copy");
+        site.hadoop(&["SampleTree", &hdfs.url, "change"]);
+        follow(&site, &hdfs, "Switch over");
+
+        assert_eq!(shell(&site, &hdfs, COMPARE).text(), "");
+        let description = fs::read_to_string(site.directory().join("new.txt")).unwrap();
+        for part in [
+            "regular file flume analysts 640 1500000000123 2110497 1048576\t/data/logs/2026.log",
+            "regular file Dora.Lee analysts 600 1500000000123 513 134217728\t/data/private/ü [1]",
+            "/data/logs/2026.log\tMD5-of-2048MD5-of-512CRC32C\t",
+            "default:group:bi:r-x",
+            "user.source=\"web\"",
+            "trusted.format=\"orc\"",
+        ] {
+            assert!(description.contains(part), "no {part} in\n{description}");
+        }
+
+        site.hadoop(&["SampleTree", &hdfs.url, "open"]);
+        let done = shell(&site, &hdfs, "dfs sync $OLD/data cairn:/data");
+        let printed = String::from_utf8_lossy(&done.out);
+        assert_eq!(done.status, Some(1), "{printed}");
+        assert!(
+            printed.contains("/data/logs/open.log: it is open for writing"),
+            "{printed}"
+        );
+        assert_eq!(site.cluster.run(["ls", "/data/logs"]).text(), "2026.log\n");
+        site.fsck();
     }
-
-    site.hadoop(&["SampleTree", &hdfs.url, "open"]);
-    let done = shell(&site, &hdfs, "dfs sync $OLD/data cairn:/data");
-    let printed = String::from_utf8_lossy(&done.out);
-    assert_eq!(done.status, Some(1), "{printed}");
-    assert!(
-        printed.contains("/data/logs/open.log: it is open for writing"),
-        "{printed}"
-    );
-    assert_eq!(site.cluster.run(["ls", "/data/logs"]).text(), "2026.log\n");
-    site.fsck();
 }

@@ -86,7 +86,7 @@ impl Site {
             .env("HOME", self.directory())
             .env("HADOOP_CONF_DIR", self.directory().join("conf"))
             .env("HADOOP_USER_NAME", "root")
-            .env("PYTHONDONTWRITEBYTECODE", "1");
+            .envs(crate::tools::python_variables());
         for variable in ["HADOOP_HOME", "HADOOP_NAMENODE", "PYTHONOPTIMIZE"] {
             command.env_remove(variable);
         }

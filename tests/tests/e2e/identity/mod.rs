@@ -3,38 +3,34 @@
 
 mod vouching;
 
-use std::collections::BTreeMap;
-use std::path::Path;
 use std::process::Command;
 
 use crate::mounted::can_mount;
 use crate::program::binary;
+use crate::tools::{Tools, python_variables, repository};
 
-/// Runs a module, class or method. `scripts/s3-clients` comes last, so `python` has boto3 and hdfs-native.
+/// Runs a module, class or method.
 fn run(test: &str) {
     if !can_mount() {
         return;
     }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut tools = BTreeMap::new();
-    for script in ["identity-tools", "web-tools", "hdfs-clients", "s3-clients"] {
-        let output = Command::new(root.join("scripts").join(script))
-            .output()
-            .expect("run the script");
-        assert!(output.status.success(), "{output:?}");
-        let text = String::from_utf8(output.stdout).expect("text");
-        let lines = text.lines().filter_map(|line| line.split_once(' '));
-        tools.extend(lines.map(|(name, path)| (name.to_owned(), path.to_owned())));
-    }
     let needed = [
-        "kdc", "issuer", "python", "jars", "hdfs-cli", "chromium", "modules",
+        "kdc",
+        "issuer",
+        "python",
+        "jars",
+        "hdfs-cli",
+        "chromium",
+        "playwright",
     ];
-    if let Some(name) = needed.iter().find(|name| !tools.contains_key(**name)) {
-        return eprintln!("skipped: the tests of logins need the tool `{name}`");
-    }
+    let Some(Tools(mut tools)) = Tools::with(&needed) else {
+        return;
+    };
+    tools.insert("modules".to_owned(), tools["playwright"].clone());
     let status = Command::new(&tools["python"])
-        .args(["-B", "-m", "unittest", "--verbose", test])
-        .current_dir(root.join("tests/tests/e2e/identity/python"))
+        .args(["-m", "unittest", "--verbose", test])
+        .current_dir(repository("tests/tests/e2e/identity/python"))
+        .envs(python_variables())
         .env("DFS", binary())
         .env("TOOLS", serde_json::to_string(&tools).expect("JSON"))
         .env_remove("PYTHONOPTIMIZE")

@@ -1,4 +1,4 @@
-//! S3, through the clients of `scripts/s3-clients`. Each test runs one scenario of a program in
+//! S3, through the clients of `make test-tools`. Each test runs one scenario of a program in
 //! `python/` against a cluster of its own.
 
 mod keys;
@@ -57,7 +57,6 @@ scenarios! {
     multipart::an_empty_bucket_is_deleted_with_its_uploads(SMALL);
     multipart::parts_are_checked_and_completed(SMALL);
     multipart::checksums_of_parts_are_combined(SMALL);
-    multipart::ten_thousand_parts_complete(SMALL);
     multipart::parts_that_are_resent_do_not_break_a_completion(SMALL);
     multipart::a_part_that_is_refused_before_its_body_announces_the_close(SMALL);
     multipart::a_completion_survives_its_gateway(REPLICATED);
@@ -112,4 +111,12 @@ fn s3_hdfs_and_a_mount_read_what_the_others_wrote() {
     ];
     site.run("interfaces", "each_reads_what_the_others_wrote", &variables);
     mount.unmount();
+}
+
+mod long {
+    use super::{SMALL, Site};
+
+    scenarios! {
+        multipart::ten_thousand_parts_complete(SMALL);
+    }
 }

@@ -1,20 +1,19 @@
 //! A cluster of `dfs up`, and the programs that use it with the variables that it printed.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
 use tempfile::{TempDir, tempdir};
 
 use crate::program::{Cluster, binary, free_ports};
+use crate::tools::{Tools, python_variables};
 
 /// A program that runs for longer than this hangs.
 const DEADLINE: &str = "500s";
 
 pub(super) struct Site {
     pub(super) cluster: Cluster,
-    /// The paths of the installed clients, by name.
-    tools: BTreeMap<String, String>,
+    tools: Tools,
     // Declared last, so that it is removed after the cluster has stopped.
     work: TempDir,
 }
@@ -22,21 +21,7 @@ pub(super) struct Site {
 impl Site {
     /// Returns `None`, and reports the test as skipped, if one of the `needed` tools is missing.
     pub(super) fn up(arguments: &[&str], needed: &[&str]) -> Option<Self> {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/s3-clients");
-        let script = Command::new(script)
-            .output()
-            .expect("run scripts/s3-clients");
-        eprint!("{}", String::from_utf8_lossy(&script.stderr));
-        assert!(script.status.success());
-        let text = String::from_utf8(script.stdout).expect("text");
-        let lines = text.lines().filter_map(|line| line.split_once(' '));
-        let tools: BTreeMap<_, _> = lines
-            .map(|(name, path)| (name.to_owned(), path.to_owned()))
-            .collect();
-        if let Some(name) = needed.iter().find(|name| !tools.contains_key(**name)) {
-            eprintln!("skipped: scripts/s3-clients could not install `{name}`");
-            return None;
-        }
+        let tools = Tools::with(needed)?;
         let (work, port) = (tempdir().expect("a directory"), free_ports().to_string());
         let cluster = Cluster::up(&work, &[arguments, &["--s3", &port]].concat());
         Some(Self {
@@ -61,11 +46,12 @@ impl Site {
         let lines = self.cluster.said.lines();
         let exports = lines.filter_map(|line| line.trim().strip_prefix("export "));
         let exported = exports.flat_map(|line| line.split(' ').filter_map(|it| it.split_once('=')));
-        let tools = self.tools.iter();
+        let tools = self.tools.0.iter();
         // Without the machine's proxies and credentials, clients can only reach this cluster.
         let status = Command::new("timeout")
             .args(["--foreground", "--verbose", "--kill-after=10s", DEADLINE])
-            .args([&self.tools["python"], "-B", &source, scenario])
+            .arg(self.tools.path("python"))
+            .args([&source, scenario])
             .current_dir(self.directory())
             .env_clear()
             .envs([("PATH", "/usr/bin:/bin"), ("LANG", "C.UTF-8")])
@@ -77,6 +63,7 @@ impl Site {
                 ("HOME", self.directory()),
                 ("CLUSTER", self.cluster.directory()),
             ])
+            .envs(python_variables())
             .env("DFS", binary())
             .envs(exported)
             .envs(tools.map(|(name, path)| (name.to_uppercase(), path)))

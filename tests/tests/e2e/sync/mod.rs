@@ -1,90 +1,137 @@
-//! `dfs sync` and `dfs mirror` (ADR 38). The cases are in Python, and compare trees through mounts.
+//! `dfs sync` and `dfs mirror` (ADR 38). The cases are in Python.
 
 use std::process::Command;
 
 use crate::mounted::{can_mount, has};
 use crate::program::binary;
+use crate::tools::{repository, requires, succeeds};
 
-fn run(class: &str, case: &str) {
-    if !can_mount() || !["python3", "cc", "curl", "ip"].into_iter().all(has) {
+const UNSHARE: [&str; 6] = [
+    "unshare",
+    "--mount",
+    "--net",
+    "--pid",
+    "--kill-child",
+    "--mount-proc",
+];
+
+#[derive(PartialEq)]
+enum Needs {
+    Nothing,
+    /// The case acts as another user, or fills a small file system.
+    Root,
+    /// The case tests a mount, or changes files in ways that no command offers.
+    Mount,
+}
+
+fn can_isolate() -> bool {
+    let mut probe = Command::new("env");
+    probe.args(UNSHARE).args(["ip", "link", "set", "lo", "up"]);
+    succeeds(&mut probe)
+}
+
+fn run(class: &str, case: &str, needs: Needs) {
+    if (needs == Needs::Mount && !can_mount()) || !["python3", "cc", "curl"].into_iter().all(has) {
+        return;
+    }
+    let is_isolated = can_isolate();
+    if needs != Needs::Nothing && !requires(is_isolated, "root, namespaces and ip") {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let status = Command::new("unshare")
-        .args(["--mount", "--net", "--pid", "--kill-child", "--mount-proc"])
+    let status = Command::new("env")
+        .args(if is_isolated { &UNSHARE[..] } else { &[] })
         .args(["python3", "-B", "-W", "ignore", "-m", "unittest"])
         .arg(format!("{class}.test_{case}"))
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/sync"))
         .env("DFS", binary())
+        .env("PYTHONPATH", repository("tests/rig"))
         .env("WORK", work.path())
         .status();
     assert!(status.expect("run Python").success());
 }
 
 macro_rules! cases {
-    ($class:literal: $($name:ident,)*) => {
+    ($class:literal, $needs:ident: $($name:ident,)*) => {
         $(#[test]
         fn $name() {
-            run($class, stringify!($name));
+            run($class, stringify!($name), Needs::$needs);
         })*
     };
 }
 
 cases! {
-    "sync_cases.Sync":
+    "sync_cases.Sync", Nothing:
     everything_is_kept_in_each_direction,
     every_kind_of_change_is_found,
     times_before_1970_match_at_the_coarser_precision,
     hdfs_is_dialled_as_written,
     kinds_replace_each_other_and_no_link_is_followed,
-    a_missing_empty_or_unreadable_source_deletes_nothing,
     excluded_names_survive_inside_a_deleted_directory,
     an_exclusion_with_the_path_of_a_tree_is_refused,
     a_file_is_not_copied_to_a_name_that_ends_in_a_slash,
-    a_user_updates_read_only_directories_below_a_default_acl,
     hard_links_are_split_joined_and_moved,
-    overlapping_trees_are_refused_by_identity,
     a_token_goes_only_to_its_own_cluster,
     names_without_accounts_are_mapped_by_name,
     a_file_that_grows_meanwhile_keeps_its_old_copy,
     a_killed_run_leaves_whole_files_and_the_next_one_resumes,
     a_large_file_continues_where_it_stopped,
     a_copy_of_one_file_removes_only_its_own_leftovers,
+}
+
+cases! {
+    "sync_cases.Sync", Root:
+    a_missing_empty_or_unreadable_source_deletes_nothing,
+    a_user_updates_read_only_directories_below_a_default_acl,
     a_full_local_target_keeps_its_old_files,
 }
 
 cases! {
-    "mirror_cases.Mirror":
-    only_changed_ranges_are_sent,
-    a_renamed_file_with_other_changes_is_compared,
-    hard_links_follow_outside_writes_and_moves,
-    the_fence_refuses_every_other_writer,
+    "sync_cases.Sync", Mount:
+    overlapping_trees_are_refused_by_identity,
+}
+
+cases! {
+    "mirror_cases.Mirror", Nothing:
     s3_cannot_change_a_mirrored_bucket,
-    a_planned_switch_loses_nothing,
-    a_silent_mount_stops_a_demotion,
-    a_mount_that_cannot_store_an_open_file_stops_a_demotion,
     the_target_keeps_its_own_settings,
     a_failback_stops_at_diverged_files_and_keeps_them,
     a_failback_without_a_base_leaves_no_stale_snapshot_to_promote,
-    a_restored_source_has_not_diverged,
-    erasure_coding_between_or_during_rounds_changes_nothing,
-    a_deleted_base_costs_a_comparison,
-    a_full_target_keeps_its_snapshot_and_piles_nothing_up,
     a_recovered_source_does_not_overwrite_the_newer_target,
     a_recovered_target_catches_up,
     the_lag_is_in_status_metrics_and_the_console,
     a_repeating_run_survives_an_outage_and_yields_to_a_promotion,
+    a_promotion_succeeds_whenever_a_round_overtakes_it,
     wrong_pairs_are_refused_and_a_removed_mirror_leaves_its_files,
 }
 
 cases! {
-    "model.Model":
+    "mirror_cases.Mirror", Root:
+    a_full_target_keeps_its_snapshot_and_piles_nothing_up,
+}
+
+cases! {
+    "mirror_cases.Mirror", Mount:
+    only_changed_ranges_are_sent,
+    a_renamed_file_with_other_changes_is_compared,
+    hard_links_follow_outside_writes_and_moves,
+    the_fence_refuses_every_other_writer,
+    a_planned_switch_loses_nothing,
+    a_silent_mount_stops_a_demotion,
+    a_mount_that_cannot_store_an_open_file_stops_a_demotion,
+    a_restored_source_has_not_diverged,
+    erasure_coding_between_or_during_rounds_changes_nothing,
+    a_deleted_base_costs_a_comparison,
+}
+
+cases! {
+    "model.Model", Mount:
     a_kill_at_each_step,
     two_runs_at_once,
     a_promotion_in_mid_round_and_the_way_back,
 }
 
 cases! {
-    "drill.Drill":
+    "drill.Drill", Mount:
     the_source_is_destroyed_in_mid_round,
 }

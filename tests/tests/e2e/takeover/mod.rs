@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::mounted::{Mounted, can_mount, has};
 use crate::program::{Cluster, binary, eventually};
+use crate::tools::repository;
 
 fn run(case: &str) {
     if !can_mount() || !has("python3") {
@@ -18,6 +19,7 @@ fn run(case: &str) {
     let status = Command::new("python3")
         .args(["-B", script, &format!("Cases.test_{case}")])
         .env("DFS", binary())
+        .env("PYTHONPATH", repository("tests/rig"))
         .status();
     assert!(status.expect("run Python").success());
 }
