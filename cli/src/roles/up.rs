@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use cairn_client::discovery::DEFAULT_PORT;
+use cairn_client::discovery::{DEFAULT_PORT, Overrides, Source};
 use cairn_client::{ClusterConfig, FileSystem, counted, found_cluster, has_quorum};
 use cairn_daemon::Tasks;
 use cairn_daemon::disk::{Disk, DiskLock, RealDisk};
@@ -611,7 +611,12 @@ fn welcome(
     }
     lines.push("In another shell:".to_owned());
     let default = format!("127.0.0.1:{DEFAULT_PORT}");
-    if layout.namenodes.first() != Some(&default) {
+    // A variable or a file may direct the suggested commands to another cluster.
+    let found = Overrides::default()
+        .or_variables(|name| std::env::var_os(name).filter(|it| !it.is_empty()))
+        .find();
+    let is_configured = !found.is_ok_and(|cluster| cluster.source == Source::Default);
+    if is_configured || layout.namenodes.first() != Some(&default) {
         lines.push(format!(
             "  export CAIRN_CLUSTER={}",
             layout.namenodes.join(",")

@@ -46,3 +46,24 @@ fn a_frozen_or_killed_first_namenode_is_skipped() {
 fn a_frozen_or_killed_first_namenode_of_a_secured_cluster_is_skipped() {
     beside_a_cluster("--secure", FREEZE_THEN_KILL, "hello\nhello\n");
 }
+
+#[test]
+fn another_cluster_on_a_later_port_is_never_used() {
+    let script = r#"kill $! && wait $!
+        "$0" up --dir other --port 9001 --datanodes 1 >other.log &
+        until grep -qs ^Ctrl-C other.log; do kill -0 $!; sleep 0.1; done
+        "$0" mkdir /misplaced 2>&1 | grep -o 'no namenode answers at 127.0.0.1:9000'
+        "$0" --cluster 127.0.0.1:9001 ls /"#;
+    beside_a_cluster("", script, "no namenode answers at 127.0.0.1:9000\n");
+}
+
+#[test]
+fn up_prints_its_address_if_another_cluster_is_configured() {
+    let script = r#"kill $! && wait $!
+        mkdir -p "$XDG_CONFIG_HOME/cairn"
+        echo 'namenodes = ["127.0.0.1:9100"]' >"$XDG_CONFIG_HOME/cairn/cluster.toml"
+        "$0" up --dir other --datanodes 1 >other.log &
+        until grep -qs ^Ctrl-C other.log; do kill -0 $!; sleep 0.1; done
+        grep -ho 'CAIRN_CLUSTER=.*' up.log other.log"#;
+    beside_a_cluster("", script, "CAIRN_CLUSTER=127.0.0.1:9000\n");
+}
