@@ -12,7 +12,6 @@ import host
 import page
 import processes
 from cluster import TIMEOUT, Cluster
-from suites import SUITES
 from suites.run import MIB, Run
 
 
@@ -67,5 +66,5 @@ def measure(run: Run) -> None:
         with run.up("--processes", "--namenodes=1", f"--datanodes={datanodes}", "--http=0") as cluster:
             cluster.env["CAIRN_USER"] = "0"
             part(run, cluster)
-    if run.may_publish and [run.options.files, run.options.mib] == [it.default for it in SUITES["recovery"]]:
+    if run.may_publish:
         page.update({"cairn-recovery": f"{run.table()}\n\n{page.describe([run.results.origin])}"})

@@ -16,6 +16,7 @@ from cluster import TIMEOUT, Cluster
 from results import Results, Value
 from runner import say
 from settings import PUBLISHED, Settings
+from suites import SUITES
 from tables import cell, markdown
 
 MIB = 1 << 20
@@ -38,7 +39,10 @@ class Run:
         release = Path(os.environ["CARGO_TARGET_DIR"], "release/dfs")
         if options.dfs not in (release, settings.tools / "python/bin/dfs"):
             self.results.origin = replace(self.results.origin, commit=f"unknown, of {options.dfs}")
-        self.may_publish = options.dfs == release and not settings.out and not settings.smoke
+        is_partial = bool({"PARTS", "SECURE_PARTS"} & os.environ.keys()) or any(
+            getattr(options, it.flag[2:].replace("-", "_")) != it.default for it in SUITES[suite]
+        )
+        self.may_publish = options.dfs == release and not (settings.out or settings.smoke or is_partial)
         # For core and http, OUT names the file of `save_figures`.
         self.out = (None if suite in ("core", "http") else settings.out) or settings.tools / "last-run"
         self.logs = self.out / f"logs-{suite}"
