@@ -61,7 +61,7 @@ package: ## Builds a Debian package and a tarball in dist/.
 	@$(ENV) cargo build --locked --release -p cairn-cli && scripts/package $(RELEASE_DFS) dist
 
 image: # Builds a container image in dist/, without a daemon.
-	@scripts/tools --install umoci
+	-@scripts/tools --install umoci gssapi ca-roots
 	@scripts/bootstrap --from-source
 	@$(ENV) cargo build --locked --release -p cairn-cli && scripts/image $(RELEASE_DFS) dist
 
@@ -82,6 +82,9 @@ checks:
 
 last-release: bootstrap-debug
 	@scripts/test-upgrade --build $(LAST_RELEASE)
+
+# These prove nothing without their tools, so a missing one fails them.
+test-long test-guest test-deploy test-csi test-hbase mount-proof: export CAIRN_TOOLS ?= required
 
 test-release: package
 	@scripts/test-install dist/*.deb dist/*.tar.gz
@@ -105,8 +108,15 @@ tier-test tier-ci tier-long tier-check: debug # The Rust tests of one profile in
 	@scripts/run-tests $(@:tier-%=%)
 
 # Other names for the targets above.
-http-clients hdfs-clients s3-clients web-tools identity-tools: test-tools
-unit: tier-test tier-ci $(if $(filter default,$(TEST_PROFILE)),tier-long)
+http-clients: TOOLS = curl jars webhdfs-js
+hdfs-clients: TOOLS = python jars hadoop hdfs-cli rclone
+s3-clients: TOOLS = python aws rclone s3cmd s5cmd
+web-tools: TOOLS = chromium playwright schemathesis
+identity-tools: TOOLS = kdc issuer
+http-clients hdfs-clients s3-clients web-tools identity-tools:
+	@scripts/tools --install $(TOOLS)
+unit: debug
+	@scripts/run-tests $(or $(TEST_PROFILE),short)
 quick-tests: tier-check
 
 doctests: bootstrap-debug

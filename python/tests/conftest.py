@@ -34,7 +34,7 @@ def top() -> str:
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Records a skip for scripts/with-skip-report."""
+    """Records a skip for scripts/steps."""
     if report.skipped and isinstance(report.longrepr, tuple) and (path := os.environ.get("CAIRN_SKIPPED")):
         with open(path, "a") as skipped:
             print(report.longrepr[2], report.nodeid, sep="\t", file=skipped)

@@ -265,7 +265,7 @@ fn owners_change_and_are_kept() {
         .fails(1, "not permitted");
 
     if !rustix::process::geteuid().is_root() {
-        eprintln!("not tested: only root gives local files away");
+        crate::tools::requires(false, "root, to give local files away");
         return;
     }
     let local = work.path().join("tree");

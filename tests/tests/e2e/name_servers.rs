@@ -33,7 +33,7 @@ fn run_inside(test: &str) {
     };
     let probe = unshare().args(["ip", "link", "set", "lo", "up"]).output();
     if !probe.is_ok_and(|probe| probe.status.success()) {
-        eprintln!("not tested: network namespaces need root, unshare and ip");
+        crate::tools::requires(false, "root, namespaces and ip");
         return;
     }
     let work = tempdir().expect("a directory");

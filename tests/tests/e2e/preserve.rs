@@ -28,7 +28,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
-            eprintln!("not tested: only root acts as another user");
+            crate::tools::requires(false, "root, to act as another user");
             return None;
         }
         let work = tempdir().expect("a directory");
@@ -187,7 +187,7 @@ fn what_needs_root_is_reported_in_a_few_lines_and_is_no_failure() {
     }
     set(&local("tree/0"), "user.x", b"x");
     if setxattr(local("tree/0"), "security.x", b"x", XattrFlags::empty()).is_err() {
-        eprintln!("not tested: root lacks CAP_SYS_ADMIN");
+        crate::tools::requires(false, "CAP_SYS_ADMIN");
         return;
     }
     fixture.run(0, "put -p tree /tree").ok();
@@ -229,7 +229,7 @@ fn a_file_system_without_xattrs_gets_the_file_and_the_command_fails() {
         finish(&mut command, b"")
     };
     if on_ramfs("true").status != Some(0) {
-        eprintln!("not tested: root cannot mount ramfs");
+        crate::tools::requires(false, "the right to mount ramfs");
         return;
     }
     let got = on_ramfs("./dfs get -p /f ram; echo $? $(stat -c %a ram/f) $(cat ram/f)");

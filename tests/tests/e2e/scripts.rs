@@ -79,7 +79,7 @@ fn a_tool_is_ready_only_after_its_listed_version_was_installed() {
         .run("scripts/tools issuer")
         .fails(1, "not installed");
 
-    machine.add("npm", "");
+    machine.add("npm", "mkdir \"$CAIRN_CACHE/tools/issuer/node_modules\"");
     machine
         .run("scripts/tools --install fio issuer")
         .fails(1, "could not install fio");
@@ -93,6 +93,13 @@ fn a_tool_is_ready_only_after_its_listed_version_was_installed() {
     assert!(calls.contains("--no-install-recommends fio\n"), "{calls}");
     machine.run("scripts/tools --install issuer").ok();
     assert_eq!(machine.calls(), calls);
+
+    let modules = machine.0.path().join("tools/issuer/node_modules");
+    fs::remove_dir(&modules).unwrap();
+    machine
+        .run("scripts/tools issuer")
+        .fails(1, "not installed");
+    fs::create_dir(&modules).unwrap();
 
     fs::write(
         machine.0.path().join("tools/issuer/.done"),

@@ -38,7 +38,7 @@ fn shown(program: &Command, line: &str) -> String {
 fn has_script() -> bool {
     let has = Command::new("script").arg("--version").output().is_ok();
     if !has {
-        eprintln!("not tested: script(1), which makes terminals, is not here");
+        crate::tools::requires(false, "script(1)");
     }
     has
 }

@@ -79,7 +79,7 @@ fn can_replace_accounts() -> bool {
     let probe = Command::new("unshare").args(["--mount", "true"]).output();
     let works = probe.is_ok_and(|probe| probe.status.success());
     if !works {
-        eprintln!("not tested: mount namespaces need root and unshare");
+        crate::tools::requires(false, "root and namespaces");
     }
     works
 }
