@@ -13,7 +13,7 @@ use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{Commit, CommitExtent, CommitPlace, InodeOutcome};
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::encode::{EncodedUnit, encode};
 use super::in_doubt::{self, Settled};
@@ -240,6 +240,9 @@ impl Writeback {
                 if has_yielded && self.misplaced {
                     tracing::warn!(inode = %file.inode, %error, "cannot write a file's data yet, retrying");
                 }
+                if has_yielded {
+                    self.wait_past_write_time().await;
+                }
                 answer(work.flushes, &Err(error.clone()));
                 if self.doubt.is_some() {
                     // Something is still on its way.
@@ -250,6 +253,17 @@ impl Writeback {
         answer(work.settles, &Ok(Flushed::default()));
         // Attempts end whatever the result.
         drop(work.attempts);
+    }
+
+    /// The time of a write is an estimate that runs ahead of the cluster's clock. Until the cluster
+    /// reaches it, another client's change counts as the earlier one, and a retry overwrites it.
+    async fn wait_past_write_time(&mut self) {
+        let core = self.file.context.core();
+        let written_ms = lock(&self.file.state).written_ms();
+        let lead_ms = written_ms.saturating_sub(core.namenode.past_cluster_time_ms());
+        if lead_ms > 0 {
+            sleep(Duration::from_millis(lead_ms).min(core.config.timeouts.request)).await;
+        }
     }
 
     fn failed(&mut self, error: &Error, now: Instant) {

@@ -612,7 +612,11 @@ async fn the_retry_of_a_failed_write_does_not_overwrite_a_later_change_by_anothe
     // Small writes share a chunk, and large ones stream.
     for (length, is_overtaken) in [(100, true), (5 << 20, true), (101, false)] {
         // A client that has written before would settle for fewer replicas.
-        let fs = cluster.client().await.unwrap();
+        let mut connecting = Box::pin(cluster.client());
+        // A slow connection puts the client's estimate of the cluster's time ahead by as much.
+        assert!(futures::poll!(&mut connecting).is_pending());
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let fs = connecting.await.unwrap();
         let path = &*format!("/{length}");
         other
             .write_file(path, Bytes::new(), &WriteOptions::default())
