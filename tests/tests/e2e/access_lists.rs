@@ -7,7 +7,7 @@ use super::program::{Cluster, finish};
 #[test]
 fn lists_are_set_shown_obeyed_and_removed() {
     let work = tempdir().unwrap();
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_superuser();
     cluster.run(["mkdir", "-p", "/d/sub"]).ok();
     cluster.run_with(["put", "-", "/d/f"], b"secret").ok();
     cluster.run(["chmod", "-R", "o=,g=rX", "/d"]).ok();

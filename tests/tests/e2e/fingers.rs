@@ -11,7 +11,7 @@ fn words(line: &str) -> Vec<&str> {
 #[test]
 fn find_joins_conditions_and_deletes() {
     let work = tempdir().unwrap();
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_superuser();
     cluster
         .run(["mkdir", "-p", "/t/a/deep", "/t/skip/x", "/kept"])
         .ok();

@@ -8,7 +8,7 @@ use super::program::{Cluster, Finished, finish};
 #[test]
 fn what_cannot_be_looked_into_is_told_beside_what_matches() {
     let work = tempdir().unwrap();
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_superuser();
     cluster
         .run(["mkdir", "-p", "/open/sub", "/private/sub", "/user/4321"])
         .ok();

@@ -257,9 +257,16 @@ pub(crate) struct Cluster {
     /// What it says from then on, in lines.
     later: Option<JoinHandle<Vec<String>>>,
     home: PathBuf,
+    is_superuser: bool,
 }
 
 impl Cluster {
+    /// Makes commands act as the superuser, whichever user runs the test.
+    pub(crate) fn with_superuser(mut self) -> Self {
+        self.is_superuser = true;
+        self
+    }
+
     /// Starts one in `work/cluster`, or starts the one that is there again. It is ready when this returns.
     pub(crate) fn up(work: &TempDir, arguments: &[&str]) -> Self {
         if work.path().join("cluster").exists() {
@@ -330,6 +337,7 @@ impl Cluster {
             said,
             later: Some(later),
             home,
+            is_superuser: false,
         })
     }
 
@@ -339,6 +347,9 @@ impl Cluster {
         arguments: impl IntoIterator<Item = A>,
     ) -> Command {
         let mut command = self.stranger(arguments);
+        if self.is_superuser {
+            command.env("CAIRN_USER", "0");
+        }
         let security = self.directory.join("security");
         if security.exists() {
             command
