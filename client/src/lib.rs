@@ -64,6 +64,7 @@ pub use cairn_protocol::ids::InodeId;
 pub use cairn_protocol::messages::background::{BackgroundSettings, BackgroundStatus, JobStatus};
 pub use cairn_protocol::messages::common::{Attributes, Caller, InodeKind};
 pub use cairn_protocol::messages::feed::ChangeKind;
+pub use cairn_protocol::messages::margin::{MarginCount, MarginStatus, StopAssessment};
 pub use cairn_protocol::messages::mirror::{Mirror, MirrorState};
 pub use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 pub use cairn_protocol::messages::query::{Listing, ListingEntry};

@@ -40,6 +40,7 @@ pub(crate) struct WriterRequest {
     pub incarnation: Incarnation,
     pub epoch: Epoch,
     pub start: u64,
+    pub is_fragment: bool,
 }
 
 /// Checksum blocks and their bytes, not verified.
@@ -108,10 +109,15 @@ impl Replicas {
             incarnation,
             epoch,
             start,
+            is_fragment,
         } = request;
         let opened = self.run(move |store| {
             if start == 0 && store.find(chunk).is_none() {
-                match store.create(chunk, incarnation, epoch) {
+                let created = match is_fragment {
+                    true => store.create_fragment(chunk, incarnation, epoch),
+                    false => store.create(chunk, incarnation, epoch),
+                };
+                match created {
                     // Somebody else's stream was quicker, or a copy is being made: as if it had been here before.
                     Err(StoreError::ReplicaExists { .. }) => {}
                     created => return created,

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_protocol::messages::storage::StorageClass;
@@ -37,7 +36,7 @@ use crate::config::DatanodeConfig;
 use crate::error::DatanodeError;
 use crate::metrics::Metrics;
 use crate::replicas::Replicas;
-use crate::report::{Commands, Introduction, Leader, Reporter, Reports};
+use crate::report::{Commands, Introduction, Leader, Readiness, Reporter, Reports};
 use crate::scrubber::Scrubber;
 use crate::transfer::{self, Budget, Copies, Decoder, Encoder, ReadQueue, Transfer};
 use crate::volumes::Volumes;
@@ -53,7 +52,7 @@ pub struct Datanode {
     host: String,
     bound: SocketAddr,
     registered: Arc<watch::Sender<Option<DatanodeId>>>,
-    is_ready: Arc<AtomicBool>,
+    readiness: Arc<Readiness>,
     store: Arc<ChunkStore>,
     metrics: Arc<Metrics>,
     tls: Option<Tls>,
@@ -109,7 +108,7 @@ impl Datanode {
             host: introduction.host.clone(),
             bound,
             registered: Arc::new(watch::Sender::new(None)),
-            is_ready: Arc::default(),
+            readiness: Arc::default(),
             store: Arc::clone(&volumes.store),
             metrics: Arc::clone(&parts.transfer.metrics),
             tls: tls.clone(),
@@ -128,7 +127,7 @@ impl Datanode {
             reports: Reports::default(),
             known_failed: BTreeSet::new(),
             registered: Arc::clone(&datanode.registered),
-            is_ready: Arc::clone(&datanode.is_ready),
+            readiness: Arc::clone(&datanode.readiness),
             certificates: datanode.certificates.subscribe(),
         };
         parts.run(&config, listener, reporter, rng, tasks);
@@ -162,14 +161,10 @@ impl Datanode {
         id.expect("the sender lives as long as we do, and waited for some id")
     }
 
-    /// Succeeds if it has reported all replicas since it started, and the leader answered its last heartbeat.
+    /// Succeeds if it has reported all replicas since it started, those that it lost are repaired, and
+    /// the leader answered its last heartbeat.
     pub fn check_ready(&self) -> Result<(), String> {
-        match self.is_ready.load(Ordering::Relaxed) {
-            true => Ok(()),
-            false => Err(
-                "this datanode reaches no leader, or has not reported its replicas yet".to_owned(),
-            ),
-        }
+        self.readiness.check()
     }
 
     /// What it shows and whom it trusts, if it speaks TLS.

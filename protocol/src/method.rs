@@ -1,15 +1,15 @@
 //! What a frame asks for. Numbers are part of the wire format: added, never reused.
 
 macro_rules! methods {
-    ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
-        /// The method number in a frame's preamble.
+    ($(#[$meta:meta])* enum $kind:ident; $($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
+        $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(u16)]
-        pub enum Method {
+        pub enum $kind {
             $($(#[$doc])* $name = $number,)*
         }
 
-        impl Method {
+        impl $kind {
             /// The method with this number, if there is one.
             pub fn from_number(number: u16) -> Option<Self> {
                 match number { $($number => Some(Self::$name),)* _ => None }
@@ -24,6 +24,9 @@ macro_rules! methods {
 }
 
 methods! {
+    /// The method number in a frame's preamble.
+    enum Method;
+
     /// First frame of a connection, each way.
     Hello = 1;
 
@@ -207,5 +210,60 @@ methods! {
 impl From<Method> for u16 {
     fn from(method: Method) -> u16 {
         method as u16
+    }
+}
+
+methods! {
+    /// The methods that were added after [`Method`] was frozen (ADR 39).
+    #[non_exhaustive]
+    enum MethodExtension;
+
+    /// `OkToStopRequest` → `StopAssessment`.
+    OkToStop = 400;
+}
+
+/// A method of either enum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AnyMethod {
+    /// One that version 0.3.0 has.
+    Base(Method),
+    /// A later one.
+    Extension(MethodExtension),
+}
+
+impl AnyMethod {
+    /// The method with this number, if there is one.
+    pub fn from_number(number: u16) -> Option<Self> {
+        let base = Method::from_number(number).map(Self::Base);
+        base.or_else(|| MethodExtension::from_number(number).map(Self::Extension))
+    }
+
+    /// Its number on the wire.
+    pub fn number(self) -> u16 {
+        match self {
+            Self::Base(method) => method as u16,
+            Self::Extension(method) => method as u16,
+        }
+    }
+
+    /// Its name, for logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Base(method) => method.name(),
+            Self::Extension(method) => method.name(),
+        }
+    }
+}
+
+impl From<Method> for AnyMethod {
+    fn from(method: Method) -> Self {
+        Self::Base(method)
+    }
+}
+
+impl From<MethodExtension> for AnyMethod {
+    fn from(method: MethodExtension) -> Self {
+        Self::Extension(method)
     }
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use cairn_protocol::ids::{DatanodeId, NamenodeId};
 use cairn_protocol::messages::admin::{
-    AddNamenodeRequest, AdminReply, DatanodeAdminState, RemoveNamenodeRequest,
-    SetDatanodeStateRequest, StatusReply, StatusRequest, TransferLeadershipRequest,
+    AddNamenodeRequest, AdminReply, DatanodeAdminState, RemoveNamenodeRequest, StatusReply,
+    StatusRequest, TransferLeadershipRequest,
 };
 use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
+use cairn_protocol::method::AnyMethod;
 use cairn_protocol::{ErrorCode, Method};
 use prost::Message;
 
@@ -99,35 +100,21 @@ impl FileSystem {
     }
 
     /// Decommissions a datanode, takes it into maintenance or back into service.
+    ///
+    /// Fails with `PreconditionFailed` if data would become unreadable, or writes would fail.
     pub async fn set_datanode_state(
         &self,
         datanode: DatanodeId,
         state: DatanodeAdminState,
     ) -> Result<()> {
-        self.change_datanode(datanode, state, false).await
+        self.change_datanode(datanode, Some(state), false)
+            .await
+            .map(drop)
     }
 
     /// Forgets a dead or decommissioned datanode altogether.
     pub async fn forget_datanode(&self, datanode: DatanodeId) -> Result<()> {
-        self.change_datanode(datanode, DatanodeAdminState::Decommissioned, true)
-            .await
-    }
-
-    async fn change_datanode(
-        &self,
-        datanode: DatanodeId,
-        state: DatanodeAdminState,
-        forget: bool,
-    ) -> Result<()> {
-        let request = SetDatanodeStateRequest {
-            caller: self.asker(),
-            datanode: datanode.0,
-            state: state as i32,
-            forget,
-        };
-        self.ask::<AdminReply>(Method::SetDatanodeState, &request)
-            .await
-            .map(|_| ())
+        self.change_datanode(datanode, None, false).await.map(drop)
     }
 
     /// An operator's request may take long: an attempt gets more time than others do.
@@ -143,7 +130,7 @@ impl FileSystem {
     /// Like [`FileSystem::ask`], with another limit for a single attempt.
     pub(super) async fn ask_within<R: Message + Default>(
         &self,
-        method: Method,
+        method: impl Into<AnyMethod>,
         request: &impl Message,
         attempt_timeout: Duration,
     ) -> Result<R> {

@@ -32,6 +32,7 @@ mod leases;
 pub(crate) mod locks;
 pub(crate) mod login;
 mod maintenance;
+mod margin;
 mod mirror;
 mod mount_support;
 mod names;

@@ -85,8 +85,11 @@ impl FileSystem {
                         usage.state,
                         usage.reason.clone(),
                     ));
-                    sum.and_modify(|it: &mut StorageUsage| it.bytes += usage.bytes)
-                        .or_insert(usage);
+                    sum.and_modify(|it: &mut StorageUsage| {
+                        it.bytes += usage.bytes;
+                        it.stored_bytes += usage.stored_bytes;
+                    })
+                    .or_insert(usage);
                 }
             }
         }

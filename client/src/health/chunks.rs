@@ -4,7 +4,7 @@ use cairn_protocol::messages::admin::{DatanodeAdminState, StatusReply};
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::storage::StorageStatus;
 
-use super::datanodes::{datanodes_in_service, is_missed, just_elected};
+use super::datanodes::{datanodes_in_service, is_gone, is_missed, just_elected};
 use super::faults;
 use super::warnings::warnings;
 use super::wording::{all_chunks, all_datanodes, counted, part};
@@ -54,7 +54,8 @@ fn under_replicated(status: &StatusReply, storage: &StorageStatus) -> String {
     )
 }
 
-pub(super) fn lost(status: &StatusReply, storage: &StorageStatus) -> Option<String> {
+pub(super) fn lost(status: &StatusReply, background: Option<&BackgroundStatus>) -> Option<String> {
+    let storage = &background.map(|it| it.storage).unwrap_or_default();
     let counts = &status.counts;
     if just_elected(status) {
         return None;
@@ -62,18 +63,21 @@ pub(super) fn lost(status: &StatusReply, storage: &StorageStatus) -> Option<Stri
     if counts.chunks_unavailable > 0 {
         let damaged = "the cluster salvages what is intact, and `dfs fsck` lists the lost files; \
             restore or delete them, also in the trash and in snapshots";
+        // A datanode whose replicas were replaced still has them on its disks.
         let dead = status
             .datanodes
             .iter()
-            .filter(|one| !one.alive && one.replica_count > 0);
+            .filter(|one| is_gone(one) || is_missed(one));
+        let is_checking = background.is_some_and(|it| it.reports_pending > 0 || it.is_scanning);
         let way_out = match dead.count() {
             _ if faults::failed_volumes(status).is_some() => {
                 "; start the dead datanodes, restore the volumes that are out of service, and restart their datanodes".to_owned()
             }
+            0 if is_checking => "; the leader is still checking what the datanodes hold".to_owned(),
             0 => format!("; no dead datanode holds one, so the data is damaged: {damaged}"),
             dead => format!(
-                "; start the {} replicas. Data that is still unavailable then is damaged: {damaged}",
-                counted(dead, "dead datanode that has", "dead datanodes that have")
+                "; start the {} replicas. `dfs fsck` lists the files",
+                counted(dead, "dead datanode that may have", "dead datanodes that may have")
             ),
         };
         return Some(format!(
@@ -99,7 +103,12 @@ pub(super) fn lost(status: &StatusReply, storage: &StorageStatus) -> Option<Stri
     })
 }
 
-pub(super) fn incomplete(status: &StatusReply, storage: &StorageStatus) -> Option<String> {
+/// `opening` states the margin, if the leader reports one.
+pub(super) fn incomplete(
+    status: &StatusReply,
+    storage: &StorageStatus,
+    opening: Option<String>,
+) -> Option<String> {
     let counts = &status.counts;
     if just_elected(status) {
         return Some(
@@ -111,13 +120,16 @@ pub(super) fn incomplete(status: &StatusReply, storage: &StorageStatus) -> Optio
         // What is only on datanodes that have just fallen silent may not be readable.
         let late = status.datanodes.iter().filter(|one| one.late).count();
         let readable = match late {
-            0 => "All data can be read".to_owned(),
-            late => part(late, &all_datanodes(status), "has", "have") + " missed heartbeats",
+            0 => opening.unwrap_or_else(|| "All data can be read; ".to_owned()),
+            late => {
+                opening.unwrap_or_default()
+                    + &part(late, &all_datanodes(status), "has", "have")
+                    + " missed heartbeats; "
+            }
         };
         return Some(format!(
-            "{readable}; {}, {} running.{}{}",
+            "{readable}{}.{}{}",
             under_replicated(status, storage),
-            counted(counts.copies_running, "copy is", "copies are"),
             unplaceable(status, storage),
             warnings(status)
         ));
@@ -129,7 +141,8 @@ pub(super) fn incomplete(status: &StatusReply, storage: &StorageStatus) -> Optio
         .count();
     (missed > 0).then(|| {
         format!(
-            "No chunk is known to lack a replica, but {}.{}",
+            "{}No chunk is known to lack a replica, but {}.{}",
+            opening.unwrap_or_default(),
             part(
                 missed,
                 &all_datanodes(status),
@@ -145,8 +158,8 @@ pub(super) fn misplaced(status: &StatusReply, background: &BackgroundStatus) -> 
     let count = background.chunks_misplaced;
     let storage = &background.storage;
     let replicas = [
-        "is misplaced, with replicas in too few racks",
-        "are misplaced, with replicas in too few racks",
+        "is misplaced, with replicas in too few racks or hosts",
+        "are misplaced, with replicas in too few racks or hosts",
     ];
     let fragments = [
         "is misplaced, with too many fragments on one datanode, host or rack",
@@ -192,7 +205,7 @@ pub fn cannot_leave(status: &StatusReply) -> Option<String> {
         ));
     }
     Some(format!(
-        "Datanode {} cannot be decommissioned yet: for {staying} of {} no datanode can take another replica, with {} in service; add datanodes, \
+        "Datanode {} cannot be decommissioned yet: for {staying} of {} no datanode can take another replica, with {} in service; start or add datanodes, \
          lower the replication (dfs setrep) or narrow any erasure code (dfs storage set), or cancel (dfs datanode recommission {}).",
         leaving.join(", "),
         all_chunks(status),

@@ -4,12 +4,14 @@
 mod chunks;
 mod datanodes;
 mod faults;
+mod margin;
 mod namenodes;
 mod warnings;
 mod wording;
 
 use cairn_protocol::messages::admin::{DatanodeStatus, StatusReply};
 use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::margin::MarginStatus;
 
 pub use self::chunks::cannot_leave;
 pub use self::datanodes::{
@@ -20,7 +22,7 @@ pub use self::wording::counted;
 
 use self::chunks::{delayed, incomplete, lost, misplaced, unavailable};
 use self::namenodes::{no_quorum, no_room, time_is_ahead};
-use self::warnings::warnings;
+use self::warnings::{warnings, warnings_when_complete};
 
 /// The cluster's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,7 +90,7 @@ fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> 
         return judged(Safety::Bad, text);
     }
     let storage = background.map(|it| it.storage).unwrap_or_default();
-    if let Some(text) = lost(status, &storage) {
+    if let Some(text) = lost(status, background) {
         let is_heard = |one: &DatanodeStatus| one.alive && !one.late;
         // One damaged file must not hide what else is to be done.
         let stops = cannot_write(status).filter(|_| status.datanodes.iter().any(is_heard));
@@ -100,7 +102,9 @@ fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> 
         return judged(Safety::Bad, text);
     }
     let misplaced = background.and_then(|it| misplaced(status, it));
-    let mut verdict = match (incomplete(status, &storage), misplaced) {
+    let margin = background.and_then(|it| it.margin.as_ref());
+    let opening = margin.map(margin::when_degraded);
+    let mut verdict = match (incomplete(status, &storage, opening.clone()), misplaced) {
         (Some(text), misplaced) => {
             let all = [Some(text), background.and_then(delayed), misplaced];
             judged(
@@ -111,14 +115,25 @@ fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> 
         (None, Some(misplaced)) => Verdict {
             safety: Safety::Warned,
             all_replicas: true,
-            text: format!("All data can be read; {misplaced}{}", warnings(status)),
+            text: format!(
+                "{}{misplaced}{}",
+                opening.as_deref().unwrap_or("All data can be read; "),
+                warnings(status)
+            ),
         },
         (None, None) if background.is_some_and(|it| it.reports_pending > 0) => {
             let text =
                 "No replica is known to be missing, but some datanodes have yet to report theirs.";
             judged(Safety::Warned, format!("{text}{}", warnings(status)))
         }
-        (None, None) => complete(status),
+        (None, None) if margin.is_some_and(|it| it.least.is_none() || it.chunks_at_risk > 0) => {
+            let text = opening.unwrap_or_default();
+            judged(
+                Safety::Warned,
+                format!("{}{}", text.trim_end(), warnings(status)),
+            )
+        }
+        (None, None) => complete(status, margin),
     };
     if let Some(text) = cannot_write(status) {
         verdict.safety = Safety::Bad;
@@ -132,9 +147,9 @@ fn data_verdict(status: &StatusReply, background: Option<&BackgroundStatus>) -> 
 }
 
 /// Nothing is known to be missing.
-fn complete(status: &StatusReply) -> Verdict {
-    let safe = "All data is safe: every chunk has all its replicas.";
-    let warnings = warnings(status);
+fn complete(status: &StatusReply, margin: Option<&MarginStatus>) -> Verdict {
+    let safe = margin::when_complete(margin);
+    let warnings = warnings_when_complete(status);
     let safety = match warnings.as_str() {
         "" => Safety::Safe,
         _ => Safety::Warned,

@@ -94,12 +94,13 @@ fn who_is_dead_and_not_missed_is_to_be_started_or_forgotten() {
     let mut let_go = status.clone();
     let_go.datanodes[1].set_state(DatanodeAdminState::Decommissioned);
     says(&let_go, Safety::Safe, "All data is safe");
-    // It has none of what is unavailable.
+    // Its disks may still have the replicas that were replaced.
     status.counts.chunks_unavailable = 1;
-    let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; no dead datanode holds one";
+    let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; start the 1 dead datanode that may have replicas.";
     says(&status, Safety::Bad, text);
-    status.datanodes[1].replica_count = 1;
-    let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; start the 1 dead datanode that has replicas.";
+    assert!(!verdict(&status).text.contains("delete"));
+    status.datanodes.pop();
+    let text = "DATA UNAVAILABLE: 1 of 10 chunks has no live replica; no dead datanode holds one";
     says(&status, Safety::Bad, text);
 }
 
@@ -225,7 +226,7 @@ fn what_is_in_trouble_is_counted_whatever_comes_first() {
     has(&status, ". 1 of 1 datanode is almost full");
     status.namenodes[0].reachable = false;
     status.counts.chunks_under_replicated = 4;
-    has(&status, "0 copies are running. 1 of 3 namenodes does not");
+    has(&status, "they should. 1 of 3 namenodes does not");
     has(&status, "not answer. 1 of 1 datanode is almost full");
 }
 
@@ -324,5 +325,65 @@ fn stripes_are_described_apart_from_replicated_chunks() {
         &background,
         "DATA UNAVAILABLE: 1 of 4 stripes has too few live fragments",
         "no live replica",
+    );
+}
+
+#[test]
+fn the_first_sentence_gives_the_margin() {
+    for (least, at_risk, safety, text) in [
+        (
+            Some([2, 1, 1]),
+            0,
+            Safety::Safe,
+            "All data is safe: it survives the loss of 2 more datanodes, 1 host or 1 rack.",
+        ),
+        (
+            Some([2, 0, 0]),
+            0,
+            Safety::Safe,
+            "All data is safe: it survives the loss of 2 more datanodes, but not of a host or a rack.",
+        ),
+        (
+            Some([0, 0, 0]),
+            0,
+            Safety::Safe,
+            "replication 1 survives no loss",
+        ),
+        (
+            Some([1, 1, 0]),
+            3,
+            Safety::Warned,
+            "1 more datanode or 1 host, but not of a rack. 3 chunks are at risk",
+        ),
+        (None, 0, Safety::Warned, "cannot confirm"),
+    ] {
+        let mut background = BackgroundStatus::default();
+        let margin = background.margin.insert(Default::default());
+        margin.chunks_at_risk = at_risk;
+        if let Some(counts) = least {
+            let least = margin.least.insert(Default::default());
+            [least.datanodes, least.hosts, least.racks] = counts;
+        }
+        let verdict = verdict_with_background(&status(), Some(&background));
+        assert!(
+            verdict.safety == safety && verdict.text.contains(text),
+            "{verdict:?}"
+        );
+    }
+}
+
+#[test]
+fn dead_datanodes_are_counted_together() {
+    let mut status = status();
+    for replica_count in [0, 4, 4] {
+        status.datanodes.push(DatanodeStatus {
+            replica_count,
+            ..DatanodeStatus::default()
+        });
+    }
+    let text = verdict(&status).text;
+    assert!(
+        text.ends_with("3 of 4 datanodes are dead.") && !text.contains("forget"),
+        "{text}"
     );
 }

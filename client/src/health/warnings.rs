@@ -1,12 +1,21 @@
 //! Lists the conditions that may become a danger to data or to availability.
 
-use cairn_protocol::messages::admin::{DatanodeAdminState, StatusReply};
+use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
 
-use super::datanodes::{is_almost_full, is_gone};
+use super::datanodes::{is_almost_full, is_awaited, is_gone};
 use super::wording::{all_datanodes, counted, part};
 
 /// What may become a danger to data, or to work: a sentence for each, with a space before it.
 pub(super) fn warnings(status: &StatusReply) -> String {
+    list(status, false)
+}
+
+/// The same while no redundancy is missing, so that the dead datanodes are not needed.
+pub(super) fn warnings_when_complete(status: &StatusReply) -> String {
+    list(status, true)
+}
+
+fn list(status: &StatusReply, is_complete: bool) -> String {
     let (namenodes, datanodes) = (&status.namenodes, &status.datanodes);
     // One that is dead is told of by itself.
     let live = || datanodes.iter().filter(|one| one.alive);
@@ -18,6 +27,17 @@ pub(super) fn warnings(status: &StatusReply) -> String {
         .filter(|one| !one.alive && one.state() == DatanodeAdminState::Maintenance)
         .count();
     let gone = datanodes.iter().filter(|one| is_gone(one)).count();
+    let is_needed = |one: &&DatanodeStatus| {
+        !one.alive
+            && !is_awaited(one)
+            && one.replica_count > 0
+            && one.state() != DatanodeAdminState::Maintenance
+    };
+    // One sentence counts all dead datanodes, and advises to forget them only if none is needed.
+    let (dead, gone) = match datanodes.iter().filter(is_needed).count() {
+        0 if is_complete => (0, gone),
+        needed => (needed + gone, 0),
+    };
     let failed = volumes().filter(|volume| volume.failed).count();
     let hanging = volumes().filter(|volume| volume.hanging).count();
     let full = datanodes.iter().filter(|one| is_almost_full(one)).count();
@@ -42,6 +62,7 @@ pub(super) fn warnings(status: &StatusReply) -> String {
                 "are down for maintenance, and their",
             ) + " chunks are not re-replicated meanwhile (dfs datanode recommission)",
         ),
+        (dead, part(dead, &all_datanodes, "is", "are") + " dead"),
         (
             gone,
             part(

@@ -1,7 +1,7 @@
 //! The part of the status document about background work.
 
 use cairn_protocol::messages::background::{BackgroundStatus, JobStatus};
-use cairn_protocol::messages::storage::StorageStatus;
+use cairn_protocol::messages::storage::{FaultTolerance, StorageStatus};
 use serde::Serialize;
 
 /// The work that moves replicas in the background.
@@ -10,7 +10,7 @@ use serde::Serialize;
 pub(super) struct Background {
     /// Each kind of job, in order of priority.
     jobs: Vec<BackgroundJob>,
-    /// Chunks with enough replicas, but in fewer racks than they could be, and misplaced stripes.
+    /// Chunks with enough replicas, but on fewer hosts or in fewer racks than they could be, and misplaced stripes.
     chunks_misplaced: u64,
     /// Chunks whose repair waits for a dead datanode to return.
     chunks_delayed: u64,
@@ -26,6 +26,40 @@ pub(super) struct Background {
     storage: CodedStorage,
     /// The ids of the datanodes whose storage class is `ssd`.
     ssd_datanodes: Vec<u64>,
+    /// The least margin of any chunk; null if the leader cannot confirm that all data is readable.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    margin: Option<Margin>,
+    /// Readable chunks that do not survive one loss of a kind that they should survive.
+    chunks_at_risk: u64,
+    /// A datanode counts here until it is declared dead.
+    chunks_by_margin: Vec<MarginCount>,
+}
+
+/// How many further losses of one kind data survives.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+struct Margin {
+    datanodes: u32,
+    hosts: u32,
+    racks: u32,
+}
+
+/// The readable chunks that have one margin.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+struct MarginCount {
+    margin: Margin,
+    chunks: u64,
+}
+
+impl From<FaultTolerance> for Margin {
+    fn from(margin: FaultTolerance) -> Self {
+        Self {
+            datanodes: margin.datanodes,
+            hosts: margin.hosts,
+            racks: margin.racks,
+        }
+    }
 }
 
 /// The erasure-coded data. A stripe also counts as one chunk.
@@ -43,7 +77,8 @@ struct CodedStorage {
     coded_bytes: u64,
     /// The size of their fragments, with parity.
     fragment_bytes: u64,
-    /// An estimate: how much more the data would take at the default replication.
+    /// An estimate: how much more the data would take at the default replication, less the originals
+    /// that are not deleted yet.
     saved_bytes: u64,
 }
 
@@ -66,11 +101,22 @@ struct BackgroundJob {
     /// At that rate; null without a backlog or a rate.
     #[cfg_attr(feature = "openapi", schema(required))]
     seconds_left: Option<u64>,
+    /// Why some of the backlog cannot proceed; null if all of it can.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    obstacle: Option<String>,
 }
 
 impl From<&BackgroundStatus> for Background {
     fn from(status: &BackgroundStatus) -> Self {
+        let margin = status.margin.clone().unwrap_or_default();
+        let counts = margin.counts.iter().map(|it| MarginCount {
+            margin: it.margin.into(),
+            chunks: it.chunks,
+        });
         Self {
+            margin: margin.least.map(Margin::from),
+            chunks_at_risk: margin.chunks_at_risk,
+            chunks_by_margin: counts.collect(),
             jobs: status.jobs.iter().map(BackgroundJob::from).collect(),
             chunks_misplaced: status.chunks_misplaced,
             chunks_delayed: status.chunks_delayed,
@@ -110,6 +156,7 @@ impl From<&JobStatus> for BackgroundJob {
             failed: job.failed,
             bytes_per_second: job.bytes_per_second,
             seconds_left: job.seconds_left(),
+            obstacle: job.obstacle.clone(),
         }
     }
 }

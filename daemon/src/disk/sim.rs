@@ -128,6 +128,11 @@ impl SimDisk {
         self.restart(Tree::close_all);
     }
 
+    /// A replacement: the disk is empty.
+    pub fn wipe(&self) {
+        self.restart(|tree| *tree = Tree::new());
+    }
+
     fn restart(&self, lose: impl FnOnce(&mut Tree)) {
         let mut state = guard(&self.shared);
         lose(&mut state.tree);

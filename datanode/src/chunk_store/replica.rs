@@ -81,6 +81,8 @@ pub(super) struct Parts {
     pub sum: Arc<dyn DiskFile>,
     /// Whether both names are known to survive power loss.
     pub named: bool,
+    /// Whether appends may use the part of the reserve that is for copies.
+    pub uses_reserve: bool,
 }
 
 /// A replica that is not sealed yet, or was sealed a moment ago.
@@ -369,7 +371,7 @@ impl OpenReplica {
         if writer.sum_end + (blocks().count() * SLOT) as u64 > RECORDS_BYTES_MAX {
             return Err(StoreError::TooManyBlocks { chunk });
         }
-        self.parts.health.admit(size, self.copy)?;
+        self.parts.health.admit(size, self.parts.uses_reserve)?;
         let records: Vec<Record> = blocks().map(|block| Record::Block(*block)).collect();
         writer.stopped = true;
         self.write_data(&mut writer, parts)?;

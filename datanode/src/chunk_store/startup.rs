@@ -310,6 +310,7 @@ impl Scan<'_> {
             replayed.index.mark_missing_from(data_length);
         }
         let parts = Parts {
+            uses_reserve: false,
             disk: Arc::clone(self.disk),
             health: Arc::clone(self.health),
             folder: layout::folder_of(self.volume, chunk),

@@ -148,6 +148,19 @@ impl ChunkStore {
         })
     }
 
+    /// Like [`Self::create`], but the replica may use as much of the reserve as a copy.
+    pub(crate) fn create_fragment(
+        &self,
+        chunk: ChunkId,
+        incarnation: Incarnation,
+        epoch: Epoch,
+    ) -> Result<Appender, StoreError> {
+        let usable = |status: &VolumeStatus| status.usable_by_copies_bytes;
+        self.place(chunk, usable, |volume| {
+            volume.create_fragment(chunk, incarnation, epoch)
+        })
+    }
+
     fn place(
         &self,
         chunk: ChunkId,

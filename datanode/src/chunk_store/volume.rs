@@ -191,12 +191,33 @@ impl Volume {
         incarnation: Incarnation,
         epoch: Epoch,
     ) -> Result<Appender, StoreError> {
-        self.create_replica(Header {
-            chunk,
-            incarnation,
-            epoch,
-            copy: false,
-        })
+        self.create_replica(
+            Header {
+                chunk,
+                incarnation,
+                epoch,
+                copy: false,
+            },
+            false,
+        )
+    }
+
+    /// Like [`Self::create`], but the replica may use as much of the reserve as a copy.
+    pub(super) fn create_fragment(
+        &self,
+        chunk: ChunkId,
+        incarnation: Incarnation,
+        epoch: Epoch,
+    ) -> Result<Appender, StoreError> {
+        self.create_replica(
+            Header {
+                chunk,
+                incarnation,
+                epoch,
+                copy: false,
+            },
+            true,
+        )
     }
 
     /// Creates the destination of a copy: filled through the stream, it counts once it is sealed, and is gone after a
@@ -207,15 +228,18 @@ impl Volume {
         incarnation: Incarnation,
         epoch: Epoch,
     ) -> Result<Appender, StoreError> {
-        self.create_replica(Header {
-            chunk,
-            incarnation,
-            epoch,
-            copy: true,
-        })
+        self.create_replica(
+            Header {
+                chunk,
+                incarnation,
+                epoch,
+                copy: true,
+            },
+            true,
+        )
     }
 
-    fn create_replica(&self, header: Header) -> Result<Appender, StoreError> {
+    fn create_replica(&self, header: Header, uses_reserve: bool) -> Result<Appender, StoreError> {
         let Header {
             chunk,
             incarnation,
@@ -230,7 +254,7 @@ impl Volume {
                 incarnation: entry.incarnation(),
             });
         }
-        self.health.admit(HEADER_LEN as u64, copy)?;
+        self.health.admit(HEADER_LEN as u64, uses_reserve)?;
         let created = self.create_files(&header);
         let (data, sum) = created.map_err(|source| {
             // What was created is in nobody's way: the next attempt replaces it.
@@ -243,6 +267,7 @@ impl Volume {
             data,
             sum,
             named: false,
+            uses_reserve,
         };
         let opened = Opened {
             epoch,

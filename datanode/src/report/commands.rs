@@ -189,6 +189,8 @@ impl Commands {
             }
             InstructionKind::Delete(DeleteReplica {}) => {
                 let turn = self.turn(chunk).await?;
+                // During the wait, a newer leader may have begun to count on the replica.
+                self.transfer.cluster.accept_term(term)?;
                 self.copies.cancel(chunk, incarnation);
                 let delete = replicas.delete(chunk, incarnation, turn);
                 let deleted = self.answer(chunk, delete).await;

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -16,17 +15,18 @@ use tokio_util::sync::CancellationToken;
 
 use cairn_daemon::blocking;
 use cairn_daemon::identity::Uuid;
+use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{
-    ClusterDirections, HeartbeatReply, HeartbeatRequest, RegisterDatanodeReply,
-    RegisterDatanodeRequest, VolumeReport,
+    ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
+    RegisterDatanodeReply, RegisterDatanodeRequest, VolumeReport,
 };
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure, Method, level};
 
-use super::{Leader, Reports};
+use super::{Leader, Readiness, Reports};
 use crate::cluster::Identity;
 use crate::error::DatanodeError;
 use crate::scrubber::Scrubber;
@@ -75,7 +75,7 @@ pub(crate) struct Reporter {
     /// Tells who waits for it that this datanode is registered.
     pub(crate) registered: Arc<watch::Sender<Option<DatanodeId>>>,
     /// See [`crate::Datanode::check_ready`].
-    pub(crate) is_ready: Arc<AtomicBool>,
+    pub(crate) readiness: Arc<Readiness>,
     pub(crate) certificates: watch::Receiver<Option<CertificateExpiry>>,
 }
 
@@ -276,8 +276,7 @@ impl Reporter {
             if result.is_ok() {
                 result = self.continue_report(identity).await;
             }
-            let is_ready = result.is_ok() && self.reports.has_completed();
-            self.is_ready.store(is_ready, Ordering::Relaxed);
+            self.readiness.set_connected(result.is_ok());
             match result {
                 Ok(()) => failing_since = None,
                 Err(failure) if is_unknown(failure.code) => return Stop::Unknown,
@@ -342,7 +341,7 @@ impl Reporter {
             traffic: Some(self.transfer.metrics.traffic()),
             oldest_unscrubbed_ms: self.scrubber.oldest_unscrubbed_ms(),
         };
-        let reply: Result<HeartbeatReply, RpcError> =
+        let reply: Result<Extended<HeartbeatReply, HeartbeatReplyExtension>, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;
         let reply = match reply {
             Ok(reply) => reply,
@@ -352,10 +351,13 @@ impl Reporter {
             }
         };
         let report = taken.everything;
-        if let Err(failure) = self.learn(identity, &reply.directions, report) {
+        if let Err(failure) = self.learn(identity, &reply.base.directions, report) {
             // A leader whose term is over heard it; the present one has to.
             self.transfer.replicas.changes().put_back(taken);
             return Err(failure);
+        }
+        if self.reports.has_completed() {
+            self.readiness.set_objection(reply.extension.unready);
         }
         self.known_failed = failed;
         Ok(())

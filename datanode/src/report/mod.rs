@@ -5,10 +5,12 @@
 mod commands;
 mod heartbeat;
 mod leader;
+mod readiness;
 mod replicas;
 mod turns;
 
 pub(crate) use commands::Commands;
 pub(crate) use heartbeat::{Introduction, Reporter};
 pub(crate) use leader::Leader;
+pub(crate) use readiness::Readiness;
 pub(crate) use replicas::Reports;

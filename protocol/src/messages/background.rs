@@ -43,6 +43,9 @@ pub struct JobStatus {
     /// Bytes written per second, over the last minute.
     #[prost(uint64, tag = "8")]
     pub bytes_per_second: u64,
+    /// Why some of the backlog cannot proceed, for people.
+    #[prost(string, optional, tag = "9")]
+    pub obstacle: Option<String>,
 }
 
 impl JobStatus {
@@ -60,7 +63,7 @@ pub struct BackgroundStatus {
     /// Each kind of job, in order of priority.
     #[prost(message, repeated, tag = "1")]
     pub jobs: Vec<JobStatus>,
-    /// Chunks with enough replicas, but in fewer racks than they could be.
+    /// Chunks with enough replicas, but on fewer hosts or in fewer racks than they could be.
     #[prost(uint64, tag = "2")]
     pub chunks_misplaced: u64,
     /// Chunks whose repair waits for a dead datanode to return.
@@ -84,4 +87,7 @@ pub struct BackgroundStatus {
     /// The ids of the datanodes whose storage class is `ssd`.
     #[prost(uint64, repeated, tag = "9")]
     pub ssd_datanodes: Vec<u64>,
+    /// What the data survives. A leader before version 0.4.0 does not report it.
+    #[prost(message, optional, tag = "10")]
+    pub margin: Option<super::margin::MarginStatus>,
 }

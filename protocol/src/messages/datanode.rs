@@ -473,6 +473,15 @@ pub struct InstructResult {
     pub trailer_crc: Option<u32>,
 }
 
+/// Extends [`HeartbeatReply`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct HeartbeatReplyExtension {
+    /// Why a rolling restart must not go on to the next datanode yet.
+    #[prost(string, optional, tag = "400")]
+    pub unready: Option<String>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::{VolumeReport, VolumeSpace};

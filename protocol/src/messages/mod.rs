@@ -15,6 +15,7 @@ pub mod leased_files;
 pub mod lock;
 pub mod login;
 pub mod maintenance;
+pub mod margin;
 pub mod mirror;
 pub mod names;
 pub mod object;

@@ -174,6 +174,9 @@ pub struct StorageUsage {
     /// Their number, without redundancy. Bytes that files share count for each of them.
     #[prost(uint64, tag = "5")]
     pub bytes: u64,
+    /// The same with their replicas or parity; 0 from a leader before version 0.4.0.
+    #[prost(uint64, tag = "6")]
+    pub stored_bytes: u64,
 }
 
 /// The reply to [`StorageUsageRequest`].
@@ -212,7 +215,8 @@ pub struct StorageStatus {
     /// The length of their fragments.
     #[prost(uint64, tag = "6")]
     pub fragment_bytes: u64,
-    /// How much more the coded chunks would take at the default replication.
+    /// How much more the coded chunks would take at the default replication, less the originals
+    /// that are not deleted yet.
     #[prost(uint64, tag = "7")]
     pub saved_bytes: u64,
     /// The backup for which the originals of converted data are kept, even after its hold ends.

@@ -214,6 +214,15 @@ pub struct LocateReply {
     pub block_crcs: Vec<u32>,
 }
 
+/// Extends [`OpenWrite`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct OpenWriteExtension {
+    /// An encoder writes a fragment, which may use as much of a volume's reserve as a copy.
+    #[prost(bool, tag = "400")]
+    pub is_fragment: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use prost::Message;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_protocol::messages::session::{ClusterInfo, ClusterInfoRequest};
+use cairn_protocol::method::AnyMethod;
 use cairn_protocol::rpc::Reply;
 use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::future::join_all;
@@ -97,14 +98,14 @@ impl Namenode {
     /// Like [`Namenode::call`], with another limit for a single answer.
     pub(crate) async fn call_within<R: Message + Default>(
         &self,
-        method: Method,
+        method: impl Into<AnyMethod>,
         request: &impl Message,
         answer_timeout: Duration,
         patience: Duration,
     ) -> std::result::Result<R, CallError> {
         let request = EncodedRequest::new(request);
         let (reply, maybe_done) = self
-            .call_encoded(method, &request, answer_timeout, patience)
+            .call_encoded(method.into(), &request, answer_timeout, patience)
             .await?;
         reply.decode().map_err(|failure| CallError {
             failure,
@@ -115,7 +116,7 @@ impl Namenode {
 
     fn call_encoded<'a>(
         &'a self,
-        method: Method,
+        method: AnyMethod,
         request: &'a EncodedRequest,
         answer_timeout: Duration,
         patience: Duration,
@@ -126,7 +127,7 @@ impl Namenode {
     /// Returns the reply, and whether an earlier attempt may have taken effect.
     async fn retry(
         &self,
-        method: Method,
+        method: AnyMethod,
         request: &EncodedRequest,
         answer_timeout: Duration,
         patience: Duration,
@@ -247,7 +248,7 @@ impl Namenode {
     async fn redirect_from_older(
         &self,
         address: &str,
-        method: Method,
+        method: AnyMethod,
         limit: Duration,
     ) -> AttemptError {
         let request = ClusterInfoRequest {};
@@ -313,7 +314,9 @@ impl Namenode {
         limit: Duration,
     ) -> std::result::Result<R, AttemptError> {
         let request = EncodedRequest::new(request);
-        let reply = self.send_once(address, method, &request, limit).await?;
+        let reply = self
+            .send_once(address, method.into(), &request, limit)
+            .await?;
         reply
             .decode()
             .map_err(|failure| AttemptError::Failed(failure, None))
@@ -322,7 +325,7 @@ impl Namenode {
     async fn send_once(
         &self,
         address: &str,
-        method: Method,
+        method: AnyMethod,
         request: &EncodedRequest,
         limit: Duration,
     ) -> std::result::Result<Reply, AttemptError> {
@@ -332,7 +335,7 @@ impl Namenode {
             .await
             .map_err(AttemptError::NotSent)?;
         connection
-            .call(method as u16, request, Bytes::new(), limit)
+            .call(method.number(), request, Bytes::new(), limit)
             .await
             .map_err(|error| AttemptError::Failed(error.failure, error.leader_hint))
     }
@@ -356,7 +359,7 @@ impl Namenode {
 }
 /// Released namenodes use `NotSupported` for other refusals too, so only their wording identifies
 /// an unknown method.
-fn is_unknown_method(failure: &Failure, method: Method) -> bool {
+fn is_unknown_method(failure: &Failure, method: AnyMethod) -> bool {
     failure.code == ErrorCode::NotSupported
-        && failure.message == format!("method {} is unknown to this version", method as u16)
+        && failure.message == format!("method {} is unknown to this version", method.number())
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use cairn_protocol::Method;
+use cairn_protocol::method::AnyMethod;
 
 use super::Namenode;
 use crate::mutex::lock;
@@ -50,16 +51,18 @@ impl Namenode {
 
     /// A member that answered a leader-only request is the leader. Any member answers queries, so
     /// that counts only while no leader is known.
-    pub(super) fn learn_leader(&self, address: String, method: Method) {
+    pub(super) fn learn_leader(&self, address: String, method: AnyMethod) {
         let mut members = lock(&self.members);
         let guess = match method {
-            Method::ClusterInfo => false,
-            Method::Query
-            | Method::Changes
-            | Method::Subscribe
-            | Method::LookUpNames
-            | Method::FetchDelegationToken
-            | Method::BlockKeys => members.leader.is_none(),
+            AnyMethod::Base(Method::ClusterInfo) => false,
+            AnyMethod::Base(
+                Method::Query
+                | Method::Changes
+                | Method::Subscribe
+                | Method::LookUpNames
+                | Method::FetchDelegationToken
+                | Method::BlockKeys,
+            ) => members.leader.is_none(),
             _ => members.leader.as_ref() != Some(&address),
         };
         if guess {

@@ -1,0 +1,59 @@
+//! Asks whether datanodes may stop, and overrides the leader's refusal.
+
+use cairn_protocol::Method;
+use cairn_protocol::extension::Extended;
+use cairn_protocol::ids::DatanodeId;
+use cairn_protocol::messages::admin::{AdminReply, DatanodeAdminState, SetDatanodeStateRequest};
+use cairn_protocol::messages::margin::{
+    AdminReplyExtension, OkToStopRequest, SetDatanodeStateRequestExtension, StopAssessment,
+};
+use cairn_protocol::method::MethodExtension;
+
+use super::FileSystem;
+use crate::error::Result;
+
+impl FileSystem {
+    /// Whether all data stays readable, and writes can be placed, if these datanodes stop now.
+    ///
+    /// The answer reserves nothing: maintenance does. Only the superuser may ask. Cancel-safe.
+    pub async fn ok_to_stop(&self, datanodes: &[DatanodeId]) -> Result<StopAssessment> {
+        let mut request = OkToStopRequest::default();
+        request.caller = self.asker();
+        request.datanodes = datanodes.iter().map(|id| id.0).collect();
+        // A repeated attempt would start the leader's scan again.
+        let timeout = self.core().config.timeouts.patience;
+        self.ask_within(MethodExtension::OkToStop, &request, timeout)
+            .await
+    }
+
+    /// Changes a datanode's state, or with `None` forgets it, even if that puts data or writes at
+    /// risk. Returns those risks. A datanode with listed replicas is never forgotten.
+    pub async fn force_datanode_state(
+        &self,
+        datanode: DatanodeId,
+        state: Option<DatanodeAdminState>,
+    ) -> Result<Vec<String>> {
+        self.change_datanode(datanode, state, true).await
+    }
+
+    pub(super) async fn change_datanode(
+        &self,
+        datanode: DatanodeId,
+        state: Option<DatanodeAdminState>,
+        force: bool,
+    ) -> Result<Vec<String>> {
+        let request = SetDatanodeStateRequest {
+            caller: self.asker(),
+            datanode: datanode.0,
+            state: state.unwrap_or(DatanodeAdminState::Decommissioned).into(),
+            forget: state.is_none(),
+        };
+        let mut request = Extended::new(request, SetDatanodeStateRequestExtension::default());
+        request.extension.force = force;
+        let timeout = self.core().config.timeouts.patience;
+        let reply: Extended<AdminReply, AdminReplyExtension> = self
+            .ask_within(Method::SetDatanodeState, &request, timeout)
+            .await?;
+        Ok(reply.extension.risks)
+    }
+}
