@@ -17,16 +17,16 @@ use cairn_protocol::{ErrorCode, Failure};
 use self::budget::Budget;
 pub(crate) use self::files::files_page;
 pub(crate) use self::leased_files::leased_files_page;
-pub(crate) use self::stripes::stripe_that_needs;
 use crate::namespace::invariants;
-use crate::redundancy::{Condition, Place, Redundancy, Standing};
-use crate::spread::Domains;
+use crate::redundancy::{Condition, Domains, Holdings, Place, Redundancy, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ReplicaRecord};
 use crate::store::{Read, StoreError};
 
 /// Records of one page unless the caller says otherwise, and at most.
 const LIMIT_DEFAULT: u32 = 10_000;
 const LIMIT_MAX: u32 = 100_000;
+
+const MAY_RETURN: &str = "a dead datanode may still have it: start the dead ones, or decommission those that are gone for good";
 
 /// Which pass a cursor belongs to: its first byte.
 const PASS_INVARIANTS: u8 = 1;
@@ -43,8 +43,8 @@ pub(crate) struct Evidence {
     /// Damaged chunks out of which what can be read is still being moved.
     pub rescued: BTreeSet<ChunkId>,
     pub places: BTreeMap<DatanodeId, (DatanodeAdminState, Place)>,
-    /// The number of racks that can take replicas.
-    pub rack_count: usize,
+    /// A datanode is absent or has just returned. It may have replicas that are no longer listed.
+    pub may_return: bool,
     pub domains: Domains,
 }
 
@@ -67,7 +67,16 @@ impl Evidence {
             standing,
             admin,
             place,
+            is_silent: false,
         }
+    }
+
+    /// Whether a chunk has all its replicas or fragments, and still falls short of its target.
+    fn is_misplaced(&self, record: &ChunkRecord, pieces: &[ChunkRecord]) -> bool {
+        let is_complete = pieces.iter().all(|it| self.redundancy(it).missing() == 0);
+        is_complete
+            && !Holdings::of(self.domains.target(record), pieces, |it| self.condition(it))
+                .is_spread()
     }
 }
 
@@ -172,6 +181,9 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
             true,
             "a datanode that held it has a volume out of service (see `dfs status`): restore that disk and restart the datanode",
         ),
+        0 if evidence.may_return && missing().all(|found| found.is_some()) => {
+            ("unavailable", true, MAY_RETURN)
+        }
         0 if missing().all(|found| found.is_some()) => ("lost", true, "no replica is left"),
         0 if reachable > 0 && reachable < record.replicas.len() => (
             "unavailable",
@@ -183,6 +195,7 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
             true,
             "every replica is corrupt or missing, and the intact data is being salvaged: run fsck again in a minute to list the lost files",
         ),
+        0 if reachable > 0 && evidence.may_return => ("damaged", true, MAY_RETURN),
         0 if reachable > 0 => (
             "damaged",
             true,
@@ -198,10 +211,10 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
             false,
             "it will be re-replicated when a datanode is available",
         ),
-        _ if redundancy.is_misplaced(evidence.rack_count) => (
+        _ if evidence.is_misplaced(record, std::slice::from_ref(record)) => (
             "misplaced",
             false,
-            "they are in too few racks, and the cluster moves one if another rack has space",
+            "they are in too few racks or hosts, and the cluster moves one if another has space",
         ),
         _ => return None,
     };

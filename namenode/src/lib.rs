@@ -34,7 +34,6 @@ mod redundancy;
 mod removal;
 pub mod server;
 mod service;
-mod spread;
 pub mod store;
 
 pub use config::NamenodeConfig;

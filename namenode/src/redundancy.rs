@@ -1,10 +1,20 @@
 //! Whether a chunk is redundant enough: a pure function of its record and its replicas' states.
 //!
-//! Repair, deletion (I9), balancing, `sync` and fsck all ask here, so that they cannot disagree.
+//! Repair, deletion (I9), balancing, maintenance, `sync`, the status and fsck all ask here, so that
+//! they cannot disagree. This file counts replicas; `margin` and `target` judge where they are.
 
+mod margin;
+mod target;
+
+use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::DatanodeAdminState;
 
+pub(crate) use self::margin::{Holding, Holdings, Margin};
+pub(crate) use self::target::{Domains, Excess, Target};
 use crate::store::records::ChunkRecord;
+
+/// A datanode with its failure domains.
+pub(crate) type Site = (DatanodeId, Place);
 
 /// How far a listed replica can be relied on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +51,8 @@ pub(crate) struct Condition {
     pub standing: Standing,
     pub admin: DatanodeAdminState,
     pub place: Place,
+    /// Its datanode has missed heartbeats, but is not declared dead yet.
+    pub is_silent: bool,
 }
 
 impl Condition {
@@ -68,7 +80,9 @@ impl Condition {
 
     /// Whether it may justify the removal of another replica (I9).
     pub fn is_dependable(&self) -> bool {
-        self.standing == Standing::Good && self.admin == DatanodeAdminState::InService
+        self.standing == Standing::Good
+            && self.admin == DatanodeAdminState::InService
+            && !self.is_silent
     }
 }
 
@@ -81,25 +95,21 @@ pub(crate) struct Redundancy {
     good: usize,
     staying: usize,
     dependable: usize,
-    racks: usize,
 }
 
 impl Redundancy {
     /// Assesses a chunk whose listed replicas are in these conditions.
-    pub fn of(record: &ChunkRecord, replicas: impl Iterator<Item = Condition> + Clone) -> Self {
+    pub fn of(record: &ChunkRecord, replicas: impl Iterator<Item = Condition>) -> Self {
         let mut sum = Self {
             wanted: record.replication as usize,
             ..Self::default()
         };
-        for (index, replica) in replicas.clone().enumerate() {
+        for replica in replicas {
             sum.listed += 1;
             sum.live += usize::from(replica.is_live());
             sum.good += usize::from(replica.standing == Standing::Good);
             sum.staying += usize::from(replica.is_staying());
             sum.dependable += usize::from(replica.is_dependable());
-            let mut earlier = replicas.clone().take(index).filter(Condition::is_staying);
-            let is_new_rack = !earlier.any(|it| it.place.rack == replica.place.rack);
-            sum.racks += usize::from(replica.is_staying() && is_new_rack);
         }
         sum
     }
@@ -153,45 +163,5 @@ impl Redundancy {
     /// Whether it has exactly the wanted replicas, all dependable, so that one of them may move.
     pub fn is_exact(&self) -> bool {
         self.surplus() == Some(0) && !self.lists_too_many()
-    }
-
-    /// Whether it has enough replicas, but in fewer racks than a cluster of `rack_count` allows.
-    pub fn is_misplaced(&self, rack_count: usize) -> bool {
-        self.missing() == 0 && self.racks < self.wanted.min(rack_count)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{ChunkRecord, Condition, DatanodeAdminState as Admin, Place, Redundancy, Standing};
-
-    fn assess(replicas: &[(usize, Standing, Admin)]) -> Redundancy {
-        let record = ChunkRecord {
-            replication: 2,
-            ..ChunkRecord::default()
-        };
-        let conditions = replicas.iter().map(|&(rack, standing, admin)| Condition {
-            standing,
-            admin,
-            place: Place { rack, host: 0 },
-        });
-        Redundancy::of(&record, conditions)
-    }
-
-    #[test]
-    fn only_a_replica_that_stays_counts_for_its_rack() {
-        let good = (1, Standing::Good, Admin::InService);
-        for (standing, admin, is_misplaced) in [
-            (Standing::Good, Admin::InService, false),
-            (Standing::Away, Admin::Maintenance, false),
-            (Standing::Good, Admin::Decommissioning, true),
-            (Standing::Away, Admin::InService, true),
-            (Standing::Failed, Admin::InService, true),
-        ] {
-            let redundancy = assess(&[(2, standing, admin), good, good]);
-            assert_eq!(redundancy.is_misplaced(5), is_misplaced);
-            assert!(!redundancy.is_misplaced(1));
-        }
-        assert!(!assess(&[good]).is_misplaced(2), "it is under-replicated");
     }
 }

@@ -8,6 +8,7 @@ use cairn_protocol::messages::storage::{StorageClass, StorageStatus};
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::space::SpaceBreakdown;
 use rand::Rng;
+use tokio::time::Instant;
 
 use super::chunks::decide::Health;
 use super::chunks::tracker::{Queue, Tally, Tracker};
@@ -128,14 +129,16 @@ pub(super) fn fsck_evidence(leader: &Leader) -> Evidence {
                 .tracker
                 .queued(Queue::Rescue, ChunkId(0))
                 .collect(),
-            rack_count: registry.topology().rack_count,
+            may_return: inventory.deletions.is_adopting(),
             domains: registry.topology().domains,
             ..Evidence::default()
         };
         for datanode in registry.iter() {
+            let now = Instant::now();
+            evidence.may_return |= datanode.is_member() && !datanode.is_confirmed(now);
             evidence
                 .alive
-                .extend(datanode.is_alive().then_some(datanode.id()));
+                .extend((datanode.is_alive() && !datanode.is_late(now)).then_some(datanode.id()));
             evidence
                 .places
                 .insert(datanode.id(), (datanode.admin_state(), datanode.place()));
@@ -233,10 +236,29 @@ pub(super) fn background(leader: &Leader) -> Result<BackgroundStatus, StoreError
             .filter(|it| it.class() == StorageClass::Ssd)
             .map(|it| it.id().0)
             .collect();
-        status.is_scanning = inventory.agenda.is_scanning() || registry.has_events();
+        status.is_scanning = inventory.agenda.is_scanning()
+            || registry.has_events()
+            || inventory.deletions.is_adopting();
+        let replication = cluster.settings.as_ref().map_or(0, |it| it.replication);
+        status.margin = Some(inventory.margin_status(registry, replication));
+        for job in status
+            .jobs
+            .iter_mut()
+            .filter(|it| it.backlog_chunks > 0 && registry.is_halted(&cluster))
+        {
+            job.obstacle = Some("background work is paused".to_owned());
+        }
+        // Unavailable data may be among the unlisted replicas of a datanode that has just returned.
+        let has_unavailable = inventory
+            .tracker
+            .total(Tally::Health(Health::Unavailable))
+            .chunks
+            > 0;
         for datanode in registry.iter().filter(|it| !it.is_dead()) {
-            status.reports_pending +=
-                u64::from(datanode.record().replica_count > 0 && !datanode.report().is_complete());
+            status.reports_pending += u64::from(
+                (datanode.record().replica_count > 0 || (has_unavailable && datanode.is_alive()))
+                    && !datanode.report().is_complete(),
+            );
             status.oldest_unscrubbed_ms = status
                 .oldest_unscrubbed_ms
                 .max(datanode.oldest_unscrubbed_ms());
@@ -256,8 +278,8 @@ fn storage(cluster: &ClusterRecord, tracker: &Tracker) -> StorageStatus {
         .chunks;
     status.coded_bytes = record.coded_bytes;
     status.fragment_bytes = record.fragment_bytes;
-    status.saved_bytes =
-        (record.coded_bytes * u64::from(replication)).saturating_sub(record.fragment_bytes);
+    status.saved_bytes = (record.coded_bytes * u64::from(replication))
+        .saturating_sub(record.fragment_bytes + tracker.total(Tally::Originals).bytes);
     status.newest_backup = record
         .newest_backup
         .filter(|_| record.policy_count > 0 || record.converted_ms > 0);

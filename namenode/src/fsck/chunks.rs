@@ -110,7 +110,7 @@ impl<R: Read> Page<'_, R> {
             let Some(found) = stripes::check(&records, self.evidence) else {
                 return Ok(true);
             };
-            if self.name_files || found.problem.severe {
+            if self.name_files || (found.problem.severe && !found.is_salvaging) {
                 let is_done =
                     self.report_per_file(id, |range| found.affects(range), found.problem.clone())?;
                 if is_done && found.problem.severe && self.position.named == 0 {

@@ -2,19 +2,20 @@
 
 use std::ops::Range;
 
-use cairn_protocol::ids::{ChunkId, DatanodeId};
-use cairn_protocol::messages::admin::{DatanodeAdminState, FsckProblem};
+use cairn_protocol::ids::ChunkId;
+use cairn_protocol::messages::admin::FsckProblem;
 use cairn_protocol::messages::stripe::Stripe;
 
-use super::Evidence;
+use super::{Evidence, MAY_RETURN};
 use crate::redundancy::Standing;
 use crate::store::records::ReplicaRecord;
-use crate::store::stripe::{self, StripeRecords};
-use crate::store::{Read, StoreError, chunk, replica};
+use crate::store::stripe::StripeRecords;
 
 /// What is wrong with a stripe.
 pub(super) struct StripeProblem {
     pub problem: FsckProblem,
+    /// It is not known yet which files are lost.
+    pub is_salvaging: bool,
     stripe: Stripe,
     is_live: Vec<bool>,
 }
@@ -61,10 +62,20 @@ pub(super) fn check(records: &StripeRecords, evidence: &Evidence) -> Option<Stri
         evidence.condition(it).standing != Standing::Failed || missing(it) == Some(&true)
     };
     let needed = code.data as usize;
+    let is_reachable =
+        |it: &ReplicaRecord| evidence.alive.contains(&it.datanode.into()) && missing(it).is_none();
+    let is_salvaging = live < needed
+        && count(records, is_reachable) >= needed
+        && evidence.rescued.contains(&records.id());
     let (kind, advice) = if live == code.width() {
-        is_misplaced(records, evidence).then_some(("misplaced", "too many share a datanode, host or rack, and they move when another datanode can take them"))?
+        evidence.is_misplaced(&records.parent, &records.fragments).then_some(("misplaced", "too many share a datanode, host or rack, and they move when another datanode can take them"))?
     } else if live >= needed {
         ("degraded", "the missing ones will be rebuilt")
+    } else if is_salvaging {
+        (
+            "damaged",
+            "the intact data is being salvaged: run fsck again in a minute to list the lost files",
+        )
     } else if count(records, may_return) >= needed {
         (
             "unavailable",
@@ -75,6 +86,8 @@ pub(super) fn check(records: &StripeRecords, evidence: &Evidence) -> Option<Stri
             "damaged",
             "the others are corrupt or absent, and the cluster repairs what it can; if this lasts with all datanodes alive, restore or delete the file",
         )
+    } else if evidence.may_return {
+        ("unavailable", MAY_RETURN)
     } else {
         ("lost", "too few are left")
     };
@@ -91,6 +104,7 @@ pub(super) fn check(records: &StripeRecords, evidence: &Evidence) -> Option<Stri
             path: Vec::new(),
             severe: live < needed,
         },
+        is_salvaging,
         stripe,
         is_live: records
             .fragments
@@ -98,34 +112,4 @@ pub(super) fn check(records: &StripeRecords, evidence: &Evidence) -> Option<Stri
             .map(|it| evidence.redundancy(it).is_readable())
             .collect(),
     })
-}
-
-fn is_misplaced(records: &StripeRecords, evidence: &Evidence) -> bool {
-    let newest = records.fragments.iter().filter_map(|it| it.replicas.last());
-    let sites = newest.map(|it| (it.datanode.into(), evidence.condition(it).place));
-    evidence.domains.capacity(records.stripe.code, sites) < records.stripe.code.width()
-}
-
-/// A stripe in use that has fewer than K fragments without the datanode and those in maintenance.
-/// Reads all stripes of the datanode. Blocks.
-pub(crate) fn stripe_that_needs(
-    read: &impl Read,
-    datanode: DatanodeId,
-    evidence: &Evidence,
-) -> Result<Option<Stripe>, StoreError> {
-    let is_serving = |it: &ReplicaRecord| {
-        let condition = evidence.condition(it);
-        condition.is_live() && condition.admin != DatanodeAdminState::Maintenance
-    };
-    let mut found = None;
-    replica::scan(read, datanode, ChunkId(0), &mut |id| {
-        if let Some(records) = stripe::of(read, &chunk::get(read, id)?.unwrap_or_default())? {
-            let left = count(&records, |it| is_serving(it) && it.datanode != datanode.0);
-            let is_needed =
-                left < count(&records, is_serving).min(records.stripe.code.data as usize);
-            found = (is_needed && records.parent.live_bytes > 0).then_some(records.stripe);
-        }
-        Ok(found.is_none())
-    })?;
-    Ok(found)
 }

@@ -1,9 +1,8 @@
-//! Founding, membership, the states of datanodes, and fsck.
+//! Founding, membership and fsck.
 
 use cairn_protocol::messages::admin::{
-    AddNamenodeRequest, AdminReply, DatanodeAdminState, FoundClusterReply, FoundClusterRequest,
-    FsckFilesRequest, FsckRequest, GreetReply, RemoveNamenodeRequest, SetDatanodeStateRequest,
-    TransferLeadershipRequest,
+    AddNamenodeRequest, AdminReply, FoundClusterReply, FoundClusterRequest, FsckFilesRequest,
+    FsckRequest, GreetReply, RemoveNamenodeRequest, TransferLeadershipRequest,
 };
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
@@ -13,7 +12,6 @@ use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::consensus::types::Member;
 use crate::fsck;
-use crate::namespace::command::{CommandKind, ForgetDatanode, SetDatanodeState};
 use crate::store::{Read, Store};
 
 impl NamenodeService {
@@ -198,35 +196,6 @@ impl NamenodeService {
             .await?;
         self.group.require_leader()?;
         self.group.transfer(Some(to).filter(|id| *id != 0)).await?;
-        Ok(Reply::new(&AdminReply {}))
-    }
-
-    pub(super) async fn set_datanode_state(
-        &self,
-        principal: &Principal,
-        request: Request,
-    ) -> Result<Reply, RpcError> {
-        let SetDatanodeStateRequest {
-            caller,
-            datanode,
-            state,
-            forget,
-        } = request.decode()?;
-        self.require_superuser(principal, caller, "change a datanode's state")
-            .await?;
-        let _turn = match !forget && state == DatanodeAdminState::Maintenance as i32 {
-            true => Some(self.admit_maintenance(datanode.into()).await?),
-            false => None,
-        };
-        let command = if forget {
-            CommandKind::ForgetDatanode(ForgetDatanode { datanode })
-        } else {
-            CommandKind::SetDatanodeState(SetDatanodeState { datanode, state })
-        };
-        self.commit(command).await?;
-        self.controllers
-            .datanode_states_changed()
-            .map_err(internal)?;
         Ok(Reply::new(&AdminReply {}))
     }
 

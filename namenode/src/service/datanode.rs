@@ -1,9 +1,10 @@
 //! Registration, heartbeats and reports of datanodes.
 
+use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::datanode::{
-    ClusterDirections, HeartbeatReply, HeartbeatRequest, RegisterDatanodeReply,
-    RegisterDatanodeRequest, ReplicaReportReply, ReplicaReportRequest,
+    ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
+    RegisterDatanodeReply, RegisterDatanodeRequest, ReplicaReportReply, ReplicaReportRequest,
 };
 use cairn_protocol::net::{Certificate, Proof};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
@@ -107,7 +108,14 @@ impl NamenodeService {
         }
         self.controllers.heartbeat(&request)?;
         let directions = self.directions(term, DatanodeId(request.datanode))?;
-        Ok(Reply::new(&HeartbeatReply { directions }))
+        let mut reply = Extended::new(
+            HeartbeatReply { directions },
+            HeartbeatReplyExtension::default(),
+        );
+        reply.extension.unready = self
+            .controllers
+            .readiness_objection(request.datanode.into())?;
+        Ok(Reply::new(&reply))
     }
 
     pub(super) async fn replica_report(&self, request: Request) -> Result<Reply, RpcError> {

@@ -10,6 +10,7 @@ mod backup;
 mod buckets;
 mod client;
 mod datanode;
+mod datanode_state;
 mod feed;
 mod find_name;
 mod grants;
@@ -50,6 +51,7 @@ use cairn_daemon::telemetry::Metrics;
 use cairn_daemon::users::NameService;
 use cairn_protocol::messages::admin::SlowRequest;
 use cairn_protocol::messages::common::{CertificateExpiry, FailureInfo};
+use cairn_protocol::method::{AnyMethod, MethodExtension};
 use cairn_protocol::net::Proof;
 use cairn_protocol::rpc::{FramedStream, Hello, Peer, Reply, Request, RpcError, Service};
 use cairn_protocol::{ErrorCode, Failure, Method};
@@ -123,8 +125,8 @@ pub(crate) struct NamenodeService {
     certificates: watch::Receiver<Option<CertificateExpiry>>,
     /// Held from reading the settings until their change is applied.
     changing_settings: tokio::sync::Mutex<()>,
-    /// Held from the check of a maintenance until it is applied, so that two do not count on each other.
-    entering_maintenance: tokio::sync::Mutex<()>,
+    /// Held from the check of a datanode's new state until it is applied, so that two do not count on each other.
+    changing_datanodes: tokio::sync::Mutex<()>,
     address: String,
     hdfs: HdfsAddresses,
     gateway_ports: Vec<u32>,
@@ -164,7 +166,7 @@ impl NamenodeService {
             exports: parts.exports,
             certificates: parts.certificates,
             changing_settings: tokio::sync::Mutex::default(),
-            entering_maintenance: tokio::sync::Mutex::default(),
+            changing_datanodes: tokio::sync::Mutex::default(),
             address: parts.address,
             hdfs: parts.hdfs,
             gateway_ports: parts.gateway_ports,
@@ -197,17 +199,14 @@ impl NamenodeService {
     }
 
     async fn dispatch(&self, peer: &Peer, request: Request) -> Result<Reply, RpcError> {
-        let Some(method) = Method::from_number(request.method) else {
-            // Clients recognize this wording.
-            let message = format!("method {} is unknown to this version", request.method);
-            return Err(RpcError::new(ErrorCode::NotSupported, message));
-        };
+        let method =
+            AnyMethod::from_number(request.method).ok_or_else(|| unknown_method(&request))?;
         if peer.proof == Proof::Anonymous && peer.hello.token.is_empty() {
             // The connection stays unproved, so the limits for strangers apply to it.
             match method {
-                Method::Login => return Box::pin(self.login(peer, request)).await,
-                Method::Logout => return self.logout(request).await,
-                Method::LoginMethods => return self.login_methods(false),
+                AnyMethod::Base(Method::Login) => return Box::pin(self.login(peer, request)).await,
+                AnyMethod::Base(Method::Logout) => return self.logout(request).await,
+                AnyMethod::Base(Method::LoginMethods) => return self.login_methods(false),
                 _ => {}
             }
         }
@@ -219,7 +218,13 @@ impl NamenodeService {
             }
         };
         peer.standing.prove();
-        let result = self.answer(peer, &principal, method, request).await;
+        let result = match method {
+            AnyMethod::Base(method) => self.answer(peer, &principal, method, request).await,
+            AnyMethod::Extension(MethodExtension::OkToStop) => {
+                Box::pin(self.ok_to_stop(&principal, request)).await
+            }
+            _ => Err(unknown_method(&request)),
+        };
         self.audit(peer, Some(&principal), method, result.as_ref().err());
         result.map_err(|error| self.redirect_if_damaged(error))
     }
@@ -385,6 +390,12 @@ impl Service for NamenodeService {
         .into_iter()
         .any(|heavy| u16::from(heavy) == method)
     }
+}
+
+/// Clients recognize this wording.
+fn unknown_method(request: &Request) -> RpcError {
+    let message = format!("method {} is unknown to this version", request.method);
+    RpcError::new(ErrorCode::NotSupported, message)
 }
 
 /// The failure inside an outcome, if it is one.

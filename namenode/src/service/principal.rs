@@ -3,6 +3,7 @@
 
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::login::LOGIN_ROLE;
+use cairn_protocol::method::AnyMethod;
 use cairn_protocol::net::{Proof, Role};
 use cairn_protocol::rpc::{Hello, Peer, RpcError};
 use cairn_protocol::s3_key::is_gateway_token;
@@ -118,9 +119,10 @@ impl NamenodeService {
     pub(super) async fn authenticate(
         &self,
         peer: &Peer,
-        method: Method,
+        method: AnyMethod,
     ) -> Result<Principal, RpcError> {
-        if let Some(role) = needed_role(method)
+        if let AnyMethod::Base(method) = method
+            && let Some(role) = needed_role(method)
             && !peer.proof.allows(role)
         {
             let message = format!(
@@ -287,7 +289,7 @@ impl NamenodeService {
         &self,
         peer: &Peer,
         principal: Option<&Principal>,
-        method: Method,
+        method: AnyMethod,
         refused: Option<&RpcError>,
     ) {
         if peer.proof == Proof::Clear {
@@ -301,28 +303,30 @@ impl NamenodeService {
         });
         let is_change = matches!(
             method,
-            Method::AddNamenode
-                | Method::RemoveNamenode
-                | Method::TransferLeadership
-                | Method::SetDatanodeState
-                | Method::FoundCluster
-                | Method::RaiseLevel
-                | Method::SetSettings
-                | Method::SetBackgroundSettings
-                | Method::SetPaused
-                | Method::EndRecovery
-                | Method::BeginBackup
-                | Method::EndBackup
-                | Method::IssueToken
-                | Method::IssueS3Key
-                | Method::IssueDelegationToken
-                | Method::RevokeUser
-                | Method::RotateTokenKey
-                | Method::ChangeToken
-                | Method::RegisterNames
-                | Method::RetireName
-                | Method::SetStoragePolicy
-                | Method::SetMirror
+            AnyMethod::Base(
+                Method::AddNamenode
+                    | Method::RemoveNamenode
+                    | Method::TransferLeadership
+                    | Method::SetDatanodeState
+                    | Method::FoundCluster
+                    | Method::RaiseLevel
+                    | Method::SetSettings
+                    | Method::SetBackgroundSettings
+                    | Method::SetPaused
+                    | Method::EndRecovery
+                    | Method::BeginBackup
+                    | Method::EndBackup
+                    | Method::IssueToken
+                    | Method::IssueS3Key
+                    | Method::IssueDelegationToken
+                    | Method::RevokeUser
+                    | Method::RotateTokenKey
+                    | Method::ChangeToken
+                    | Method::RegisterNames
+                    | Method::RetireName
+                    | Method::SetStoragePolicy
+                    | Method::SetMirror
+            )
         );
         if !denied && !is_change {
             return;

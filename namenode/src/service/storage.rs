@@ -1,8 +1,8 @@
 //! Serves storage policies, and the locations of stripes.
 
 use cairn_daemon::blocking;
-use cairn_protocol::ids::{DatanodeId, SessionId};
-use cairn_protocol::messages::admin::{AdminReply, DatanodeAdminState};
+use cairn_protocol::ids::SessionId;
+use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::storage::{
     GetStoragePolicyRequest, Layout, SetStoragePolicyRequest, StorageUsageRequest,
@@ -10,12 +10,10 @@ use cairn_protocol::messages::storage::{
 use cairn_protocol::messages::stripe::LocateStripeRequest;
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
-use tokio::sync::MutexGuard;
 
 use super::client::op_error;
 use super::principal::Principal;
 use super::{NamenodeService, grants, internal, outcome_failure, recall};
-use crate::fsck;
 use crate::namespace::command::{CommandKind, SetStoragePolicy};
 use crate::namespace::{OpError, effective_policy, require_level, storage_page};
 use crate::store::{Read, Snapshot, chunk, stripe};
@@ -147,46 +145,5 @@ impl NamenodeService {
             self.group.clock(),
             &records,
         )?))
-    }
-
-    /// Fails if a stripe would be unreadable without the datanode.
-    pub(super) async fn admit_maintenance(
-        &self,
-        datanode: DatanodeId,
-    ) -> Result<MutexGuard<'_, ()>, RpcError> {
-        let turn = self.entering_maintenance.lock().await;
-        let status = self.controllers.background_status()?;
-        if status.storage.stripes == 0 {
-            return Ok(turn);
-        }
-        let datanodes = self.settled_datanodes()?;
-        let is_first = datanodes
-            .iter()
-            .all(|it| it.state() != DatanodeAdminState::Maintenance);
-        let at_risk = status.storage.stripes_degraded
-            + status.storage.stripes_misplaced
-            + status.storage.stripes_unreadable;
-        // A client repeats its request if the scan takes long.
-        let is_repeated = datanodes.iter().any(|it| {
-            it.address.datanode == datanode.0 && it.state() == DatanodeAdminState::Maintenance
-        });
-        if is_repeated || is_first && at_risk == 0 && !status.is_scanning {
-            return Ok(turn);
-        }
-        let (store, evidence) = (
-            self.group.state().store(),
-            self.controllers.fsck_evidence()?,
-        );
-        let needed =
-            blocking(move || fsck::stripe_that_needs(&store.snapshot(), datanode, &evidence));
-        let Some(stripe) = needed.await.map_err(internal)? else {
-            return Ok(turn);
-        };
-        let message = format!(
-            "without datanode {datanode}, data in {} would have fewer than {} fragments: end the maintenance of \
-             other datanodes, or wait for the repair (dfs status)",
-            stripe.code, stripe.code.data
-        );
-        Err(RpcError::new(ErrorCode::PreconditionFailed, message))
     }
 }

@@ -319,6 +319,14 @@ pub struct ChunkRecord {
 }
 
 impl ChunkRecord {
+    /// The space that this many of its bytes take, with their replicas or parity.
+    pub fn stored_bytes(&self, bytes: u64) -> u64 {
+        match self.stripe {
+            Some(it) => bytes * it.code.width() as u64 / u64::from(it.code.data),
+            None => bytes.saturating_mul(self.replication.into()),
+        }
+    }
+
     /// How its bytes are stored.
     pub fn layout(&self) -> Layout {
         Layout::new(self.stripe.map(|it| it.code), self.class())

@@ -17,8 +17,10 @@ use crate::store::records::ClusterRecord;
 /// What a chunk can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trigger {
-    /// The full report of a datanode.
+    /// The full report of a datanode, or the end of its silence.
     Report(DatanodeId),
+    /// A datanode's turn to read another replica in full.
+    Verification(DatanodeId),
     /// A datanode that can take a replica.
     Target,
     /// The end of a pause or a recovery.
@@ -28,7 +30,7 @@ pub(super) enum Trigger {
 }
 
 /// The work of one step.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Assignment {
     pub chunks: BTreeSet<ChunkId>,
     /// A datanode whose chunks are to be examined, from this one on.
@@ -50,14 +52,10 @@ pub(crate) struct Agenda {
     targets_tried: Option<Instant>,
     holds: Vec<BackupHold>,
     is_census_done: bool,
-    /// The lowest number of racks from which the cluster has grown since the last census began.
-    fewest_racks: Option<usize>,
-    replication_max: u32,
-    /// The limits on the spread of stripes have changed since the last census began.
+    /// The targets may have changed since the last census began.
     has_new_domains: bool,
     /// What the current step has taken and not examined yet.
-    has_assignment: bool,
-    has_assigned_scan: bool,
+    assignment: Assignment,
     signal: bool,
 }
 
@@ -111,16 +109,13 @@ impl Agenda {
             }
             Event::Reported(datanode) => self.fire(Trigger::Report(datanode)),
             Event::NewTarget => self.fire(Trigger::Target),
-            Event::NewRack(before) => {
-                self.fewest_racks = Some(self.fewest_racks.map_or(before, |it| it.min(before)))
-            }
             Event::NewDomains => self.has_new_domains = true,
             Event::Chunk(chunk) => self.touch(chunk),
         }
     }
 
     pub(super) fn set_cluster(&mut self, cluster: &ClusterRecord) {
-        self.has_new_domains &= cluster.storage().stripes > 0;
+        self.has_new_domains &= cluster.next_chunk > 1;
         let holds = Vec::from_iter(
             cluster
                 .holds
@@ -134,21 +129,12 @@ impl Agenda {
         }
     }
 
-    pub(super) fn note_replication(&mut self, replication: u32) {
-        self.replication_max = self.replication_max.max(replication);
-    }
-
-    /// Whether a chunk that was spread over all racks may now be in too few.
     pub(super) fn is_census_due(&self) -> bool {
         self.has_new_domains
-            || self
-                .fewest_racks
-                .is_some_and(|racks| racks.max(1) < self.replication_max as usize)
     }
 
     pub(super) fn begin_census(&mut self) {
-        (self.is_census_done, self.fewest_racks) = (false, None);
-        self.has_new_domains = false;
+        (self.is_census_done, self.has_new_domains) = (false, false);
     }
 
     pub(super) fn end_census(&mut self) {
@@ -167,6 +153,21 @@ impl Agenda {
             self.targets_tried = Some(now);
             self.fire(Trigger::Target);
         }
+    }
+
+    /// Releases as many chunks as each datanode has `free_slots` to verify, once the backlog is empty.
+    pub(super) fn resume_verifications(&mut self, mut free_slots: impl FnMut(DatanodeId) -> usize) {
+        if !self.backlog.is_empty() {
+            return;
+        }
+        self.waiting.retain(|trigger, chunks| {
+            if let Trigger::Verification(datanode) = *trigger {
+                let released = RoaringTreemap::from_iter(chunks.iter().take(free_slots(datanode)));
+                *chunks -= &released;
+                self.backlog |= released;
+            }
+            !chunks.is_empty()
+        });
     }
 
     /// Takes up to `limit` changed chunks. `with_bulk` adds as many of the backlog, and a scan.
@@ -189,28 +190,40 @@ impl Agenda {
             work.chunks.extend(bulk.into_iter().map(ChunkId));
             work.scan = self.scans.pop_front();
         }
-        self.has_assignment = !work.chunks.is_empty();
-        self.has_assigned_scan = work.scan.is_some();
+        self.assignment = work.clone();
         work
     }
 
     /// Ends the step that [`Self::take`] began. `rest` is what is left of its scan.
     pub(super) fn complete(&mut self, rest: Option<(DatanodeId, ChunkId)>) {
         self.scans.extend(rest);
-        (self.has_assignment, self.has_assigned_scan) = (false, false);
+        self.assignment = Assignment::default();
+    }
+
+    /// The chunks that are due to be examined, apart from those of scans.
+    pub(super) fn pending(&self) -> RoaringTreemap {
+        let changed = self.changed.iter().chain(&self.assignment.chunks);
+        RoaringTreemap::from_iter(changed.map(|it| it.0)) | &self.backlog
+    }
+
+    pub(super) fn has_scan(&self, datanode: DatanodeId) -> bool {
+        self.scans
+            .iter()
+            .chain(&self.assignment.scan)
+            .any(|it| it.0 == datanode)
     }
 
     /// Whether chunks may be in a state that the tracker does not show yet.
     pub fn is_scanning(&self) -> bool {
         !self.is_census_done
             || self.is_census_due()
-            || self.has_assigned_scan
+            || self.assignment.scan.is_some()
             || !self.scans.is_empty()
             || !self.backlog.is_empty()
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_scanning() && !self.has_assignment && self.changed.is_empty()
+        !self.is_scanning() && self.assignment.chunks.is_empty() && self.changed.is_empty()
     }
 
     /// Whether work was added since the last call.

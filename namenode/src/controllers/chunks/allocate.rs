@@ -17,7 +17,7 @@ use crate::controllers::datanodes::space::GRANT_BYTES_MIN;
 use crate::controllers::datanodes::topology::REPLICATION_MAX;
 use crate::controllers::term::{internal, settings};
 use crate::namespace::command::Placement;
-use crate::redundancy::Standing;
+use crate::redundancy::{Margin, Standing};
 use crate::store::records::ChunkRecord;
 use crate::store::{chunk, idle_chunk};
 
@@ -71,6 +71,29 @@ pub(crate) fn place(chunks: &Chunks, request: &AllocateChunk) -> Result<Placemen
         datanodes: datanodes.iter().map(|id| id.0).collect(),
         reuse_chunk: reused.map_or(0, |chunk| chunk.0),
     })
+}
+
+/// Why a file with the default replication could not be written without these datanodes.
+pub(crate) fn write_risk(
+    chunks: &Chunks,
+    excluded: BTreeSet<DatanodeId>,
+) -> Result<Option<String>, RpcError> {
+    let settings = settings(&chunks.term.store().snapshot()).map_err(internal)?;
+    let writer = Writer {
+        replication: settings.replication as usize,
+        chunk_size: settings.chunk_size,
+        host: "",
+        excluded,
+    };
+    match chunks
+        .datanodes
+        .with(|registry| writer.choose(registry, &mut chunks.term.rng()))
+    {
+        Err(error) if error.code() == ErrorCode::Unavailable => Err(error),
+        result => Ok(result
+            .err()
+            .map(|it| format!("writes would fail ({})", it.failure.message))),
+    }
 }
 
 /// Limits a grant to the writer's share of the free space. The chunk keeps its capacity.
@@ -170,20 +193,18 @@ impl Inventory {
         excluded: &BTreeSet<DatanodeId>,
     ) -> bool {
         let holders = Vec::from_iter(record.replicas.iter().map(|it| DatanodeId(it.datanode)));
-        let rack_count = |ids: &[DatanodeId]| {
-            BTreeSet::from_iter(
-                ids.iter()
-                    .filter_map(|id| Some(registry.get(*id)?.place().rack)),
-            )
-            .len()
+        let margin = |ids: &[DatanodeId]| {
+            let sites = ids
+                .iter()
+                .filter_map(|id| Some((0, registry.get(*id)?.site())));
+            Margin::of(1, sites).unwrap_or_default()
         };
         let takes_bytes = |it: &Datanode| {
             it.takes_replicas()
                 && it.space().free_for_writer(record.capacity) > 0
                 && !excluded.contains(&it.id())
         };
-        holders.len() >= alternative.len()
-            && rack_count(&holders) >= rack_count(alternative)
+        margin(&holders).reaches(margin(alternative))
             && holders
                 .iter()
                 .all(|id| registry.get(*id).is_some_and(takes_bytes))

@@ -1,8 +1,8 @@
 //! One sequential pass over all chunk records, under no lock (ADR 27).
 //!
 //! It finds the chunks that would need attention even if all their replicas were good, and in a
-//! new term it computes the digests that let datanodes skip most of their reports. It runs again
-//! only when a new rack could improve the spread of some chunks.
+//! new term it computes their margins, and the digests that let datanodes skip most of their
+//! reports. It runs again only when the targets may have changed.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,15 +11,14 @@ use cairn_daemon::blocking;
 use cairn_protocol::digest::sealed_replica;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::datanode::RangeDigest;
-use cairn_protocol::messages::storage::Code;
 use roaring::RoaringTreemap;
 
 use super::Chunks;
 use super::decide::is_sparse;
+use super::margins::MarginSets;
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::report::ExpectedRange;
-use crate::redundancy::{Condition, Redundancy, Standing};
-use crate::spread::{Domains, Site};
+use crate::redundancy::{Condition, Domains, Margin, Redundancy, Site, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
 use crate::store::{Read, StoreError, chunk};
 
@@ -43,13 +42,18 @@ pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
             let step = move || census.step(&store.snapshot()).map(|it| (census, it));
             let (advanced, suspects) = blocking(step).await?;
             census = advanced;
-            chunks.with(|inventory, _| inventory.agenda.add_backlog(suspects));
+            let margins = std::mem::take(&mut census.margins);
+            chunks.with(|inventory, _| {
+                inventory.agenda.add_backlog(suspects);
+                if is_first {
+                    inventory.margins.extend(margins);
+                }
+            });
         }
-        let replication_max = census.replication_max;
         let expected = census.into_expected();
         chunks.with(|inventory, registry| {
             inventory.agenda.end_census();
-            inventory.agenda.note_replication(replication_max);
+            inventory.margins.end_census();
             if std::mem::take(&mut is_first) {
                 registry.expect(expected);
             }
@@ -74,10 +78,12 @@ struct Holder {
 /// A pass in progress.
 pub(super) struct Census {
     holders: BTreeMap<DatanodeId, Holder>,
-    rack_count: usize,
     domains: Domains,
-    /// The code of the last coded chunk, and the sites of its fragments so far.
-    stripe: (Code, Vec<Site>),
+    /// The last chunk that is no fragment, and its replicas so far with the indexes of their pieces.
+    current: ChunkRecord,
+    replicas: Vec<(usize, Site)>,
+    /// The margins that the last step found, if all replicas are good.
+    margins: MarginSets,
     next: u64,
     /// Later chunks are examined when they are created.
     end: u64,
@@ -85,7 +91,6 @@ pub(super) struct Census {
     range_len: Option<u64>,
     range_start: u64,
     count: u64,
-    replication_max: u32,
 }
 
 impl Census {
@@ -95,6 +100,7 @@ impl Census {
                 standing: Standing::Good,
                 admin: datanode.admin_state(),
                 place: datanode.place(),
+                is_silent: false,
             };
             (
                 datanode.id(),
@@ -109,15 +115,15 @@ impl Census {
         });
         Self {
             holders: holders.collect(),
-            rack_count: registry.topology().rack_count,
             next: 0,
             domains: registry.topology().domains,
-            stripe: Default::default(),
+            current: ChunkRecord::default(),
+            replicas: Vec::new(),
+            margins: MarginSets::new(),
             end: cluster.next_chunk,
             range_len: with_digests.then_some(cluster.chunk_count / RANGE_COUNT + 1),
             range_start: 0,
             count: 0,
-            replication_max: 0,
         }
     }
 
@@ -137,34 +143,45 @@ impl Census {
             left -= 1;
             conditions.clear();
             self.add(id, &record, &mut conditions);
-            if !self.is_sound(&record, &conditions) {
-                suspects.insert(record.parent.unwrap_or(id.0));
+            let (tracked, is_sound) = (
+                record.parent.unwrap_or(id.0),
+                is_sound(&record, &conditions),
+            );
+            if !(self.measure(id, record) && is_sound) {
+                suspects.insert(tracked);
             }
             Ok(true)
         })?;
         Ok(suspects)
     }
 
-    fn is_sound(&mut self, record: &ChunkRecord, conditions: &[Condition]) -> bool {
-        let (code, sites) = &mut self.stripe;
-        if let Some(stripe) = record.stripe {
-            *code = stripe.code;
-            sites.clear();
-            return record.live_bytes > 0 && !is_sparse(record);
+    /// Records the margin of a chunk at its last record. Returns false if that is below the target.
+    fn measure(&mut self, id: ChunkId, record: ChunkRecord) -> bool {
+        let tracked = record.parent.unwrap_or(id.0);
+        let piece = (id.0 - tracked).saturating_sub(1) as usize;
+        if !record.is_fragment() {
+            self.replicas.clear();
         }
-        let redundancy = Redundancy::of(record, conditions.iter().copied());
-        if record.is_fragment() && redundancy.is_exact() {
-            let site = (record.replicas[0].datanode.into(), conditions[0].place);
-            let is_spread = self.domains.excess(*code, site, sites).is_zero();
-            sites.push(site);
-            return is_spread;
+        let holders = record
+            .replicas
+            .iter()
+            .filter_map(|it| self.holders.get_key_value(&it.datanode.into()));
+        self.replicas
+            .extend(holders.map(|(id, it)| (piece, (*id, it.condition.place))));
+        if !record.is_fragment() {
+            self.current = record;
         }
-        record.state() == ChunkState::Sealed
-            && record.live_bytes > 0
-            && !is_sparse(record)
-            && conditions.len() == record.replicas.len()
-            && redundancy.is_exact()
-            && !redundancy.is_misplaced(self.rack_count)
+        let is_last = self
+            .current
+            .stripe
+            .is_none_or(|it| piece + 1 == it.code.width());
+        if !is_last || self.current.live_bytes == 0 {
+            return true;
+        }
+        let target = self.domains.target(&self.current);
+        let margin = Margin::of(target.needed, self.replicas.iter().copied());
+        self.margins.entry(margin).or_default().insert(tracked);
+        margin.is_some_and(|it| it.reaches(target.margin))
     }
 
     /// Adds a chunk to the digests, and collects the conditions of its replicas.
@@ -190,7 +207,6 @@ impl Census {
             return;
         }
         self.count += 1;
-        self.replication_max = self.replication_max.max(record.replication);
         if self
             .range_len
             .is_some_and(|len| self.count.is_multiple_of(len))
@@ -225,4 +241,13 @@ impl Census {
             .map(|(id, holder)| (id, holder.ranges))
             .collect()
     }
+}
+
+/// Whether a record needs no work, wherever its replicas are.
+fn is_sound(record: &ChunkRecord, conditions: &[Condition]) -> bool {
+    let is_exact = conditions.len() == record.replicas.len()
+        && Redundancy::of(record, conditions.iter().copied()).is_exact();
+    let is_settled =
+        record.state() == ChunkState::Sealed && record.live_bytes > 0 && !is_sparse(record);
+    (is_exact || record.stripe.is_some()) && (is_settled || record.is_fragment())
 }

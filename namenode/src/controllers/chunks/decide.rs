@@ -1,14 +1,14 @@
 //! What a chunk needs: a pure function of its record and what is known about its replicas.
 //!
-//! A good replica is removed only while the policy is met without it (I9). A failed replica may
-//! hold bytes that are corrupt elsewhere, so it stays until the policy is met without it too. If it
+//! A good replica is removed only if neither the count nor the margin needs it (I9). A failed one may
+//! hold bytes that are corrupt elsewhere, so it stays until the count is met without it too. If it
 //! occupies the only datanode that could take a copy, it stays until a good one was read in full.
 
 use cairn_protocol::ids::{DatanodeId, Incarnation};
 use cairn_protocol::messages::admin::DatanodeAdminState;
 
-use super::view::{ReplicaView, redundancy, staying_places};
-use crate::redundancy::{Redundancy, Standing};
+use super::view::{ReplicaView, holdings, redundancy, staying_places};
+use crate::redundancy::{Domains, Holdings, Redundancy, Standing};
 use crate::store::records::{ChunkRecord, ChunkState};
 
 /// Compaction must free at least this much of a chunk.
@@ -25,8 +25,7 @@ pub(crate) struct Circumstances {
     pub is_uncopyable: bool,
     /// No file uses the chunk, but a backup does.
     pub held: bool,
-    /// The number of racks that can take replicas.
-    pub rack_count: usize,
+    pub domains: Domains,
     /// The number of replicas on dead datanodes that may be restarting.
     pub awaited: usize,
     /// The datanode that balancing wants the chunk to leave.
@@ -62,12 +61,42 @@ pub(crate) enum Health {
 pub(crate) enum Urgency {
     /// It is under-replicated, and one more failure would lose it.
     LastReplica,
-    /// It is under-replicated.
+    /// It is under-replicated, and two more datanodes, or one host or rack, would lose it.
     Degraded,
+    /// It is misplaced, and one failure would lose it.
+    Crowded,
+    /// It is under-replicated, with a larger margin.
+    Reduced,
     /// One of its datanodes is being decommissioned.
     Leaving,
-    /// It is in too few racks.
+    /// It is misplaced, with a larger margin.
     Spread,
+}
+
+impl Urgency {
+    /// For a chunk that lacks a replica or a fragment.
+    pub fn of_repair(holdings: &Holdings) -> Self {
+        match holdings.margin().unwrap_or_default() {
+            margin if margin.datanodes == 0 => Self::LastReplica,
+            margin if margin.datanodes == 1 || margin.is_at_risk(holdings.target.margin) => {
+                Self::Degraded
+            }
+            _ => Self::Reduced,
+        }
+    }
+
+    /// For a misplaced chunk.
+    pub fn of_spread(holdings: &Holdings) -> Self {
+        if holdings.is_at_risk() {
+            Self::Crowded
+        } else {
+            Self::Spread
+        }
+    }
+
+    pub fn is_spread(self) -> bool {
+        matches!(self, Self::Crowded | Self::Spread)
+    }
 }
 
 /// What to do.
@@ -178,6 +207,8 @@ fn decide_sealed(
         };
     }
     let redundancy = redundancy(record, replicas);
+    let holdings = holdings(circumstances.domains.target(record), replicas);
+    let is_misplaced = redundancy.missing() == 0 && !holdings.is_spread();
     let unconfirmed = replicas
         .iter()
         .filter(|it| it.is(Standing::Unconfirmed) && it.askable);
@@ -189,9 +220,12 @@ fn decide_sealed(
             &redundancy,
             circumstances.no_target,
         ));
-        actions.extend(replicate(&redundancy, circumstances));
-        let surplus = surplus(replicas, &redundancy, circumstances.origin);
-        actions.extend(surplus.map(|it| Action::Remove(it.datanode, it.incarnation)));
+        actions.extend(replicate(&redundancy, &holdings, circumstances));
+        match surplus(replicas, &redundancy, &holdings, circumstances.origin) {
+            Some(surplus) => actions.push(remove(surplus, replicas)),
+            None if is_misplaced => actions.push(Action::Copy(Urgency::of_spread(&holdings))),
+            None => {}
+        }
     } else if !redundancy.is_readable() {
         actions.extend(salvage(replicas, circumstances));
     }
@@ -208,7 +242,7 @@ fn decide_sealed(
     };
     Decision {
         health,
-        is_misplaced: redundancy.is_misplaced(circumstances.rack_count),
+        is_misplaced,
         actions,
     }
 }
@@ -220,11 +254,13 @@ fn longest_of_all_short(replicas: &[ReplicaView]) -> Option<u64> {
     lengths?.into_iter().max().filter(|&longest| longest > 0)
 }
 
-fn replicate(redundancy: &Redundancy, circumstances: Circumstances) -> Option<Action> {
+fn replicate(
+    redundancy: &Redundancy,
+    holdings: &Holdings,
+    circumstances: Circumstances,
+) -> Option<Action> {
     if redundancy.missing() == 0 {
-        let should_move =
-            redundancy.is_exact() && redundancy.is_misplaced(circumstances.rack_count);
-        return should_move.then_some(Action::Copy(Urgency::Spread));
+        return None;
     }
     Some(if redundancy.deficit() == 0 {
         Action::Copy(Urgency::Leaving)
@@ -233,7 +269,7 @@ fn replicate(redundancy: &Redundancy, circumstances: Circumstances) -> Option<Ac
     } else if redundancy.missing() <= circumstances.awaited {
         Action::Delay
     } else {
-        Action::Copy(Urgency::Degraded)
+        Action::Copy(Urgency::of_repair(holdings))
     })
 }
 
@@ -264,11 +300,7 @@ fn retire_failed(
     let failed = replicas.iter().filter(|view| view.is(Standing::Failed));
     let (may_go, must_stay): (Vec<&ReplicaView>, Vec<_>) =
         failed.partition(|it| it.empty || is_safe);
-    let mut actions = Vec::from_iter(
-        may_go
-            .iter()
-            .map(|it| Action::Remove(it.datanode, it.incarnation)),
-    );
+    let mut actions = Vec::from_iter(may_go.iter().map(|it| remove(it, replicas)));
     if !must_stay.is_empty()
         && no_target
         && let Some(view) = good().find(|view| view.askable)
@@ -278,21 +310,37 @@ fn retire_failed(
     actions
 }
 
-/// One replica that the policy does not need (I9). The next examination looks for another.
+/// Removes a replica. If that frees its bytes, the readopted ones that stay are first read in full.
+pub(super) fn remove(replica: &ReplicaView, replicas: &[ReplicaView]) -> Action {
+    let has_bytes = !replica.empty && !replica.is(Standing::Away);
+    let mut others = replicas
+        .iter()
+        .filter(|it| has_bytes && it.datanode != replica.datanode);
+    match others.find(|it| it.is_readopted && !it.proven && it.condition.is_dependable()) {
+        Some(unread) => Action::Verify(unread.datanode, unread.incarnation),
+        None => Action::Remove(replica.datanode, replica.incarnation),
+    }
+}
+
+/// The worst placed replica that is not needed (I9). The next examination looks for another.
 fn surplus<'a>(
     replicas: &'a [ReplicaView],
     redundancy: &Redundancy,
+    holdings: &Holdings,
     origin: Option<DatanodeId>,
 ) -> Option<&'a ReplicaView> {
     let surplus = redundancy.surplus()?;
+    let is_spare = |it: &ReplicaView| it.is(Standing::Good) && !holdings.needs((0, it.site()));
     let replaced = replicas
         .iter()
-        .find(|it| !it.condition.is_staying() && (it.is(Standing::Away) || it.is(Standing::Good)));
+        .find(|it| !it.condition.is_staying() && (it.is(Standing::Away) || is_spare(it)));
     if replaced.is_some() || surplus == 0 {
         return replaced;
     }
     let places = staying_places(replicas);
-    let dependable = replicas.iter().filter(|it| it.condition.is_dependable());
+    let dependable = replicas
+        .iter()
+        .filter(|it| it.condition.is_dependable() && is_spare(it));
     dependable.max_by_key(|it| {
         let crowding = it.condition.place.crowding(&places);
         (

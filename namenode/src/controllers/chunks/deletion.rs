@@ -2,6 +2,9 @@
 //!
 //! Anything may nominate a replica. The decision uses a record that was read after the nomination,
 //! and the replica stops counting as verified in the same critical section (I9).
+//!
+//! An intact replica is listed again instead, if its chunk needs it or its datanode has returned with
+//! it. The examination then has it confirm the seal, and removes whichever replica is worst placed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,6 +21,7 @@ use super::view::{redundancy, views};
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::{ReplicaId, TOKEN_LIFE};
 use crate::namespace::command::AddReplica;
+use crate::redundancy::Holdings;
 use crate::store::records::{ChunkRecord, ChunkState};
 use crate::store::stripe::StripeRecords;
 
@@ -29,6 +33,11 @@ const DELAY_MICROS_PER_REPLICA: u64 = 100;
 pub(crate) struct Deletions {
     due: BTreeSet<ReplicaId>,
     postponed: BTreeSet<(Instant, ReplicaId)>,
+    /// Those that came back intact. They go first, and even during a pause.
+    returned: BTreeSet<ReplicaId>,
+    /// The current step has taken some of them.
+    has_taken_returned: bool,
+    adoption_retry: Option<Instant>,
     signal: bool,
 }
 
@@ -37,6 +46,40 @@ impl Deletions {
     pub fn push(&mut self, replica: ReplicaId) {
         self.due.insert(replica);
         self.signal = true;
+    }
+
+    pub(super) fn push_returned(&mut self, replica: ReplicaId) {
+        self.returned.insert(replica);
+        self.signal = true;
+    }
+
+    /// Listing the replica failed, so it is judged afresh.
+    pub(super) fn retry_adoption(&mut self, replica: ReplicaId, retry: Instant) {
+        self.returned.insert(replica);
+        self.adoption_retry = Some(retry);
+    }
+
+    /// Takes at most one replica of a chunk, because each command names the set that it changes.
+    pub(super) fn take_returned(&mut self, now: Instant, limit: usize) -> Vec<ReplicaId> {
+        let (mut last, limit) = (
+            None,
+            if self.adoption_retry > Some(now) {
+                0
+            } else {
+                limit
+            },
+        );
+        let firsts = self
+            .returned
+            .extract_if(.., |it| last.replace(it.chunk) != Some(it.chunk));
+        let taken = Vec::from_iter(firsts.take(limit));
+        self.has_taken_returned = !taken.is_empty();
+        taken
+    }
+
+    /// Whether returned replicas have yet to be listed.
+    pub fn is_adopting(&self) -> bool {
+        self.has_taken_returned || !self.returned.is_empty()
     }
 
     fn postpone(&mut self, replica: ReplicaId, until: Instant) {
@@ -82,11 +125,11 @@ impl Inventory {
             return None;
         }
         match judge(registry, context, replica, record, stripe) {
-            Outcome::Keep => {}
+            Outcome::Keep => registry
+                .update_evidence(replica.datanode, |it| it.remove_spare(replica.incarnation)),
             Outcome::Postpone => self
                 .deletions
                 .postpone(replica, context.now + context.options.interval),
-            // If the proposal fails, the datanode's next report nominates the replica again.
             Outcome::Readopt(add) => return Some(Proposal::Readopt(add)),
             Outcome::Delete => {
                 registry.update_evidence(replica.datanode, |it| {
@@ -140,15 +183,18 @@ impl Inventory {
             Some((failure, found)) => {
                 tracing::warn!(%chunk, %datanode, %incarnation, error = %failure, "replica was not deleted");
                 let is_intact = found.is_some_and(|it| it.incarnation == incarnation.0 && !it.gone && !it.bad);
-                evidence.cancel_deletion(incarnation, is_intact);
+                evidence.cancel_deletion(incarnation);
+                if !is_intact {
+                    evidence.remove_spare(incarnation);
+                }
                 self.deletions.postpone(replica, retry);
             }
         });
     }
 }
 
-/// A verified replica goes only while the policy is met without it (I9). Any other goes only while
-/// a verified one is left, because it might still be salvaged.
+/// An intact replica goes only if neither the count nor the margin needs it (I9). Any other goes only
+/// while a verified one is left, because it might still be salvaged.
 fn judge(
     registry: &Registry,
     context: &Context<'_>,
@@ -160,11 +206,13 @@ fn judge(
     let Some(datanode) = registry.get(replica.datanode).filter(|it| !it.is_dead()) else {
         return Outcome::Keep;
     };
-    if registry.is_halted(context.cluster) || datanode.report().accepts_digests() {
-        return Outcome::Postpone;
-    }
+    // Until the report is complete, the leader may not know that the replica is intact.
+    let deletion = match registry.is_halted(context.cluster) || !datanode.report().is_complete() {
+        true => Outcome::Postpone,
+        false => Outcome::Delete,
+    };
     let Some(record) = record else {
-        return Outcome::Delete;
+        return deletion;
     };
     let listed = record
         .replicas
@@ -173,29 +221,37 @@ fn judge(
     if listed.is_some_and(|it| it.incarnation == replica.incarnation.0) {
         return Outcome::Keep;
     }
-    if record.state() != ChunkState::Sealed {
+    if record.state() != ChunkState::Sealed
+        || context.cluster.is_recovering()
+        || registry.topology().ahead.is_some()
+    {
         return Outcome::Postpone;
     }
-    let redundancy = redundancy(record, &views(registry, record));
-    let is_safe = match datanode.evidence().was_verified(replica.incarnation) {
-        true => redundancy.surplus().is_some(),
-        false => {
-            redundancy.is_repairable()
-                || stripe.is_some_and(|it| StripeView::new(registry, it).is_repairable())
-        }
-    };
     let (id, used) = stripe.map_or((replica.chunk, record), |it| (it.id(), &it.parent));
-    let is_unused = used.live_bytes == 0 && !used.is_held(id, context.cluster);
-    if is_unused || is_safe {
-        return Outcome::Delete;
+    if used.live_bytes == 0 && !used.is_held(id, context.cluster) {
+        return deletion;
     }
-    // It occupies a datanode where a copy may be wanted, and is as good as a copy.
-    if datanode
-        .evidence()
-        .can_rejoin(replica.incarnation, context.now)
-        && datanode.takes_replicas()
-        && listed.is_none()
-    {
+    let (evidence, redundancy) = (
+        datanode.evidence(),
+        redundancy(record, &views(registry, record)),
+    );
+    let is_needed = if evidence.is_intact(replica.incarnation) {
+        let pieces = stripe.map_or(std::slice::from_ref(record), |it| &it.fragments);
+        let holdings = Holdings::of(registry.topology().domains.target(used), pieces, |it| {
+            registry.condition(it)
+        });
+        let piece = stripe.and_then(|it| it.stripe.index_of(replica.chunk));
+        redundancy.surplus().is_none() || holdings.needs((piece.unwrap_or(0), datanode.site()))
+    } else {
+        !redundancy.is_repairable()
+            && !stripe.is_some_and(|it| StripeView::new(registry, it).is_repairable())
+    };
+    // The operator may switch off an emptied datanode at any time, so it is the last resort.
+    let is_wanted = match datanode.is_member() {
+        true => is_needed || evidence.has_returned(replica.incarnation),
+        false => !redundancy.is_readable(),
+    };
+    if is_wanted && evidence.can_rejoin(replica.incarnation, context.now) && listed.is_none() {
         return Outcome::Readopt(AddReplica {
             chunk: replica.chunk.0,
             datanode: replica.datanode.0,
@@ -205,5 +261,9 @@ fn judge(
             decided_on: replica_pairs(record),
         });
     }
-    Outcome::Postpone
+    if is_needed {
+        Outcome::Postpone
+    } else {
+        deletion
+    }
 }

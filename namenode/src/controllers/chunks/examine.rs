@@ -15,9 +15,10 @@ use tokio::time::Instant;
 
 use super::agenda::{Assignment, Trigger};
 use super::decide::{Action, Circumstances, Decision, Health, decide, is_sparse};
+use super::margins::is_present;
 use super::proposal::{Proposal, replica_pairs};
 use super::tracker::{CopyStage, Entry};
-use super::view::{ReplicaView, count_targets, redundancy, staying_places, views};
+use super::view::{ReplicaView, count_targets, holdings, redundancy, views};
 use super::{Chunks, Inventory};
 use crate::controllers::datanodes::ReplicaId;
 use crate::controllers::datanodes::registry::Registry;
@@ -25,13 +26,16 @@ use crate::controllers::datanodes::space::usable_bytes;
 use crate::controllers::options::ControllerOptions;
 use crate::controllers::term::Term;
 use crate::namespace::command::DeclareLost;
-use crate::redundancy::Standing;
+use crate::redundancy::{Holdings, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
 use crate::store::stripe::{self, StripeRecords};
 use crate::store::{Read, StoreError, chunk, replica};
 
 /// Scans pause while this many instructions wait. Deletions pause at half of it.
 const OUTBOX_MAX: usize = 50_000;
+
+/// The full reads that wait for one datanode. A returned rack needs millions, which take turns.
+const VERIFICATIONS_MAX: usize = 16;
 
 /// The inputs that all decisions of one step share.
 pub(crate) struct Context<'a> {
@@ -171,11 +175,10 @@ async fn step(chunks: &Chunks) -> Result<bool, StoreError> {
 
 /// The bytes that rewriting the chunk would write, on all replicas together.
 pub(crate) fn rewrite_bytes(record: &ChunkRecord) -> u32 {
-    let bytes = match record.stripe {
-        Some(it) => record.live_bytes * it.code.width() as u64 / u64::from(it.code.data),
-        None => record.live_bytes.saturating_mul(record.replication.into()),
-    };
-    bytes.try_into().unwrap_or(u32::MAX)
+    record
+        .stored_bytes(record.live_bytes)
+        .try_into()
+        .unwrap_or(u32::MAX)
 }
 
 impl Inventory {
@@ -202,10 +205,18 @@ impl Inventory {
         self.agenda.set_cluster(cluster);
         self.agenda.retry_targets(now, options.no_target_after);
         let waiting = registry.outbox().count();
-        let deletions = match is_halted || waiting >= OUTBOX_MAX / 2 {
-            true => Vec::new(),
-            false => self.deletions.take(now, options.examine_step),
+        self.agenda.resume_verifications(|id| {
+            VERIFICATIONS_MAX.saturating_sub(registry.outbox().slow_count(id))
+        });
+        let limit = if waiting < OUTBOX_MAX / 2 {
+            options.examine_step
+        } else {
+            0
         };
+        let mut deletions = self.deletions.take_returned(now, limit);
+        if !is_halted {
+            deletions.extend(self.deletions.take(now, limit));
+        }
         (
             self.agenda
                 .take(now, options.examine_step, waiting < OUTBOX_MAX),
@@ -227,6 +238,7 @@ impl Inventory {
             let Some(record) = record else {
                 self.tracker.update(id, |entry| *entry = Entry::default());
                 self.unsealed.remove(id);
+                self.margins.remove(id);
                 self.transfers.clear_origin(id);
                 continue;
             };
@@ -280,7 +292,7 @@ impl Inventory {
             no_target: has_failed && count_targets(registry, record, 1) == 0,
             is_uncopyable: self.tracker.get(id).is_uncopyable,
             held: record.is_held(id, context.cluster),
-            rack_count: registry.topology().rack_count,
+            domains: registry.topology().domains,
             awaited: awaited.count(),
             origin: self.transfers.origin(id),
         };
@@ -295,7 +307,6 @@ impl Inventory {
         is_abandoned: bool,
     ) -> Vec<Proposal> {
         let (id, record) = chunk;
-        self.agenda.note_replication(record.replication);
         let views = views(registry, record);
         let mut decision = if record.state() == ChunkState::Sealed {
             self.unsealed.remove(id);
@@ -320,21 +331,63 @@ impl Inventory {
         if decision.is_misplaced || (has_failed && decision.health == Health::Unavailable) {
             self.agenda.wait_for_target(id);
         }
-        for view in &views {
-            if !view.askable && !view.is(Standing::Away) {
+        self.watch_replicas(
+            registry,
+            id,
+            &views,
+            has_failed || redundancy(record, &views).lists_too_many(),
+        );
+        self.track(chunk, &views, &decision);
+        let holdings = holdings(registry.topology().domains.target(record), &views);
+        self.track_margin(registry, context, chunk, &holdings);
+        let actions = decision.actions.iter();
+        actions
+            .filter_map(|it| self.perform(registry, chunk, *it))
+            .collect()
+    }
+
+    /// Has the chunk examined again when a doubtful datanode is heard. A proof ages, so it lasts only
+    /// while a removal `is_pending`.
+    pub(super) fn watch_replicas(
+        &mut self,
+        registry: &mut Registry,
+        id: ChunkId,
+        views: &[ReplicaView],
+        is_pending: bool,
+    ) {
+        for view in views {
+            if (!view.askable || view.condition.is_silent) && !view.is(Standing::Away) {
                 self.agenda.wait_for(Trigger::Report(view.datanode), id);
             }
-            // A proof ages, so it lasts only as long as the failure that called for it.
-            if view.proven && !has_failed {
+            if view.proven && !is_pending {
                 registry.update_evidence(view.datanode, |it| it.clear_proof(view.incarnation));
             }
         }
-        self.track(chunk, &views, &decision);
-        decision
-            .actions
-            .iter()
-            .filter_map(|it| perform(registry, chunk, *it))
-            .collect()
+    }
+
+    /// Completes the entry of a replicated or coded chunk.
+    pub(super) fn track_margin(
+        &mut self,
+        registry: &Registry,
+        context: &Context<'_>,
+        (id, record): (ChunkId, &ChunkRecord),
+        holdings: &Holdings,
+    ) {
+        let margin = holdings.margin_of(|it| is_present(registry, context, record, it));
+        self.margins.update((id, record), margin);
+        let is_used = record.live_bytes > 0;
+        self.tracker.update(id, |entry| {
+            entry.is_at_risk =
+                is_used && margin.is_some_and(|it| it.is_at_risk(holdings.target.margin));
+            entry.is_short &= matches!(entry.health, Health::Under | Health::Held | Health::Lossy);
+            entry.original_bytes = match record.is_converted && !is_used {
+                true => record
+                    .stored_bytes(record.length)
+                    .try_into()
+                    .unwrap_or(u32::MAX),
+                false => 0,
+            };
+        });
     }
 
     fn assess_unsealed(
@@ -348,13 +401,15 @@ impl Inventory {
         let Context { options, now, .. } = *context;
         let redundancy = redundancy(record, views);
         let is_short = redundancy.lists_too_few();
-        let is_misplaced = redundancy.is_misplaced(registry.topology().rack_count);
+        let holdings = holdings(registry.topology().domains.target(record), views);
+        let is_misplaced = redundancy.missing() == 0 && !holdings.is_spread();
         let can_improve = match is_short {
             true => count_targets(registry, record, 1) > 0,
-            false => is_misplaced && has_other_rack(registry, record, views),
+            false => is_misplaced && has_better_place(registry, record, &holdings),
         };
-        self.tracker
-            .update(id, |entry| entry.is_unplaceable = is_short && !can_improve);
+        self.tracker.update(id, |entry| {
+            entry.is_unplaceable = (is_short || is_misplaced) && !can_improve
+        });
         if is_short && !can_improve {
             self.agenda.wait_for_target(id);
         }
@@ -438,6 +493,8 @@ impl Inventory {
             is_uncopyable: before.is_uncopyable && !redundancy.is_readable(),
             needs_salvage: decision.actions.contains(&Action::Rewrite),
             is_salvaged: before.is_salvaged && !redundancy.is_readable(),
+            is_short: redundancy.missing().min(redundancy.deficit()) > 0,
+            ..before
         };
         self.tracker.update(id, |entry| *entry = after);
     }
@@ -460,53 +517,61 @@ fn confirm_early(
         .then_some(Action::Confirm(last.datanode, last.incarnation))
 }
 
-/// Whether a writer's next chunk could use a rack that this one lacks.
-fn has_other_rack(registry: &Registry, record: &ChunkRecord, views: &[ReplicaView]) -> bool {
-    let places = staying_places(views);
-    let mut others = registry
+/// Whether a writer's next chunk could use a host or rack that this one lacks.
+fn has_better_place(registry: &Registry, record: &ChunkRecord, holdings: &Holdings) -> bool {
+    let spreads = holdings.spread_test();
+    registry
         .targets()
-        .filter(|it| it.place().crowding(&places).0 == 0);
-    others.any(|it| usable_bytes(&it.space().total(), record.capacity) > 0)
+        .any(|it| usable_bytes(&it.space().total(), record.capacity) > 0 && spreads(it.place()))
 }
 
-/// Queues the instruction for an action, or returns its proposal. Jobs find theirs in the tracker.
-pub(super) fn perform(
-    registry: &mut Registry,
-    (chunk, record): (ChunkId, &ChunkRecord),
-    action: Action,
-) -> Option<Proposal> {
-    let replica = |datanode, incarnation| ReplicaId {
-        chunk,
-        datanode,
-        incarnation,
-    };
-    match action {
-        Action::Seal => Some(Proposal::Seal(chunk, Epoch(record.epoch))),
-        Action::Remove(datanode, incarnation) => Some(Proposal::Remove(
-            replica(datanode, incarnation),
-            replica_pairs(record),
-        )),
-        Action::DeclareLost(held_length) => Some(Proposal::DeclareLost(DeclareLost {
-            chunk: chunk.0,
-            epoch: record.epoch,
-            held_length,
-            decided_on: replica_pairs(record),
-        })),
-        Action::Verify(datanode, incarnation) => {
-            let verify = InstructionKind::Verify(VerifyReplica {});
-            registry
-                .outbox()
-                .push(replica(datanode, incarnation), verify);
-            None
-        }
-        Action::Confirm(datanode, incarnation) => {
-            let seal = InstructionKind::Seal(SealReplica {
+impl Inventory {
+    /// Queues the instruction for an action, or returns its proposal. Jobs find theirs in the tracker.
+    pub(super) fn perform(
+        &mut self,
+        registry: &mut Registry,
+        (chunk, record): (ChunkId, &ChunkRecord),
+        action: Action,
+    ) -> Option<Proposal> {
+        let replica = |datanode, incarnation| ReplicaId {
+            chunk,
+            datanode,
+            incarnation,
+        };
+        match action {
+            Action::Seal => Some(Proposal::Seal(chunk, Epoch(record.epoch))),
+            Action::Remove(datanode, incarnation) => Some(Proposal::Remove(
+                replica(datanode, incarnation),
+                replica_pairs(record),
+            )),
+            Action::DeclareLost(held_length) => Some(Proposal::DeclareLost(DeclareLost {
+                chunk: chunk.0,
                 epoch: record.epoch,
-                length: record.held_length(),
-            });
-            registry.outbox().push(replica(datanode, incarnation), seal);
-            None
+                held_length,
+                decided_on: replica_pairs(record),
+            })),
+            Action::Verify(datanode, _)
+                if registry.outbox().slow_count(datanode) >= VERIFICATIONS_MAX =>
+            {
+                self.agenda.wait_for(Trigger::Verification(datanode), chunk);
+                None
+            }
+            Action::Verify(datanode, incarnation) => {
+                let verify = InstructionKind::Verify(VerifyReplica {});
+                registry
+                    .outbox()
+                    .push(replica(datanode, incarnation), verify);
+                None
+            }
+            Action::Confirm(datanode, incarnation) => {
+                let seal = InstructionKind::Seal(SealReplica {
+                    epoch: record.epoch,
+                    length: record.held_length(),
+                });
+                registry.outbox().push(replica(datanode, incarnation), seal);
+                None
+            }
+            Action::Copy(_) | Action::Delay | Action::Rewrite => None,
         }
-        Action::Copy(_) | Action::Delay | Action::Rewrite => None,
     }
 }

@@ -4,7 +4,7 @@
 use super::Inventory;
 use super::agenda::Trigger;
 use super::decide::{Action, Health, is_sparse};
-use super::examine::{Context, perform, rewrite_bytes};
+use super::examine::{Context, rewrite_bytes};
 use super::proposal::Proposal;
 use super::stripe::{StripeDecision, StripeView};
 use super::tracker::{CopyStage, Entry};
@@ -45,21 +45,16 @@ impl Inventory {
         if matches!(decision.health, Health::Held | Health::HeldUnavailable) {
             self.agenda.wait_for(Trigger::Holds, id);
         }
-        for replica in view.replicas.iter().flatten() {
-            if !replica.askable && !replica.is(Standing::Away) {
-                self.agenda.wait_for(Trigger::Report(replica.datanode), id);
-            }
-            if replica.proven {
-                registry
-                    .update_evidence(replica.datanode, |it| it.clear_proof(replica.incarnation));
-            }
+        for replicas in &view.replicas {
+            self.watch_replicas(registry, id, replicas, replicas.len() > 1);
         }
         self.track_stripe(&view, &decision);
+        self.track_margin(registry, context, (id, &records.parent), &view.holdings);
         let fragment = |index| (records.stripe.fragment(index), &records.fragments[index]);
         decision
             .actions
             .iter()
-            .filter_map(|&(index, action)| perform(registry, fragment(index), action))
+            .filter_map(|&(index, action)| self.perform(registry, fragment(index), action))
             .collect()
     }
 
@@ -80,14 +75,37 @@ impl Inventory {
                 stripe.fragment_len() * copies.iter().filter(|it| Some(it.0) == copy).count() as u64
             }
         };
+        let is_unavailable = decision.health == Health::Unavailable;
+        let is_uncopyable = before.is_uncopyable && is_unavailable;
+        // Its files may all be in the fragments that are left.
+        let missing_bytes = || {
+            view.missing_ranges()
+                .map(|it| it.end - it.start)
+                .sum::<u64>()
+        };
+        let needs_salvage = is_uncopyable
+            || is_unavailable
+                && !view.may_be_decodable()
+                && (view.is_beyond_repair()
+                    || parent.live_bytes + missing_bytes() <= parent.length);
+        let has_duplicate = view.replicas.iter().any(|it| it.len() > 1);
+        let is_retaining =
+            has_duplicate && decision.actions.is_empty() && decision.health != Health::Dead;
+        if is_retaining || (decision.is_misplaced && copy.is_none()) {
+            self.agenda.wait_for_target(id);
+        }
         let after = Entry {
+            is_short: (0..view.replicas.len())
+                .map(|it| view.redundancy(it))
+                .any(|it| it.missing().min(it.deficit()) > 0),
             health: decision.health,
             length: length as u32,
             rewrite_bytes: rewrite_bytes(parent),
             copy,
             stage: before.stage.next(copy),
             is_unplaceable: before.is_unplaceable && copy.is_some(),
-            blocks_decommission: before.blocks_decommission && copy.is_some(),
+            blocks_decommission: (before.blocks_decommission && copy.is_some())
+                || (is_retaining && view.has_leaving()),
             is_misplaced: decision.is_misplaced,
             is_coded: true,
             is_delayed: decision.actions.iter().any(|it| it.1 == Action::Delay),
@@ -97,15 +115,10 @@ impl Inventory {
                 .flatten()
                 .any(|it| it.is(Standing::Unconfirmed)),
             is_sparse: is_sparse(parent),
-            // Its files may all be in the fragments that are left.
-            needs_salvage: decision.health == Health::Unavailable
-                && parent.live_bytes
-                    + view
-                        .missing_ranges()
-                        .map(|it| it.end - it.start)
-                        .sum::<u64>()
-                    <= parent.length,
-            ..Entry::default()
+            is_uncopyable,
+            needs_salvage,
+            is_salvaged: before.is_salvaged && needs_salvage,
+            ..before
         };
         self.tracker.update(id, |entry| *entry = after);
     }

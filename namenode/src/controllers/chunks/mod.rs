@@ -13,9 +13,12 @@ mod deletion;
 pub(super) mod examine;
 mod examine_stripe;
 pub(super) mod instruct;
+mod margins;
 mod proposal;
+pub(super) mod readiness;
 mod reconcile;
 pub(super) mod reports;
+pub(super) mod stop;
 pub(super) mod stripe;
 pub(super) mod sync;
 #[cfg(test)]
@@ -43,6 +46,7 @@ pub(crate) struct Inventory {
     pub tracker: tracker::Tracker,
     pub deletions: deletion::Deletions,
     pub transfers: transfers::Transfers,
+    margins: margins::Margins,
     unsealed: unsealed::UnsealedChunks,
     adoption: adoption::Adoption,
 }

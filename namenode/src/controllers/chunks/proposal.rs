@@ -16,7 +16,7 @@ pub(super) enum Proposal {
     Seal(ChunkId, Epoch),
     /// Removes a replica, if the record still lists exactly these [pairs](replica_pairs).
     Remove(ReplicaId, Vec<u64>),
-    /// Lists a removed replica again, because it turned out to be needed.
+    /// Lists a removed replica again, because it has returned or is needed.
     Readopt(AddReplica),
     DeclareLost(DeclareLost),
     /// Makes a restored record agree with a replica.
@@ -65,6 +65,20 @@ impl Proposal {
         let has_succeeded = chunks.term.try_commit(command).await;
         tracing::debug!(%chunk, proposal = ?self, has_succeeded, "proposed");
         chunks.with(|inventory, registry| {
+            if let Self::Readopt(add) = &self {
+                let (datanode, incarnation) = (add.datanode.into(), add.incarnation.into());
+                match has_succeeded {
+                    true => registry.update_evidence(datanode, |it| it.end_deletion(incarnation)),
+                    false => inventory.deletions.retry_adoption(
+                        ReplicaId {
+                            chunk,
+                            datanode,
+                            incarnation,
+                        },
+                        Instant::now() + chunks.term.options.interval / 10,
+                    ),
+                }
+            }
             if !has_succeeded {
                 let retry = Instant::now() + chunks.term.options.retry_after;
                 return inventory.agenda.touch_at(retry, chunk);

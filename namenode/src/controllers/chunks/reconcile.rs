@@ -70,6 +70,17 @@ pub(super) fn judge(
     }
 }
 
+/// Whether an unlisted replica has all bytes of its sealed chunk. One that missed the seal qualifies
+/// as it would have if it had stayed listed: it counts once it has confirmed the seal.
+pub(super) fn is_complete(state: &ReplicaState, record: &ChunkRecord) -> bool {
+    let matches = match state.sealed {
+        true => (state.epoch, state.length) == (record.epoch, record.held_length()),
+        false => state.epoch <= record.epoch && state.length >= record.held_length(),
+    };
+    let is_sealed = record.state() == ChunkState::Sealed && record.stripe.is_none();
+    matches && is_sealed && state.incarnation != 0 && !state.bad && !state.gone
+}
+
 /// Whether a refused instruction is a verdict on the replica; anything else may pass.
 pub(super) fn is_verdict(code: ErrorCode) -> bool {
     matches!(

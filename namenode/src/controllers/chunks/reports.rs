@@ -13,7 +13,7 @@ use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use tokio::time::Instant;
 
-use super::reconcile::{Meaning, judge};
+use super::reconcile::{Meaning, is_complete, judge};
 use super::{Chunks, Inventory};
 use crate::controllers::datanodes::ReplicaId;
 use crate::controllers::datanodes::evidence::Fault;
@@ -224,7 +224,19 @@ impl Inventory {
             {
                 tracing::error!(%chunk, %datanode, %incarnation, length = state.length, "keeping an unlisted replica that may hold the chunk's lost data");
             }
-            Meaning::Unlisted => self.deletions.push(replica),
+            Meaning::Unlisted if record.is_some_and(|it| is_complete(state, it)) => {
+                registry.update_evidence(datanode, |it| {
+                    it.add_spare(incarnation, channel == Channel::Report)
+                });
+                self.deletions.push_returned(replica);
+            }
+            Meaning::Unlisted => {
+                registry.update_evidence(datanode, |it| {
+                    it.unverify(incarnation);
+                    it.remove_spare(incarnation);
+                });
+                self.deletions.push(replica);
+            }
             Meaning::Foreign => {
                 tracing::error!(%chunk, %datanode, %incarnation, "keeping a replica in a state that the metadata does not know");
             }
@@ -243,6 +255,11 @@ impl Inventory {
             return;
         };
         let replica = ReplicaId::listed(chunk, listed);
+        if record.length > 0
+            && let Some(datanode) = registry.get_mut(datanode)
+        {
+            datanode.set_refilling(true);
+        }
         if record.state() == ChunkState::Sealed {
             registry.update_evidence(datanode, |it| it.unverify(replica.incarnation));
             self.agenda.defer(chunk);

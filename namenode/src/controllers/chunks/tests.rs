@@ -104,6 +104,8 @@ impl World {
         let queues = [
             Urgency::LastReplica,
             Urgency::Degraded,
+            Urgency::Crowded,
+            Urgency::Reduced,
             Urgency::Leaving,
             Urgency::Spread,
         ]
@@ -528,6 +530,7 @@ fn what_is_left_over_waits_for_one_verified_replica() {
     world.put(ChunkState::Sealed, &[1, 2]);
     let left_over = ReplicaState {
         incarnation: 77,
+        epoch: 1,
         ..sealed(4)
     };
     world.says(4, left_over);
@@ -669,4 +672,38 @@ fn a_confirmation_that_arrives_after_a_failure_is_checked_again() {
     (1..=3).for_each(|id| world.says(id, sealed(id)));
     assert_eq!(world.step(), []);
     assert_eq!(world.orders(), BTreeMap::from([(1, vec!["seal"])]));
+}
+
+#[test]
+fn a_returned_replica_is_listed_again_only_if_it_has_all_bytes_of_the_seal() {
+    for (is_sealed, epoch, length, bad, is_listed) in [
+        (true, 2, LENGTH, false, true),
+        (false, 1, LENGTH + 1, false, true),
+        (true, 2, LENGTH, true, false),
+        (true, 1, LENGTH, false, false),
+        (true, 2, LENGTH + 1, false, false),
+        (false, 2, LENGTH - 1, false, false),
+        (false, 3, LENGTH, false, false),
+    ] {
+        let mut world = World::new(2);
+        world.put(ChunkState::Sealed, &[1]);
+        world.kill(1);
+        let state = ReplicaState {
+            sealed: is_sealed,
+            epoch,
+            length,
+            bad,
+            ..sealed(2)
+        };
+        world.says(2, state.clone());
+        assert_eq!(
+            matches!(world.step()[..], [Proposal::Readopt(_)]),
+            is_listed,
+            "{state:?}"
+        );
+        assert!(
+            world.orders().is_empty(),
+            "{state:?} may be all that is left"
+        );
+    }
 }

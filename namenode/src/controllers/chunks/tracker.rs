@@ -15,6 +15,8 @@ pub(crate) struct Entry {
     pub length: u32,
     /// The bytes that rewriting it would write, on all replicas together.
     pub rewrite_bytes: u32,
+    /// The bytes that it still takes on all disks, although it has been converted.
+    pub original_bytes: u32,
     /// Why it needs another replica.
     pub copy: Option<Urgency>,
     pub stage: CopyStage,
@@ -23,6 +25,10 @@ pub(crate) struct Entry {
     /// For lack of a target, it keeps a datanode from leaving.
     pub blocks_decommission: bool,
     pub is_misplaced: bool,
+    /// It does not survive one loss of a kind that its target survives.
+    pub is_at_risk: bool,
+    /// It can be read, and lacks a replica or fragment that will not return from maintenance.
+    pub is_short: bool,
     /// It is coded, and this entry stands for its fragments too.
     pub is_coded: bool,
     /// Its repair waits for a dead datanode.
@@ -83,6 +89,12 @@ pub(crate) enum Tally {
     Delayed,
     Unplaceable,
     BlocksDecommission,
+    AtRisk,
+    /// The repairs that a refilled datanode waits for.
+    Refill,
+    StuckRepair,
+    StuckSpread,
+    Originals,
 }
 
 /// A number of chunks, and their bytes.
@@ -99,7 +111,7 @@ impl Entry {
     }
 
     fn queues(&self) -> impl Iterator<Item = Queue> + use<> {
-        let is_rescued = (self.needs_salvage || self.is_uncopyable) && !self.is_salvaged;
+        let is_rescued = self.needs_salvage || self.is_uncopyable;
         let is_copied = self.stage == CopyStage::Running && self.health == Health::Unavailable;
         let queues = [
             self.copy
@@ -108,16 +120,36 @@ impl Entry {
             self.needs_salvage.then_some(Queue::Salvage),
             self.is_sparse.then_some(Queue::Compaction),
             (self.health == Health::Dead).then_some(Queue::Dead),
-            (is_rescued || is_copied).then_some(Queue::Rescue),
+            ((is_rescued || is_copied) && !self.is_salvaged).then_some(Queue::Rescue),
         ];
         queues.into_iter().flatten()
     }
 
     fn tallies(&self) -> impl Iterator<Item = (Tally, u64)> + use<> {
-        let needs_repair = self.copy.is_some_and(|it| it != Urgency::Spread);
+        let needs_repair = self.copy.is_some_and(|it| !it.is_spread());
         let needs_salvage = self.needs_salvage && !self.is_salvaged;
-        let is_unplaceable = self.is_unplaceable && self.health == Health::Under;
+        let is_unplaceable = self.is_unplaceable && self.health == Health::Under && self.is_short;
+        let holds_refill =
+            self.is_short && (!self.is_unplaceable || self.copy == Some(Urgency::LastReplica));
+        // A misplaced fragment may be away for maintenance.
+        let lacks_source = self.copy.is_none()
+            && !self.is_delayed
+            && !self.has_unconfirmed
+            && self.health != Health::Over;
         let tallies = [
+            (self.is_at_risk, Tally::AtRisk, 0),
+            (holds_refill, Tally::Refill, 0),
+            (needs_repair && self.is_unplaceable, Tally::StuckRepair, 0),
+            (
+                self.is_misplaced && (self.is_unplaceable || lacks_source),
+                Tally::StuckSpread,
+                0,
+            ),
+            (
+                self.original_bytes > 0,
+                Tally::Originals,
+                self.original_bytes,
+            ),
             (
                 self.health != Health::Well,
                 Tally::Health(self.health),

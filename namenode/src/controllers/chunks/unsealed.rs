@@ -56,7 +56,7 @@ impl UnsealedChunks {
     }
 
     /// When the chunk must be sealed. `can_improve`: a datanode could take a replica that it lacks,
-    /// or one in a rack that it lacks.
+    /// or one on a host or in a rack that it lacks.
     pub fn deadline(
         &mut self,
         (id, record): (ChunkId, &ChunkRecord),

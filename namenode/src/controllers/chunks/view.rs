@@ -5,8 +5,7 @@ use cairn_protocol::messages::common::ReplicaTarget;
 
 use crate::controllers::datanodes::datanode::{Datanode, address};
 use crate::controllers::datanodes::registry::Registry;
-use crate::redundancy::{Condition, Place, Redundancy, Standing};
-use crate::spread::Site;
+use crate::redundancy::{Condition, Holding, Holdings, Place, Redundancy, Site, Standing, Target};
 use crate::store::records::{ChunkRecord, ReplicaRecord};
 
 /// A listed replica.
@@ -25,8 +24,11 @@ pub(crate) struct ReplicaView {
     pub short_length: Option<u64>,
     /// Its files cannot be read, but might after a restart of its datanode.
     pub unreadable: bool,
-    /// It was read in full after another replica had failed.
+    /// It was read in full, so that another replica may go.
     pub proven: bool,
+    /// It was listed again after it had been replaced. The record shows that to every leader,
+    /// because it follows a newer incarnation there.
+    pub is_readopted: bool,
 }
 
 impl ReplicaView {
@@ -54,7 +56,7 @@ impl ReplicaView {
 }
 
 pub(crate) fn views(registry: &Registry, record: &ChunkRecord) -> Vec<ReplicaView> {
-    let view = |replica: &ReplicaRecord| {
+    let view = |(index, replica): (usize, &ReplicaRecord)| {
         let incarnation = Incarnation(replica.incarnation);
         let datanode = registry.get(replica.datanode.into());
         let alive = datanode.filter(|it| it.is_alive());
@@ -71,14 +73,30 @@ pub(crate) fn views(registry: &Registry, record: &ChunkRecord) -> Vec<ReplicaVie
             empty: fault.is_some_and(|it| it.is_empty()),
             short_length: alive.and_then(|_| fault?.short_length),
             unreadable: fault.is_some_and(|it| it.unreadable),
+            is_readopted: record.replicas[..index]
+                .iter()
+                .any(|it| it.incarnation > replica.incarnation),
             proven: datanode.is_some_and(|it| it.evidence().is_proven(incarnation)),
         }
     };
-    record.replicas.iter().map(view).collect()
+    record.replicas.iter().enumerate().map(view).collect()
 }
 
 pub(crate) fn redundancy(record: &ChunkRecord, views: &[ReplicaView]) -> Redundancy {
     Redundancy::of(record, views.iter().map(|view| view.condition))
+}
+
+/// The holdings of a replicated chunk.
+pub(crate) fn holdings(target: Target, views: &[ReplicaView]) -> Holdings {
+    let replicas = views.iter().map(|it| Holding {
+        piece: 0,
+        datanode: it.datanode,
+        condition: it.condition,
+    });
+    Holdings {
+        target,
+        replicas: replicas.collect(),
+    }
 }
 
 /// The places of the replicas that count for the spread over racks and hosts.

@@ -12,8 +12,7 @@ use tokio::time::Instant;
 use super::evidence::ReplicaEvidence;
 use super::report::ReportProgress;
 use super::space::{Space, usable_bytes};
-use crate::redundancy::{Condition, Place};
-use crate::spread::Site;
+use crate::redundancy::{Condition, Place, Site};
 use crate::store::records::DatanodeRecord;
 
 /// Promised bytes that weigh as much as an open stream.
@@ -61,6 +60,12 @@ pub(crate) struct Datanode {
     pub(super) pace: Duration,
     pub(super) process: Option<Process>,
     pub(super) liveness: Liveness,
+    /// It was late when the timeouts were last checked, and has not been heard since.
+    pub(super) is_silent: bool,
+    /// It is dead, and a newer datanode has its address.
+    pub(super) is_replaced: bool,
+    /// It came back without replicas that it or its predecessor had, and their repair has not ended.
+    is_refilling: bool,
     pub(super) space: Space,
     pub(super) evidence: ReplicaEvidence,
     pub(super) report: ReportProgress,
@@ -78,6 +83,9 @@ impl Datanode {
             pace: Duration::ZERO,
             process: None,
             liveness: Liveness::Presumed,
+            is_silent: false,
+            is_replaced: false,
+            is_refilling: false,
             space: Space::default(),
             evidence: ReplicaEvidence::default(),
             report: ReportProgress::default(),
@@ -120,9 +128,39 @@ impl Datanode {
         &self.report
     }
 
-    /// A state that this software does not know must not attract replicas.
+    /// A state that this software does not know must not attract replicas. A replaced datanode will
+    /// not return from maintenance.
     pub fn admin_state(&self) -> DatanodeAdminState {
-        DatanodeAdminState::try_from(self.record.state).unwrap_or(DatanodeAdminState::Maintenance)
+        match DatanodeAdminState::try_from(self.record.state) {
+            Ok(DatanodeAdminState::Maintenance) if self.is_replaced => {
+                DatanodeAdminState::InService
+            }
+            state => state.unwrap_or(DatanodeAdminState::Maintenance),
+        }
+    }
+
+    /// Whether it is meant to stay in the cluster, dead or alive.
+    pub fn is_member(&self) -> bool {
+        use DatanodeAdminState::{InService, Maintenance};
+        matches!(self.admin_state(), InService | Maintenance) && !self.is_replaced
+    }
+
+    /// Whether it has missed heartbeats, but is not declared dead yet.
+    pub fn is_late(&self, now: Instant) -> bool {
+        self.is_alive() && self.silence(now) > (3 * self.pace).max(LATE_MIN)
+    }
+
+    /// Whether its heartbeats arrive, and it has reported its replicas.
+    pub fn is_confirmed(&self, now: Instant) -> bool {
+        self.is_alive() && !self.is_late(now) && self.report.is_complete()
+    }
+
+    pub fn is_refilling(&self) -> bool {
+        self.is_refilling
+    }
+
+    pub fn set_refilling(&mut self, is_refilling: bool) {
+        self.is_refilling = is_refilling;
     }
 
     pub fn is_in_service(&self) -> bool {
@@ -168,6 +206,7 @@ impl Datanode {
             standing: self.evidence.standing(replica, self.is_dead()),
             admin: self.admin_state(),
             place: self.place,
+            is_silent: self.is_silent,
         }
     }
 
@@ -218,7 +257,7 @@ impl Datanode {
         status.alive = self.is_alive();
         status.full =
             status.alive && space.capacity_bytes > 0 && usable_bytes(&space, chunk_size) == 0;
-        status.late = status.alive && silence > (3 * self.pace).max(LATE_MIN);
+        status.late = self.is_late(Instant::now());
         status.heartbeat_age_ms = status.silent_ms;
         status.write_streams = process.write_streams;
         status.level = process.level;

@@ -54,13 +54,13 @@ impl Fault {
     }
 }
 
-/// The state of an instruction to delete a verified replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PendingDeletion {
-    /// The datanode has not replied yet.
-    Ordered,
-    /// The request failed. The datanode may still execute it until this time.
-    InDoubt(Instant),
+/// The instructions to delete one replica.
+#[derive(Clone, Copy, Debug, Default)]
+struct PendingDeletion {
+    /// The datanode has not replied to the latest one.
+    is_ordered: bool,
+    /// A request failed. The datanode may still execute it until this time.
+    in_doubt_until: Option<Instant>,
 }
 
 /// The evidence about one datanode's replicas, by incarnation.
@@ -68,10 +68,14 @@ enum PendingDeletion {
 pub(crate) struct ReplicaEvidence {
     /// They confirmed the epoch and length of the seal. Only this set has most of the replicas.
     verified: RoaringTreemap,
-    /// They were verified until their deletion was ordered, and may vanish at any moment.
+    /// They are unlisted, but have all bytes of their chunk.
+    spare: RoaringTreemap,
+    /// The spare ones that a full report showed, as after an outage.
+    returned: RoaringTreemap,
+    /// Their deletion was ordered, so they may vanish at any moment.
     leaving: BTreeMap<Incarnation, PendingDeletion>,
     failed: BTreeMap<Incarnation, Fault>,
-    /// They were read in full after another replica of their chunk had failed.
+    /// They were read in full, so that another replica of their chunk may go.
     proven: BTreeSet<Incarnation>,
     /// They could not be synced because their disk hangs.
     hanging: BTreeMap<Incarnation, ChunkId>,
@@ -155,38 +159,60 @@ impl ReplicaEvidence {
         std::mem::take(&mut self.hanging).into_values()
     }
 
-    /// Whether the replica is verified, or was when its deletion was ordered.
-    pub fn was_verified(&self, replica: Incarnation) -> bool {
-        self.verified.contains(replica.0) || self.leaving.contains_key(&replica)
+    /// Records that an unlisted replica has all bytes of its chunk.
+    pub fn add_spare(&mut self, replica: Incarnation, has_returned: bool) {
+        self.spare.insert(replica.0);
+        self.returned.extend(has_returned.then_some(replica.0));
     }
 
-    /// Whether the replica was verified, and no instruction to delete it can still take effect.
+    /// The replica is listed again, damaged or gone.
+    pub fn remove_spare(&mut self, replica: Incarnation) {
+        self.spare.remove(replica.0);
+        self.returned.remove(replica.0);
+    }
+
+    pub fn has_returned(&self, replica: Incarnation) -> bool {
+        self.returned.contains(replica.0)
+    }
+
+    /// Whether an unlisted replica is known to have all bytes of its chunk.
+    pub fn is_intact(&self, replica: Incarnation) -> bool {
+        (self.verified.contains(replica.0) || self.spare.contains(replica.0))
+            && !self.failed.contains_key(&replica)
+    }
+
+    /// Whether the replica is intact, and no instruction to delete it can still take effect.
     pub fn can_rejoin(&self, replica: Incarnation, now: Instant) -> bool {
-        self.verified.contains(replica.0)
-            || matches!(self.leaving.get(&replica), Some(PendingDeletion::InDoubt(until)) if *until <= now)
+        let deletion = self.leaving.get(&replica).copied().unwrap_or_default();
+        self.is_intact(replica) && !deletion.is_ordered && deletion.in_doubt_until <= Some(now)
     }
 
     pub fn begin_deletion(&mut self, replica: Incarnation) {
         if self.unverify(replica) {
-            self.leaving.insert(replica, PendingDeletion::Ordered);
+            self.spare.insert(replica.0);
         }
+        self.clear_proof(replica);
+        self.leaving.entry(replica).or_default().is_ordered = true;
     }
 
     pub fn doubt_deletion(&mut self, replica: Incarnation, until: Instant) {
-        if let Some(deletion) = self.leaving.get_mut(&replica) {
-            *deletion = PendingDeletion::InDoubt(until);
-        }
+        let deletion = self.leaving.entry(replica).or_default();
+        (deletion.is_ordered, deletion.in_doubt_until) = (false, Some(until));
     }
 
     pub fn end_deletion(&mut self, replica: Incarnation) {
         self.leaving.remove(&replica);
+        self.remove_spare(replica);
     }
 
-    /// The datanode refused. While an earlier instruction is in doubt, the replica stays unverified.
-    pub fn cancel_deletion(&mut self, replica: Incarnation, is_intact: bool) {
-        if self.leaving.get(&replica) == Some(&PendingDeletion::Ordered) {
-            self.leaving.remove(&replica);
-            self.verified.extend(is_intact.then_some(replica.0));
+    /// The latest instruction was refused, or never sent.
+    pub fn cancel_deletion(&mut self, replica: Incarnation) {
+        if let Some(until) = self
+            .leaving
+            .remove(&replica)
+            .and_then(|it| it.in_doubt_until)
+        {
+            self.doubt_deletion(replica, until);
         }
     }
 }

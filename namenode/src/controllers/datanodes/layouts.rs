@@ -1,7 +1,5 @@
 //! Whether the cluster can place a layout, what the layout survives there, and where fragments go.
 
-use std::collections::BTreeMap;
-
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::storage::{Code, Layout, LayoutAssessment, StorageClass};
 use rand::rngs::StdRng;
@@ -9,7 +7,7 @@ use rand::rngs::StdRng;
 use super::datanode::Datanode;
 use super::placement::{Refusal, Requirements, choose_next};
 use super::registry::Registry;
-use crate::spread::{Excess, Site};
+use crate::redundancy::{Excess, Site, Target};
 
 fn targets(registry: &Registry, layout: Layout) -> impl Iterator<Item = &Datanode> {
     registry
@@ -34,27 +32,21 @@ pub(crate) fn obstacle(registry: &Registry, layout: Layout, replication: u32) ->
     let fitting = registry
         .topology()
         .domains
-        .capacity(code, targets(registry, layout).map(Datanode::site));
+        .minimum(code)
+        .capacity(targets(registry, layout).map(Datanode::site));
     (fitting < needed).then(|| format!(
         "{layout} allows {} of its {needed} fragments on one host or in one rack, so the live hosts and racks take only {fitting}", code.parity
     ))
 }
 
-/// The tolerance is the least that any permitted placement has.
+/// The tolerance is the target of the layout.
 pub(crate) fn assess(registry: &Registry, layout: Layout, replication: u32) -> LayoutAssessment {
-    let survived = |domain: fn(&Datanode) -> usize| {
-        let mut sizes = BTreeMap::<usize, u32>::new();
-        targets(registry, layout).for_each(|it| *sizes.entry(domain(it)).or_default() += 1);
-        let largest = sizes.values().copied().max().unwrap_or(1);
-        let losses = layout.code.map_or(replication.saturating_sub(1), |it| {
-            it.parity / it.parity.min(largest)
-        });
-        losses.min(sizes.len().saturating_sub(1) as u32)
-    };
+    let domains = &registry.topology().domains;
+    let target = layout
+        .code
+        .map_or(domains.replicated(replication), |it| domains.coded(it));
     let mut assessment = LayoutAssessment::default();
-    assessment.tolerance.datanodes = survived(|it| it.id().0 as usize);
-    assessment.tolerance.hosts = survived(|it| it.place().host);
-    assessment.tolerance.racks = survived(|it| it.place().rack);
+    assessment.tolerance = target.margin.into();
     assessment.obstacle = obstacle(registry, layout, replication);
     assessment
 }
@@ -62,12 +54,12 @@ pub(crate) fn assess(registry: &Registry, layout: Layout, replication: u32) -> L
 /// Chooses a datanode for one fragment, where its excess beside `others` is acceptable.
 pub(crate) fn choose_site(
     registry: &Registry,
-    (code, others): (Code, &[Site]),
+    (target, others): (Target, &[Site]),
     accepts: impl Fn(Excess) -> bool,
     requirements: &Requirements<'_>,
     rng: &mut StdRng,
 ) -> Result<Site, Refusal> {
-    let fits = |it: &Datanode| accepts(registry.topology().domains.excess(code, it.site(), others));
+    let fits = |it: &Datanode| accepts(target.excess(it.site(), others));
     let places = Vec::from_iter(others.iter().map(|it| it.1));
     // Within the limits, the class matters more than a wider spread.
     let mut within = |class: StorageClass| {
@@ -102,15 +94,22 @@ pub(crate) fn choose_stripe(
     requirements: &Requirements<'_>,
     rng: &mut StdRng,
 ) -> Result<Vec<DatanodeId>, Refusal> {
-    let mut sites = Vec::new();
+    let (domains, mut sites) = (&registry.topology().domains, Vec::new());
     while sites.len() < code.width() {
-        sites.push(choose_site(
-            registry,
-            (code, &sites),
-            Excess::is_zero,
-            requirements,
-            rng,
-        )?);
+        let mut choose = |target| {
+            choose_site(
+                registry,
+                (target, &sites),
+                Excess::is_zero,
+                requirements,
+                rng,
+            )
+        };
+        let site = match choose(domains.coded(code)) {
+            Err(Refusal::NoTarget) => choose(domains.minimum(code)),
+            site => site,
+        };
+        sites.push(site?);
     }
     Ok(sites.into_iter().map(|it| it.0).collect())
 }

@@ -53,6 +53,10 @@ pub(crate) fn register(
     id: DatanodeId,
     request: &RegisterDatanodeRequest,
 ) -> Result<(), StoreError> {
+    // Whether a predecessor had replicas must not be judged by an old record.
+    if request.datanode == 0 {
+        refresh(datanodes)?;
+    }
     let _refreshing = lock(&datanodes.refreshing);
     let store = datanodes.term.store();
     let snapshot = store.snapshot();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_protocol::ids::{ChunkId, DatanodeId};
+use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::datanode::InstructionKind;
 use tokio::time::Instant;
 
@@ -70,6 +70,12 @@ impl Outbox {
         self.count == 0 && self.in_flight.is_empty()
     }
 
+    /// Whether a quick instruction for the datanode is waiting or in flight.
+    pub fn is_busy(&self, datanode: DatanodeId) -> bool {
+        let key = (datanode, Lane::Quick);
+        self.queues.contains_key(&key) || self.in_flight.contains(&key)
+    }
+
     /// The requests that can be sent now.
     pub fn take(&mut self, now: Instant) -> Vec<Batch> {
         self.backoffs.retain(|_, until| *until > now);
@@ -116,12 +122,11 @@ impl Outbox {
         }
     }
 
-    /// Drops what waits for a datanode, and returns the chunks that it concerned.
-    pub(super) fn discard(&mut self, datanode: DatanodeId) -> Vec<ChunkId> {
+    /// Drops what waits for a datanode, and returns the replicas that it concerned.
+    pub(super) fn discard(&mut self, datanode: DatanodeId) -> Vec<ReplicaId> {
         let queues = [Lane::Quick, Lane::Slow].map(|lane| self.queues.remove(&(datanode, lane)));
-        let instructions = queues.into_iter().flatten().flatten();
-        let chunks = Vec::from_iter(instructions.map(|(replica, _)| replica.chunk));
-        self.count -= chunks.len();
-        chunks
+        let replicas = Vec::from_iter(queues.into_iter().flatten().flat_map(BTreeMap::into_keys));
+        self.count -= replicas.len();
+        replicas
     }
 }

@@ -42,13 +42,11 @@ const EXACT_SPACE_MAX: usize = 32;
 pub(crate) enum Event {
     /// All replicas of the datanode count differently now.
     Changed(DatanodeId),
-    /// The datanode completed its report.
+    /// The datanode completed its report, or is heard again after a silence.
     Reported(DatanodeId),
     /// One more datanode may take replicas.
     NewTarget,
-    /// The number of racks has grown from this one.
-    NewRack(usize),
-    /// The limits on the spread of stripes have changed.
+    /// The targets of chunks may have changed.
     NewDomains,
     /// The chunk must be examined again.
     Chunk(ChunkId),
@@ -67,6 +65,8 @@ pub(crate) struct Registry {
     /// The datanodes whose turn it is to report, with the deadline of their next page.
     reporting: BTreeMap<DatanodeId, Instant>,
     has_digests: bool,
+    /// When a dead datanode last came back, by rack.
+    returns: BTreeMap<usize, Instant>,
     outbox: Outbox,
     events: Vec<Event>,
 }
@@ -111,6 +111,32 @@ impl Registry {
         !self.events.is_empty()
     }
 
+    /// Whether a change of the datanode waits among the events.
+    pub fn has_changed(&self, id: DatanodeId) -> bool {
+        self.events.contains(&Event::Changed(id))
+    }
+
+    /// Whether a datanode that sends heartbeats has yet to report its replicas.
+    pub fn awaits_reports(&self) -> bool {
+        self.iter()
+            .any(|it| it.is_alive() && !it.is_silent && !it.report.is_complete())
+    }
+
+    /// Whether replicas may be about to return. The datanodes of a rack start one after another, so
+    /// each return is followed by a wait for the others.
+    pub fn awaits_returns(&self, now: Instant, dead_after: Duration) -> bool {
+        let is_starting = |it: &Datanode| {
+            self.returns
+                .get(&it.place.rack)
+                .is_some_and(|last| now - *last < 2 * dead_after)
+        };
+        self.awaits_reports()
+            || !self.topology.unregistered.is_empty()
+            || self
+                .iter()
+                .any(|it| it.is_dead() && it.is_member() && is_starting(it))
+    }
+
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
@@ -132,6 +158,7 @@ impl Registry {
                 standing: Standing::Away,
                 admin: DatanodeAdminState::InService,
                 place: Place::default(),
+                is_silent: false,
             },
         }
     }
@@ -199,9 +226,6 @@ impl Registry {
         let before = std::mem::replace(&mut self.topology, Topology::of(&self.datanodes));
         if self.topology.targets.len() > before.targets.len() {
             self.events.push(Event::NewTarget);
-        }
-        if self.topology.rack_count > before.rack_count {
-            self.events.push(Event::NewRack(before.rack_count));
         }
         if self.topology.domains != before.domains {
             self.events.extend([Event::NewDomains, Event::NewTarget]);
@@ -279,14 +303,61 @@ impl Registry {
             ..Process::default()
         });
         datanode.space = Space::of(&request.volumes);
-        self.events
-            .extend(datanode.is_dead().then_some(Event::Changed(id)));
-        (datanode.heard, datanode.liveness) = (now, Liveness::Presumed);
-        self.events
-            .extend(self.outbox.discard(id).into_iter().map(Event::Chunk));
+        datanode.heard = now;
+        datanode.is_silent = false;
+        self.revive(id, now);
+        self.discard_instructions(id);
+        self.replace_predecessors(id, &request.address);
         self.events.push(Event::NewTarget);
         self.require_report(id);
         self.reindex();
+    }
+
+    /// Ends the death of a datanode that was heard.
+    fn revive(&mut self, id: DatanodeId, now: Instant) {
+        if let Some(datanode) = self.datanodes.get_mut(&id).filter(|it| it.is_dead()) {
+            (datanode.liveness, datanode.is_replaced) = (Liveness::Presumed, false);
+            self.returns.insert(datanode.place.rack, now);
+            self.events.push(Event::Changed(id));
+        }
+    }
+
+    fn declare_dead(&mut self, id: DatanodeId, liveness: Liveness) {
+        if let Some(datanode) = self.get_mut(id) {
+            if !datanode.is_dead() {
+                tracing::warn!(datanode = %id, address = datanode.record.address, "datanode is dead");
+            }
+            datanode.liveness = liveness;
+            datanode.report.discard_digests();
+            self.discard_instructions(id);
+            self.events.push(Event::Changed(id));
+        }
+    }
+
+    fn discard_instructions(&mut self, id: DatanodeId) {
+        for replica in self.outbox.discard(id) {
+            self.update_evidence(id, |it| it.cancel_deletion(replica.incarnation));
+            self.events.push(Event::Chunk(replica.chunk));
+        }
+    }
+
+    /// A newer id at an address means that the disks there were replaced, so repair starts at once.
+    fn replace_predecessors(&mut self, id: DatanodeId, address: &str) {
+        let mut replaced = Vec::new();
+        for (_, old) in self.datanodes.range_mut(..id) {
+            if old.record.address == address && !address.is_empty() {
+                old.is_replaced = true;
+                replaced.push(old.id);
+            }
+        }
+        for old in replaced {
+            self.declare_dead(old, Liveness::Dead);
+            if self.datanodes[&old].record.replica_count > 0
+                && let Some(new) = self.get_mut(id)
+            {
+                new.set_refilling(true);
+            }
+        }
     }
 
     /// Renews the timeout of a registered process. Fails with `NotFound` for any other.
@@ -296,7 +367,10 @@ impl Registry {
         boot_nonce: &[u8],
         now: Instant,
     ) -> Result<&mut Datanode, RpcError> {
-        let datanode = self.get_mut(id).ok_or_else(|| unregistered(id))?;
+        let datanode = self
+            .datanodes
+            .get_mut(&id)
+            .ok_or_else(|| unregistered(id))?;
         if datanode
             .process
             .as_ref()
@@ -305,6 +379,9 @@ impl Registry {
             return Err(unregistered(id));
         }
         (datanode.pace, datanode.heard) = (datanode.silence(now), now);
+        if std::mem::take(&mut datanode.is_silent) {
+            self.events.push(Event::Reported(id));
+        }
         Ok(datanode)
     }
 
@@ -326,7 +403,6 @@ impl Registry {
         }
         let datanode = self.renew(id, &request.boot_nonce, now)?;
         let (was_dead, was_target) = (datanode.is_dead(), datanode.takes_replicas());
-        datanode.liveness = Liveness::Presumed;
         datanode.space = Space::of(&request.volumes);
         if let Some(process) = &mut datanode.process {
             process.volumes.clone_from(&request.volumes);
@@ -342,7 +418,7 @@ impl Registry {
         }
         if was_dead {
             tracing::info!(datanode = %id, "datanode is back");
-            self.events.push(Event::Changed(id));
+            self.revive(id, now);
             // Instructions and changes may have been lost while it was away.
             self.require_report(id);
         }
@@ -360,8 +436,9 @@ impl Registry {
 
     /// Declares silent datanodes dead, and ends the wait for those that had time to restart.
     pub fn expire(&mut self, now: Instant, dead_after: Duration, repair_delay_max_ms: u64) {
-        let mut has_changed = false;
+        let mut expired = Vec::new();
         for (&id, datanode) in &mut self.datanodes {
+            datanode.is_silent |= datanode.is_late(now);
             let start_ms = datanode
                 .record
                 .replica_count
@@ -373,19 +450,14 @@ impl Registry {
             } else {
                 Liveness::Awaited
             };
-            if silence <= dead_after || [liveness, Liveness::Dead].contains(&datanode.liveness) {
-                continue;
+            if silence > dead_after && ![liveness, Liveness::Dead].contains(&datanode.liveness) {
+                expired.push((id, liveness));
             }
-            if !datanode.is_dead() {
-                tracing::warn!(datanode = %id, address = datanode.record.address, "datanode is dead");
-            }
-            datanode.liveness = liveness;
-            datanode.report.discard_digests();
-            self.outbox.discard(id);
-            self.events.push(Event::Changed(id));
-            has_changed = true;
         }
-        if has_changed {
+        for &(id, liveness) in &expired {
+            self.declare_dead(id, liveness);
+        }
+        if !expired.is_empty() {
             self.reindex();
         }
     }

@@ -98,6 +98,16 @@ impl Space {
         unreserved_bytes(&self.total, chunk_size).saturating_sub(kept)
     }
 
+    /// What conversions that free space may write beyond that, until their originals are deleted.
+    /// It is nothing while it would cause a purge of the trash.
+    pub fn conversion_loan(&self, chunk_size: u64, has_trash: bool) -> u64 {
+        match has_trash && unreserved_bytes(&self.total, chunk_size) >= low_water_mark(&self.total)
+        {
+            true => 0,
+            false => reserve_bytes(self.total.capacity_bytes, chunk_size).max(GRANT_BYTES_MIN),
+        }
+    }
+
     /// Promises shrink later grants but never refuse one: few writers use all of theirs, and the
     /// datanode stops a writer that overfills it.
     pub fn free_for_writer(&self, chunk_size: u64) -> u64 {

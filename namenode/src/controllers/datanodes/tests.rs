@@ -336,6 +336,7 @@ fn a_failed_request_is_repeated_without_what_was_superseded() {
         [(replica(1), seal), (replica(2), DELETE)]
     );
     outbox.push(replica(3), DELETE);
-    assert_eq!(outbox.discard(FIRST), [ChunkId(3)]);
+    let discarded = outbox.discard(FIRST);
+    assert!(discarded.iter().map(|it| it.chunk).eq([ChunkId(3)]));
     assert_eq!(outbox.count(), 0);
 }

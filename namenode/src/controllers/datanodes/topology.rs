@@ -11,7 +11,7 @@ use cairn_protocol::messages::storage::StorageClass;
 
 use super::datanode::Datanode;
 use super::space::{placeable_bytes, unreserved_bytes, usable_bytes};
-use crate::spread::Domains;
+use crate::redundancy::Domains;
 
 pub(crate) const REPLICATION_MAX: usize = 16;
 
@@ -24,10 +24,10 @@ pub(crate) struct Topology {
     pub target_racks: BTreeSet<usize>,
     /// The datanodes in service that may yet register with this leader.
     pub unregistered: Vec<DatanodeId>,
-    /// The racks that chunks should spread over: those of `targets` and `unregistered`.
+    /// The racks that a new chunk may hope for: those of `targets` and `unregistered`.
     pub rack_count: usize,
     pub alive_count: usize,
-    /// The failure domains that stripes spread over.
+    /// The failure domains that set the targets of all chunks.
     pub domains: Domains,
     /// Those of `targets` whose class is `ssd`.
     pub ssd_count: usize,
@@ -58,10 +58,8 @@ impl Topology {
             }
         }
         topology.targets.sort_unstable();
-        let members = datanodes
-            .values()
-            .filter(|it| it.admin_state() != DatanodeAdminState::Decommissioned);
-        topology.domains = Domains::of(members.map(Datanode::place));
+        let members = datanodes.values().filter(|it| it.is_member());
+        topology.domains = Domains::of(&Vec::from_iter(members.map(|it| (it.site(), it.class()))));
         topology.rack_count = topology.target_racks.union(&other_racks).count();
         topology
     }

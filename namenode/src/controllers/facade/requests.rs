@@ -12,6 +12,7 @@ use cairn_protocol::messages::datanode::{
 };
 use cairn_protocol::messages::lock::WaitLockReply;
 use cairn_protocol::messages::maintenance::RecoveryStatus;
+use cairn_protocol::messages::margin::StopAssessment;
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::messages::snapshot::FlushedRequest;
@@ -20,7 +21,7 @@ use cairn_protocol::rpc::RpcError;
 use tokio::time::Instant;
 
 use super::Controllers;
-use crate::controllers::chunks::{allocate, reports, sync};
+use crate::controllers::chunks::{allocate, readiness, reports, stop, sync};
 use crate::controllers::datanodes::layouts;
 use crate::controllers::datanodes::liveness;
 use crate::controllers::jobs::convert;
@@ -74,6 +75,29 @@ impl Controllers {
     /// Processes one page of a full report. Blocks.
     pub fn replica_report(&self, request: &ReplicaReportRequest) -> Result<(), RpcError> {
         reports::report_page(&self.leader()?.chunks, request)
+    }
+
+    /// Why a rolling restart must not go on from this datanode yet.
+    pub fn readiness_objection(&self, id: DatanodeId) -> Result<Option<String>, RpcError> {
+        Ok(readiness::objection(&self.leader()?.chunks, id))
+    }
+
+    /// Whether data stays readable and writable without these datanodes.
+    pub async fn assess_stop(
+        &self,
+        stopping: BTreeSet<DatanodeId>,
+    ) -> Result<StopAssessment, RpcError> {
+        stop::assess(&self.leader()?.chunks, stopping).await
+    }
+
+    /// Why writes would begin to fail if the datanode took no more.
+    pub fn risk_of_leaving(&self, id: DatanodeId) -> Result<Option<String>, RpcError> {
+        stop::risk_of_leaving(&self.leader()?.chunks, id)
+    }
+
+    /// Why a datanode without listed replicas is still needed.
+    pub async fn risks_of_forgetting(&self, id: DatanodeId) -> Result<Vec<String>, RpcError> {
+        stop::risks_of_forgetting(&self.leader()?.chunks, id).await
     }
 
     /// Makes a committed change of a datanode's state take effect at once.

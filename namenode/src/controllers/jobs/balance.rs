@@ -251,26 +251,26 @@ impl Balancer {
             return Err(Refusal::NoTarget);
         }
         let origin = registry.get(origin).ok_or(Refusal::NoTarget)?;
-        let others = views.iter().filter(|view| view.datanode != origin.id());
-        let others = Vec::from_iter(others.map(|view| view.condition.place));
         let length = record.held_length();
         let (before, after) = (
             self.origin_fill(origin, 0),
             self.origin_fill(origin, length),
         );
-        let siblings = stripe.and_then(|it| {
-            Some((
-                it.records.stripe.code,
-                it.sites_beside(it.records.stripe.index_of(id)?),
-            ))
-        });
-        let keeps_spread = |it: &Datanode| match &siblings {
-            Some((code, sites)) => registry
-                .topology()
-                .domains
-                .excess(*code, it.site(), sites)
-                .is_zero(),
-            None => it.place().crowding(&others) <= origin.place().crowding(&others),
+        let others = match &stripe {
+            Some(it) => it.sites_beside(it.records.stripe.index_of(id).ok_or(Refusal::NoTarget)?),
+            None => views
+                .iter()
+                .map(|it| it.site())
+                .filter(|it| it.0 != origin.id())
+                .collect(),
+        };
+        let places = Vec::from_iter(others.iter().map(|it| it.1));
+        let current = origin.place().crowding(&places);
+        let keeps_spread = |it: &Datanode| {
+            let (in_rack, on_host) = it.place().crowding(&places);
+            in_rack <= current.0
+                && on_host <= current.1
+                && others.iter().all(|other| other.0 != it.id())
         };
         let is_suitable = |it: &&Datanode| {
             it.class() == origin.class()

@@ -11,10 +11,11 @@ use cairn_protocol::messages::datanode::CopyPiece;
 use tokio::time::Instant;
 
 use super::convert::Conversions;
+use super::headroom::NO_HEADROOM;
 use super::pass::{CHUNKS_MAX, MISSES_MAX, Pass};
 use super::rewrite::{Claims, PIECES_MAX, RETRY_DELAY, Rewrite, copy_piece, live_pieces};
 use super::source::Source;
-use super::{JobError, Jobs};
+use super::{JobError, Jobs, NO_SOURCE};
 use crate::controllers::chunks::Inventory;
 use crate::controllers::chunks::decide::is_sparse;
 use crate::controllers::chunks::examine::rewrite_bytes;
@@ -48,6 +49,9 @@ pub(super) struct Compactor {
     paused_until: Option<Instant>,
     /// The sources of failed jobs.
     claims: Claims,
+    /// Why the last round left a chunk waiting, and why the current one has.
+    pub obstacle: Option<&'static str>,
+    next_obstacle: Option<&'static str>,
 }
 
 impl Compactor {
@@ -78,6 +82,9 @@ impl Compactor {
                 {
                     conversions.nominate(id);
                 }
+                self.next_obstacle = self
+                    .next_obstacle
+                    .or(conversions.with(|queue| queue.obstacle_of(id)));
                 continue;
             }
             let key = (record.replication, record.class);
@@ -92,7 +99,13 @@ impl Compactor {
                 );
             }
             match pass.chunks.with(|inventory, registry| {
-                add(pass, (inventory, registry), (id, record), &mut drafts)
+                add(
+                    pass,
+                    (inventory, registry),
+                    (id, record),
+                    &mut drafts,
+                    &mut self.next_obstacle,
+                )
             }) {
                 Ok(()) => misses = 0,
                 Err(Refusal::NoTarget) => {}
@@ -111,6 +124,7 @@ impl Compactor {
         if misses < MISSES_MAX && queued.len() < CHUNKS_MAX {
             self.cursor = ChunkId(0);
             self.claims.expire(now);
+            self.obstacle = self.next_obstacle.take();
             let is_drained = !std::mem::take(&mut self.has_skipped);
             self.paused_until =
                 is_drained.then_some(now + pass.context.options.compaction_interval);
@@ -164,6 +178,7 @@ fn add(
     (inventory, registry): (&mut Inventory, &Registry),
     (chunk, record): (ChunkId, ChunkRecord),
     drafts: &mut BTreeMap<(u32, i32), Draft>,
+    obstacle: &mut Option<&'static str>,
 ) -> Result<(), Refusal> {
     if !is_sparse(&record) {
         // Apply does not report a chunk that gains live bytes.
@@ -183,17 +198,28 @@ fn add(
     if is_young || inventory.transfers.may_be_filling(chunk, &record) {
         return Err(Refusal::NoTarget);
     }
+    if pass.would_be_held((chunk, &record), false)
+        && !pass.spend(registry, rewrite_bytes(&record).into())
+    {
+        *obstacle = Some(NO_HEADROOM);
+        return Err(Refusal::NoTarget);
+    }
+    let mut note = |refusal: &Refusal| {
+        *obstacle = obstacle.or((*refusal == Refusal::NoTarget).then_some(NO_SOURCE))
+    };
     let views = views(registry, &record);
-    let replicas = pass.sources(
-        registry,
-        views
-            .iter()
-            .filter(|it| it.askable && it.is(Standing::Good)),
-    )?;
+    let replicas = pass
+        .sources(
+            registry,
+            views
+                .iter()
+                .filter(|it| it.askable && it.is(Standing::Good)),
+        )
+        .inspect_err(&mut note)?;
     let key = (record.replication, record.class);
     let mut draft = match drafts.remove(&key) {
         Some(draft) => draft,
-        None => begin(pass, registry, &record)?,
+        None => begin(pass, registry, &record).inspect_err(note)?,
     };
     draft.free_bytes -= record.live_bytes;
     draft

@@ -7,6 +7,7 @@ mod balance;
 mod compact;
 pub(super) mod convert;
 mod encode;
+mod headroom;
 mod pass;
 mod progress;
 mod rebuild;
@@ -35,6 +36,12 @@ pub(super) use progress::JobKind;
 /// Concurrent proposals of all jobs, so that clients' commands find room in the proposer's queue.
 const PROPOSALS_MAX: usize = 256;
 
+const NO_TARGET: &str = "no datanode in service has space on a suitable host and rack; start or add datanodes, or \
+    decommission those that are gone for good";
+const NO_SPACE: &str = "too few datanodes have space for it; `dfs status` shows what fills them";
+const NO_SOURCE: &str =
+    "its data is unavailable, or too few datanodes have space for it (dfs fsck)";
+
 /// Why a job failed.
 #[derive(Debug, thiserror::Error)]
 enum JobError {
@@ -46,6 +53,9 @@ enum JobError {
     /// No replica has some of the bytes.
     #[error("{0}")]
     Unreadable(String),
+    /// Some of the bytes could not be read, and a source that may have them did not respond.
+    #[error("{0}")]
+    SourceAbsent(String),
     #[error("{0}")]
     Other(String),
 }
@@ -78,14 +88,29 @@ impl Jobs {
             JobKind::Compaction => Tally::Sparse,
             JobKind::Balance => return status,
             JobKind::Conversion => {
+                status.obstacle = self
+                    .conversions
+                    .with(|queue| queue.obstacle())
+                    .map(str::to_owned);
                 let backlog = self.conversions.with(|queue| queue.backlog());
                 (status.backlog_chunks, status.backlog_bytes) = (backlog.chunks, backlog.bytes);
                 return status;
             }
         };
-        let backlog = self
-            .chunks
-            .with(|inventory, _| inventory.tracker.total(tally));
+        let total = |tally| {
+            self.chunks
+                .with(|inventory, _| inventory.tracker.total(tally))
+        };
+        let stuck = match kind {
+            JobKind::Repair => total(Tally::StuckRepair).chunks,
+            JobKind::Spread => total(Tally::StuckSpread).chunks,
+            _ => 0,
+        };
+        let backlog = total(tally);
+        status.obstacle = (stuck > 0)
+            .then(|| NO_TARGET.to_owned())
+            .or(status.obstacle)
+            .filter(|_| backlog.chunks > 0);
         (status.backlog_chunks, status.backlog_bytes) = (backlog.chunks, backlog.bytes);
         status
     }

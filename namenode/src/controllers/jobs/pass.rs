@@ -1,5 +1,7 @@
 //! What the planners share during one pass of the scheduler.
 
+use std::cell::Cell;
+
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::common::ReplicaTarget;
 
@@ -29,6 +31,8 @@ pub(super) struct Pass<'a> {
     pub is_blocked: bool,
     /// Some planner stopped before it ran out of work.
     pub has_more: bool,
+    /// What jobs that cost space may still write; measured when the first one asks.
+    pub headroom: Cell<Option<u64>>,
 }
 
 impl Pass<'_> {

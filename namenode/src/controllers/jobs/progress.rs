@@ -97,6 +97,11 @@ impl Progress {
         (status.backlog_chunks, status.backlog_bytes) = (backlog.chunks, backlog.bytes);
     }
 
+    /// For a kind whose obstacle only its planner knows.
+    pub fn set_obstacle(&mut self, kind: JobKind, obstacle: Option<&str>) {
+        self.0.entry(kind).or_default().status.obstacle = obstacle.map(str::to_owned);
+    }
+
     /// The rate of work that began within the window counts from its beginning.
     pub fn status(&mut self, kind: JobKind, now: Instant) -> JobStatus {
         let Counters { status, buckets } = self.0.entry(kind).or_default();

@@ -18,8 +18,7 @@ use crate::controllers::datanodes::datanode::{Datanode, address};
 use crate::controllers::datanodes::layouts::choose_site;
 use crate::controllers::datanodes::placement::{Refusal, Requirements};
 use crate::controllers::datanodes::registry::Registry;
-use crate::redundancy::{Place, Standing};
-use crate::spread::Excess;
+use crate::redundancy::{Excess, Place, Standing};
 use crate::store::stripe::StripeRecords;
 
 /// The stripe leaves its queue unless its datanodes are busy.
@@ -50,10 +49,7 @@ pub(super) fn plan(
         }
         match start(pass, inventory, registry, &view, index, urgency) {
             Err(Refusal::NoTarget) => {
-                is_unplaceable |= urgency < Urgency::Leaving;
-                blocks_decommission |= view.replicas[index]
-                    .iter()
-                    .any(|it| it.condition.is_leaving());
+                (is_unplaceable, blocks_decommission) = (true, view.has_leaving());
             }
             result => {
                 inventory.tracker.update(id, |it| {
@@ -81,11 +77,14 @@ fn start(
 ) -> Result<CopyOrder, Refusal> {
     let stripe = view.records.stripe;
     let fragment = (stripe.fragment(index), &view.records.fragments[index]);
-    let good = view.replicas[index].iter().find(|it| it.is(Standing::Good));
+    let good = view.replicas[index]
+        .iter()
+        .filter(|it| it.is(Standing::Good));
+    let good = good.min_by_key(|it| (it.condition.is_leaving(), view.excess(index, it.site())));
     let current = good.map(|it| view.excess(index, it.site()));
     let is_allowed = |excess: Excess| match current {
         None => true,
-        Some(current) if urgency == Urgency::Spread => excess < current,
+        Some(current) if urgency.is_spread() => excess < current && excess.is_within(current),
         Some(current) => excess.is_within(current),
     };
     let target = choose_target(pass, registry, view, index, is_allowed)?;
@@ -134,7 +133,7 @@ fn choose_target<'a>(
     index: usize,
     is_allowed: impl Fn(Excess) -> bool,
 ) -> Result<&'a Datanode, Refusal> {
-    let (record, code) = (&view.records.fragments[index], view.records.stripe.code);
+    let (record, target) = (&view.records.fragments[index], view.holdings.target);
     let others = view.sites_beside(index);
     // After the loss of a rack, this spares a look at every datanode for every stripe.
     let ideal = |&rack: &usize| {
@@ -150,7 +149,7 @@ fn choose_target<'a>(
     if !topology
         .target_racks
         .iter()
-        .any(|it| is_allowed(topology.domains.excess(code, ideal(it), &others)))
+        .any(|it| is_allowed(target.excess(ideal(it), &others)))
     {
         return Err(Refusal::NoTarget);
     }
@@ -159,7 +158,7 @@ fn choose_target<'a>(
             .targets()
             .filter(|it| space_for_copy(it, record).is_some())
     };
-    let excesses = || eligible().map(|it| topology.domains.excess(code, it.site(), &others));
+    let excesses = || eligible().map(|it| target.excess(it.site(), &others));
     let least = excesses()
         .find(|it| it.is_zero())
         .or_else(|| excesses().filter(|it| is_allowed(*it)).min())
@@ -171,7 +170,7 @@ fn choose_target<'a>(
     };
     let (id, _) = choose_site(
         registry,
-        (code, &others),
+        (target, &others),
         |it| it == least,
         &requirements,
         &mut pass.chunks.term.rng(),

@@ -18,7 +18,7 @@ use super::{JobError, Jobs, rebuild};
 use crate::controllers::chunks::decide::{Action, Urgency};
 use crate::controllers::chunks::tracker::{Amount, CopyStage, Queue};
 use crate::controllers::chunks::view::{
-    ReplicaView, redundancy, space_for_copy, staying_places, views,
+    ReplicaView, holdings, redundancy, space_for_copy, staying_places, views,
 };
 use crate::controllers::chunks::{Inventory, replica_pairs};
 use crate::controllers::datanodes::ReplicaId;
@@ -133,10 +133,12 @@ fn route(
         .filter(|it| it.is(Standing::Good) || (is_damaged && it.is_salvageable()));
     let sources = pass.sources(registry, readable)?;
     let places = staying_places(views);
+    let holdings = holdings(registry.topology().domains.target(record), views);
+    let spreads = holdings.spread_test();
     let requirements = Requirements {
         class: registry.class_for(record),
         free_bytes: &|it| {
-            let helps = urgency != Urgency::Spread || it.place().crowding(&places).0 == 0;
+            let helps = !urgency.is_spread() || spreads(it.place());
             space_for_copy(it, record).filter(|_| helps)
         },
         is_busy: &|it| {
@@ -230,7 +232,9 @@ impl CopyOrder {
             let is_unreadable = matches!(result, Err(JobError::Unreadable(_)));
             inventory.tracker.update(self.tracked(), |entry| {
                 entry.stage = CopyStage::Idle;
-                entry.is_uncopyable |= is_unreadable && self.parent.is_none();
+                // A decoder asks dead datanodes too, so it cannot tell damage from their absence.
+                entry.is_uncopyable |= is_unreadable
+                    || (self.parent.is_some() && matches!(result, Err(JobError::SourceAbsent(_))));
             });
             let (now, delay) = (Instant::now(), jobs.chunks.term.options.retry_after);
             match (&result, self.parent) {

@@ -3,7 +3,8 @@
 //! A datanode holds at most one replica of a chunk, so the bytes move into new chunks. If no
 //! replica has some of them, the rest is found by bisection. The affected files stay behind.
 //!
-//! A stripe that cannot be rebuilt is emptied into replicas, once no file uses its missing parts.
+//! A stripe that cannot be rebuilt is salvaged into replicas in the same way. One that only waits for
+//! dead datanodes stays as it is, unless no file uses its missing parts.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,7 +20,7 @@ use super::rewrite::{
     Claims, PIECES_MAX, Piece, RETRY_DELAY, Rewrite, USES_MAX, copy_piece, live_pieces,
 };
 use super::source::Source;
-use super::{JobError, Jobs};
+use super::{JobError, Jobs, NO_SOURCE};
 use crate::controllers::chunks::stripe::StripeView;
 use crate::controllers::chunks::tracker::{Amount, Queue};
 use crate::controllers::chunks::view::views;
@@ -39,11 +40,14 @@ const EXHAUSTED_DELAY: Duration = Duration::from_secs(6 * 3600);
 pub(super) struct Salvager {
     cursor: ChunkId,
     claims: Claims,
+    /// Why the last pass left a chunk waiting.
+    pub obstacle: Option<&'static str>,
 }
 
 impl Salvager {
     pub fn plan(&mut self, pass: &mut Pass<'_>) -> Result<Vec<Rewrite>, StoreError> {
         self.claims.expire(pass.context.now);
+        self.obstacle = None;
         let (mut jobs, mut misses) = (Vec::new(), 0);
         for id in pass.rotated(Queue::Salvage, self.cursor) {
             self.cursor = ChunkId(id.0 + 1);
@@ -64,6 +68,9 @@ impl Salvager {
                 }
                 Err(refusal) => {
                     pass.is_blocked |= refusal == Refusal::Busy;
+                    self.obstacle = self
+                        .obstacle
+                        .or((refusal == Refusal::NoTarget).then_some(NO_SOURCE));
                     misses += 1;
                 }
             }
@@ -102,10 +109,9 @@ fn source(
         return Ok(replicas.map(|it| Source::replicated(chunk, record, it)));
     };
     let mut is_used = false;
-    for missing in datanodes
-        .with(|registry| StripeView::new(registry, &stripe))
-        .missing_ranges()
-    {
+    let view = datanodes.with(|registry| StripeView::new(registry, &stripe));
+    let awaits_datanodes = !view.may_be_decodable() && !view.is_beyond_repair();
+    for missing in view.missing_ranges().filter(|_| awaits_datanodes) {
         chunk_use::scan(
             pass.reader,
             chunk,
@@ -160,7 +166,10 @@ fn plan_one(pass: &Pass<'_>, registry: &Registry, source: Source) -> Result<Rewr
 /// Counts the chunk as done unless it has pieces left that were not tried.
 pub(super) async fn perform(jobs: &Jobs, rewrite: &Rewrite) -> Result<Amount, JobError> {
     let Source {
-        chunk, ref record, ..
+        chunk,
+        ref record,
+        ref missing,
+        ..
     } = rewrite.sources[0];
     let store = jobs.chunks.term.store();
     let pieces = blocking(move || live_pieces(&store.snapshot(), chunk, PIECES_MAX)).await?;
@@ -168,15 +177,24 @@ pub(super) async fn perform(jobs: &Jobs, rewrite: &Rewrite) -> Result<Amount, Jo
     let mut parts = VecDeque::from([clip(&pieces, 0..record.held_length())]);
     let (mut bytes, mut attempts) = (0, 0);
     while let Some(part) = parts.pop_front().filter(|part| !part.is_empty()) {
-        attempts += 1;
-        let wire = Vec::from_iter(part.iter().map(|it| copy_piece(0, it)));
-        match rewrite.perform(jobs, &wire).await {
-            Ok(written) => bytes += written,
-            Err(JobError::Unreadable(_)) if attempts < ATTEMPTS_MAX => {
-                let store = jobs.chunks.term.store();
-                parts.extend(blocking(move || split(&store.snapshot(), chunk, &part)).await?);
+        let is_missing = missing.iter().any(|it| !clip(&part, it.clone()).is_empty());
+        if !is_missing {
+            attempts += 1;
+            let wire = Vec::from_iter(part.iter().map(|it| copy_piece(0, it)));
+            match rewrite.perform(jobs, &wire).await {
+                Ok(written) => {
+                    bytes += written;
+                    continue;
+                }
+                Err(error) if attempts >= ATTEMPTS_MAX => return Err(error),
+                Err(JobError::Unreadable(_)) => {}
+                Err(JobError::SourceAbsent(_)) if record.stripe.is_some() => {}
+                Err(error) => return Err(error),
             }
-            Err(error) => return Err(error),
+        }
+        if !missing.iter().any(|it| clip(&part, it.clone()) == part) {
+            let store = jobs.chunks.term.store();
+            parts.extend(blocking(move || split(&store.snapshot(), chunk, &part)).await?);
         }
     }
     let is_done = pieces.len() < PIECES_MAX || bytes == 0;

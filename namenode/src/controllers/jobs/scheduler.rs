@@ -91,6 +91,7 @@ struct Scheduler {
     salvager: Salvager,
     compactor: Compactor,
     balancer: Balancer,
+    loans: convert::Loans,
 }
 
 pub(crate) async fn run(jobs: &Jobs) -> Result<Infallible, StoreError> {
@@ -141,26 +142,50 @@ impl Scheduler {
             admission: Admission::Urgent,
             is_blocked: false,
             has_more: false,
+            headroom: None.into(),
         };
         let urgent = self.replicator.plan(pass, Urgency::LastReplica)?;
         planned.extend(urgent.into_iter().map(Job::Repair));
         // A chunk without any intact replica must not wait behind those that have several.
         let salvages = self.salvager.plan(pass)?;
         planned.extend(salvages.into_iter().map(Job::Salvage));
-        for urgency in [Urgency::Degraded, Urgency::Leaving] {
-            let repairs = self.replicator.plan(pass.next_turn(), urgency)?;
-            planned.extend(repairs.into_iter().map(Job::Repair));
+        // A replica that returns makes a move unnecessary.
+        let dead_after = Duration::from_millis(
+            cluster
+                .settings
+                .as_ref()
+                .map_or(0, |it| it.datanode_dead_after_ms),
+        );
+        let may_move = chunks.with(|inventory, registry| {
+            !inventory.deletions.is_adopting() && !registry.awaits_returns(now, dead_after)
+        });
+        use Urgency::{Crowded, Degraded, Leaving, Reduced, Spread};
+        for urgency in [Degraded, Crowded, Reduced, Leaving, Spread] {
+            if may_move || !urgency.is_spread() {
+                let job = if urgency.is_spread() {
+                    Job::Spread
+                } else {
+                    Job::Repair
+                };
+                planned.extend(
+                    self.replicator
+                        .plan(pass.next_turn(), urgency)?
+                        .into_iter()
+                        .map(job),
+                );
+            }
         }
-        let spreads = self.replicator.plan(pass.next_turn(), Urgency::Spread)?;
-        planned.extend(spreads.into_iter().map(Job::Spread));
         let compactions = self.compactor.plan(pass.next_turn(), &jobs.conversions)?;
         planned.extend(compactions.into_iter().map(Job::Compaction));
-        let moves = self.balancer.plan(pass.next_turn())?;
-        planned.extend(moves.into_iter().map(Job::Balance));
-
-        let conversions = convert::plan(pass.next_turn(), &jobs.conversions)?;
+        if may_move {
+            let moves = self.balancer.plan(pass.next_turn())?;
+            planned.extend(moves.into_iter().map(Job::Balance));
+        }
+        let conversions = convert::plan(pass.next_turn(), &jobs.conversions, &mut self.loans)?;
         planned.extend(conversions.into_iter().map(Job::Conversion));
         let mut progress = lock(&jobs.progress);
+        progress.set_obstacle(JobKind::Salvage, self.salvager.obstacle);
+        progress.set_obstacle(JobKind::Compaction, self.compactor.obstacle);
         progress.set_backlog(JobKind::Balance, self.balancer.backlog());
         planned
             .iter()

@@ -1,5 +1,7 @@
 //! The chunks that a rewrite reads. A coded one is read through its data fragments.
 
+use std::ops::Range;
+
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::common::ReplicaTarget;
 use cairn_protocol::messages::datanode::{CopyPiece, CopySource};
@@ -24,6 +26,8 @@ pub(super) struct Source {
     pub record: ChunkRecord,
     /// The most bytes that move.
     pub bytes: u64,
+    /// The ranges that can be neither read nor decoded.
+    pub missing: Vec<Range<u64>>,
     /// Where to read the chunk, or each of its data fragments. No list is empty.
     locations: Vec<Vec<ReplicaTarget>>,
 }
@@ -34,6 +38,7 @@ impl Source {
             chunk,
             bytes: record.live_bytes,
             record,
+            missing: Vec::new(),
             locations: vec![replicas],
         }
     }
@@ -48,7 +53,9 @@ impl Source {
                 .flatten();
             Vec::from_iter(
                 replicas
+                    .clone()
                     .filter(|it| it.is(Standing::Good))
+                    .chain(replicas.filter(|it| it.is_salvageable()))
                     .filter_map(|it| it.target(registry))
                     .take(2),
             )
@@ -60,6 +67,10 @@ impl Source {
             chunk: records.id(),
             bytes: records.parent.live_bytes,
             record: records.parent.clone(),
+            missing: view
+                .missing_ranges()
+                .filter(|_| !view.may_be_decodable())
+                .collect(),
             locations,
         })
     }

@@ -63,6 +63,9 @@ impl<'a> Transfer<'a> {
                 let message = format!("datanode {datanode}: {failure}");
                 return Err(match failure.code.is_about_bytes() {
                     true => JobError::Unreadable(message),
+                    false if failure.code == ErrorCode::Unavailable => {
+                        JobError::SourceAbsent(message)
+                    }
                     false => JobError::Other(message),
                 });
             }

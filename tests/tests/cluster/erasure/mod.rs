@@ -2,9 +2,11 @@
 //! the list of ADR 33.
 
 mod conversion;
+mod margin;
 mod placement;
 mod reads;
 mod repair;
+mod space;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;

@@ -12,7 +12,7 @@ use cairn_tests::harness::ClusterOptions;
 use super::{Archive, MIB, files, options, policy};
 
 /// Each datanode has its own disk in memory.
-fn small_disks(datanodes: usize, capacity: usize) -> ClusterOptions {
+pub(super) fn small_disks(datanodes: usize, capacity: usize) -> ClusterOptions {
     let own_disks = Vec::from_iter((0..8).map(|_| SimDisk::new()));
     own_disks
         .iter()

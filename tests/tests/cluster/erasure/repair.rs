@@ -265,3 +265,41 @@ async fn the_survivors_of_a_lost_stripe_are_protected_again_once_the_lost_files_
     archive.cluster.kill_datanode(last).await;
     archive.check().await;
 }
+
+/// After Ozone's HDDS-9197.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stripe_beyond_repair_is_salvaged_and_fsck_lists_only_the_unreadable_files() {
+    let mut archive = Archive::coded(options(4), "rs-2-1").await;
+    let stripe = archive.only_stripe().await;
+    let first = archive.fragments(stripe).await.unwrap().remove(0);
+    archive.damage(stripe.fragment(2), 10).await;
+    let holder = archive.holder(stripe.fragment(0)).await;
+    archive.cluster.kill_datanode(holder).await;
+    // The files with bytes in the first cell of the first fragment.
+    let cell = &first[..cairn_protocol::stripe::CELL_BYTES as usize];
+    let mut lost = archive.files.clone();
+    lost.retain(|_, bytes| cell.windows(32).any(|it| *it == bytes[..32]));
+    assert_eq!(lost.len(), 2);
+    archive
+        .until(async || {
+            let cursor = vec![cairn_protocol::messages::admin::FsckRequest::PASS_REPLICAS];
+            let mut problems = archive.fs.fsck_page(cursor, 0).await?.problems;
+            problems.retain(|it| it.severe);
+            problems.sort_by_key(|it| it.path.clone());
+            ensure!(
+                problems
+                    .iter()
+                    .map(|it| &it.path[..])
+                    .eq(lost.keys().map(String::as_bytes)),
+                "{problems:?}"
+            );
+            Ok(())
+        })
+        .await;
+    let all = archive.files.clone();
+    archive.files.retain(|path, _| !lost.contains_key(path));
+    archive.check().await;
+    archive.start_datanode(holder).await;
+    archive.files = all;
+    archive.check().await;
+}

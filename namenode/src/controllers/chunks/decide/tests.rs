@@ -2,13 +2,14 @@
 
 use cairn_protocol::ids::{DatanodeId, Incarnation};
 use cairn_protocol::messages::admin::DatanodeAdminState as Admin;
+use cairn_protocol::messages::storage::StorageClass;
 use proptest::prelude::{Just, Strategy, prop, prop_oneof, proptest};
 
 use super::{
     Action, Circumstances, GAIN_BYTES_MIN, Health, ReplicaView, Standing, Urgency, decide,
     is_sparse,
 };
-use crate::redundancy::{Condition, Place};
+use crate::redundancy::{Condition, Domains, Place};
 use crate::store::records::{ChunkRecord, ChunkState};
 
 fn view(id: u64, standing: Standing) -> ReplicaView {
@@ -18,6 +19,7 @@ fn view(id: u64, standing: Standing) -> ReplicaView {
         condition: Condition {
             standing,
             admin: Admin::InService,
+            is_silent: false,
             place: Place {
                 rack: id as usize,
                 host: id as usize,
@@ -29,7 +31,14 @@ fn view(id: u64, standing: Standing) -> ReplicaView {
         short_length: None,
         unreadable: false,
         proven: false,
+        is_readopted: false,
     }
+}
+
+fn domains(rack_count: u64) -> Domains {
+    Domains::of(&Vec::from_iter(
+        (0..rack_count).map(|id| (view(id, Standing::Good).site(), StorageClass::Hdd)),
+    ))
 }
 
 fn record(state: ChunkState) -> ChunkRecord {
@@ -270,6 +279,37 @@ fn the_surplus_replica_in_the_most_crowded_place_goes() {
 }
 
 #[test]
+fn a_leaving_replica_stays_while_it_is_the_only_one_of_a_needed_rack() {
+    let mut replicas = [1, 2, 3, 4].map(|id| view(id, Standing::Good));
+    replicas[0].condition.admin = Admin::Decommissioning;
+    replicas[3].condition.place.rack = 3;
+    for (rack_count, expected) in [(3, Action::Copy(Urgency::Spread)), (2, remove(1))] {
+        let circumstances = Circumstances {
+            domains: domains(rack_count),
+            ..Circumstances::default()
+        };
+        assert_eq!(
+            decide(&record(ChunkState::Sealed), &replicas, circumstances).actions,
+            [expected]
+        );
+    }
+}
+
+#[test]
+fn neither_a_silent_nor_an_unread_returned_replica_justifies_a_removal() {
+    let mut replicas = [1, 2, 3, 4].map(|id| view(id, Standing::Good));
+    replicas[0].is_readopted = true;
+    assert_eq!(
+        actions(ChunkState::Sealed, &replicas),
+        [Action::Verify(DatanodeId(1), Incarnation(10))]
+    );
+    replicas[0].proven = true;
+    assert_eq!(actions(ChunkState::Sealed, &replicas), [remove(4)]);
+    replicas[1].condition.is_silent = true;
+    assert_eq!(actions(ChunkState::Sealed, &replicas), []);
+}
+
+#[test]
 fn dead_chunks_are_left_to_reclaim() {
     let mut dead = record(ChunkState::Sealed);
     dead.live_bytes = 0;
@@ -287,7 +327,7 @@ fn a_misplaced_chunk_gets_a_copy_and_then_loses_a_crowded_replica_whatever_balan
     replicas[1].condition.place.rack = 1;
     let decide = |count: usize, rack_count| {
         let circumstances = Circumstances {
-            rack_count,
+            domains: domains(rack_count),
             origin: Some(DatanodeId(3)),
             ..Circumstances::default()
         };

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use cairn_protocol::messages::admin::DatanodeAdminState::{InService, Maintenance};
 use cairn_protocol::messages::storage::{Layout, StorageClass};
 
 use crate::controllers::datanodes::registry::Registry;
@@ -24,10 +23,7 @@ impl Fleet {
                 .filter(|it| it.class() == StorageClass::Ssd)
                 .map(|it| it.id().0)
                 .collect(),
-            staying_count: registry
-                .iter()
-                .filter(|it| matches!(it.admin_state(), InService | Maintenance))
-                .count(),
+            staying_count: registry.iter().filter(|it| it.is_member()).count(),
         }
     }
 

@@ -16,5 +16,5 @@ mod survey;
 pub(crate) mod usage;
 pub(crate) mod walk;
 
-pub(super) use plan::{Conversion, plan};
+pub(super) use plan::{Conversion, Loans, plan};
 pub(crate) use queue::Conversions;

@@ -1,7 +1,13 @@
 //! Turns ready batches into jobs, within the limits of the scheduler.
+//!
+//! A job that frees space may borrow some of the reserve, so that a full cluster can be coded. One
+//! that costs space, as under a backup, leaves enough to repair a host.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cairn_protocol::ids::{ChunkId, DatanodeId};
-use cairn_protocol::messages::storage::StorageClass;
+use cairn_protocol::messages::storage::{Layout, StorageClass};
 use tokio::time::Instant;
 
 use super::queue::{Batch, Conversions, Deferral};
@@ -29,6 +35,9 @@ pub(in crate::controllers::jobs) struct Conversion {
     batch: Batch,
 }
 
+/// What each datanode has lent from its reserve, and when the originals will have been deleted.
+pub(in crate::controllers::jobs) type Loans = BTreeMap<DatanodeId, (u64, Instant)>;
+
 enum Placement {
     Ready(Rewrite),
     Busy,
@@ -38,7 +47,9 @@ enum Placement {
 pub(in crate::controllers::jobs) fn plan(
     pass: &mut Pass<'_>,
     conversions: &Conversions,
+    loans: &mut Loans,
 ) -> Result<Vec<Conversion>, StoreError> {
+    loans.retain(|_, (_, due)| pass.context.now < *due);
     let (mut jobs, mut misses) = (Vec::new(), 0);
     for _ in 0..conversions.with(|queue| queue.ready.len()) {
         let Some(batch) =
@@ -50,7 +61,7 @@ pub(in crate::controllers::jobs) fn plan(
             conversions.with(|queue| queue.release(&batch));
             continue;
         }
-        match place(pass, &batch)? {
+        match place(pass, &batch, loans)? {
             Placement::Ready(rewrite) => {
                 pass.reserve(&rewrite.reservation());
                 conversions
@@ -70,7 +81,7 @@ pub(in crate::controllers::jobs) fn plan(
     Ok(jobs)
 }
 
-fn place(pass: &Pass<'_>, batch: &Batch) -> Result<Placement, StoreError> {
+fn place(pass: &Pass<'_>, batch: &Batch, loans: &mut Loans) -> Result<Placement, StoreError> {
     let mut sources = Vec::new();
     for &(chunk, bytes) in &batch.sources {
         match locate(pass, chunk)? {
@@ -87,11 +98,38 @@ fn place(pass: &Pass<'_>, batch: &Batch) -> Result<Placement, StoreError> {
         replication,
     } = batch.target;
     let is_compaction = sources.iter().all(|it| it.record.layout() == layout);
-    let targets = match pass
-        .chunks
-        .datanodes
-        .with(|registry| choose_targets(pass, registry, batch, is_compaction))
-    {
+    let written = batch.target.stored_bytes(batch.bytes());
+    let freed: u64 = sources.iter().map(|it| freed_bytes(pass, it, layout)).sum();
+    let cluster = pass.context.cluster;
+    let (settings, has_trash) = (
+        cluster.settings.clone().unwrap_or_default(),
+        cluster.trash_bytes > 0,
+    );
+    let own = |it: &Datanode| match is_compaction && freed > written {
+        true => it.space().free_for_compaction(),
+        false => it
+            .space()
+            .free_for_conversion(settings.chunk_size, has_trash),
+    };
+    let with_loan = |it: &Datanode| {
+        let lent = loans.get(&it.id()).map_or(0, |it| it.0);
+        let loan = it
+            .space()
+            .conversion_loan(settings.chunk_size, has_trash)
+            .saturating_sub(lent);
+        it.space().free_for_compaction().min(own(it) + loan)
+    };
+    let mut borrows = false;
+    let targets = pass.chunks.datanodes.with(|registry| {
+        let targets = choose_targets(pass, registry, batch, &own);
+        borrows = targets == Err(Refusal::NoTarget) && freed > written;
+        if borrows {
+            choose_targets(pass, registry, batch, &with_loan)
+        } else {
+            targets
+        }
+    });
+    let targets = match targets {
         Ok(targets) => targets,
         Err(Refusal::Busy) => return Ok(Placement::Busy),
         Err(Refusal::NoTarget) => return Ok(Placement::Deferred(Deferral::NoSpace)),
@@ -102,12 +140,41 @@ fn place(pass: &Pass<'_>, batch: &Batch) -> Result<Placement, StoreError> {
         targets,
         sources,
     };
-    let is_busy = rewrite.reservation().keys().any(|link| pass.is_busy(*link));
-    Ok(if is_busy {
-        Placement::Busy
-    } else {
-        Placement::Ready(rewrite)
-    })
+    if rewrite.reservation().keys().any(|link| pass.is_busy(*link)) {
+        return Ok(Placement::Busy);
+    }
+    // The sums are rounded for each source.
+    let costs_space = written > freed + batch.sources.len() as u64;
+    if costs_space
+        && !pass
+            .chunks
+            .datanodes
+            .with(|registry| pass.spend(registry, written))
+    {
+        return Ok(Placement::Deferred(Deferral::NoHeadroom));
+    }
+    let due = pass.context.now
+        + Duration::from_millis(settings.reclaim_grace_ms)
+        + pass.context.options.retry_after;
+    for id in rewrite.targets.iter().filter(|_| borrows) {
+        loans.entry(*id).or_insert((0, due)).0 += target_bytes(layout, batch.bytes());
+    }
+    Ok(Placement::Ready(rewrite))
+}
+
+/// The space that moving a source's bytes returns after the grace period.
+fn freed_bytes(pass: &Pass<'_>, source: &Source, layout: Layout) -> u64 {
+    let Source {
+        chunk,
+        record,
+        bytes,
+        ..
+    } = source;
+    match pass.would_be_held((*chunk, record), record.layout() != layout) {
+        true => 0,
+        false if *bytes >= record.live_bytes => record.stored_bytes(record.length),
+        false => record.stored_bytes(*bytes),
+    }
 }
 
 fn locate(pass: &Pass<'_>, id: ChunkId) -> Result<Result<Source, Refusal>, StoreError> {
@@ -134,7 +201,7 @@ fn choose_targets(
     pass: &Pass<'_>,
     registry: &Registry,
     batch: &Batch,
-    is_compaction: bool,
+    free: &dyn Fn(&Datanode) -> u64,
 ) -> Result<Vec<DatanodeId>, Refusal> {
     let (
         Target {
@@ -145,12 +212,6 @@ fn choose_targets(
     ) = (batch.target, pass.context.cluster);
     let settings = cluster.settings.clone().unwrap_or_default();
     let bytes = target_bytes(layout, batch.bytes());
-    let free = |it: &Datanode| match is_compaction {
-        true => it.space().free_for_copy(),
-        false => it
-            .space()
-            .free_for_conversion(settings.chunk_size, cluster.trash_bytes > 0),
-    };
     let has_class = |it: &Datanode| layout.class().admits(it.class());
     let requirements = Requirements {
         class: if layout.class() == StorageClass::Any {

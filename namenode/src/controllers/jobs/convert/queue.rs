@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 use super::survey::Target;
 use crate::controllers::chunks::tracker::Amount;
+use crate::controllers::jobs::NO_SPACE;
+use crate::controllers::jobs::headroom::NO_HEADROOM;
 use crate::controllers::jobs::rewrite::Claims;
 use crate::controllers::term::lock;
 
@@ -20,8 +22,30 @@ pub(super) enum Deferral {
     Shared,
     TooSmall,
     NoSpace,
+    NoHeadroom,
+    NoDatanodes,
     Unreadable,
     Failed,
+}
+
+impl Deferral {
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Shared => {
+                "files with another policy share these bytes, or fill most of their chunk"
+            }
+            Self::TooSmall => "too little data for a stripe",
+            Self::NoSpace => NO_SPACE,
+            Self::NoHeadroom => NO_HEADROOM,
+            Self::NoDatanodes => "too few datanodes, hosts or racks are in service for its policy",
+            Self::Unreadable => "its chunk cannot be read (dfs fsck)",
+            Self::Failed => "the last attempt failed, and will be repeated",
+        }
+    }
+
+    fn obstacle(self) -> Option<&'static str> {
+        (!matches!(self, Self::Shared | Self::TooSmall | Self::Failed)).then(|| self.reason())
+    }
 }
 
 /// The content of one new chunk.
@@ -67,6 +91,20 @@ impl Queue {
             chunks,
             bytes: chunks * (self.surveyed.bytes / self.surveyed.chunks.max(1)),
         }
+    }
+
+    /// Why some of the backlog cannot proceed.
+    pub fn obstacle(&self) -> Option<&'static str> {
+        let mut deferred = self.deferred.iter();
+        deferred.find_map(|(deferral, chunks)| {
+            deferral
+                .obstacle()
+                .filter(|_| !chunks.is_disjoint(&self.wanted))
+        })
+    }
+
+    pub fn obstacle_of(&self, chunk: ChunkId) -> Option<&'static str> {
+        self.deferral(chunk)?.obstacle()
     }
 
     pub(super) fn deferral(&self, chunk: ChunkId) -> Option<Deferral> {

@@ -46,11 +46,14 @@ impl Target {
         }
     }
 
-    /// Among files that share bytes, the tolerance decides first. Then replication wins, then the
-    /// larger M, then the smaller K.
-    fn priority(&self) -> impl Ord + use<> {
+    /// Among files that share bytes, the tolerance decides first. Coded bytes then keep their layout,
+    /// or at least stay coded. Otherwise replication wins, then the larger M, then the smaller K.
+    fn priority(&self, actual: Layout) -> impl Ord + use<> {
         let Layout { code, class, .. } = self.layout;
         (
+            actual
+                .code
+                .map(|_| (self.tolerance(), self.layout.admits(actual), code.is_some())),
             self.tolerance().min(TOLERANCE_KEPT),
             code.is_none(),
             code.map(|it| (it.parity, Reverse(it.data))),
@@ -161,7 +164,7 @@ impl<'a, R: Read> Surveyor<'a, R> {
             winner = winner
                 .into_iter()
                 .chain(wanted)
-                .max_by_key(Target::priority);
+                .max_by_key(|it| it.priority(actual));
             Ok(true)
         })?;
         survey.add(run, winner, actual, has_abstention);

@@ -66,14 +66,18 @@ pub(crate) fn summarize(
         } else {
             explain_chunk(jobs, &cluster, (id, &record), after_ms)
         };
-        *sums.entry((layout, wanted, state, reason)).or_default() += bytes;
+        let sum = sums
+            .entry((layout, wanted, state, reason))
+            .or_insert((0, 0));
+        *sum = (sum.0 + bytes, sum.1 + record.stored_bytes(bytes));
     }
     let usage = sums
         .into_iter()
-        .map(|((layout, wanted, state, reason), bytes)| {
+        .map(|((layout, wanted, state, reason), (bytes, stored_bytes))| {
             let mut usage = StorageUsage::default();
             (usage.layout, usage.wanted, usage.reason, usage.bytes) =
                 (layout, wanted, reason, bytes);
+            usage.stored_bytes = stored_bytes;
             usage.set_state(state);
             usage
         });
@@ -122,17 +126,11 @@ fn explain_chunk(
             (Pending, "a client is still writing to its chunk")
         }
         None => (Pending, "queued"),
-        Some(Deferral::Shared) => (
-            Skipped,
-            "files with another policy share these bytes, or fill most of their chunk",
-        ),
-        Some(Deferral::TooSmall) => (Skipped, "too little data for a stripe"),
-        Some(Deferral::NoSpace) => (
-            Pending,
-            "too few datanodes have space for it; `dfs status` shows what fills them",
-        ),
-        Some(Deferral::Unreadable) => (Blocked, "its chunk cannot be read (dfs fsck)"),
-        Some(Deferral::Failed) => (Pending, "the last attempt failed, and will be repeated"),
+        Some(it @ (Deferral::Shared | Deferral::TooSmall)) => (Skipped, it.reason()),
+        Some(it @ Deferral::Unreadable) => (Blocked, it.reason()),
+        // The caller has found that the layout can be placed by now.
+        Some(Deferral::NoDatanodes) => (Pending, "queued"),
+        Some(it) => (Pending, it.reason()),
     };
     (state, reason.to_owned())
 }

@@ -265,6 +265,9 @@ impl Walk<'_> {
             )
         });
         let Some((&target, selection)) = largest else {
+            if !survey.moves.is_empty() {
+                conversions.with(|queue| queue.defer(chunk, Some(Deferral::NoDatanodes)));
+            }
             return;
         };
         if health == Health::Unavailable {
@@ -353,7 +356,10 @@ impl Walk<'_> {
     fn submit(&self, batch: Batch) {
         self.jobs.conversions.with(|queue| {
             for &(chunk, _) in &batch.sources {
-                if queue.deferral(chunk) == Some(Deferral::TooSmall) {
+                if matches!(
+                    queue.deferral(chunk),
+                    Some(Deferral::TooSmall | Deferral::NoDatanodes)
+                ) {
                     queue.defer(chunk, None);
                 }
             }

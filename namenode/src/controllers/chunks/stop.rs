@@ -1,0 +1,214 @@
+//! Whether datanodes may stop: all data must stay readable, and writes must find datanodes.
+//!
+//! Datanodes in maintenance count as stopped, and so do those that fail a probe, because the
+//! operator may have stopped one a moment ago.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_daemon::blocking;
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::{ChunkId, DatanodeId};
+use cairn_protocol::messages::admin::DatanodeAdminState;
+use cairn_protocol::messages::margin::StopAssessment;
+use cairn_protocol::rpc::RpcError;
+use futures::future::join_all;
+use roaring::RoaringTreemap;
+use tokio::time::Instant;
+
+use super::examine::Context;
+use super::margins::is_present;
+use super::{Chunks, Inventory, allocate};
+use crate::controllers::datanodes::datanode::Datanode;
+use crate::controllers::datanodes::registry::Registry;
+use crate::controllers::term::internal;
+use crate::redundancy::Holdings;
+use crate::store::{Read, StoreError, chunk, replica, stripe};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) async fn assess(
+    chunks: &Arc<Chunks>,
+    stopping: BTreeSet<DatanodeId>,
+) -> Result<StopAssessment, RpcError> {
+    let unknown = chunks
+        .datanodes
+        .with(|registry| stopping.iter().find(|id| registry.get(**id).is_none()));
+    if let Some(id) = unknown {
+        return Err(RpcError::new(ErrorCode::NotFound, format!("datanode {id}")));
+    }
+    let is_learning = chunks.with(|inventory, registry| {
+        !inventory.margins.is_complete()
+            || inventory.deletions.is_adopting()
+            || registry.awaits_reports()
+    });
+    let mut down = unavailable(chunks).await;
+    down.extend(stopping);
+    let chunks = chunks.clone();
+    let assessment = blocking(move || {
+        let mut assessment = check_reads(&chunks, &down).map_err(internal)?;
+        assessment
+            .risks
+            .extend(allocate::write_risk(&chunks, down)?);
+        chunks.term.check().map(|()| assessment)
+    })
+    .await?;
+    if is_learning && !assessment.risks.is_empty() {
+        return Err(RpcError::new(
+            ErrorCode::Unavailable,
+            "datanodes are still reporting their replicas",
+        ));
+    }
+    Ok(assessment)
+}
+
+pub(crate) fn risk_of_leaving(chunks: &Chunks, id: DatanodeId) -> Result<Option<String>, RpcError> {
+    match allocate::write_risk(chunks, BTreeSet::new())? {
+        None => allocate::write_risk(chunks, [id].into()),
+        Some(_) => Ok(None),
+    }
+}
+
+/// A forgotten datanode cannot return with the replicas that were replaced during its absence.
+pub(crate) async fn risks_of_forgetting(
+    chunks: &Arc<Chunks>,
+    id: DatanodeId,
+) -> Result<Vec<String>, RpcError> {
+    let mut risks = Vec::from_iter(risk_of_leaving(chunks, id)?);
+    if chunks
+        .datanodes
+        .with(|registry| registry.get(id).is_some_and(Datanode::is_member))
+    {
+        let (down, chunks) = (unavailable(chunks).await, chunks.clone());
+        let reads = blocking(move || check_reads(&chunks, &down))
+            .await
+            .map_err(internal)?;
+        risks.extend(
+            reads
+                .risks
+                .iter()
+                .map(|it| format!("its disks may still have needed replicas, and {it}")),
+        );
+    }
+    Ok(risks)
+}
+
+/// The datanodes that cannot be counted on.
+async fn unavailable(chunks: &Chunks) -> BTreeSet<DatanodeId> {
+    let (datanodes, start) = (&chunks.datanodes, Instant::now());
+    let is_serving = |it: &Datanode| {
+        it.is_confirmed(start) && it.admin_state() != DatanodeAdminState::Maintenance
+    };
+    let all = datanodes
+        .with(|registry| Vec::from_iter(registry.iter().map(|it| (it.id(), is_serving(it)))));
+    let probes = all.into_iter().map(|(id, is_serving)| async move {
+        let responds = is_serving
+            && datanodes
+                .instruct(id, Vec::new(), PROBE_TIMEOUT)
+                .await
+                .is_ok();
+        (!responds).then_some(id)
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Stops at the first chunk that would be unreadable. Blocks.
+fn check_reads(chunks: &Chunks, down: &BTreeSet<DatanodeId>) -> Result<StopAssessment, StoreError> {
+    let (mut suspects, scanned) =
+        chunks.with(|inventory, registry| inventory.suspects(registry, down));
+    let store = chunks.term.store();
+    for datanode in scanned {
+        replica::scan(&store.snapshot(), datanode, ChunkId(0), &mut |id| {
+            suspects.insert(id.0);
+            Ok(true)
+        })?;
+    }
+    let (cluster, mut assessment) = (chunks.term.cluster()?, StopAssessment::default());
+    let context = Context::new(&chunks.term, &cluster);
+    for id in suspects {
+        assessment.chunks_checked += 1;
+        if let Some(risk) = read_risk(chunks, &store.snapshot(), &context, ChunkId(id), down)? {
+            assessment.risks.push(risk);
+            break;
+        }
+    }
+    Ok(assessment)
+}
+
+fn read_risk(
+    chunks: &Chunks,
+    reader: &impl Read,
+    context: &Context<'_>,
+    id: ChunkId,
+    down: &BTreeSet<DatanodeId>,
+) -> Result<Option<String>, StoreError> {
+    let record = chunk::get(reader, id)?.unwrap_or_default();
+    let stripe = stripe::of(reader, &record)?;
+    let (id, used, pieces) = match &stripe {
+        Some(it) => (it.id(), &it.parent, &it.fragments[..]),
+        None => (id, &record, std::slice::from_ref(&record)),
+    };
+    let (holdings, margin) = chunks.datanodes.with(|registry| {
+        let target = registry.topology().domains.target(used);
+        let holdings = Holdings::of(target, pieces, |it| registry.condition(it));
+        let margin = holdings.margin_of(|it| {
+            !down.contains(&it.datanode) && is_present(registry, context, used, it)
+        });
+        (holdings, margin)
+    });
+    if used.live_bytes == 0 || margin.is_some() {
+        return Ok(None);
+    }
+    if holdings.margin().is_none() {
+        return Ok(Some(format!(
+            "data is unreadable already, such as chunk {id} (dfs fsck)"
+        )));
+    }
+    let holders = BTreeSet::from_iter(holdings.replicas.iter().map(|it| it.datanode));
+    let absent = Vec::from_iter(holders.intersection(down).map(DatanodeId::to_string));
+    let (plural, absent) = (if absent.len() == 1 { "" } else { "s" }, absent.join(", "));
+    let lack = match used.stripe {
+        Some(it) => format!(
+            "in {} would have fewer than {} fragments",
+            it.code, it.code.data
+        ),
+        None => format!(
+            "with replication {} would have no replica",
+            used.replication
+        ),
+    };
+    Ok(Some(format!(
+        "data would be unreadable: without datanode{plural} {absent}, chunk {id} {lack}"
+    )))
+}
+
+impl Inventory {
+    /// The chunks to check, and the datanodes whose chunks are to be checked too. These are either
+    /// all chunks with too low a margin, or all on the datanodes that are down, whichever are fewer.
+    fn suspects(
+        &self,
+        registry: &Registry,
+        down: &BTreeSet<DatanodeId>,
+    ) -> (RoaringTreemap, Vec<DatanodeId>) {
+        let lost = down.iter().filter_map(|id| registry.get(*id));
+        let lost = Vec::from_iter(lost.filter(|it| self.counts_on(registry, it)));
+        let sites = Vec::from_iter(lost.iter().map(|it| it.site()));
+        let (vulnerable, pending) = (
+            Vec::from_iter(self.margins.vulnerable_to(&sites)),
+            self.agenda.pending(),
+        );
+        let count = pending.len() + vulnerable.iter().map(|it| it.len()).sum::<u64>();
+        let is_current = self.margins.is_complete() && !registry.has_events();
+        if is_current && count < lost.iter().map(|it| it.record().replica_count).sum() {
+            return (
+                vulnerable.into_iter().fold(pending, |all, it| all | it),
+                Vec::new(),
+            );
+        }
+        (
+            self.margins.unreadable(),
+            lost.iter().map(|it| it.id()).collect(),
+        )
+    }
+}

@@ -1,0 +1,114 @@
+//! Changes the states of datanodes, unless that puts data or writes at risk.
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::extension::Extended;
+use cairn_protocol::ids::DatanodeId;
+use cairn_protocol::messages::admin::{AdminReply, DatanodeAdminState, SetDatanodeStateRequest};
+use cairn_protocol::messages::margin::{
+    AdminReplyExtension, OkToStopRequest, SetDatanodeStateRequestExtension, StopAssessment,
+};
+use cairn_protocol::rpc::{Reply, Request, RpcError};
+
+use super::principal::Principal;
+use super::{NamenodeService, internal};
+use crate::namespace::command::{CommandKind, ForgetDatanode, SetDatanodeState};
+use crate::store::datanode;
+
+impl NamenodeService {
+    pub(super) async fn ok_to_stop(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let OkToStopRequest {
+            caller, datanodes, ..
+        } = request.decode()?;
+        self.require_superuser(principal, caller, "check whether datanodes may stop")
+            .await?;
+        Ok(Reply::new(&self.assess_stop(&datanodes).await?))
+    }
+
+    async fn assess_stop(&self, datanodes: &[u64]) -> Result<StopAssessment, RpcError> {
+        self.group.require_leader()?;
+        self.group.linearize().await?;
+        self.controllers
+            .datanode_states_changed()
+            .map_err(internal)?;
+        self.settled_datanodes()?;
+        self.controllers
+            .assess_stop(datanodes.iter().copied().map(DatanodeId).collect())
+            .await
+    }
+
+    pub(super) async fn set_datanode_state(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let request: Extended<SetDatanodeStateRequest, SetDatanodeStateRequestExtension> =
+            request.decode()?;
+        let SetDatanodeStateRequest {
+            datanode,
+            state,
+            forget,
+            ..
+        } = request.base;
+        self.require_superuser(
+            principal,
+            request.base.caller.clone(),
+            "change a datanode's state",
+        )
+        .await?;
+        self.group.require_leader()?;
+        let _turn = self.changing_datanodes.lock().await;
+        let mut reply = Extended::new(AdminReply {}, AdminReplyExtension::default());
+        reply.extension.risks = match self.risks_of(&request.base).await {
+            Err(error) if request.extension.force && error.code() == ErrorCode::Unavailable => {
+                vec![format!("the risk is unknown: {}", error.failure.message)]
+            }
+            risks => risks?,
+        };
+        let risks = reply.extension.risks.join("; ");
+        if !risks.is_empty() {
+            if !request.extension.force {
+                let message = format!(
+                    "{risks}. Bring other datanodes back, wait for the repair (dfs status), or accept that with --force"
+                );
+                return Err(RpcError::new(ErrorCode::PreconditionFailed, message));
+            }
+            tracing::warn!(datanode, risks, "forcing a change of a datanode's state");
+        }
+        let command = match forget {
+            true => CommandKind::ForgetDatanode(ForgetDatanode { datanode }),
+            false => CommandKind::SetDatanodeState(SetDatanodeState { datanode, state }),
+        };
+        self.commit(command).await?;
+        self.controllers
+            .datanode_states_changed()
+            .map_err(internal)?;
+        Ok(Reply::new(&reply))
+    }
+
+    /// Apply refuses an unknown datanode, and to forget one that has listed replicas.
+    async fn risks_of(&self, request: &SetDatanodeStateRequest) -> Result<Vec<String>, RpcError> {
+        use DatanodeAdminState::{Decommissioned, Decommissioning, InService, Maintenance};
+        let (id, store) = (DatanodeId(request.datanode), self.group.state().store());
+        let Some(record) = datanode::get(&store.snapshot(), id).map_err(internal)? else {
+            return Ok(Vec::new());
+        };
+        if request.forget {
+            let is_decided = record.replica_count > 0 || record.state == Decommissioned as i32;
+            if is_decided {
+                return Ok(Vec::new());
+            }
+            self.settled_datanodes()?;
+            return self.controllers.risks_of_forgetting(id).await;
+        }
+        match request.state() {
+            InService => Ok(Vec::new()),
+            // Its replicas stay until they are copied, but it takes no more writes.
+            Decommissioning => self.controllers.risk_of_leaving(id).map(Vec::from_iter),
+            Maintenance | Decommissioned => Ok(self.assess_stop(&[id.0]).await?.risks),
+        }
+    }
+}
