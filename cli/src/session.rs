@@ -329,7 +329,10 @@ pub(crate) fn about_member(kind: &str, id: u64, error: &Error) -> String {
                 format!("no such id; see `dfs {kind} list`")
             }
             // What these would add is of files.
-            ErrorCode::NotFound | ErrorCode::NotEmpty | ErrorCode::InvalidArgument
+            ErrorCode::NotFound
+            | ErrorCode::NotEmpty
+            | ErrorCode::InvalidArgument
+            | ErrorCode::PreconditionFailed
                 if !failure.message.is_empty() =>
             {
                 failure.message.clone()

@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: "{{ $value }} chunks have lost bytes"
           description: "dfs fsck names the files; restore them from another copy."
+      - alert: CairnDataAtRisk
+        expr: max(dfs_namenode_cluster_chunks_at_risk) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} chunks would not survive the loss of one more datanode, host or rack"
+          description: "Stop no datanode, and start the dead ones. dfs status says what the data survives, and what the repair waits for."
       - alert: CairnDoesNotAnswer
         expr: max(dfs_namenode_cluster_answers) == 0 or absent(dfs_namenode_cluster_answers)
         for: 1m
@@ -52,8 +59,8 @@ groups:
         for: 1h
         labels: {severity: warn}
         annotations:
-          summary: "{{ $value }} chunks have their replicas in too few racks"
-          description: "dfs status shows the time left. Raise background_bandwidth (dfs admin settings), or add space to the other racks."
+          summary: "{{ $value }} chunks have their replicas in too few racks or hosts"
+          description: "dfs status shows the time left. Raise background_bandwidth (dfs admin settings), or add space to the other racks and hosts."
       - alert: CairnStripesMisplaced
         expr: max(dfs_namenode_cluster_stripes_misplaced) > 0
         for: 1h

@@ -11,6 +11,7 @@ import { duration, el, facts, setText, size, table } from "./elements.js";
  * @property {number} failed
  * @property {number} bytes_per_second
  * @property {number | null} seconds_left
+ * @property {string | null} obstacle
  */
 /**
  * @typedef {object} Background
@@ -66,7 +67,9 @@ export function backgroundSection() {
     summary.set("Bandwidth per datanode", `${size(background.bandwidth)}/s`);
     coded.hidden = !background.storage.stripes;
     for (const [name, of] of Object.entries(CODING)) coding.set(name, of(background.storage));
-    setText(note, background.scanning ? "The leader is still scanning chunks: counts may be too low." : "");
+    const notes = background.jobs.filter((job) => job.obstacle).map((job) => `The ${job.kind} job waits: ${job.obstacle}.`);
+    if (background.scanning) notes.push("The leader is still scanning chunks: counts may be too low.");
+    setText(note, notes.join(" "));
   }
 
   return { node, show };

@@ -14,14 +14,16 @@ const DATANODES_SHOWN = 50;
 
 export function safetyLine(section, overview) {
   const { level, text, since_ms, since_seen, repair } = overview.safety;
-  const lines = [el("p", { class: "line" }, text)];
+  const [headline, ...details] = text.split(/(?<=\.) (?=[A-Z0-9`])/);
+  const lines = [el("p", { class: "line" }, headline)];
   if (level !== "safe") {
     const since = since_seen ? `Since ${time(since_ms)}.` : `Since before ${time(since_ms)}, when this gateway started monitoring.`;
     let next = repair.text;
     if (repair.seconds_left !== null) next += ` About ${duration(Math.max(1, repair.seconds_left))} to go.`;
     else if (repair.state === "running") next += " There is no time estimate yet.";
-    lines.push(el("p", {}, `${since} ${next}`));
+    details.push(`${since} ${next}`);
   }
+  if (details.length) lines.push(el("ul", {}, ...details.map((detail) => el("li", {}, detail))));
   const print = lines.map((line) => line.textContent).join("\n");
   // Said once, not every two seconds.
   if (section.dataset.print === print && section.dataset.level === level) return;
@@ -105,7 +107,7 @@ const SOFTWARE = [
 ];
 
 const NAMENODES = [
-  { title: "Address", kind: "name", of: (node) => node.address },
+  { title: "Address", kind: "name address", of: (node) => node.address },
   { title: "Role", of: (node) => (node.reachable || node.role === "learner" ? node.role : "–") },
   { title: "State", of: namenodeWord, state: namenodeState },
   { title: "Lag", kind: "number", of: lag },
@@ -115,7 +117,7 @@ const NAMENODES = [
 
 const DATANODES = [
   { title: "Id", kind: "number", of: (node) => String(node.id) },
-  { title: "Address", kind: "name", of: (node) => node.address },
+  { title: "Address", kind: "name address", of: (node) => node.address },
   { title: "State", of: (node) => (node.ahead ? `${node.state}, ahead of the metadata` : node.state), state: datanodeState },
   { title: "Heartbeat", of: heard },
   { title: "Used", kind: "number", of: (node) => spaceOf(node, node.used_bytes) },

@@ -1,5 +1,7 @@
 //! `dfs datanode`: runs a datanode, or administers those of a cluster.
 
+mod ok_to_stop;
+
 use std::io::Write;
 
 use cairn_client::status;
@@ -39,10 +41,14 @@ enum DatanodeCommand {
         #[arg(long)]
         json: bool,
     },
+    OkToStop(ok_to_stop::OkToStop),
     /// Copy a datanode's replicas to other datanodes so that it can be removed permanently.
     ///
     /// `dfs datanode list` shows when decommissioning is complete, or what it is waiting for.
     Decommission {
+        /// Proceed even if that puts data or writes at risk, and print the risk.
+        #[arg(long)]
+        force: bool,
         /// Datanode IDs, as shown by `dfs datanode list`.
         #[arg(required = true, value_parser = datanode_number)]
         ids: Vec<u64>,
@@ -55,13 +61,21 @@ enum DatanodeCommand {
     },
     /// Mark a datanode as down for planned maintenance; its replicas are not re-replicated
     /// meanwhile.
+    ///
+    /// Each datanode must pass the check of `dfs datanode ok-to-stop`.
     Maintenance {
+        /// Proceed even if that puts data or writes at risk, and print the risk.
+        #[arg(long)]
+        force: bool,
         /// Datanode IDs, as shown by `dfs datanode list`.
         #[arg(required = true, value_parser = datanode_number)]
         ids: Vec<u64>,
     },
     /// Remove a dead or decommissioned datanode from the cluster's records.
     Forget {
+        /// Proceed even if that puts data or writes at risk, and print the risk.
+        #[arg(long)]
+        force: bool,
         /// Datanode IDs, as shown by `dfs datanode list`.
         #[arg(required = true, value_parser = datanode_number)]
         ids: Vec<u64>,
@@ -90,26 +104,41 @@ impl Datanode {
 
 impl DatanodeCommand {
     async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let (ids, state, done) = match self {
+        let (ids, force, state, done) = match self {
             Self::List { json } => return list(session, json).await,
-            Self::Decommission { ids } => (
+            Self::OkToStop(check) => return check.run(session).await,
+            Self::Decommission { ids, force } => (
                 ids,
+                force,
                 Some(DatanodeAdminState::Decommissioning),
                 "is being decommissioned",
             ),
-            Self::Recommission { ids } => {
-                (ids, Some(DatanodeAdminState::InService), "is in service")
-            }
-            Self::Maintenance { ids } => (
+            Self::Recommission { ids } => (
                 ids,
+                false,
+                Some(DatanodeAdminState::InService),
+                "is in service",
+            ),
+            Self::Maintenance { ids, force } => (
+                ids,
+                force,
                 Some(DatanodeAdminState::Maintenance),
                 "is in maintenance",
             ),
-            Self::Forget { ids } => (ids, None, "is forgotten"),
+            Self::Forget { ids, force } => (ids, force, None, "is forgotten"),
         };
         let mut leaving = Vec::new();
         for id in ids {
             let changed = match state {
+                _ if force => session
+                    .fs
+                    .force_datanode_state(DatanodeId(id), state)
+                    .await
+                    .map(|risks| {
+                        risks.iter().for_each(|risk| {
+                            complain(format_args!("datanode {id}: warning: {risk}"))
+                        });
+                    }),
                 Some(state) => session.fs.set_datanode_state(DatanodeId(id), state).await,
                 None => session.fs.forget_datanode(DatanodeId(id)).await,
             };

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 
+use cairn_client::FileSystem;
 use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::snapshot::export_inode;
@@ -72,8 +73,16 @@ impl Stat {
             let Some(attributes) = session.check(found) else {
                 continue;
             };
+            let codes = match format.is_none()
+                && kind(&attributes) == InodeKind::File
+                && attributes.size > 0
+            {
+                true => coded_layouts(&session.fs, &path).await,
+                false => None,
+            };
             if self.json {
-                let object = json_attributes("path", &path, &attributes);
+                let mut object = json_attributes("path", &path, &attributes);
+                object.extend(codes.map(|it| ("stored_as".to_owned(), it.into())));
                 json.element(&mut session.out, &Value::Object(object))?;
                 continue;
             }
@@ -86,12 +95,26 @@ impl Stat {
                 }
                 None => print(&mut session.out, &path, &attributes, &filler)?,
             }
+            if let Some(codes) = codes {
+                writeln!(session.out, "Stored: {}", codes.join(", "))?;
+            }
         }
         if self.json {
             json.end(&mut session.out)?;
         }
         Ok(())
     }
+}
+
+/// The layouts of a file, if any is coded. Snapshots and older leaders do not report them.
+async fn coded_layouts(fs: &FileSystem, path: &[u8]) -> Option<Vec<String>> {
+    let usage = fs.storage_usage(path).await.ok()?;
+    let mut layouts = Vec::from_iter(usage.iter().map(|it| it.layout.to_string()));
+    layouts.dedup();
+    usage
+        .iter()
+        .any(|it| it.layout.code.is_some())
+        .then_some(layouts)
 }
 
 fn print(

@@ -112,7 +112,11 @@ fn print(
         counted(status.session_count, "client", "clients")
     )?;
     print_counts(out, &status.counts, space)?;
-    maintenance::print(out, status)?;
+    maintenance::print(
+        out,
+        status,
+        background.map_or(0, |it| it.storage.reclaimed_ms),
+    )?;
     if let Some(background) = background {
         storage::print_stripes(out, &background.storage)?;
         background::print(out, background)?;

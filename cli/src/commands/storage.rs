@@ -1,5 +1,6 @@
 //! `dfs storage`: erasure coding and storage classes.
 
+mod policies;
 mod status;
 
 use std::ffi::OsString;
@@ -37,6 +38,9 @@ enum StorageCommand {
         /// Move the data to datanodes of this class: ssd or hdd.
         #[arg(long, value_parser = |text: &str| text.parse::<StorageClass>().map_err(|it| it.message))]
         class: Option<StorageClass>,
+        /// Change nothing, and estimate the peak and the final disk space.
+        #[arg(short = 'n', long)]
+        dry_run: bool,
         /// Directories that you own.
         #[arg(required = true)]
         paths: Vec<OsString>,
@@ -47,6 +51,7 @@ enum StorageCommand {
         #[arg(required = true)]
         paths: Vec<OsString>,
     },
+    Ls(policies::Ls),
     Status(status::Status),
 }
 
@@ -79,6 +84,7 @@ impl Storage {
                 after,
                 class,
                 paths,
+                dry_run: false,
             } => (
                 Some(StoragePolicy::new(
                     Layout::new(policy.code, class.unwrap_or_default()),
@@ -86,6 +92,23 @@ impl Storage {
                 )),
                 paths,
             ),
+            StorageCommand::Set {
+                policy,
+                class,
+                paths,
+                ..
+            } => {
+                for path in expand(session, &paths).await {
+                    policies::dry_run(
+                        session,
+                        &path,
+                        Layout::new(policy.code, class.unwrap_or_default()),
+                    )
+                    .await?;
+                }
+                return Ok(());
+            }
+            StorageCommand::Ls(list) => return list.run(session).await,
             StorageCommand::Unset { paths } => (None, paths),
             StorageCommand::Status(status) => return status.run(session).await,
         };

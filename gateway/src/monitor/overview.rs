@@ -185,7 +185,7 @@ fn safety(view: &View, wanted: u32) -> SafetyLine {
                 .map_or(0, |it| it.storage.stripes_misplaced);
             if repair.state == RepairState::None && misplaced > 0 {
                 repair = Repair::waiting(match stripes {
-                    0 => "Replicas move automatically if other racks have space.",
+                    0 => "Replicas move automatically if other racks and hosts have space.",
                     _ => {
                         "Fragments move automatically if enough datanodes, hosts and racks have space."
                     }
@@ -277,7 +277,12 @@ fn tasks(status: &StatusReply) -> Vec<String> {
         }))
     };
     let full = status.datanodes.iter().filter(|one| is_almost_full(one));
-    let gone = status.datanodes.iter().filter(|one| is_gone(one));
+    // While data lacks replicas, those on a dead datanode may be needed again.
+    let is_complete = status.counts.chunks_unavailable + status.counts.chunks_under_replicated == 0;
+    let gone = status
+        .datanodes
+        .iter()
+        .filter(|one| is_complete && is_gone(one));
     let all = [
         ("Start namenode", namenodes(|one| !one.reachable), ""),
         (
@@ -288,7 +293,7 @@ fn tasks(status: &StatusReply) -> Vec<String> {
         (
             "Start datanode",
             some_of(gone.map(|one| one.address.address.clone())),
-            ", or unregister it (dfs datanode forget): it holds no needed replicas",
+            ", or unregister it if it is gone for good (dfs datanode forget)",
         ),
         (
             "Free space on the disk of namenode",
@@ -402,7 +407,10 @@ fn missing(status: &StatusReply, mended_in: Option<Duration>, wanted: u32, dead:
 /// Of the datanodes that have something and are not heard.
 fn addresses(status: &StatusReply) -> String {
     let missed = status.datanodes.iter();
-    let missed = missed.filter(|one| !one.alive && !is_awaited(one) && one.replica_count > 0);
+    let missed = missed.filter(|one| {
+        (!one.alive && !is_awaited(one) && one.replica_count > 0)
+            || (status.counts.chunks_unavailable > 0 && is_gone(one))
+    });
     some_of(missed.map(|one| one.address.address.clone()))
 }
 
@@ -453,11 +461,13 @@ fn work(status: &StatusReply, peaks: &Peaks) -> Vec<Work> {
         }
     };
     let lacking = counts.chunks_under_replicated;
-    let text = format!(
-        "{} replicas; {} running",
-        counted(lacking, "chunk lacks", "chunks lack"),
-        counted(counts.copies_running, "copy is", "copies are")
-    );
+    let mut text = counted(lacking, "chunk lacks", "chunks lack") + " replicas";
+    if counts.copies_running > 0 {
+        text += &format!(
+            "; {} running",
+            counted(counts.copies_running, "copy is", "copies are")
+        );
+    }
     at("re-replication", lacking, Some(peaks.lacking), text);
     for datanode in &status.datanodes {
         let (id, left) = (datanode.address.datanode, datanode.replica_count);

@@ -69,6 +69,87 @@ fn the_commands_set_explain_and_remove_policies() {
     nodes.check_tree("tree");
 }
 
+#[test]
+fn a_policy_is_estimated_listed_and_shown_by_stat() {
+    let nodes = Nodes::up(1, 3);
+    fs::write(nodes.path("f"), content(1, 2 << 20)).unwrap();
+    nodes.dfs(&["mkdir", "-p", "/a/hot"]).ok();
+    for path in ["/a/f", "/a/hot/f"] {
+        nodes.dfs(&["put", &nodes.path("f"), path]).ok();
+    }
+    nodes.dfs(&["storage", "set", "replicated", "/a/hot"]).ok();
+    let estimate = nodes
+        .dfs(&["storage", "set", "--dry-run", "rs-2-1", "/a"])
+        .text();
+    assert!(
+        estimate.contains("12 MiB now, peak up to 15 MiB, final 9.0 MiB"),
+        "{estimate}"
+    );
+    assert_eq!(nodes.dfs(&["storage", "ls"]).text(), "/a/hot: replicated\n");
+    back_up(&nodes, "backups", "1h");
+    convert(&nodes, "rs-2-1", "/a");
+    assert_eq!(
+        nodes.dfs(&["storage", "ls"]).text(),
+        "/a: rs-2-1\n/a/hot: replicated\n"
+    );
+    assert!(
+        nodes
+            .dfs(&["stat", "/a/f"])
+            .text()
+            .ends_with("Stored: rs-2-1\n")
+    );
+    assert!(!nodes.dfs(&["stat", "/a/hot/f"]).text().contains("Stored"));
+
+    let status: serde_json::Value =
+        serde_json::from_slice(&nodes.dfs(&["status", "--json"]).out).unwrap();
+    let released = nodes.dfs(&[
+        "admin",
+        "holds",
+        "--release",
+        &status["holds"][0]["backup"].to_string(),
+    ]);
+    assert!(
+        released.status == Some(0) && released.err.contains("no backup restores"),
+        "{}",
+        released.err
+    );
+    wait_originals_deleted(&nodes);
+    assert!(
+        nodes
+            .dfs(&["status"])
+            .text()
+            .contains("may not restore the files converted since")
+    );
+}
+
+#[test]
+fn ok_to_stop_and_maintenance_answer_by_their_exit_status() {
+    let nodes = Nodes::up(1, 3);
+    nodes.put_tree("tree", 20);
+    let datanode = |line: &str| {
+        nodes.dfs(&Vec::from_iter(
+            ["datanode"].into_iter().chain(line.split(' ')),
+        ))
+    };
+    datanode("ok-to-stop 1").ok();
+    datanode("ok-to-stop 1 2").fails(1, "writes would fail");
+    datanode("ok-to-stop --rack default").fails(1, "would have no replica");
+    datanode("ok-to-stop 1 --host typo").fails(1, "no datanode has the host");
+    datanode("ok-to-stop 1,2").fails(1, "no datanode has the id");
+    datanode("ok-to-stop").fails(2, "required");
+    convert(&nodes, "rs-2-1", "/tree");
+    datanode("maintenance 1").ok();
+    datanode("ok-to-stop --json 2").fails(1, "fewer than 2 fragments");
+    datanode("maintenance 2").fails(1, "--force");
+    datanode("decommission 2").fails(1, "writes would fail");
+    let forced = datanode("maintenance --force 2");
+    assert!(
+        forced.status == Some(0) && forced.err.contains("unreadable"),
+        "{}",
+        forced.err
+    );
+}
+
 fn back_up(nodes: &Nodes, directory: &str, hold: &str) {
     nodes
         .dfs(&["namenode", "backup", "--hold", hold, &nodes.path(directory)])

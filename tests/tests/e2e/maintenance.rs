@@ -94,7 +94,12 @@ fn releasing_a_hold_frees_its_chunks() {
     let count = nodes.replicas("d1").len();
     let id = nodes.status()["holds"][0]["backup"].to_string();
     assert!(nodes.dfs(&["admin", "holds"]).text().contains("complete"));
-    nodes.dfs(&["admin", "holds", "--release", &id]).ok();
+    let released = nodes.dfs(&["admin", "holds", "--release", &id]);
+    assert!(
+        released.status == Some(0) && released.err.contains("is the newest"),
+        "{}",
+        released.err
+    );
     eventually("the chunks are deleted", || {
         nodes.replicas("d1").len() < count
     });

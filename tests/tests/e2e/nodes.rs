@@ -214,7 +214,9 @@ impl Nodes {
     /// Waits until the status has nothing to warn of.
     pub(crate) fn wait_healthy(&self) {
         self.wait_status("the cluster is healthy", |status| {
-            status["verdict"] == "All data is safe: every chunk has all its replicas."
+            status["verdict"]
+                .as_str()
+                .is_some_and(|it| it.starts_with("All data is safe") && !it.contains(". "))
         });
     }
 

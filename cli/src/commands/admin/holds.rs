@@ -1,12 +1,13 @@
 //! `dfs admin holds`: lists and releases the holds of backups.
 
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 
 use cairn_client::{ErrorCode, StorageStatus};
+use cairn_protocol::messages::admin::StatusReply;
 use clap::Args;
 
 use crate::output::{Align, Table, time_to_minute};
-use crate::session::{Session, complain};
+use crate::session::{Session, complain, watched};
 
 /// List the backups whose data the cluster keeps, or release their holds.
 #[derive(Debug, Args)]
@@ -19,7 +20,11 @@ pub(super) struct Holds {
 
 impl Holds {
     pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
-        let holds = session.fs.status_summary().await?.holds;
+        let StatusReply {
+            holds,
+            last_backup_ms,
+            ..
+        } = session.fs.status_summary().await?;
         let storage = match session.fs.background_status().await {
             Err(error) if error.code() == ErrorCode::NotSupported => StorageStatus::default(),
             status => status?.storage,
@@ -27,11 +32,15 @@ impl Holds {
         let newest = storage.newest_backup;
         let expired = newest.filter(|newest| holds.iter().all(|it| it.backup != newest.backup));
         for backup in &self.release {
-            if holds
+            if let Some(hold) = holds
                 .iter()
                 .chain(&expired)
-                .any(|hold| hold.backup == *backup)
+                .find(|hold| hold.backup == *backup)
             {
+                if hold.begun_ms == last_backup_ms && !confirm_release(*backup)? {
+                    session.report(format!("backup {backup} keeps its hold"));
+                    continue;
+                }
                 session.fs.end_backup(*backup, None).await?;
                 writeln!(session.out, "released {backup}")?;
             } else {
@@ -77,4 +86,19 @@ backup stops restoring converted files when its hold ends",
         }
         Ok(())
     }
+}
+
+/// Warns, and on a terminal asks. Blocks.
+fn confirm_release(backup: u64) -> io::Result<bool> {
+    complain(format_args!(
+        "backup {backup} is the newest. Without its hold, no backup restores the files that are deleted, compacted or \
+         converted after it: take a new one (dfs namenode backup)"
+    ));
+    if !(watched() && io::stdin().is_terminal()) {
+        return Ok(true);
+    }
+    write!(io::stderr(), "Release it? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }

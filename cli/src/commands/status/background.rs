@@ -16,6 +16,11 @@ pub(super) fn print(out: &mut impl Write, status: &BackgroundStatus) -> io::Resu
     if !busy.is_empty() {
         print_jobs(out, &busy)?;
     }
+    for job in &busy {
+        if let Some(obstacle) = &job.obstacle {
+            writeln!(out, "  {} waits: {obstacle}", job.kind)?;
+        }
+    }
     if !idle.is_empty() {
         let kinds = Vec::from_iter(idle.iter().map(|job| job.kind.as_str()));
         writeln!(out, "  no backlog: {}", kinds.join(", "))?;

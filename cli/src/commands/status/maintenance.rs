@@ -9,7 +9,12 @@ use cairn_protocol::messages::maintenance::RecoveryStatus;
 
 use crate::output::{duration_short, size_with_unit, time_to_minute};
 
-pub(super) fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()> {
+/// `reclaimed_ms` is that of the storage status.
+pub(super) fn print(
+    out: &mut impl Write,
+    status: &StatusReply,
+    reclaimed_ms: u64,
+) -> io::Result<()> {
     let current = level::reported(status.level);
     let namenodes = status.namenodes.iter().map(|namenode| namenode.level);
     let live = status.datanodes.iter().filter(|datanode| datanode.alive);
@@ -18,14 +23,14 @@ pub(super) fn print(out: &mut impl Write, status: &StatusReply) -> io::Result<()
     if let Some(supported) = supported.filter(|supported| *supported > current) {
         write!(out, "; all nodes support {supported} (dfs admin upgrade)")?;
     }
-    writeln!(out, "\n{}", backup(status))?;
+    writeln!(out, "\n{}", backup(status, reclaimed_ms))?;
     match &status.recovery {
         Some(recovery) => writeln!(out, "{}", losses(recovery)),
         None => Ok(()),
     }
 }
 
-fn backup(status: &StatusReply) -> String {
+fn backup(status: &StatusReply, reclaimed_ms: u64) -> String {
     if status.last_backup_ms == 0 {
         return "No backup has been taken (dfs namenode backup)".to_owned();
     }
@@ -35,6 +40,9 @@ fn backup(status: &StatusReply) -> String {
         Some(hold) => format!(
             "Last backup {age} ago, its data is held until {}",
             time_to_minute(hold.expires_ms.saturating_mul(1_000_000))
+        ),
+        None if reclaimed_ms >= status.last_backup_ms => format!(
+            "Last backup {age} ago, and it may not restore the files converted since (dfs namenode backup)"
         ),
         None => format!("Last backup {age} ago, its data is no longer held"),
     }

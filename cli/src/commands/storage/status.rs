@@ -144,8 +144,18 @@ fn print(
     table.print(&mut session.out, "  ")
 }
 
+pub(super) fn policy_json(effective: &EffectivePolicy) -> serde_json::Value {
+    let Some(policy) = effective.policy else {
+        return serde_json::Value::Null;
+    };
+    json!({
+        "layout": policy.layout.to_string(),
+        "after_ms": policy.after_ms,
+        "inherited": !effective.is_own,
+    })
+}
+
 fn to_json(path: &[u8], effective: &EffectivePolicy, usage: &[StorageUsage]) -> serde_json::Value {
-    let policy = effective.policy.map(|it| json!({ "layout": it.layout.to_string(), "after_ms": it.after_ms, "inherited": !effective.is_own }));
     let usage = usage.iter().map(|it| {
         json!({
             "bytes": it.bytes,
@@ -157,7 +167,7 @@ fn to_json(path: &[u8], effective: &EffectivePolicy, usage: &[StorageUsage]) -> 
     });
     let mut object = Map::new();
     json_name(&mut object, "path", path);
-    object.insert("policy".to_owned(), json!(policy));
+    object.insert("policy".to_owned(), policy_json(effective));
     object.insert("usage".to_owned(), usage.collect());
     object.into()
 }

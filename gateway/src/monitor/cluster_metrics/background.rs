@@ -33,9 +33,33 @@ impl BackgroundMetrics {
         };
         let of_cluster = vec![
             gauge(
+                "margin_datanodes",
+                "",
+                "Further datanodes whose loss all data survives; absent while that is unknown",
+                |it| Some(it.margin.as_ref()?.least?.datanodes.into()),
+            ),
+            gauge(
+                "margin_hosts",
+                "",
+                "Further hosts whose loss all data survives; absent while that is unknown",
+                |it| Some(it.margin.as_ref()?.least?.hosts.into()),
+            ),
+            gauge(
+                "margin_racks",
+                "",
+                "Further racks whose loss all data survives; absent while that is unknown",
+                |it| Some(it.margin.as_ref()?.least?.racks.into()),
+            ),
+            gauge(
+                "chunks_at_risk",
+                "",
+                "Chunks that should survive the loss of one datanode, host or rack, and would not",
+                |it| Some(it.margin.as_ref()?.chunks_at_risk),
+            ),
+            gauge(
                 "chunks_misplaced",
                 "",
-                "Chunks with enough replicas, but in too few racks, and misplaced stripes",
+                "Chunks with enough replicas, but in too few racks or hosts, and misplaced stripes",
                 |it| Some(it.chunks_misplaced),
             ),
             gauge(
