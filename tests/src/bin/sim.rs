@@ -1,5 +1,5 @@
 //! The deterministic simulation: `sim SEED`, `sim --scenario NAME [SEED]`, `sim --names` (of the scenarios). `sim --held SEED` runs a seed with holders of
-//! delegated directories, which only some seeds have by themselves.
+//! delegated directories, which only some seeds have by themselves. `sim --scenario operator SEED [STEPS]` runs the seeded operator.
 //!
 //! Exits with 1 if an invariant does not hold. Only a build with `cfg(cairn_sim)` simulates anything: see scripts/sim.
 
@@ -26,6 +26,8 @@ fn main() -> ExitCode {
             cairn_tests::sim::scenario_names().for_each(|name| println!("{name}"));
             ExitCode::SUCCESS
         }
+        ["--scenario", "operator", seed] => operate(seed, "12"),
+        ["--scenario", "operator", seed, steps] => operate(seed, steps),
         ["--scenario", name] => scenario(name, cairn_tests::sim::SCENARIO_SEED),
         ["--scenario", name, seed] => seed
             .parse()
@@ -48,8 +50,21 @@ fn run(seed: &str, held: bool) -> ExitCode {
 }
 
 #[cfg(cairn_sim)]
+fn operate(seed: &str, steps: &str) -> ExitCode {
+    match (seed.parse(), steps.parse()) {
+        (Ok(seed), Ok(steps)) => show(
+            &format!("operator {seed}"),
+            &cairn_tests::sim::run_operator(seed, steps),
+        ),
+        _ => usage(),
+    }
+}
+
+#[cfg(cairn_sim)]
 fn usage() -> ExitCode {
-    eprintln!("usage: sim [--held] SEED | sim --scenario NAME [SEED] | sim --names");
+    eprintln!(
+        "usage: sim [--held] SEED | sim --scenario operator SEED [STEPS] | sim --scenario NAME [SEED] | sim --names"
+    );
     for name in cairn_tests::sim::scenario_names() {
         eprintln!("  {name}");
     }

@@ -33,9 +33,6 @@ use super::options::Options;
 use super::recycling::Recycling;
 use super::trace::Trace;
 
-/// Granularity of the simulation: how far each machine runs before the next one does.
-const TICK: Duration = Duration::from_millis(1);
-
 /// Between two attempts to found the cluster.
 const FOUNDING_PAUSE: Duration = Duration::from_millis(100);
 
@@ -137,8 +134,8 @@ impl Cluster {
         builder
             .rng_seed(rng.next_u64())
             .enable_random_order()
-            .tick_duration(TICK)
-            .simulation_duration(Duration::from_secs(3600))
+            .tick_duration(options.tick)
+            .simulation_duration(Duration::from_secs(7 * 86_400))
             .min_message_latency(options.latency_min)
             .max_message_latency(options.latency_max)
             .tcp_capacity(1 << 16);
@@ -207,7 +204,7 @@ impl Cluster {
             name: name.clone(),
         };
         let controllers = if self.options.hasty_controllers {
-            controllers(self.options.idle_chunk_max)
+            controllers(&self.options)
         } else {
             ControllerOptions::default()
         };
@@ -224,9 +221,13 @@ impl Cluster {
             advertise: format!("{name}:9866"),
             volumes: vec![PathBuf::from("/volume-0"), PathBuf::from("/volume-1")],
             reserve: ByteSize::mib(64),
-            host: name.clone(),
+            host: format!(
+                "datanode-{}",
+                self.options.hosts.get(index).unwrap_or(&index)
+            ),
             rack: format!("/rack-{}", self.options.racks.get(index).unwrap_or(&0)),
             heartbeat_interval: self.options.heartbeat_interval,
+            scrub_rate: (!self.options.scrubs).then_some(ByteSize::new(0)),
             write_memory: ByteSize::new(self.options.write_memory),
             ..DatanodeConfig::default()
         };
@@ -541,10 +542,10 @@ fn ended_early(name: &str, ended: anyhow::Result<()>) -> anyhow::Error {
     }
 }
 
-fn controllers(idle_chunk_max: Duration) -> ControllerOptions {
+fn controllers(options: &Options) -> ControllerOptions {
     ControllerOptions {
         interval: Duration::from_millis(200),
-        idle_chunk_max,
+        idle_chunk_max: options.idle_chunk_max,
         // Longer than a datanode waits for one source, so that a dead connection is noticed.
         copy_timeout: Duration::from_secs(12),
         copy_poll: Duration::from_millis(300),
@@ -556,7 +557,7 @@ fn controllers(idle_chunk_max: Duration) -> ControllerOptions {
         instruct_timeout: Duration::from_secs(2),
         verify_timeout: Duration::from_secs(5),
         sync_timeout: Duration::from_secs(5),
-        rotate_keys_after: Duration::from_secs(7),
+        rotate_keys_after: options.rotate_keys_after,
         ..ControllerOptions::default()
     }
 }

@@ -19,6 +19,7 @@
 //! spread     after healing: replicas are in as many racks as possible
 //! stripes    destroys fragments; after healing: all are intact, and none is leaked
 //! run        one seed from founding to verdict
+//! operator   outages and procedures on a larger cluster, judged by the disks
 //! scenarios  named histories that random seeds may take long to find
 //! recycling  counts log segments that live again
 //! trace      what happened, and its hash
@@ -33,6 +34,7 @@ mod held;
 mod history;
 mod image;
 mod model;
+mod operator;
 mod options;
 mod recycling;
 mod run;
@@ -44,5 +46,6 @@ mod verify;
 mod workload;
 
 pub use drills::Coverage;
+pub use operator::run_operator;
 pub use run::{Report, run_seed};
 pub use scenarios::{SCENARIO_SEED, run_scenario, scenario_names};

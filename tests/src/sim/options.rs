@@ -16,6 +16,12 @@ pub(crate) struct Options {
     pub(crate) datanodes: usize,
     /// The rack of each datanode. Those beyond the end of the list are in rack 0.
     pub(crate) racks: Vec<usize>,
+    /// The host of each datanode. Each one beyond the end of the list has its own.
+    pub(crate) hosts: Vec<usize>,
+    /// How far each machine runs before the next one does.
+    pub(crate) tick: Duration,
+    /// Whether datanodes scrub their replicas.
+    pub(crate) scrubs: bool,
     pub(crate) chunk_size: u64,
     pub(crate) latency_min: Duration,
     pub(crate) latency_max: Duration,
@@ -25,6 +31,7 @@ pub(crate) struct Options {
     pub(crate) trash_retention: Duration,
     pub(crate) datanode_dead_after: Duration,
     pub(crate) idle_chunk_max: Duration,
+    pub(crate) rotate_keys_after: Duration,
     pub(crate) raft: RaftSettings,
     /// For the windows of a datanode's write streams.
     pub(crate) write_memory: u64,
@@ -57,6 +64,10 @@ impl Options {
             namenodes: 3,
             datanodes: 4,
             racks: Vec::new(),
+            hosts: Vec::new(),
+            scrubs: true,
+            rotate_keys_after: Duration::from_secs(7),
+            tick: Duration::from_millis(1),
             chunk_size: 1 << 20,
             latency_min: Duration::from_millis(1),
             latency_max: Duration::from_millis(3),

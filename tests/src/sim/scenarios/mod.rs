@@ -25,6 +25,7 @@ use std::time::Duration;
 use self::conversion::Victim;
 pub(crate) use self::liar::keep_lying;
 use self::stage::Stage;
+use super::operator::stories;
 use super::options::Options;
 use super::run::Report;
 use super::trace::Trace;
@@ -165,6 +166,26 @@ const SCENARIOS: &[Scenario] = &[
         conversion::interrupt(stage, Victim::Power)
     }),
     plain("fragments-are-rebuilt", conversion::rebuild),
+    Scenario {
+        name: "rack-returns",
+        options: stories::three_racks,
+        story: |stage| stories::rack_returns(&mut stage.cluster),
+    },
+    Scenario {
+        name: "returned-rack-is-needed",
+        options: stories::three_racks,
+        story: |stage| stories::returned_rack_is_needed(&mut stage.cluster),
+    },
+    Scenario {
+        name: "hosts-return",
+        options: stories::uneven_hosts,
+        story: |stage| stories::hosts_return(&mut stage.cluster),
+    },
+    Scenario {
+        name: "disks-are-replaced",
+        options: stories::uneven_hosts,
+        story: |stage| stories::disks_are_replaced(&mut stage.cluster),
+    },
 ];
 
 /// The seed of what a scenario leaves open, unless another one is asked for.
