@@ -36,9 +36,13 @@ pub struct Size {
 
 impl Size {
     /// Codes half of the chunks, rounded so that no directory has files of both layouts.
-    pub fn half_coded(self) -> Self {
+    pub fn half_coded(self) -> Result<Self> {
+        ensure!(
+            self.datanodes / RACK_DATANODES > FRAGMENTS,
+            "--coded needs at least 50 datanodes"
+        );
         let stripes = self.chunks - (self.chunks / 2).next_multiple_of(DIRECTORY_FILES);
-        Self { stripes, ..self }
+        Ok(Self { stripes, ..self })
     }
 
     fn replicated_chunks(self) -> u64 {
@@ -74,25 +78,25 @@ impl Size {
             .map_or(CHUNK_BYTES, |it| it.fragment_len())
     }
 
-    /// The datanodes that hold a generated chunk. A stripe has three fragments in each of three
-    /// racks, so that after the loss of a rack it is more urgent than any replicated chunk.
+    /// The datanodes that hold a generated chunk. Each replica or fragment has its own rack.
     pub fn holders(self, chunk: u64) -> Vec<u64> {
         let Some(stripe) = self.stripe(chunk) else {
-            return self.in_three_racks(chunk, 0).to_vec();
+            return self.replica_holders(chunk).to_vec();
         };
         let index = stripe.index_of(chunk.into());
-        Vec::from_iter(index.map(|it| self.in_three_racks(stripe.chunk, it as u64 / 3)[it % 3]))
+        Vec::from_iter(index.map(|it| self.holder(stripe.chunk, it as u64, FRAGMENTS)))
     }
 
-    /// A pseudorandom datanode in each of three racks. Another `shift` gives others of these racks.
-    fn in_three_racks(self, chunk: u64, shift: u64) -> [u64; 3] {
+    fn replica_holders(self, chunk: u64) -> [u64; 3] {
+        [0, 1, 2].map(|index| self.holder(chunk, index, REPLICATION.into()))
+    }
+
+    /// A pseudorandom datanode in one of `count` different racks.
+    fn holder(self, chunk: u64, index: u64, count: u64) -> u64 {
         let racks = self.datanodes / RACK_DATANODES;
-        let first = hash(chunk, 0) % racks;
-        let step = 1 + hash(chunk, 1) % ((racks - 1) / 2);
-        [0, 1, 2].map(|index| {
-            let rack = (first + index * step) % racks;
-            1 + rack * RACK_DATANODES + hash(chunk, 2 + index).wrapping_add(shift) % RACK_DATANODES
-        })
+        let step = 1 + hash(chunk, 1) % ((racks - 1) / (count - 1));
+        let rack = (hash(chunk, 0) % racks + index * step) % racks;
+        1 + rack * RACK_DATANODES + hash(chunk, 2 + index) % RACK_DATANODES
     }
 
     /// The ascending chunk ids of each datanode.
@@ -113,7 +117,7 @@ impl Size {
             return replicated * u64::from(REPLICATION) + offset - offset / (FRAGMENTS + 1);
         }
         let earlier = self
-            .in_three_racks(chunk, 0)
+            .replica_holders(chunk)
             .into_iter()
             .take_while(|it| *it != datanode);
         (chunk - 1) * u64::from(REPLICATION) + 1 + earlier.count() as u64

@@ -38,7 +38,7 @@ async fn main() -> Result<ExitCode> {
     let mut reports = Vec::new();
     for &size in &options.size {
         let size = if options.coded {
-            size.half_coded()
+            size.half_coded()?
         } else {
             size
         };
@@ -71,7 +71,11 @@ async fn run(options: &Options, size: Size, report: &mut Report) -> Result<()> {
                 .await
                 .context("the cluster did not start within --timeout")??,
         };
-        let result = timeout(options.timeout(), scenario.run(&mut cluster, report)).await;
+        let result = timeout(
+            scenario.timeout(options),
+            scenario.run(&mut cluster, report),
+        )
+        .await;
         cluster.report_health(report)?;
         match result.unwrap_or_else(|_| Err(anyhow!("no result within --timeout"))) {
             Ok(()) => running = Some(cluster),

@@ -30,7 +30,7 @@ pub struct Options {
     pub coded: bool,
     /// The scenarios to run, in order.
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "election,requests,failover,compaction,rack,balance,follower")]
+    #[arg(default_value = "election,requests,failover,rack,compaction,balance,follower")]
     pub scenarios: Vec<Scenario>,
     /// Only build the cached states.
     #[arg(long)]
@@ -48,7 +48,7 @@ pub struct Options {
     /// Seconds that a fake copy takes. Rates are measured over three times as long.
     #[arg(long, default_value_t = 4, value_parser = value_parser!(u64).range(1..=60))]
     copy_seconds: u64,
-    /// Seconds after which a start or a scenario fails.
+    /// Seconds after which a start or a scenario fails. The rack gets ten times as long.
     #[arg(long, default_value_t = 180, value_parser = value_parser!(u64).range(1..))]
     timeout: u64,
 }

@@ -19,14 +19,16 @@ pub struct Replicas {
     pub rebuilds: u64,
     size: Size,
     datanode: u64,
-    copy_time: Duration,
+    pub copy_time: Duration,
+    /// The length of all copies that it has completed.
+    pub copied_bytes: u64,
     /// The ascending ids of its generated chunks. Their states are computed, to save memory.
     generated: Vec<u32>,
     /// Changes since the start; `None` stands for a deleted replica.
     overlay: BTreeMap<u64, Option<ReplicaState>>,
     /// Running copies, in order of their completion times.
     copies: VecDeque<(Instant, ReplicaState)>,
-    used_bytes: u64,
+    pub used_bytes: u64,
     count: u64,
 }
 
@@ -41,6 +43,7 @@ impl Replicas {
         Self {
             capacity_bytes: 2 * used_bytes,
             rebuilds: 0,
+            copied_bytes: 0,
             size,
             datanode,
             copy_time,
@@ -113,6 +116,7 @@ impl Replicas {
         let (now, mut chunks) = (Instant::now(), Vec::new());
         while let Some((_, state)) = self.copies.pop_front_if(|(due, _)| *due <= now) {
             chunks.push(state.chunk);
+            self.copied_bytes += state.length;
             self.set(state.chunk, Some(state));
         }
         chunks

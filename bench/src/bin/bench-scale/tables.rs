@@ -21,7 +21,7 @@ use crate::layout::{self, CHUNK_BYTES, EPOCH, REPLICATION, Size};
 use crate::report::{Goal, Report};
 
 /// Part of the cache's name. Raise it with any change to the generated rows.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 const TABLE_ROWS: u64 = 1_000_000;
 const CREATED_NS: u64 = 1_700_000_000_000_000_000;
 

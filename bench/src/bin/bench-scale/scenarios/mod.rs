@@ -2,12 +2,16 @@
 
 mod consensus;
 mod movement;
+mod rack;
 mod requests;
+
+use std::time::Duration;
 
 use anyhow::Result;
 
 use crate::cluster::Cluster;
 use crate::mount::Mounts;
+use crate::options::Options;
 use crate::report::Report;
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -20,7 +24,7 @@ pub enum Scenario {
     Failover,
     /// Many chunks become sparse.
     Compaction,
-    /// A rack is lost, partly repaired, and returns.
+    /// A rack is lost, repaired, and returns.
     Rack,
     /// Every second datanode gains capacity.
     Balance,
@@ -29,6 +33,10 @@ pub enum Scenario {
 }
 
 impl Scenario {
+    pub fn timeout(self, options: &Options) -> Duration {
+        options.timeout() * if matches!(self, Self::Rack) { 10 } else { 1 }
+    }
+
     pub async fn run(self, cluster: &mut Cluster, report: &mut Report) -> Result<()> {
         let has_mounts = matches!(self, Self::Requests | Self::Failover | Self::Follower);
         let count = if has_mounts { cluster.size.mounts } else { 0 };
@@ -38,7 +46,7 @@ impl Scenario {
             Self::Requests => requests::run(cluster, report).await?,
             Self::Failover => consensus::election(cluster, report, "failover").await?,
             Self::Compaction => movement::compaction(cluster, report).await?,
-            Self::Rack => movement::rack(cluster, report).await?,
+            Self::Rack => rack::run(cluster, report).await?,
             Self::Balance => movement::balance(cluster, report).await?,
             Self::Follower => consensus::follower(cluster, report).await?,
         }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, POLL_INTERVAL};
-use crate::layout::{self, CODE, RACK_DATANODES, REPLICATION};
+use crate::layout::{self, REPLICATION};
 use crate::report::{Goal, Report};
 use crate::session::Session;
 
@@ -66,56 +66,14 @@ pub async fn balance(cluster: &mut Cluster, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-pub async fn rack(cluster: &mut Cluster, report: &mut Report) -> Result<()> {
-    let (before, deaths) = (
-        job(cluster, "repair").await?,
-        cluster.namenodes.declared_deaths()?,
-    );
-    let rack = cluster.datanodes[..RACK_DATANODES as usize].to_vec();
-    rack.iter().for_each(|datanode| datanode.stop());
-    cluster.true_deaths += rack.len();
-    measure(cluster, report, &before).await?;
-    ensure!(
-        cluster.namenodes.declared_deaths()? >= deaths + rack.len(),
-        "the logs do not show the rack's datanodes as dead, so false deaths cannot be counted"
-    );
-    if cluster.size.stripes > 0 {
-        // Chunks with two replicas left precede stripes that have lost one fragment.
-        let waiting = Instant::now();
-        while cluster
-            .datanodes
-            .iter()
-            .all(|it| it.replicas().rebuilds == 0)
-        {
-            sleep(POLL_INTERVAL).await;
-        }
-        report.add(
-            "repair: further wait for a rebuild, s",
-            waiting.elapsed().as_secs_f64(),
-            Goal::None,
-        );
-    }
-    let returned = Instant::now();
-    rack.iter().for_each(|datanode| datanode.restart());
-    cluster.wait_verified().await?;
-    wait_idle(cluster).await?;
-    check_placement(cluster, report, "rack's return").await;
-    report.add(
-        "rack's return: settled, s",
-        returned.elapsed().as_secs_f64(),
-        Goal::None,
-    );
-    Ok(())
-}
-
-async fn job(cluster: &Cluster, kind: &str) -> Result<JobStatus> {
+pub async fn job(cluster: &Cluster, kind: &str) -> Result<JobStatus> {
     let mut jobs = cluster.background().await?.jobs.into_iter();
     jobs.find(|job| job.kind == kind)
         .with_context(|| format!("the leader reports no {kind} jobs"))
 }
 
 /// Waits for the first job that completes after `before`, and measures the rate from then on.
-async fn measure(cluster: &mut Cluster, report: &mut Report, before: &JobStatus) -> Result<()> {
+pub async fn measure(cluster: &mut Cluster, report: &mut Report, before: &JobStatus) -> Result<()> {
     let (kind, copy_time) = (&before.kind, cluster.options.copy_time());
     let leader = cluster.leader().await?;
     while job(cluster, kind).await?.completed_chunks == before.completed_chunks {
@@ -143,7 +101,7 @@ async fn measure(cluster: &mut Cluster, report: &mut Report, before: &JobStatus)
     Ok(())
 }
 
-async fn wait_idle(cluster: &Cluster) -> Result<()> {
+pub async fn wait_idle(cluster: &Cluster) -> Result<()> {
     loop {
         let status = cluster.background().await?;
         let is_idle = |job: &JobStatus| job.backlog_chunks == 0 && job.running == 0;
@@ -154,7 +112,7 @@ async fn wait_idle(cluster: &Cluster) -> Result<()> {
     }
 }
 
-async fn check_placement(cluster: &Cluster, report: &mut Report, name: &str) {
+pub async fn check_placement(cluster: &Cluster, report: &mut Report, name: &str) {
     let deadline = Instant::now() + CLEANUP_TIMEOUT;
     while count_misplaced(cluster) > 0 && Instant::now() < deadline {
         sleep(Duration::from_secs(1)).await;
@@ -198,13 +156,8 @@ fn are_replicas_placed(holders: &BTreeSet<u64>) -> bool {
     holders.is_empty() || [holders.len(), racks.len()] == [REPLICATION as usize; 2]
 }
 
-/// Each fragment once, on a datanode of its own, and at most M of them in a rack.
+/// Each fragment once, in a rack of its own.
 fn is_stripe_placed(holders: &[BTreeSet<u64>]) -> bool {
-    let datanodes = BTreeSet::from_iter(holders.iter().flatten().copied());
-    let racks = Vec::from_iter(datanodes.iter().copied().map(layout::rack));
-    holders.iter().all(|it| it.len() == 1)
-        && datanodes.len() == holders.len()
-        && racks
-            .chunk_by(u64::eq)
-            .all(|it| it.len() <= CODE.parity as usize)
+    let racks = BTreeSet::from_iter(holders.iter().flatten().copied().map(layout::rack));
+    holders.iter().all(|it| it.len() == 1) && racks.len() == holders.len()
 }
