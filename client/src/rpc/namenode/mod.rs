@@ -122,10 +122,18 @@ impl Namenode {
 
     /// Asks about the cluster, and remembers its members, settings and time.
     pub(crate) async fn refresh(&self, patience: Duration) -> std::result::Result<(), CallError> {
-        let asked_at = Moment::now();
-        let info: ClusterInfo = self
-            .call(Method::ClusterInfo, &ClusterInfoRequest {}, patience)
-            .await?;
+        let begun = Instant::now();
+        // The estimate of the cluster's time leads by as long as the call took, and a failed flush
+        // waits out at most one request timeout of that. So a call with slow retries is repeated.
+        let (info, asked_at): (ClusterInfo, _) = loop {
+            let asked_at = Moment::now();
+            let info = self
+                .call(Method::ClusterInfo, &ClusterInfoRequest {}, patience)
+                .await?;
+            if asked_at.elapsed() <= self.timeouts.request || begun.elapsed() > patience {
+                break (info, asked_at);
+            }
+        };
         let Ok(cluster) = <[u8; 16]>::try_from(info.cluster_id.as_slice()) else {
             let failure = Failure::new(ErrorCode::Malformed, "a cluster id has 16 bytes");
             return Err(CallError {
