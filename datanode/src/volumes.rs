@@ -145,6 +145,11 @@ impl Volumes {
         self.dirs().iter().find_map(|dir| dir.identity().node)
     }
 
+    /// Whether a volume was added or replaced since the last registration.
+    pub(crate) fn has_new_volume(&self) -> bool {
+        self.node().is_some() && self.dirs().iter().any(|dir| dir.identity().node.is_none())
+    }
+
     /// Where they are, for people.
     pub(crate) fn paths(&self) -> String {
         let paths: Vec<String> = self

@@ -13,7 +13,7 @@ use super::FileSystem;
 use crate::error::Result;
 
 impl FileSystem {
-    /// Whether all data stays readable, and writes can be placed, if these datanodes stop now.
+    /// Whether all files stay readable, and writes can be placed, if these datanodes stop now.
     ///
     /// The answer reserves nothing: maintenance does. Only the superuser may ask. Cancel-safe.
     pub async fn ok_to_stop(&self, datanodes: &[DatanodeId]) -> Result<StopAssessment> {

@@ -16,10 +16,10 @@ use std::time::Duration;
 use cairn_daemon::disk::{Disk, raw_os_error};
 use cairn_protocol::ids::ChunkId;
 
-use super::ALIGNMENT;
 use super::error::StoreError;
 use super::under_way::UnderWay;
 use super::volume::lock;
+use super::{ALIGNMENT, layout};
 
 /// Different unreadable places after which a disk is called failing, not a sector.
 const UNREADABLE_PLACES_MAX: usize = 16;
@@ -87,7 +87,8 @@ impl Health {
 
     /// Asks the file system how much room there is.
     pub(super) fn refresh_space(&self) -> Result<(), StoreError> {
-        let space = self.disk.space(&self.volume);
+        // This fails if the volume was emptied or unmounted, whereas its own directory would remain.
+        let space = self.disk.space(&layout::chunks(&self.volume));
         let space = space.map_err(|source| self.failure("query free space", source))?;
         self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
         self.available_bytes

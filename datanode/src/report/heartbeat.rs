@@ -20,7 +20,7 @@ use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{
     ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
-    RegisterDatanodeReply, RegisterDatanodeRequest, VolumeReport,
+    HeartbeatRequestExtension, RegisterDatanodeReply, RegisterDatanodeRequest, VolumeReport,
 };
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
@@ -90,6 +90,10 @@ enum Stop {
 impl Reporter {
     /// Runs until `stop`; fails only if this datanode cannot belong to the cluster.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), DatanodeError> {
+        if self.volumes.has_new_volume() {
+            self.readiness
+                .set_objection(Some("a disk may have been replaced".to_owned()), false);
+        }
         loop {
             let Some(identity) = self.register_until(&stop).await? else {
                 return Ok(());
@@ -341,6 +345,8 @@ impl Reporter {
             traffic: Some(self.transfer.metrics.traffic()),
             oldest_unscrubbed_ms: self.scrubber.oldest_unscrubbed_ms(),
         };
+        let mut request = Extended::new(request, HeartbeatRequestExtension::default());
+        request.extension.is_refilling = self.readiness.is_refilling();
         let reply: Result<Extended<HeartbeatReply, HeartbeatReplyExtension>, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;
         let reply = match reply {
@@ -356,9 +362,8 @@ impl Reporter {
             self.transfer.replicas.changes().put_back(taken);
             return Err(failure);
         }
-        if self.reports.has_completed() {
-            self.readiness.set_objection(reply.extension.unready);
-        }
+        self.readiness
+            .set_objection(reply.extension.unready, self.reports.has_completed());
         self.known_failed = failed;
         Ok(())
     }

@@ -25,11 +25,15 @@ impl Readiness {
         self.lock().is_connected = is_connected;
     }
 
-    /// Records the reply to a heartbeat that was sent after a full report.
-    pub fn set_objection(&self, objection: Option<String>) {
+    /// Records the reply to a heartbeat. Before a full report, the leader may not know of a loss.
+    pub fn set_objection(&self, objection: Option<String>, has_reported: bool) {
         let mut state = self.lock();
-        state.has_recovered |= objection.is_none();
+        state.has_recovered |= has_reported && objection.is_none();
         state.objection = objection;
+    }
+
+    pub fn is_refilling(&self) -> bool {
+        self.lock().objection.is_some()
     }
 
     pub fn check(&self) -> Result<(), String> {

@@ -4,7 +4,8 @@ use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::datanode::{
     ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
-    RegisterDatanodeReply, RegisterDatanodeRequest, ReplicaReportReply, ReplicaReportRequest,
+    HeartbeatRequestExtension, RegisterDatanodeReply, RegisterDatanodeRequest, ReplicaReportReply,
+    ReplicaReportRequest,
 };
 use cairn_protocol::net::{Certificate, Proof};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
@@ -97,7 +98,8 @@ impl NamenodeService {
     }
 
     pub(super) fn heartbeat(&self, request: Request) -> Result<Reply, RpcError> {
-        let request: HeartbeatRequest = request.decode()?;
+        let request: Extended<HeartbeatRequest, HeartbeatRequestExtension> = request.decode()?;
+        let (request, was_refilling) = (request.base, request.extension.is_refilling);
         let term = self.group.require_leader()?;
         if request.changed.len() > CHANGED_MAX {
             let message = format!(
@@ -114,7 +116,7 @@ impl NamenodeService {
         );
         reply.extension.unready = self
             .controllers
-            .readiness_objection(request.datanode.into())?;
+            .readiness_objection(request.datanode.into(), was_refilling)?;
         Ok(Reply::new(&reply))
     }
 

@@ -1,5 +1,7 @@
 //! Changes the states of datanodes, unless that puts data or writes at risk.
 
+use std::time::Duration;
+
 use cairn_protocol::ErrorCode;
 use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
@@ -8,11 +10,15 @@ use cairn_protocol::messages::margin::{
     AdminReplyExtension, OkToStopRequest, SetDatanodeStateRequestExtension, StopAssessment,
 };
 use cairn_protocol::rpc::{Reply, Request, RpcError};
+use tokio::time::timeout;
 
 use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::namespace::command::{CommandKind, ForgetDatanode, SetDatanodeState};
 use crate::store::datanode;
+
+/// A forced change waits this long to learn what it risks.
+const FORCED_CHECK_MAX: Duration = Duration::from_secs(20);
 
 impl NamenodeService {
     pub(super) async fn ok_to_stop(
@@ -60,13 +66,21 @@ impl NamenodeService {
         )
         .await?;
         self.group.require_leader()?;
-        let _turn = self.changing_datanodes.lock().await;
-        let mut reply = Extended::new(AdminReply {}, AdminReplyExtension::default());
-        reply.extension.risks = match self.risks_of(&request.base).await {
-            Err(error) if request.extension.force && error.code() == ErrorCode::Unavailable => {
-                vec![format!("the risk is unknown: {}", error.failure.message)]
+        let mut _turn = None;
+        let check = async {
+            if forget || state != DatanodeAdminState::InService as i32 {
+                _turn = Some(self.changing_datanodes.lock().await);
             }
-            risks => risks?,
+            self.risks_of(&request.base).await
+        };
+        let mut reply = Extended::new(AdminReply {}, AdminReplyExtension::default());
+        reply.extension.risks = match request.extension.force {
+            false => check.await?,
+            true => match timeout(FORCED_CHECK_MAX, check).await {
+                Ok(Ok(risks)) => risks,
+                Ok(Err(error)) => vec![format!("the risk is unknown: {}", error.failure.message)],
+                Err(_) => vec!["the risk is unknown: its check takes too long".to_owned()],
+            },
         };
         let risks = reply.extension.risks.join("; ");
         if !risks.is_empty() {
@@ -97,8 +111,7 @@ impl NamenodeService {
             return Ok(Vec::new());
         };
         if request.forget {
-            let is_decided = record.replica_count > 0 || record.state == Decommissioned as i32;
-            if is_decided {
+            if record.replica_count > 0 {
                 return Ok(Vec::new());
             }
             self.settled_datanodes()?;

@@ -473,6 +473,15 @@ pub struct InstructResult {
     pub trailer_crc: Option<u32>,
 }
 
+/// Extends [`HeartbeatRequest`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct HeartbeatRequestExtension {
+    /// The last reply had a reason to be unready, which a new leader may not be able to see.
+    #[prost(bool, tag = "400")]
+    pub is_refilling: bool,
+}
+
 /// Extends [`HeartbeatReply`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]

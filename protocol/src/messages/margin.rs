@@ -99,7 +99,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::messages::datanode::HeartbeatReplyExtension;
+    use crate::messages::datanode::{HeartbeatReplyExtension, HeartbeatRequestExtension};
     use crate::messages::transfer::OpenWriteExtension;
 
     #[test]
@@ -139,6 +139,10 @@ mod tests {
             flag
         );
         assert_eq!(AdminReplyExtension { risks }.encode_to_vec(), text);
+        assert_eq!(
+            HeartbeatRequestExtension { is_refilling: true }.encode_to_vec(),
+            flag
+        );
         let unready = Some("a".to_owned());
         assert_eq!(HeartbeatReplyExtension { unready }.encode_to_vec(), text);
     }

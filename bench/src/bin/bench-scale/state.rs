@@ -71,7 +71,7 @@ impl InitialState<'_> {
         let mut background = BackgroundSettings::default();
         background.copies_per_datanode = Some(self.options.copies);
         // The duration of a fake copy stands in for the bandwidth limit.
-        background.bandwidth = Some(64 * CHUNK_BYTES);
+        background.bandwidth = Some(8192 * CHUNK_BYTES);
         background.repair_delay_max_ms = Some(0);
         let cluster = txn.cluster_mut();
         cluster.background = self.options.has_scheduler().then_some(background);

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::output::print_json;
 use crate::session::Session;
 
-/// Check whether datanodes may stop: exit with 0 only if all data stays readable and writable.
+/// Check whether datanodes may stop: exit with 0 only if all files stay readable and writable.
 ///
 /// Datanodes that are in maintenance or do not respond count as stopped too. The answer reserves
 /// nothing; `dfs datanode maintenance` does. Only the superuser may ask.
@@ -53,7 +53,7 @@ impl OkToStop {
         } else if risks.is_empty() {
             writeln!(
                 session.out,
-                "datanode{plural} {names} may stop: all data stays readable and writable"
+                "datanode{plural} {names} may stop: all files stay readable and writable"
             )?;
         }
         Ok(())

@@ -222,7 +222,7 @@ fn decide_sealed(
         ));
         actions.extend(replicate(&redundancy, &holdings, circumstances));
         match surplus(replicas, &redundancy, &holdings, circumstances.origin) {
-            Some(surplus) => actions.push(remove(surplus, replicas)),
+            Some(surplus) => actions.push(remove(surplus, replicas, circumstances.origin)),
             None if is_misplaced => actions.push(Action::Copy(Urgency::of_spread(&holdings))),
             None => {}
         }
@@ -300,7 +300,7 @@ fn retire_failed(
     let failed = replicas.iter().filter(|view| view.is(Standing::Failed));
     let (may_go, must_stay): (Vec<&ReplicaView>, Vec<_>) =
         failed.partition(|it| it.empty || is_safe);
-    let mut actions = Vec::from_iter(may_go.iter().map(|it| remove(it, replicas)));
+    let mut actions = Vec::from_iter(may_go.iter().map(|it| remove(it, replicas, None)));
     if !must_stay.is_empty()
         && no_target
         && let Some(view) = good().find(|view| view.askable)
@@ -310,13 +310,25 @@ fn retire_failed(
     actions
 }
 
-/// Removes a replica. If that frees its bytes, the readopted ones that stay are first read in full.
-pub(super) fn remove(replica: &ReplicaView, replicas: &[ReplicaView]) -> Action {
-    let has_bytes = !replica.empty && !replica.is(Standing::Away);
-    let mut others = replicas
-        .iter()
-        .filter(|it| has_bytes && it.datanode != replica.datanode);
-    match others.find(|it| it.is_readopted && !it.proven && it.condition.is_dependable()) {
+/// Removes a replica, once those that take its place have been read in full: it may be the only one
+/// without silent corruption. Readopted ones are read before any removal, which may erase their sign.
+pub(super) fn remove(
+    replica: &ReplicaView,
+    replicas: &[ReplicaView],
+    origin: Option<DatanodeId>,
+) -> Action {
+    let others = || {
+        replicas
+            .iter()
+            .filter(|it| it.datanode != replica.datanode && it.condition.is_dependable())
+    };
+    // A move has just checked every byte of its copy.
+    let may_be_best = replica.is(Standing::Good) && origin != Some(replica.datanode);
+    // A decommission trades one replica for one.
+    let newest = others().map(|it| it.incarnation).max();
+    let takes_over =
+        |it: &ReplicaView| !replica.condition.is_leaving() || Some(it.incarnation) == newest;
+    match others().find(|it| !it.proven && (it.is_readopted || (may_be_best && takes_over(it)))) {
         Some(unread) => Action::Verify(unread.datanode, unread.incarnation),
         None => Action::Remove(replica.datanode, replica.incarnation),
     }

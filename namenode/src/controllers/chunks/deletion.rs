@@ -249,7 +249,10 @@ fn judge(
     // The operator may switch off an emptied datanode at any time, so it is the last resort.
     let is_wanted = match datanode.is_member() {
         true => is_needed || evidence.has_returned(replica.incarnation),
-        false => !redundancy.is_readable(),
+        false => {
+            !redundancy.is_readable()
+                && stripe.is_none_or(|it| StripeView::new(registry, it).holdings.margin().is_none())
+        }
     };
     if is_wanted && evidence.can_rejoin(replica.incarnation, context.now) && listed.is_none() {
         return Outcome::Readopt(AddReplica {

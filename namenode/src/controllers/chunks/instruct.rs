@@ -1,6 +1,7 @@
 //! Sends the instructions in the outbox, and acts on the replies.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use cairn_protocol::Failure;
 use cairn_protocol::messages::datanode::{InstructResult, InstructionKind};
@@ -37,7 +38,7 @@ pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
 }
 
 async fn send(chunks: &Chunks, batch: Batch) -> Result<(), StoreError> {
-    let options = &chunks.term.options;
+    let (options, sent) = (&chunks.term.options, Instant::now());
     let timeout = match batch.lane {
         Lane::Quick => options.instruct_timeout,
         Lane::Slow => options.verify_timeout,
@@ -77,8 +78,26 @@ async fn send(chunks: &Chunks, batch: Batch) -> Result<(), StoreError> {
         for ((replica, kind), result) in replies() {
             inventory.complete(registry, *replica, kind, result, retry);
         }
-        registry.outbox().complete(&batch);
     });
+    // Full reads keep to the background bandwidth on average.
+    if batch.lane == Lane::Slow {
+        let bytes: f64 = results
+            .iter()
+            .flat_map(|it| &it.state)
+            .map(|it| it.length as f64)
+            .sum();
+        let bandwidth = chunks
+            .term
+            .cluster()?
+            .background
+            .unwrap_or_default()
+            .bandwidth();
+        let pause = Duration::try_from_secs_f64(bytes / bandwidth as f64).unwrap_or_default();
+        tokio::time::sleep_until(sent + pause.min(timeout)).await;
+    }
+    chunks
+        .datanodes
+        .with(|registry| registry.outbox().complete(&batch));
     // Scans and deletions may have paused for a full outbox.
     chunks.examinations.notify_one();
     Ok(())

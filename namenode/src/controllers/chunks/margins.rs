@@ -21,6 +21,9 @@ use crate::store::records::{ChunkRecord, ChunkState};
 /// Replicas have this long to confirm a new seal.
 const CONFIRMATION_GRACE: Duration = Duration::from_secs(60);
 
+/// Several, because some may have become readable since their examination.
+const UNREADABLE_SAMPLES: usize = 1000;
+
 /// `None` has the chunks that cannot be read.
 pub(super) type MarginSets = BTreeMap<Option<Margin>, RoaringTreemap>;
 
@@ -65,9 +68,14 @@ impl Margins {
         self.is_complete
     }
 
-    /// The chunks that cannot be read.
+    /// Some of the chunks that cannot be read.
     pub(super) fn unreadable(&self) -> RoaringTreemap {
-        self.sets.get(&None).cloned().unwrap_or_default()
+        self.sets
+            .get(&None)
+            .into_iter()
+            .flatten()
+            .take(UNREADABLE_SAMPLES)
+            .collect()
     }
 
     /// The chunks whose margin does not prove that they survive the loss of these datanodes.
@@ -96,11 +104,16 @@ pub(super) fn is_present(
 }
 
 impl Inventory {
-    /// Whether the stored margins may count replicas on this datanode.
-    pub(super) fn counts_on(&self, registry: &Registry, datanode: &Datanode) -> bool {
-        !datanode.is_dead()
-            || registry.has_changed(datanode.id())
-            || self.agenda.has_scan(datanode.id())
+    /// Whether the stored margins may count on a datanode that `is_down`, or on its former place.
+    pub(super) fn overrates(
+        &self,
+        registry: &Registry,
+        datanode: &Datanode,
+        is_down: bool,
+    ) -> bool {
+        let awaits_scan =
+            || registry.has_changed(datanode.id()) || self.agenda.has_scan(datanode.id());
+        (is_down && !datanode.is_dead()) || ((is_down || datanode.has_moved()) && awaits_scan())
     }
 
     /// Doubtful datanodes are subtracted from every margin, because a scan of their chunks at each
@@ -108,7 +121,7 @@ impl Inventory {
     pub fn margin_status(&self, registry: &Registry, replication: u32) -> MarginStatus {
         let (mut status, now) = (MarginStatus::default(), Instant::now());
         let holders = registry.iter().filter(|it| it.record().replica_count > 0);
-        let doubtful = holders.filter(|it| !it.is_confirmed(now) && self.counts_on(registry, it));
+        let doubtful = holders.filter(|it| self.overrates(registry, it, !it.is_confirmed(now)));
         let doubtful = Vec::from_iter(doubtful.map(Datanode::site));
         let bounds = self.margins.sets.keys().map(|it| (*it)?.without(&doubtful));
         let least = bounds.reduce(|one, other| Some(one?.least(other?)));

@@ -68,7 +68,7 @@ impl Proposal {
             if let Self::Readopt(add) = &self {
                 let (datanode, incarnation) = (add.datanode.into(), add.incarnation.into());
                 match has_succeeded {
-                    true => registry.update_evidence(datanode, |it| it.end_deletion(incarnation)),
+                    true => registry.update_evidence(datanode, |it| it.readopt(incarnation)),
                     false => inventory.deletions.retry_adoption(
                         ReplicaId {
                             chunk,

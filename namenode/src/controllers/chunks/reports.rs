@@ -13,6 +13,7 @@ use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use tokio::time::Instant;
 
+use super::readiness::begin_refill;
 use super::reconcile::{Meaning, is_complete, judge};
 use super::{Chunks, Inventory};
 use crate::controllers::datanodes::ReplicaId;
@@ -200,6 +201,10 @@ impl Inventory {
                 Meaning::Unlisted | Meaning::Foreign => {
                     self.suspect_missing(registry, datanode, chunk, record)
                 }
+                Meaning::Short => {
+                    begin_refill(registry, datanode);
+                    self.agenda.defer(chunk);
+                }
                 _ => self.agenda.defer(chunk),
             }
         }
@@ -255,10 +260,8 @@ impl Inventory {
             return;
         };
         let replica = ReplicaId::listed(chunk, listed);
-        if record.length > 0
-            && let Some(datanode) = registry.get_mut(datanode)
-        {
-            datanode.set_refilling(true);
+        if record.length > 0 {
+            begin_refill(registry, datanode);
         }
         if record.state() == ChunkState::Sealed {
             registry.update_evidence(datanode, |it| it.unverify(replica.incarnation));
@@ -276,6 +279,7 @@ impl Inventory {
         code: ErrorCode,
         state: Option<&ReplicaState>,
     ) {
+        begin_refill(registry, replica.datanode);
         let fault = Fault::new(code, replica.incarnation, state);
         registry.update_evidence(replica.datanode, |it| it.fail(replica.incarnation, fault));
         self.agenda.touch(replica.chunk);

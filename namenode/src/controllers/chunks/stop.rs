@@ -16,9 +16,12 @@ use cairn_protocol::rpc::RpcError;
 use futures::future::join_all;
 use roaring::RoaringTreemap;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
+use super::decide::Health;
 use super::examine::Context;
 use super::margins::is_present;
+use super::tracker::Tally;
 use super::{Chunks, Inventory, allocate};
 use crate::controllers::datanodes::datanode::Datanode;
 use crate::controllers::datanodes::registry::Registry;
@@ -45,15 +48,8 @@ pub(crate) async fn assess(
     });
     let mut down = unavailable(chunks).await;
     down.extend(stopping);
-    let chunks = chunks.clone();
-    let assessment = blocking(move || {
-        let mut assessment = check_reads(&chunks, &down).map_err(internal)?;
-        assessment
-            .risks
-            .extend(allocate::write_risk(&chunks, down)?);
-        chunks.term.check().map(|()| assessment)
-    })
-    .await?;
+    let mut assessment = check_reads(chunks, down.clone()).await?;
+    assessment.risks.extend(allocate::write_risk(chunks, down)?);
     if is_learning && !assessment.risks.is_empty() {
         return Err(RpcError::new(
             ErrorCode::Unavailable,
@@ -76,21 +72,21 @@ pub(crate) async fn risks_of_forgetting(
     id: DatanodeId,
 ) -> Result<Vec<String>, RpcError> {
     let mut risks = Vec::from_iter(risk_of_leaving(chunks, id)?);
-    if chunks
-        .datanodes
-        .with(|registry| registry.get(id).is_some_and(Datanode::is_member))
-    {
-        let (down, chunks) = (unavailable(chunks).await, chunks.clone());
-        let reads = blocking(move || check_reads(&chunks, &down))
-            .await
-            .map_err(internal)?;
-        risks.extend(
-            reads
-                .risks
-                .iter()
-                .map(|it| format!("its disks may still have needed replicas, and {it}")),
-        );
-    }
+    let mut reads = check_reads(chunks, unavailable(chunks).await).await?;
+    let held = chunks.with(|inventory, _| {
+        inventory
+            .tracker
+            .total(Tally::Health(Health::HeldUnavailable))
+    });
+    reads
+        .risks
+        .extend((held.chunks > 0).then(|| "data of a backup is unreadable".to_owned()));
+    risks.extend(
+        reads
+            .risks
+            .iter()
+            .map(|it| format!("its disks may still have needed replicas, and {it}")),
+    );
     Ok(risks)
 }
 
@@ -113,24 +109,54 @@ async fn unavailable(chunks: &Chunks) -> BTreeSet<DatanodeId> {
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// Stops at the first chunk that would be unreadable. Blocks.
-fn check_reads(chunks: &Chunks, down: &BTreeSet<DatanodeId>) -> Result<StopAssessment, StoreError> {
+/// Cancel-safe: the scan ends with its caller.
+async fn check_reads(
+    chunks: &Arc<Chunks>,
+    down: BTreeSet<DatanodeId>,
+) -> Result<StopAssessment, RpcError> {
+    let (shared, cancel) = (chunks.clone(), CancellationToken::new());
+    let _guard = cancel.clone().drop_guard();
+    let assessment = blocking(move || scan(&shared, &down, &cancel))
+        .await
+        .map_err(internal)?;
+    chunks.term.check().map(|()| assessment)
+}
+
+/// Why a chunk cannot be read without some datanodes.
+enum ReadRisk {
+    /// It cannot be read with them either.
+    Existing(String),
+    New(String),
+}
+
+/// Stops at the first chunk that would become unreadable. Blocks.
+fn scan(
+    chunks: &Chunks,
+    down: &BTreeSet<DatanodeId>,
+    cancel: &CancellationToken,
+) -> Result<StopAssessment, StoreError> {
     let (mut suspects, scanned) =
         chunks.with(|inventory, registry| inventory.suspects(registry, down));
     let store = chunks.term.store();
     for datanode in scanned {
         replica::scan(&store.snapshot(), datanode, ChunkId(0), &mut |id| {
             suspects.insert(id.0);
-            Ok(true)
+            Ok(!cancel.is_cancelled())
         })?;
     }
     let (cluster, mut assessment) = (chunks.term.cluster()?, StopAssessment::default());
     let context = Context::new(&chunks.term, &cluster);
-    for id in suspects {
+    for id in suspects.iter().take_while(|_| !cancel.is_cancelled()) {
         assessment.chunks_checked += 1;
-        if let Some(risk) = read_risk(chunks, &store.snapshot(), &context, ChunkId(id), down)? {
-            assessment.risks.push(risk);
-            break;
+        match read_risk(chunks, &store.snapshot(), &context, ChunkId(id), down)? {
+            Some(ReadRisk::New(risk)) => {
+                assessment.risks.push(risk);
+                break;
+            }
+            Some(ReadRisk::Existing(risk)) if assessment.risks.is_empty() => {
+                assessment.risks.push(risk)
+            }
+            _ => {}
         }
     }
     Ok(assessment)
@@ -142,7 +168,7 @@ fn read_risk(
     context: &Context<'_>,
     id: ChunkId,
     down: &BTreeSet<DatanodeId>,
-) -> Result<Option<String>, StoreError> {
+) -> Result<Option<ReadRisk>, StoreError> {
     let record = chunk::get(reader, id)?.unwrap_or_default();
     let stripe = stripe::of(reader, &record)?;
     let (id, used, pieces) = match &stripe {
@@ -161,9 +187,9 @@ fn read_risk(
         return Ok(None);
     }
     if holdings.margin().is_none() {
-        return Ok(Some(format!(
+        return Ok(Some(ReadRisk::Existing(format!(
             "data is unreadable already, such as chunk {id} (dfs fsck)"
-        )));
+        ))));
     }
     let holders = BTreeSet::from_iter(holdings.replicas.iter().map(|it| it.datanode));
     let absent = Vec::from_iter(holders.intersection(down).map(DatanodeId::to_string));
@@ -178,9 +204,9 @@ fn read_risk(
             used.replication
         ),
     };
-    Ok(Some(format!(
+    Ok(Some(ReadRisk::New(format!(
         "data would be unreadable: without datanode{plural} {absent}, chunk {id} {lack}"
-    )))
+    ))))
 }
 
 impl Inventory {
@@ -191,15 +217,20 @@ impl Inventory {
         registry: &Registry,
         down: &BTreeSet<DatanodeId>,
     ) -> (RoaringTreemap, Vec<DatanodeId>) {
-        let lost = down.iter().filter_map(|id| registry.get(*id));
-        let lost = Vec::from_iter(lost.filter(|it| self.counts_on(registry, it)));
+        let lost = Vec::from_iter(
+            registry
+                .iter()
+                .filter(|it| self.overrates(registry, it, down.contains(&it.id()))),
+        );
         let sites = Vec::from_iter(lost.iter().map(|it| it.site()));
         let (vulnerable, pending) = (
             Vec::from_iter(self.margins.vulnerable_to(&sites)),
             self.agenda.pending(),
         );
         let count = pending.len() + vulnerable.iter().map(|it| it.len()).sum::<u64>();
-        let is_current = self.margins.is_complete() && !registry.has_events();
+        let is_current = self.margins.is_complete()
+            && !registry.has_events()
+            && lost.iter().all(|it| down.contains(&it.id()));
         if is_current && count < lost.iter().map(|it| it.record().replica_count).sum() {
             return (
                 vulnerable.into_iter().fold(pending, |all, it| all | it),

@@ -189,7 +189,7 @@ impl<'a> StripeView<'a> {
         let surplus = (0..self.replicas.len()).find_map(|it| Some((it, self.surplus(it, origin)?)));
         decision
             .actions
-            .extend(surplus.map(|(index, it)| (index, remove(it, &self.replicas[index]))));
+            .extend(surplus.map(|(index, it)| (index, remove(it, &self.replicas[index], origin))));
         let is_spread = self.is_spread();
         for (index, replicas) in self.replicas.iter().enumerate() {
             let is_misplaced = !is_spread

@@ -26,8 +26,8 @@ pub(crate) struct ReplicaView {
     pub unreadable: bool,
     /// It was read in full, so that another replica may go.
     pub proven: bool,
-    /// It was listed again after it had been replaced. The record shows that to every leader,
-    /// because it follows a newer incarnation there.
+    /// It was listed again after it had been replaced. The record shows that to a later leader
+    /// if it follows a newer incarnation there.
     pub is_readopted: bool,
 }
 
@@ -73,9 +73,10 @@ pub(crate) fn views(registry: &Registry, record: &ChunkRecord) -> Vec<ReplicaVie
             empty: fault.is_some_and(|it| it.is_empty()),
             short_length: alive.and_then(|_| fault?.short_length),
             unreadable: fault.is_some_and(|it| it.unreadable),
-            is_readopted: record.replicas[..index]
-                .iter()
-                .any(|it| it.incarnation > replica.incarnation),
+            is_readopted: datanode.is_some_and(|it| it.evidence().is_unread(incarnation))
+                || record.replicas[..index]
+                    .iter()
+                    .any(|it| it.incarnation > replica.incarnation),
             proven: datanode.is_some_and(|it| it.evidence().is_proven(incarnation)),
         }
     };

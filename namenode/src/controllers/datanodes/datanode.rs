@@ -66,6 +66,8 @@ pub(crate) struct Datanode {
     pub(super) is_replaced: bool,
     /// It came back without replicas that it or its predecessor had, and their repair has not ended.
     is_refilling: bool,
+    /// Its host or rack has changed in this term.
+    pub(super) has_moved: bool,
     pub(super) space: Space,
     pub(super) evidence: ReplicaEvidence,
     pub(super) report: ReportProgress,
@@ -86,6 +88,7 @@ impl Datanode {
             is_silent: false,
             is_replaced: false,
             is_refilling: false,
+            has_moved: false,
             space: Space::default(),
             evidence: ReplicaEvidence::default(),
             report: ReportProgress::default(),
@@ -150,9 +153,16 @@ impl Datanode {
         self.is_alive() && self.silence(now) > (3 * self.pace).max(LATE_MIN)
     }
 
-    /// Whether its heartbeats arrive, and it has reported its replicas.
+    /// Whether its heartbeats arrive, its disks respond, and it has reported its replicas.
     pub fn is_confirmed(&self, now: Instant) -> bool {
-        self.is_alive() && !self.is_late(now) && self.report.is_complete()
+        self.is_alive()
+            && !self.is_late(now)
+            && self.report.is_complete()
+            && self.volumes().all(|it| !it.1.hanging)
+    }
+
+    pub fn has_moved(&self) -> bool {
+        self.has_moved
     }
 
     pub fn is_refilling(&self) -> bool {

@@ -72,6 +72,8 @@ pub(crate) struct ReplicaEvidence {
     spare: RoaringTreemap,
     /// The spare ones that a full report showed, as after an outage.
     returned: RoaringTreemap,
+    /// They were listed again, and have not been read in full since.
+    unread: RoaringTreemap,
     /// Their deletion was ordered, so they may vanish at any moment.
     leaving: BTreeMap<Incarnation, PendingDeletion>,
     failed: BTreeMap<Incarnation, Fault>,
@@ -134,6 +136,7 @@ impl ReplicaEvidence {
     /// Records that all bytes were read and are right. Returns false unless the replica is verified.
     pub fn prove(&mut self, replica: Incarnation) -> bool {
         let is_verified = self.verified.contains(replica.0);
+        self.unread.remove(replica.0);
         self.proven.extend(is_verified.then_some(replica));
         is_verified
     }
@@ -203,6 +206,17 @@ impl ReplicaEvidence {
     pub fn end_deletion(&mut self, replica: Incarnation) {
         self.leaving.remove(&replica);
         self.remove_spare(replica);
+        self.unread.remove(replica.0);
+    }
+
+    pub fn readopt(&mut self, replica: Incarnation) {
+        self.end_deletion(replica);
+        self.clear_proof(replica);
+        self.unread.insert(replica.0);
+    }
+
+    pub fn is_unread(&self, replica: Incarnation) -> bool {
+        self.unread.contains(replica.0)
     }
 
     /// The latest instruction was refused, or never sent.

@@ -72,23 +72,25 @@ pub(crate) fn register(
     Ok(())
 }
 
-/// Marks the leaving datanodes that hold no replica as decommissioned.
+/// Marks the leaving datanodes that hold no replica as decommissioned. One that has returned with
+/// the last replicas of some data is decommissioning again.
 pub(crate) async fn end_decommissions(datanodes: &Datanodes) {
-    let empty: Vec<DatanodeId> = datanodes.with(|registry| {
-        let leaving = registry
-            .iter()
-            .filter(|it| it.admin_state() == DatanodeAdminState::Decommissioning);
-        leaving
-            .filter(|it| it.record.replica_count == 0)
-            .map(|it| it.id)
-            .collect()
+    use DatanodeAdminState::{Decommissioned, Decommissioning};
+    let changes = datanodes.with(|registry| {
+        Vec::from_iter(registry.iter().filter_map(|it| {
+            match (it.admin_state(), it.record.replica_count) {
+                (Decommissioning, 0) => Some((it.id, Decommissioned)),
+                (Decommissioned, 1..) => Some((it.id, Decommissioning)),
+                _ => None,
+            }
+        }))
     });
-    for id in empty {
+    for (id, state) in changes {
         let command = CommandKind::SetDatanodeState(SetDatanodeState {
             datanode: id.0,
-            state: DatanodeAdminState::Decommissioned.into(),
+            state: state.into(),
         });
-        if datanodes.term.try_commit(command).await {
+        if datanodes.term.try_commit(command).await && state == Decommissioned {
             tracing::info!(datanode = %id, "datanode is decommissioned");
         }
     }

@@ -251,6 +251,7 @@ impl Registry {
             host: self.number(&record.host),
         };
         if let Some(datanode) = self.get_mut(id) {
+            datanode.has_moved |= datanode.place != place;
             (datanode.record, datanode.place) = (record, place);
             self.events.push(Event::Changed(id));
         } else {

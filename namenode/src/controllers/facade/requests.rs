@@ -78,8 +78,16 @@ impl Controllers {
     }
 
     /// Why a rolling restart must not go on from this datanode yet.
-    pub fn readiness_objection(&self, id: DatanodeId) -> Result<Option<String>, RpcError> {
-        Ok(readiness::objection(&self.leader()?.chunks, id))
+    pub fn readiness_objection(
+        &self,
+        id: DatanodeId,
+        was_refilling: bool,
+    ) -> Result<Option<String>, RpcError> {
+        Ok(readiness::objection(
+            &self.leader()?.chunks,
+            id,
+            was_refilling,
+        ))
     }
 
     /// Whether data stays readable and writable without these datanodes.

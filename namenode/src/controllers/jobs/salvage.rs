@@ -84,6 +84,10 @@ impl Salvager {
     pub fn finish(&mut self, rewrite: &Rewrite, done: Option<Amount>, now: Instant) {
         let delay = match done {
             None => Some(RETRY_DELAY),
+            // A source that was only restarting looks like damage in a stripe.
+            Some(done) if done.chunks > 0 && rewrite.sources[0].record.stripe.is_some() => {
+                Some(RETRY_DELAY)
+            }
             Some(done) => (done.chunks > 0).then_some(EXHAUSTED_DELAY),
         };
         self.claims

@@ -29,6 +29,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_FACTOR: u32 = 4;
 /// The longest pause while work waits for bandwidth.
 const PAUSE_WHILE_BLOCKED: Duration = Duration::from_millis(100);
+/// A datanode that keeps restarting holds up moves for at most this long.
+const RETURN_WAIT_MAX: Duration = Duration::from_secs(600);
 
 enum Job {
     Repair(CopyOrder),
@@ -91,6 +93,7 @@ struct Scheduler {
     salvager: Salvager,
     compactor: Compactor,
     balancer: Balancer,
+    waiting_since: Option<Instant>,
     loans: convert::Loans,
 }
 
@@ -134,6 +137,7 @@ impl Scheduler {
             lock(&jobs.progress).note_drained();
             return Ok((planned, interval));
         }
+        let may_move = self.may_move(jobs, &context);
         let pass = &mut Pass {
             chunks,
             reader: &snapshot,
@@ -149,16 +153,6 @@ impl Scheduler {
         // A chunk without any intact replica must not wait behind those that have several.
         let salvages = self.salvager.plan(pass)?;
         planned.extend(salvages.into_iter().map(Job::Salvage));
-        // A replica that returns makes a move unnecessary.
-        let dead_after = Duration::from_millis(
-            cluster
-                .settings
-                .as_ref()
-                .map_or(0, |it| it.datanode_dead_after_ms),
-        );
-        let may_move = chunks.with(|inventory, registry| {
-            !inventory.deletions.is_adopting() && !registry.awaits_returns(now, dead_after)
-        });
         use Urgency::{Crowded, Degraded, Leaving, Reduced, Spread};
         for urgency in [Degraded, Crowded, Reduced, Leaving, Spread] {
             if may_move || !urgency.is_spread() {
@@ -199,6 +193,26 @@ impl Scheduler {
             }
         };
         Ok((planned, pause))
+    }
+
+    /// A replica that returns makes a move unnecessary, so moves wait for datanodes that are starting.
+    fn may_move(&mut self, jobs: &Jobs, context: &Context<'_>) -> bool {
+        let (now, settings) = (context.now, context.cluster.settings.as_ref());
+        let dead_after = Duration::from_millis(settings.map_or(0, |it| it.datanode_dead_after_ms));
+        let (is_adopting, awaits_returns) = jobs.chunks.with(|inventory, registry| {
+            (
+                inventory.deletions.is_adopting(),
+                registry.awaits_returns(now, dead_after),
+            )
+        });
+        self.waiting_since = awaits_returns.then(|| self.waiting_since.unwrap_or(now));
+        let may_move = !is_adopting
+            && self
+                .waiting_since
+                .is_none_or(|since| now - since > RETURN_WAIT_MAX);
+        let obstacle = (!may_move).then_some("datanodes that are starting may bring replicas back");
+        lock(&jobs.progress).set_obstacle(JobKind::Spread, obstacle);
+        may_move
     }
 
     fn finish(

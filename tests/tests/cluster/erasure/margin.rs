@@ -1,4 +1,4 @@
-//! What data survives through outages and procedures (ADR 40). Each test runs on replicas and on stripes.
+//! What data survives through outages and procedures (ADR 40). The tests run on replicas and on stripes.
 
 use anyhow::ensure;
 use cairn_client::{ErrorCode, Safety, verdict_with_background};
@@ -60,6 +60,30 @@ impl Archive {
         })
         .await;
         text
+    }
+
+    async fn restart_without_replicas(&mut self, index: usize) {
+        self.cluster.kill_datanode(index).await;
+        for path in self.cluster.data_files(index).unwrap().values() {
+            std::fs::remove_file(path).unwrap();
+            std::fs::remove_file(path.with_extension("sum")).unwrap();
+        }
+        self.start_datanode(index).await;
+    }
+
+    /// Panics if the datanode is ready meanwhile.
+    async fn wait_unready(&self, index: usize, part: &str) {
+        self.until(async || {
+            let reason = self
+                .cluster
+                .datanode(index)
+                .unwrap()
+                .check_ready()
+                .unwrap_err();
+            ensure!(reason.contains(part), "{reason}");
+            Ok(())
+        })
+        .await;
     }
 
     async fn risks_of_stopping(&self, indexes: &[usize]) -> String {
@@ -222,20 +246,11 @@ async fn ok_to_stop_counts_a_datanode_that_has_just_died() {
 async fn a_datanode_that_lost_its_replicas_is_ready_only_after_their_repair() {
     for_both("rs-2-1", unnoticed(3), async |mut archive| {
         archive.fs.set_paused(true).await.unwrap();
-        archive.cluster.kill_datanode(0).await;
-        for path in archive.cluster.data_files(0).unwrap().values() {
-            std::fs::remove_file(path).unwrap();
-            std::fs::remove_file(path.with_extension("sum")).unwrap();
-        }
-        archive.start_datanode(0).await;
-        let readiness = || archive.cluster.datanode(0).unwrap().check_ready();
+        archive.restart_without_replicas(0).await;
         archive
-            .until(async || {
-                let reason = readiness().expect_err("it is ready before the repair");
-                ensure!(reason.contains("left to repair: 1"), "{reason}");
-                Ok(())
-            })
+            .wait_unready(0, "left to repair: 1, and repair is paused")
             .await;
+        let readiness = || archive.cluster.datanode(0).unwrap().check_ready();
         archive.fs.set_paused(false).await.unwrap();
         archive
             .until(async || readiness().map_err(anyhow::Error::msg))
@@ -243,6 +258,161 @@ async fn a_datanode_that_lost_its_replicas_is_ready_only_after_their_repair() {
         assert_eq!(archive.cluster.data_files(0).unwrap().len(), 1);
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_learns_that_a_datanode_is_not_refilled_yet() {
+    let options = ClusterOptions {
+        replication: 2,
+        ..unnoticed(2)
+    };
+    let mut archive = Archive::start(options).await;
+    archive.write(files("/a", 1, 1_200_000)).await;
+    // It comes back too full for a copy, so the lost replica is unlisted and not replaced.
+    archive.cluster.options_mut().reserve = cairn_daemon::config::ByteSize::new(1 << 50);
+    archive.restart_without_replicas(0).await;
+    archive
+        .until(async || {
+            ensure!(
+                archive
+                    .cluster
+                    .chunks()
+                    .await?
+                    .values()
+                    .all(|it| it.replicas.len() == 1)
+            );
+            Ok(())
+        })
+        .await;
+    archive.wait_unready(0, "left to repair: 1").await;
+    archive.cluster.kill_namenode(0).await;
+    archive.wait_unready(0, "no leader").await;
+    archive.cluster.start_namenode(0).await.unwrap();
+    archive.wait_unready(0, "left to repair: 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_decommissioned_datanode_that_returns_with_needed_data_is_decommissioning_again() {
+    for_both("rs-2-1", uneven_hosts(), async |mut archive| {
+        let wait_state = async |archive: &Archive, state| {
+            archive
+                .until(async || {
+                    ensure!(
+                        archive
+                            .fs
+                            .status()
+                            .await?
+                            .datanodes
+                            .iter()
+                            .any(|it| it.state() == state)
+                    );
+                    Ok(())
+                })
+                .await;
+        };
+        archive.lose(0).await;
+        archive.set_state(0, Decommissioning).await.unwrap();
+        wait_state(&archive, Decommissioned).await;
+        let is_coded = archive
+            .fs
+            .background_status()
+            .await
+            .unwrap()
+            .storage
+            .stripes
+            > 0;
+        for index in 1 + usize::from(is_coded)..5 {
+            archive.cluster.kill_datanode(index).await;
+        }
+        archive.wait_verdict(Safety::Bad, "DATA UNAVAILABLE").await;
+        let forgotten = archive
+            .fs
+            .forget_datanode(archive.cluster.datanode_id(0).unwrap())
+            .await;
+        assert_eq!(forgotten.unwrap_err().code(), ErrorCode::PreconditionFailed);
+        archive.fs.set_paused(true).await.unwrap();
+        archive.start_datanode(0).await;
+        wait_state(&archive, Decommissioning).await;
+        archive.check().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_volume_stops_counting_and_its_datanode_is_unready_after_a_restart() {
+    for_both("rs-2-1", unnoticed(3), async |mut archive| {
+        archive.fs.set_paused(true).await.unwrap();
+        let (_, file) = archive.cluster.data_files(0).unwrap().pop_first().unwrap();
+        std::fs::remove_dir_all(file.ancestors().nth(2).unwrap()).unwrap();
+        archive.wait_verdict(Safety::Warned, "has failed").await;
+        assert!(
+            archive
+                .risks_of_stopping(&[1, 2])
+                .await
+                .contains("unreadable")
+        );
+        archive.cluster.kill_datanode(0).await;
+        archive.start_datanode(0).await;
+        archive.wait_unready(0, "left to repair: 1").await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_datanode_with_a_truncated_replica_is_ready_only_after_its_repair() {
+    for_both("rs-2-1", unnoticed(3), async |mut archive| {
+        archive.cluster.kill_datanode(0).await;
+        let (id, file) = archive.cluster.data_files(0).unwrap().pop_first().unwrap();
+        let good = std::fs::read(&file).unwrap();
+        std::fs::write(&file, b"").unwrap();
+        archive.start_datanode(0).await;
+        let datanode = archive.cluster.datanode(0).unwrap();
+        archive
+            .until(async || datanode.check_ready().map_err(anyhow::Error::msg))
+            .await;
+        let repaired = std::fs::read(&archive.cluster.data_files(0).unwrap()[&id]).unwrap();
+        assert!(repaired.starts_with(&good[..100_000]));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lowering_the_replication_keeps_the_only_intact_replica() {
+    for intact in 0..3 {
+        let mut archive = Archive::start(unnoticed(3)).await;
+        archive.write(files("/a", 1, 1_200_000)).await;
+        archive.convert("/a", "replicated").await;
+        for index in (0..3).filter(|it| *it != intact) {
+            let (_, path) = archive
+                .cluster
+                .data_files(index)
+                .unwrap()
+                .pop_first()
+                .unwrap();
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[70_000] ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+        }
+        let change = cairn_client::AttributeChange {
+            replication: Some(1),
+            ..Default::default()
+        };
+        archive.fs.set_attributes("/a/0", change).await.unwrap();
+        archive
+            .until(async || {
+                ensure!(
+                    archive
+                        .cluster
+                        .chunks()
+                        .await?
+                        .values()
+                        .all(|it| it.replicas.len() == 1)
+                );
+                Ok(())
+            })
+            .await;
+        archive.check().await;
+    }
 }
 
 /// After HDFS-16456.

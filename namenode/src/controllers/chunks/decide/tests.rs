@@ -30,7 +30,7 @@ fn view(id: u64, standing: Standing) -> ReplicaView {
         empty: false,
         short_length: None,
         unreadable: false,
-        proven: false,
+        proven: true,
         is_readopted: false,
     }
 }
@@ -169,6 +169,7 @@ fn a_failed_replica_stays_until_there_are_enough_without_it() {
 fn where_no_copy_can_be_made_a_failed_replica_goes_once_a_good_one_was_read() {
     let mut replicas = [1, 2, 3].map(|id| view(id, Standing::Good));
     replicas[0].condition.standing = Standing::Failed;
+    (replicas[1].proven, replicas[2].proven) = (false, false);
     let verify = Action::Verify(DatanodeId(2), Incarnation(20));
     assert_eq!(
         without_target(&replicas),
@@ -298,11 +299,18 @@ fn a_leaving_replica_stays_while_it_is_the_only_one_of_a_needed_rack() {
 #[test]
 fn neither_a_silent_nor_an_unread_returned_replica_justifies_a_removal() {
     let mut replicas = [1, 2, 3, 4].map(|id| view(id, Standing::Good));
-    replicas[0].is_readopted = true;
+    replicas[0].proven = false;
     assert_eq!(
         actions(ChunkState::Sealed, &replicas),
         [Action::Verify(DatanodeId(1), Incarnation(10))]
     );
+    let mut absent = replicas;
+    absent[0].is_readopted = true;
+    absent[3].condition.standing = Standing::Away;
+    assert!(matches!(
+        actions(ChunkState::Sealed, &absent)[..],
+        [Action::Verify(..)]
+    ));
     replicas[0].proven = true;
     assert_eq!(actions(ChunkState::Sealed, &replicas), [remove(4)]);
     replicas[1].condition.is_silent = true;
