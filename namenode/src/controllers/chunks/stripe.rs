@@ -300,6 +300,7 @@ mod tests {
         let mut view = StripeView::new(&Registry::default(), &records);
         for replica in view.replicas[..2].iter_mut().flatten() {
             (replica.condition.standing, replica.askable) = (Standing::Good, true);
+            replica.proven = true;
         }
         for replica in &mut view.holdings.replicas[..3] {
             replica.condition.standing = Standing::Good;

@@ -602,6 +602,11 @@ fn a_decommissioning_datanode_is_emptied() {
     assert_eq!(world.queued(), [CHUNK]);
     world.put(ChunkState::Sealed, &[1, 2, 3, 4]);
     world.says(4, sealed(4));
+    assert_eq!(world.step(), []);
+    world
+        .registry
+        .update_evidence(4.into(), |it| it.prove(incarnation(4)));
+    world.inventory.agenda.touch(CHUNK);
     assert!(removes(&world.step(), 1));
 }
 

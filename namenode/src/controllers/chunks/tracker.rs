@@ -129,8 +129,12 @@ impl Entry {
         let needs_repair = self.copy.is_some_and(|it| !it.is_spread());
         let needs_salvage = self.needs_salvage && !self.is_salvaged;
         let is_unplaceable = self.is_unplaceable && self.health == Health::Under && self.is_short;
-        let holds_refill =
-            self.is_short && (!self.is_unplaceable || self.copy == Some(Urgency::LastReplica));
+        // A fragment may first be rebuilt beside another, and then moved to its place.
+        let is_uncrowding = self.is_at_risk && (self.copy.is_some() || self.health == Health::Over);
+        let holds_refill = match self.is_unplaceable {
+            true => self.is_short && self.copy == Some(Urgency::LastReplica),
+            false => self.is_short || is_uncrowding,
+        };
         // A misplaced fragment may be away for maintenance.
         let lacks_source = self.copy.is_none()
             && !self.is_delayed
