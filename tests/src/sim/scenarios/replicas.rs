@@ -63,6 +63,11 @@ pub(super) fn stale_replica_returns(stage: &mut Stage) -> anyhow::Result<()> {
     stage.pass(3_000)?;
     stage.finish()?;
     stage.pass(5_000)?;
+    // It may count again only if it missed no committed byte.
+    let record = &stage.chunks()?[&old.chunk];
+    if old.is_listed(record) && old.length == record.length {
+        return Ok(());
+    }
     stage.was_replaced(stale, old)
 }
 

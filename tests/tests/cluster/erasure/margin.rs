@@ -362,7 +362,7 @@ async fn an_emptied_volume_stops_counting_and_its_datanode_is_unready_after_a_re
 async fn a_datanode_with_a_truncated_replica_is_ready_only_after_its_repair() {
     for_both("rs-2-1", unnoticed(3), async |mut archive| {
         archive.cluster.kill_datanode(0).await;
-        let (id, file) = archive.cluster.data_files(0).unwrap().pop_first().unwrap();
+        let (_, file) = archive.cluster.data_files(0).unwrap().pop_first().unwrap();
         let good = std::fs::read(&file).unwrap();
         std::fs::write(&file, b"").unwrap();
         archive.start_datanode(0).await;
@@ -370,8 +370,11 @@ async fn a_datanode_with_a_truncated_replica_is_ready_only_after_its_repair() {
         archive
             .until(async || datanode.check_ready().map_err(anyhow::Error::msg))
             .await;
-        let repaired = std::fs::read(&archive.cluster.data_files(0).unwrap()[&id]).unwrap();
-        assert!(repaired.starts_with(&good[..100_000]));
+        // It may now hold another fragment of the stripe.
+        archive.cluster.kill_datanode(1).await;
+        let (_, file) = archive.cluster.data_files(0).unwrap().pop_first().unwrap();
+        assert_eq!(std::fs::read(file).unwrap().len(), good.len());
+        archive.check().await;
     })
     .await;
 }
