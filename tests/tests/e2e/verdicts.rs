@@ -140,6 +140,9 @@ fn fsck_names_files_in_the_trash_and_in_every_snapshot() {
         text.contains(r#"an old "/replaced" in the trash"#),
         "{text}"
     );
+    eventually("the death is logged", || {
+        nodes.log("n1").contains("datanode is dead")
+    });
     let log = nodes.log("n1");
     let death = log.lines().find(|line| line.contains("datanode is dead"));
     assert!(death.unwrap().contains(&nodes.address("d1")), "{log}");
