@@ -241,7 +241,13 @@ fn judge(
             registry.condition(it)
         });
         let piece = stripe.and_then(|it| it.stripe.index_of(replica.chunk));
-        redundancy.surplus().is_none() || holdings.needs((piece.unwrap_or(0), datanode.site()))
+        // It is not listed again, and may raise the margin only together with others that return.
+        let is_fallback = !datanode.is_member()
+            && evidence.has_returned(replica.incarnation)
+            && !holdings.is_spread();
+        is_fallback
+            || redundancy.surplus().is_none()
+            || holdings.needs((piece.unwrap_or(0), datanode.site()))
     } else {
         !redundancy.is_repairable()
             && !stripe.is_some_and(|it| StripeView::new(registry, it).is_repairable())
