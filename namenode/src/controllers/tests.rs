@@ -1244,7 +1244,7 @@ async fn allocate(
         ..MutateRequest::default()
     };
     let reply = service
-        .mutate(&Principal::Believed, request)
+        .mutate(&Principal::Believed, request, Default::default())
         .await
         .map_err(|error| error.code())?;
     let reply: MutateReply = reply.decode().unwrap();

@@ -11,7 +11,7 @@ use super::context::{Context, Stamp};
 use super::error::OpError;
 use super::quota::Enforcement;
 use super::snapshot::history::{self, Writes};
-use super::{clearance, fence, internal, ops, pass, retry, retry_cache, shared};
+use super::{clearance, fence, internal, journal, ops, pass, retry, retry_cache, shared};
 use crate::store::{StoreError, Txn};
 
 /// Applies one log entry: a pure function of the state and the batch (I7). One outcome for each command, in
@@ -96,13 +96,17 @@ fn apply_client(
         Err(OpError::Delegated(directory)) => return Ok(delegated(directory)),
         Err(OpError::Store(error)) => return Err(error),
     }
+    let journal = journal::of(txn, command);
+    let session = journal.map_or(command.session, |it| it.session);
     let ctx = Context {
         stamp,
         caller: Caller {
-            session: command.session,
+            session,
             ..command.caller.clone()
         },
-        session: command.session.into(),
+        session: session.into(),
+        sender: command.session.into(),
+        journal: journal.cloned().map(Into::into),
         inode: None,
         no_growth,
         checked_inode: (command.checked_inode != 0).then_some(InodeId(command.checked_inode)),
@@ -120,7 +124,7 @@ fn apply_client(
         retry::remember(txn, command, &outcome)?;
         return Ok(outcome);
     }
-    let enforcement = Enforcement::of(command.operation.kind.as_ref(), command.session);
+    let enforcement = Enforcement::of(command.operation.kind.as_ref(), session);
     let outcome = attempt(txn, (stamp, Writes::Versioned), enforcement, |txn| {
         apply_operation(txn, command, &ctx)
     })?;

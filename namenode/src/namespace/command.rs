@@ -5,6 +5,7 @@
 
 use cairn_protocol::messages::background::BackgroundSettings;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
+use cairn_protocol::messages::journal::JournalBatch;
 use cairn_protocol::messages::operation::Operation;
 use cairn_protocol::messages::snapshot::SnapshotPeriod;
 use cairn_protocol::messages::storage::{Code, StorageClass, StoragePolicy};
@@ -305,6 +306,9 @@ pub struct ClientCommand {
     /// Set while other sessions may hold shared delegations that only the leader knows. Level 10.
     #[prost(message, optional, tag = "210")]
     pub clearance: Option<Clearance>,
+    /// As in `MutateRequestExtension`. Level 15.
+    #[prost(message, optional, boxed, tag = "400")]
+    pub journal: Option<Box<JournalBatch>>,
 }
 
 /// The directories that a command may change, because no other session holds them.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::journal::JournalBatch;
 use cairn_protocol::messages::trash::DeletionOrigin;
 
 /// When a command happens, the same on every namenode.
@@ -37,6 +38,10 @@ pub struct Context {
     pub caller: Caller,
     /// In which session; 0 for the leader's own commands.
     pub session: SessionId,
+    /// The session that sent the command and wrote its data. It differs in the replay of a journal.
+    pub sender: SessionId,
+    /// Set if steps of a WriteBehind are in a journal.
+    pub journal: Option<Arc<JournalBatch>>,
     /// The number that a new inode gets; the next of the cluster without one.
     pub inode: Option<InodeId>,
     /// What needs more room fails.
@@ -83,6 +88,8 @@ impl Context {
             stamp,
             caller,
             session: SessionId(0),
+            sender: SessionId(0),
+            journal: None,
             inode: None,
             no_growth: false,
             checked_inode: None,

@@ -33,6 +33,14 @@ pub(super) fn stands(read: &impl Read, delegation: Delegation) -> Result<bool, S
     Ok(session.is_some_and(|it| !it.ended && it.delegation_round == delegation.round))
 }
 
+/// Revokes all delegations of a session. The caller stores the record.
+pub(super) fn revoke_all(txn: &mut Txn, session: &mut SessionRecord) {
+    if session.delegation_round == 0 && !session.ended {
+        txn.cluster_mut().silenced_count += 1;
+    }
+    session.delegation_round += 1;
+}
+
 /// What a session is given now.
 pub(super) fn to(id: SessionId, session: &SessionRecord) -> Delegation {
     Delegation {

@@ -17,6 +17,7 @@
 //! usage      the totals below each directory (I13);  quota: limits on them
 //! extents    which bytes of a file are where (I3);  chunks: who uses a chunk (I4, I5)
 //! delegation directories whose names are one session's alone for a while
+//! journal    steps from a mount's journal, which take effect once in any session
 //! shared     directories that sessions cache, and that change only after a recall
 //! clearance  the same for holders that only the leader knows
 //! locks      advisory locks on ranges (I10)
@@ -40,6 +41,7 @@ mod fence;
 mod inode;
 mod internal;
 pub mod invariants;
+mod journal;
 mod lease;
 mod links;
 pub mod locks;

@@ -134,7 +134,9 @@ impl CommandKind {
                 level::STORAGE
             }
             Self::Client(client) => {
-                let of_options = if client.clearance.is_some() {
+                let of_options = if client.journal.is_some() {
+                    level::V0_4
+                } else if client.clearance.is_some() {
                     level::SCALE
                 } else if !client.origins.is_empty() {
                     level::RESTORES

@@ -12,7 +12,7 @@ use prost::Message;
 use super::command::{ClientCommand, Outcome};
 use super::context::Context;
 use super::error::OpError;
-use super::{chunks, locks, tree};
+use super::{chunks, journal, locks, tree};
 use crate::store::records::SessionRecord;
 use crate::store::{self, StoreError, Txn};
 
@@ -138,6 +138,7 @@ pub(super) fn end(txn: &mut Txn, ctx: &Context, id: SessionId) -> Result<bool, O
     };
     if !session.ended {
         session.ended = true;
+        journal::keep_ended(txn, ctx, id, &session)?;
         store::session_nonce::delete(txn, &session.nonce);
         let cluster = txn.cluster_mut();
         cluster.session_count = cluster.session_count.saturating_sub(1);

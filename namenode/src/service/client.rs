@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, SessionId};
 use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::messages::journal::MutateRequestExtension;
 use cairn_protocol::messages::lock::SetLock;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, OutcomeValue};
 use cairn_protocol::messages::query::{
@@ -163,11 +165,15 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let change: MutateRequest = request.decode()?;
+        let Extended::<MutateRequest, _> {
+            base: change,
+            extension,
+            ..
+        } = request.decode()?;
         let begun = self.waiting_changes.begin(&change);
         let log = self.audit_log.as_ref();
         let asked = log.map(|log| (log, Asked::new(peer, principal, &change)));
-        let result = self.mutate(principal, change).await;
+        let result = self.mutate(principal, change, extension).await;
         let failure = result.as_ref().err();
         if let Some((log, asked)) = asked {
             asked.end(log, &self.clock, failure);
@@ -197,6 +203,7 @@ impl NamenodeService {
         &self,
         principal: &Principal,
         request: MutateRequest,
+        extension: MutateRequestExtension,
     ) -> Result<Reply, RpcError> {
         let (caller, handles) = self.caller_and_handles(principal, request.caller).await?;
         // The leader knows every session that anybody was told of: nobody is there before its owner.
@@ -234,6 +241,7 @@ impl NamenodeService {
             skips_trash: request.skips_trash && self.has_level(level::TRASH)?,
             origins: self.accepted_origins(request.origins)?,
             respects_leases: request.respects_leases,
+            journal: extension.journal.map(Box::new),
             ..ClientCommand::default()
         };
         self.prepare(&mut command).await?;

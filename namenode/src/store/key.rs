@@ -58,6 +58,10 @@ pub enum KeyKind {
     Outcome = 0x42,
     /// session, inode
     Claim = 0x43,
+    /// session
+    EndedSession = 0x44,
+    /// time, session
+    EndedSessionByAge = 0x45,
     /// inode
     Orphan = 0x50,
     /// inode

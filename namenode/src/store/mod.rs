@@ -27,6 +27,7 @@ pub mod dead_chunk;
 pub mod dead_map;
 pub mod detached;
 pub mod dirent;
+pub mod ended_session;
 pub mod extent;
 pub mod generous_chunk;
 pub mod history;

@@ -412,6 +412,12 @@ pub struct SessionRecord {
     /// Shared delegations that were granted in an earlier round are void. Level 3.
     #[prost(uint64, tag = "17")]
     pub shared_round: u64,
+    /// The position of the last step from its mount's journal that was applied. Level 15.
+    #[prost(uint64, tag = "400")]
+    pub journal_position: u64,
+    /// Its process is dead, and it remains only for its locks. Level 15.
+    #[prost(bool, tag = "401")]
+    pub is_retired: bool,
 }
 
 /// A datanode.

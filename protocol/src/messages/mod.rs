@@ -10,6 +10,7 @@ pub mod common;
 pub mod datanode;
 pub mod feed;
 pub mod find_name;
+pub mod journal;
 pub mod lease;
 pub mod leased_files;
 pub mod lock;

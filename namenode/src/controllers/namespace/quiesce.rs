@@ -65,6 +65,7 @@ impl Housekeeping {
             SessionId(0),
             &mut |id, record| {
                 if !record.ended
+                    && !record.is_retired
                     && (record.has_delegations || record.client_name.starts_with(MOUNT))
                 {
                     awaited.insert(id);

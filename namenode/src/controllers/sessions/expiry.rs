@@ -146,7 +146,7 @@ fn courtesy(reader: &impl Read, id: SessionId) -> Result<Option<Duration>, Store
     let Some(record) = session::get(reader, id)?.filter(|record| !record.ended) else {
         return Ok(None);
     };
-    if record.has_delegations || record.lock_count > 0 {
+    if (record.has_delegations && !record.is_retired) || record.lock_count > 0 {
         return Ok(Some(COURTESY));
     }
     let mut courtesy = None;

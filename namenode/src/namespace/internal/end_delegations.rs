@@ -5,16 +5,14 @@ use cairn_protocol::ids::SessionId;
 use super::done;
 use crate::namespace::command::{EndDelegations, Outcome};
 use crate::namespace::context::Context;
+use crate::namespace::delegation;
 use crate::namespace::error::OpError;
 use crate::store::{self, Txn};
 
 pub(super) fn apply(txn: &mut Txn, cmd: EndDelegations, ctx: &Context) -> Result<Outcome, OpError> {
     let id = SessionId(cmd.session);
     if let Some(mut session) = store::session::get(txn, id)? {
-        if session.delegation_round == 0 && !session.ended {
-            txn.cluster_mut().silenced_count += 1;
-        }
-        session.delegation_round += 1;
+        delegation::revoke_all(txn, &mut session);
         session.silenced_ms = ctx.stamp.time_ms();
         store::session::put(txn, id, &session);
     }

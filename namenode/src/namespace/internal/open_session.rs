@@ -78,6 +78,8 @@ pub(super) fn apply(txn: &mut Txn, cmd: &OpenSession, ctx: &Context) -> Result<O
         host: cmd.host.clone(),
         reserved_next: 0,
         reserved_end: 0,
+        journal_position: 0,
+        is_retired: false,
     };
     store::session::put(txn, id, &session);
     store::session_nonce::put(txn, &cmd.nonce, id);

@@ -120,9 +120,9 @@ pub fn check_while(
     Ok(page)
 }
 
-/// What sessions are found by, and their outcomes, refer to nothing.
+/// What sessions are found by, their outcomes and ended sessions refer to nothing.
 fn is_free_standing(key: &[u8]) -> bool {
-    matches!(key.first(), Some(0x41..=0x42))
+    matches!(key.first(), Some(0x41 | 0x42 | 0x44 | 0x45))
 }
 
 /// Checks everything at once. Takes memory in proportion to the state: for tests.

@@ -201,7 +201,7 @@ fn check_chunk<'c>(
             }
             loaded => loaded?,
         };
-        chunks::check_writer(id, &chunk, ctx.session, piece.epoch.into())?;
+        chunks::check_writer(id, &chunk, ctx.sender, piece.epoch.into())?;
         *checked = Some((piece.chunk, piece.epoch, chunk));
     }
     let (_, _, chunk) = checked.as_ref().expect("it was the same or has been set");

@@ -4,6 +4,7 @@
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::journal::JournalStep;
 use cairn_protocol::messages::operation::{
     Done, OperationKind, OutcomeKind, OutcomeValue, Step, WriteBehind,
 };
@@ -11,7 +12,7 @@ use cairn_protocol::messages::operation::{
 use super::transaction::{self, ITEMS_MAX};
 use crate::namespace::context::{Context, Stamp};
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, quota};
+use crate::namespace::{delegation, journal, quota};
 use crate::store::records::SessionRecord;
 use crate::store::{self, Txn};
 
@@ -26,13 +27,22 @@ pub(super) fn apply(
         let message = format!("{count} steps, at most {ITEMS_MAX} are allowed");
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    let Some(mut session) = store::session::get(txn, ctx.session)? else {
-        let message = format!("session {}", ctx.session);
+    let Some(mut session) = store::session::get(txn, ctx.sender)? else {
+        let message = format!("session {}", ctx.sender);
         return Err(OpError::new(ErrorCode::SessionExpired, message));
     };
+    if ctx.session != ctx.sender {
+        session = journal::begin_replay(txn, ctx, &session)?;
+    }
     let mut outcome = OutcomeKind::Done(Done {}).into();
     let mut extents = 0;
     for (index, step) in cmd.steps.iter().enumerate() {
+        if let Some(JournalStep { position, .. }) = journal_step(ctx, index) {
+            if position <= session.journal_position {
+                continue;
+            }
+            session.journal_position = position;
+        }
         let before = txn.extents_counted();
         let done = take(txn, (index, step), ctx, &mut session);
         outcome = done.map_err(|error| error.within(&format!("step {index}")))?;
@@ -42,12 +52,20 @@ pub(super) fn apply(
                 .map_err(|error| error.within(&format!("step {index}")))?;
         }
     }
-    store::session::put(txn, ctx.session, &session);
+    match session.ended {
+        true => store::ended_session::update(txn, ctx.session, &session),
+        false => store::session::put(txn, ctx.session, &session),
+    }
     Ok(if count == 1 {
         outcome
     } else {
         OutcomeKind::Done(Done {}).into()
     })
+}
+
+fn journal_step(ctx: &Context, index: usize) -> Option<JournalStep> {
+    let step = ctx.journal.as_ref()?.steps.get(index)?;
+    (step.position != 0).then_some(*step)
 }
 
 /// Whether a step counts towards the limit of extents. A mount has told its programs that all this is done, so it sends what is
@@ -78,7 +96,12 @@ fn take(
         step_index,
         ..ctx.clone()
     };
-    if let Some(kind) = &step.operation.kind {
+    let is_replay = ctx.session != ctx.sender;
+    let is_late = is_replay || ctx.journal.as_ref().is_some_and(|it| it.is_late);
+    let expected = journal_step(&ctx, step_index).filter(|_| is_late);
+    if let (Some(kind), Some(expected)) = (&step.operation.kind, expected) {
+        journal::check_late(txn, &ctx, kind, expected)?;
+    } else if let Some(kind) = &step.operation.kind {
         delegation::check_late(txn, &ctx, kind)?;
         delegation::check_late_link(txn, &ctx, session, kind)?;
         delegation::check_late_attributes(txn, &ctx, session, kind)?;
@@ -87,6 +110,7 @@ fn take(
     if let (Some(OperationKind::Mkdir(_)), Some(OutcomeKind::Inode(made))) =
         (&step.operation.kind, &mut outcome.kind)
         && made.created
+        && !is_replay
     {
         let id = InodeId(made.attributes.inode);
         if step.inode == 0 && quota::is_tight(txn, id)? {

@@ -13,6 +13,7 @@ mod delegations;
 mod determinism;
 mod files;
 mod formats;
+mod journal;
 mod leases;
 mod level_10;
 mod level_11;

@@ -1,0 +1,73 @@
+//! Who may replay a session's journal, and for how long. `cluster/mount_journal.rs` tests conflicts.
+
+use cairn_protocol::messages::journal::{JournalBatch, JournalStep};
+use cairn_protocol::messages::operation::{OperationKind, Step, WriteBehind};
+use cairn_protocol::{ErrorCode, level};
+
+use super::world::{World, mkdir, user};
+use crate::namespace::command::{
+    ClientCommand, CommandKind, ExpireSession, OpenSession, RaiseLevel,
+};
+use crate::namespace::invariants::check_all;
+use crate::namespace::journal::KEPT_MS;
+
+fn send(world: &mut World, session: u64, position: u64, path: &str) -> Option<ErrorCode> {
+    let (mut journal, mut step) = (JournalBatch::default(), JournalStep::default());
+    step.position = position;
+    (journal.session, journal.steps) = (session, vec![step]);
+    let steps = vec![Step {
+        operation: mkdir(path, 0o755).into(),
+        ..Step::default()
+    }];
+    let command = CommandKind::Client(ClientCommand {
+        journal: Some(journal.into()),
+        ..world.next(&user(0), OperationKind::WriteBehind(WriteBehind { steps }))
+    });
+    assert_eq!(command.level(), level::V0_4);
+    let code = world.command(command).code;
+    assert_eq!(check_all(&world.store.snapshot()).unwrap(), []);
+    ErrorCode::from_number(code)
+}
+
+/// Makes a delegated directory, ends the session, and continues in one of `owner`.
+fn work_and_end(world: &mut World, owner: &str) -> u64 {
+    let session = world.session;
+    world.command(CommandKind::RaiseLevel(RaiseLevel { level: level::V0_4 }));
+    assert_eq!(send(world, session, 1, &format!("/{session}")), None);
+    world.command(CommandKind::ExpireSession(ExpireSession { session }));
+    let open = OpenSession {
+        nonce: vec![9; 16],
+        owner: owner.to_owned(),
+        ..OpenSession::default()
+    };
+    world.session = world.command(CommandKind::OpenSession(open)).id;
+    session
+}
+
+#[test]
+fn a_position_is_remembered_for_thirty_days_after_its_session() {
+    let mut world = World::new();
+    let ended = work_and_end(&mut world, "");
+    world.now_ns += KEPT_MS * 1_000_000;
+    work_and_end(&mut world, "");
+    for (position, path, is_applied) in [(1, "/a", false), (2, "/b", true), (2, "/c", false)] {
+        assert_eq!(send(&mut world, ended, position, path), None);
+        assert_eq!(world.stat(&user(0), path).is_ok(), is_applied);
+    }
+    world.now_ns += 1_000_000;
+    work_and_end(&mut world, "");
+    assert_eq!(
+        send(&mut world, ended, 3, "/d"),
+        Some(ErrorCode::InvalidArgument)
+    );
+}
+
+#[test]
+fn another_user_cannot_replay_a_journal() {
+    let mut world = World::new();
+    let ended = work_and_end(&mut world, "user 5");
+    assert_eq!(
+        send(&mut world, ended, 2, "/a"),
+        Some(ErrorCode::InvalidArgument)
+    );
+}

@@ -1,0 +1,78 @@
+//! What a `WriteBehind` carries if its steps are in a mount's journal (ADR 41).
+
+/// The later fields of `MutateRequest`.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct MutateRequestExtension {
+    /// Only for `WriteBehind`. Needs level 15.
+    #[prost(message, optional, tag = "400")]
+    pub journal: Option<JournalBatch>,
+}
+
+/// Makes each step take effect once, however often and in whichever session it is sent.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct JournalBatch {
+    /// The session under whose delegations the steps were acknowledged. It may have ended, and
+    /// must have the same owner as the sender's.
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// One for each step.
+    #[prost(message, repeated, tag = "2")]
+    pub steps: Vec<JournalStep>,
+    /// Other clients may have used the directories, so apply checks what each step expects.
+    /// Always true in effect if the sender is another session.
+    #[prost(bool, tag = "3")]
+    pub is_late: bool,
+    /// The session's process is dead and has nothing more to commit. This revokes its delegations
+    /// and keeps its locks.
+    #[prost(bool, tag = "4")]
+    pub retires: bool,
+}
+
+/// A step's place in the journal, and what the mount saw when it acknowledged the step.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct JournalStep {
+    /// Rises within a session. 0 for a step that is not in the journal.
+    #[prost(uint64, tag = "1")]
+    pub position: u64,
+    /// The inode whose name the step removes or moves.
+    #[prost(uint64, tag = "2")]
+    pub source: u64,
+    /// The inode that a rename replaces; 0 if its target was free.
+    #[prost(uint64, tag = "3")]
+    pub target: u64,
+    /// The removed or replaced file had another name.
+    #[prost(bool, tag = "4")]
+    pub keeps_link: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::{JournalBatch, JournalStep, MutateRequestExtension};
+
+    #[test]
+    fn the_field_numbers_are_fixed() {
+        let steps = vec![JournalStep {
+            position: 2,
+            source: 3,
+            target: 4,
+            keeps_link: true,
+        }];
+        let journal = Some(JournalBatch {
+            session: 1,
+            steps,
+            is_late: true,
+            retires: true,
+        });
+        assert_eq!(
+            MutateRequestExtension { journal }.encode_to_vec(),
+            [
+                0x82, 0x19, 16, 8, 1, 18, 8, 8, 2, 16, 3, 24, 4, 32, 1, 24, 1, 32, 1
+            ]
+        );
+    }
+}
