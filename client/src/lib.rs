@@ -96,6 +96,8 @@ pub use fs::blocks::{BlockLocation, BlockLocations};
 pub use fs::cache_scope::{CacheScope, ScopedWatch};
 pub use fs::copy::{CopyOptions, StagedCopy};
 pub use fs::founding::{belong_to_no_cluster, found_cluster};
+#[cfg(feature = "internal")]
+pub use fs::internal::{Internal, Upload};
 pub use fs::locks::LockRequest;
 #[doc(hidden)]
 pub use fs::login::LoginConnection;

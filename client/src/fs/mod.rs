@@ -15,7 +15,7 @@
 //! | `snapshots`, `snapshot_pairing`, `snapshot_diff`, `snapshot_changes`, `snapshot_restore`, `compare` | snapshots of directories |
 //! | `mirror` | the records of mirrors |
 //! | `status`, `fsck`, `admin`, `maintenance`, `founding`, `tokens`, `login` | requests of operators |
-//! | `mount_support`, `transfer` | delegations, write-behind and takeover, for the mount |
+//! | `mount_support`, `transfer`, `internal` | delegations, write-behind, takeover and recovery, for the mount |
 
 pub(crate) mod acl;
 pub(crate) mod admin;
@@ -28,6 +28,8 @@ mod defragment;
 mod find_path;
 pub(crate) mod founding;
 mod fsck;
+#[cfg(feature = "internal")]
+pub(crate) mod internal;
 mod leases;
 pub(crate) mod locks;
 pub(crate) mod login;

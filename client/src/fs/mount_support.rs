@@ -103,10 +103,18 @@ impl FileSystem {
             origins,
             ..MutationOptions::default()
         };
+        self.send_steps(Fence::Only(session), steps, options).await
+    }
+
+    pub(super) async fn send_steps(
+        &self,
+        fence: Fence,
+        steps: Vec<Step>,
+        options: MutationOptions,
+    ) -> Result<()> {
         let subject = Subject::Cluster;
         let sessions = &self.core().sessions;
         let operation = OperationKind::WriteBehind(WriteBehind { steps });
-        let fence = Fence::Only(session);
         let result = sessions
             .mutate_once(&subject, operation, self.caller(), fence, options)
             .await;

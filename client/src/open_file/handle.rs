@@ -58,7 +58,7 @@ impl Drop for Handle {
         let dirty = {
             let mut state = lock(&self.inner.state);
             state.closed(Instant::now());
-            state.is_closed() && (state.running || state.is_dirty())
+            state.is_closed() && !state.is_untouched() && (state.running || state.is_dirty())
         };
         if dirty {
             Writeback::wake(&self.inner);

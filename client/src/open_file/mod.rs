@@ -13,7 +13,7 @@
 //! | `in_doubt` | resolves a commit whose reply was lost |
 //! | `mtime` | the modification time of uncommitted writes |
 //! | `read`, `readahead` | reads through the overlay; read-ahead |
-//! | `mount_support` | methods that only the mount calls |
+//! | `mount_support`, `hand_over` | methods that only the mount calls |
 //!
 //! A write is buffered in memory, like `write(2)`; flush and sync report its result. Bytes stay in
 //! the overlay until they are committed.
@@ -21,6 +21,8 @@
 mod backpressure;
 mod custody;
 mod encode;
+#[cfg(feature = "internal")]
+mod hand_over;
 mod handle;
 mod in_doubt;
 mod inode;

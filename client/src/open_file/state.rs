@@ -339,6 +339,46 @@ impl State {
         self.release();
     }
 
+    /// Whether write-back has had nothing to do, and has nothing now.
+    pub(super) fn is_untouched(&self) -> bool {
+        self.next_unit == 0
+            && !self.is_dirty()
+            && self.flushes.is_empty()
+            && self.attempts.is_empty()
+    }
+
+    /// All bytes of a small file that has no gaps, and whose write-back has not begun.
+    #[cfg(feature = "internal")]
+    pub(super) fn whole_content(&self) -> Option<Bytes> {
+        let end = self.overlay.end();
+        let is_whole = (
+            self.next_unit,
+            self.committed_size,
+            self.growing,
+            self.losses(),
+        ) == (0, 0, 0, 0)
+            && self.flushes.is_empty()
+            && self.attempts.is_empty()
+            && end <= STREAM_BYTES_MIN as u64
+            && self.overlay.covered_to(0) == end;
+        is_whole.then(|| match &self.overlay.slices(&(0..end))[..] {
+            [(_, only)] => only.clone(),
+            parts => Vec::from_iter(parts.iter().map(|it| &it.1[..]))
+                .concat()
+                .into(),
+        })
+    }
+
+    /// The mount commits [`State::whole_content`] and the size.
+    #[cfg(feature = "internal")]
+    pub(super) fn handed_over(&mut self) {
+        self.committed_size = self.size();
+        self.cut(0);
+        self.mtime.forget();
+        self.unversioned += 1;
+        self.dirty_since = None;
+    }
+
     /// Nothing that was written and is not committed is wanted any more.
     pub(super) fn discard(&mut self) {
         self.unwanted = true;

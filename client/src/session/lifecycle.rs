@@ -191,7 +191,7 @@ impl Sessions {
                     handles: Vec::new(),
                     ..MutateRequest::default()
                 };
-                match self.send(&request).await {
+                match self.send(&super::mutation::extend(request, None)).await {
                     // It had ended by itself, or an answer was lost.
                     Err(error) if !is_expired(&error) => {
                         Err(self.definite(&Subject::Cluster, error))

@@ -6,6 +6,7 @@
 //! | `mutation` | sends a mutation exactly once |
 //! | `lifecycle` | opens, renews and closes a session |
 //! | `transfer` | moves a session to another process |
+//! | `orphan` | acts in the session of a dead process |
 //! | `lease` | the state of one session |
 //! | `fence` | restricts changes of a locked file to the session of its locks |
 
@@ -13,6 +14,8 @@ mod fence;
 mod lease;
 mod lifecycle;
 mod mutation;
+#[cfg(feature = "internal")]
+mod orphan;
 mod transfer;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};

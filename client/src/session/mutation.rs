@@ -5,7 +5,9 @@
 
 use std::sync::atomic::Ordering;
 
+use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::journal::{JournalBatch, MutateRequestExtension};
 use cairn_protocol::messages::operation::{
     Commit, CommitExtent, InodeOutcome, OperationKind, OutcomeKind,
 };
@@ -21,23 +23,31 @@ use crate::error::{Error, Result, Subject};
 use crate::rpc::ErasedFuture;
 use crate::rpc::namenode::CallError;
 
+type Request = Extended<MutateRequest, MutateRequestExtension>;
+
+pub(super) fn extend(base: MutateRequest, journal: Option<&JournalBatch>) -> Request {
+    let mut request = Request::new(base, MutateRequestExtension::default());
+    request.extension.journal = journal.cloned();
+    request
+}
+
 /// A mutation whose outcome is unknown. While this is kept, it can be resent under its sequence
 /// number.
 #[derive(Debug)]
 pub(crate) struct Unanswered {
-    request: MutateRequest,
+    request: Request,
     ticket: Ticket,
 }
 
 impl Unanswered {
     /// In which session it was sent.
     pub(crate) fn session(&self) -> u64 {
-        self.request.session
+        self.request.base.session
     }
 
     /// The extents that it commits.
     pub(crate) fn extents(&self) -> &[CommitExtent] {
-        let operation = self.request.operation.as_ref();
+        let operation = self.request.base.operation.as_ref();
         match operation.and_then(|operation| operation.kind.as_ref()) {
             Some(OperationKind::Commit(commit)) => &commit.extents,
             _ => &[],
@@ -59,6 +69,7 @@ pub(crate) struct MutationOptions {
     /// A change of content fails rather than end a lease.
     pub(crate) respects_leases: bool,
     pub(crate) never_recalls: bool,
+    pub(crate) journal: Option<Box<JournalBatch>>,
 }
 
 /// The result of resending a mutation.
@@ -225,8 +236,9 @@ impl Sessions {
                 respects_leases: options.respects_leases,
                 never_recalls: options.never_recalls,
             };
+            let request = extend(request, options.journal.as_deref());
             let error = match self.send(&request).await {
-                Ok(outcome) => return Ok((request.session, outcome)),
+                Ok(outcome) => return Ok((request.base.session, outcome)),
                 Err(error) => error,
             };
             let expired = is_expired(&error);
@@ -245,7 +257,7 @@ impl Sessions {
                 return Err(self.definite(subject, error).into());
             }
             // Nothing happened, and nothing will in that session.
-            operation = request.operation;
+            operation = request.base.operation;
         }
         Err(self.no_session(subject).into())
     }
@@ -282,7 +294,7 @@ impl Sessions {
 
     pub(super) async fn send(
         &self,
-        request: &MutateRequest,
+        request: &Request,
     ) -> std::result::Result<OutcomeKind, CallError> {
         let namenode = &self.namenode;
         let patience = namenode.timeouts().patience;
@@ -297,13 +309,13 @@ impl Sessions {
             .and_then(|it| it.outcome.as_mut()?.kind.as_mut());
         namenode
             .interests
-            .record(request.operation.as_ref(), outcome, known_index);
+            .record(request.base.operation.as_ref(), outcome, known_index);
         let reply = reply?;
         namenode
             .feed
             .answered(reply.changed_index, reply.applied_index);
         let mut kind = reply.outcome.and_then(|outcome| outcome.kind);
-        namenode.handles.learn(&request.caller, &mut kind);
+        namenode.handles.learn(&request.base.caller, &mut kind);
         kind.ok_or_else(|| CallError {
             failure: Failure::new(ErrorCode::Malformed, "an answer without an outcome"),
             answered: true,

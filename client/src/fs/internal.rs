@@ -1,0 +1,135 @@
+//! Calls for Cairn's own crates, behind the feature `internal`. They may change in any release.
+
+use bytes::Bytes;
+use cairn_protocol::Method;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::journal::JournalBatch;
+use cairn_protocol::messages::lock::{LockMode, SetLock};
+use cairn_protocol::messages::operation::{CloseSession, CommitExtent, OperationKind, Step};
+use cairn_protocol::messages::session::{KeepAliveReply, KeepAliveRequest};
+use cairn_protocol::messages::trash::DeletionOrigin;
+use futures::future::try_join_all;
+
+use super::FileSystem;
+use crate::error::{Result, Subject};
+use crate::open_file::OpenFile;
+use crate::session::{Fence, MutationOptions};
+use crate::write::packet::{PACKET_BYTES, Packet};
+use crate::write::shared_chunk::Placed;
+
+/// The handle for these calls. An *orphan* is the session of a dead process of the same user.
+#[derive(Clone, Copy, Debug)]
+pub struct Internal<'a>(&'a FileSystem);
+
+/// A file's content on the datanodes. This session can commit it until the value is dropped.
+#[derive(Debug)]
+pub struct Upload(Vec<Placed>);
+
+impl Upload {
+    /// The extents to commit.
+    pub fn extents(&self) -> Vec<CommitExtent> {
+        let offsets = (0..).step_by(PACKET_BYTES);
+        offsets
+            .zip(&self.0)
+            .map(|(offset_in_file, it)| CommitExtent {
+                offset_in_file,
+                ..it.extent
+            })
+            .collect()
+    }
+
+    /// Keeps later uploads out of its chunks, which the namenode may have sealed.
+    pub fn abandon(self) {
+        self.0.iter().for_each(Placed::mark_stale);
+    }
+}
+
+impl FileSystem {
+    /// Returns the calls for Cairn's own crates.
+    pub fn internal(&self) -> Internal<'_> {
+        Internal(self)
+    }
+}
+
+impl Internal<'_> {
+    /// Offers `accept` the whole content and the size of a small file that has had no commit. If it
+    /// returns true, the file counts as clean, and the caller must commit the content.
+    pub fn hand_over(self, file: &OpenFile, accept: impl FnOnce(Bytes, u64) -> bool) -> bool {
+        file.hand_over(accept)
+    }
+
+    /// Appends content to shared chunks. Cancel-safe.
+    pub async fn upload(self, content: &Bytes, replication: u32) -> Result<Upload> {
+        let (chunks, subject) = (self.0.context.shared_chunks(), Subject::Cluster);
+        let appends = (0..content.len()).step_by(PACKET_BYTES).map(|start| {
+            let packet = Packet::new(content.slice(start..content.len().min(start + PACKET_BYTES)));
+            chunks.append(&subject, replication, packet, false)
+        });
+        try_join_all(appends).await.map(Upload)
+    }
+
+    /// Like [`FileSystem::write_behind_from`], for steps from a journal. Without `session`, any
+    /// session sends them.
+    pub async fn write_journaled(
+        self,
+        session: Option<u64>,
+        steps: Vec<Step>,
+        origins: Vec<DeletionOrigin>,
+        journal: JournalBatch,
+    ) -> Result<()> {
+        let options = MutationOptions {
+            origins,
+            journal: Some(Box::new(journal)),
+            ..MutationOptions::default()
+        };
+        self.0
+            .send_steps(session.map_or(Fence::Any, Fence::Only), steps, options)
+            .await
+    }
+
+    /// Revokes an orphan's delegations, and keeps its locks. Needs level 15.
+    pub async fn retire_orphan(self, session: u64) -> Result<()> {
+        let mut journal = JournalBatch::default();
+        (journal.session, journal.retires) = (session, true);
+        self.write_journaled(None, Vec::new(), Vec::new(), journal)
+            .await
+    }
+
+    /// Renews an orphan's lease. Fails with `SessionExpired` if it has ended.
+    pub async fn renew_orphan(self, session: u64) -> Result<()> {
+        let _: KeepAliveReply = self
+            .0
+            .ask(Method::KeepAlive, &KeepAliveRequest { session })
+            .await?;
+        Ok(())
+    }
+
+    /// Releases the locks that these orphans have on a file.
+    pub async fn unlock_orphans(self, sessions: &[u64], inode: InodeId) -> Result<()> {
+        loop {
+            let locks = self.0.list_locks(inode).await?;
+            let Some(held) = locks.iter().find(|it| sessions.contains(&it.session)) else {
+                return Ok(());
+            };
+            let unlock = OperationKind::SetLock(SetLock {
+                inode: inode.0,
+                space: held.space,
+                owner: held.owner,
+                mode: LockMode::Unlocked as i32,
+                end: u64::MAX,
+                ..SetLock::default()
+            });
+            self.0
+                .core()
+                .sessions
+                .mutate_orphan(held.session, unlock)
+                .await?;
+        }
+    }
+
+    /// Ends an orphan. Fails with `SessionExpired` if it has ended.
+    pub async fn close_orphan(self, session: u64) -> Result<()> {
+        let close = OperationKind::CloseSession(CloseSession {});
+        self.0.core().sessions.mutate_orphan(session, close).await
+    }
+}
