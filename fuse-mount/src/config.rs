@@ -42,6 +42,9 @@ pub struct MountConfig {
     /// Lets the mount acquire directory delegations, under which it applies operations locally and
     /// flushes them later in batches.
     pub delegations: bool,
+    /// The local directory for journals. Without one, a close and each change of a name wait for
+    /// their commit.
+    pub journal: Option<PathBuf>,
     /// Which reads update access times.
     pub access_times: AccessTimes,
     /// Whether each of those reads does (`strictatime`), instead of those that `relatime` selects.
@@ -64,6 +67,8 @@ pub struct TakeoverConfig {
     pub holder: Option<HolderAddress>,
     /// The name that this process reports at its control socket.
     pub instance: String,
+    /// The command line from which a successor inherits, with a NUL after each argument.
+    pub arguments: Vec<u8>,
 }
 
 /// Where a mount's descriptors are kept.
@@ -87,6 +92,7 @@ impl MountConfig {
             cache: Duration::from_secs(3600),
             cache_bytes: CACHE_BYTES_DEFAULT,
             delegations: true,
+            journal: None,
             access_times: AccessTimes::On,
             strict_access_times: false,
             kernel_options: Vec::new(),

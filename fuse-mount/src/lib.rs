@@ -15,6 +15,7 @@
 //! | `fuse` | the kernel's requests, replies and notifications; the only user of fuser |
 //! | `fs` | POSIX operations and background work, as methods of [`MountedFs`]; needs no kernel |
 //! | `write_behind` | exclusive delegations and the log of pending operations |
+//! | `journal` | pending operations on the local disk |
 //! | `locks` | the state behind the locks of programs |
 //! | `coherence` | what the kernel and the mount cache, and its invalidation |
 //! | `inode` | the inode table, open files and open directories |
@@ -30,6 +31,7 @@ mod fs;
 mod fuse;
 mod holder;
 mod inode;
+mod journal;
 mod link;
 mod locks;
 mod mount;
@@ -45,8 +47,11 @@ pub use config::{AccessTimes, HolderAddress, MountConfig, TakeoverConfig};
 pub use errno::{Errno, Outcome};
 pub use fs::{MountedFs, NewAttributes};
 pub use holder::{Holder, HolderMonitor, HolderStatus};
+pub use journal::store::{Journal, JournalStore};
 pub use locks::owners::LockCall;
 pub use mount::{
-    Mount, Unmounting, check_mountpoint, is_mount, look_up_if_asked, mounted_before,
-    release_killed, remount, serving_instance,
+    Mount, Unmounting, check_mountpoint, flush_mounts_of_token, is_mount, look_up_if_asked,
+    mounted_before, previous_arguments, release_killed, remount, remove_if_unused,
+    serving_instance,
 };
+pub use write_behind::replay::{Replay, replay};

@@ -47,6 +47,11 @@ impl Kind {
     pub(crate) const LEAVE: Self = Self(7);
     /// Asks the holder for its descriptors.
     pub(crate) const FETCH: Self = Self(8);
+    /// Asks a mount for the arguments that its successor inherits.
+    pub(crate) const ARGUMENTS: Self = Self(9);
+    /// Tells a mount that the token with this id is about to be revoked. The body of `DONE` is
+    /// empty, or says why the mount cannot flush.
+    pub(crate) const FLUSH: Self = Self(10);
 }
 
 /// A received message.
@@ -127,7 +132,7 @@ impl Link {
 
     /// Both ends check, because each trusts the other's descriptors.
     fn of_same_user(socket: OwnedFd) -> io::Result<Self> {
-        let user = crate::sys::peer_user(socket.as_fd())?;
+        let user = crate::sys::peer(socket.as_fd())?.uid;
         if user != rustix::process::geteuid().as_raw() {
             let message = format!("the socket belongs to user {user}");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));

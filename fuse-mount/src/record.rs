@@ -9,7 +9,7 @@ use cairn_protocol::messages::common::Attributes;
 /// The newest format that this program reads, and the one that it writes.
 pub(crate) const FORMAT: u32 = 1;
 
-/// What never changes in the life of a mount.
+/// What lasts for the life of a mount.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Identity {
     /// As in the mount table.
@@ -25,6 +25,9 @@ pub(crate) struct Identity {
     pub(crate) allow_other: bool,
     #[prost(bool, tag = "6")]
     pub(crate) read_only: bool,
+    /// The arguments of the process that serves it, which each successor replaces.
+    #[prost(bytes = "vec", tag = "7")]
+    pub(crate) arguments: Vec<u8>,
 }
 
 /// A successor's request.
@@ -239,15 +242,12 @@ pub(crate) struct KeyRecord {
     pub(crate) version: u64,
 }
 
-/// Write-back errors that are still to be reported.
+/// Write-back errors that are still to be reported. Fields 3 and 4 are reserved.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct ErrorRecord {
+    /// A change was lost, and it is unknown where.
     #[prost(bool, tag = "1")]
-    pub(crate) is_unreported: bool,
+    pub(crate) is_unplaced: bool,
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) failed: Vec<u64>,
-    #[prost(uint64, repeated, tag = "3")]
-    pub(crate) lost: Vec<u64>,
-    #[prost(uint64, repeated, tag = "4")]
-    pub(crate) linked_lost: Vec<u64>,
 }

@@ -19,8 +19,8 @@ fn check(result: libc::c_int) -> io::Result<()> {
     }
 }
 
-/// The user at the other end. Rustix cannot represent a peer in another PID namespace.
-pub(crate) fn peer_user(socket: BorrowedFd<'_>) -> io::Result<u32> {
+/// The process at the other end. Rustix cannot represent a peer in another PID namespace.
+pub(crate) fn peer(socket: BorrowedFd<'_>) -> io::Result<libc::ucred> {
     let mut peer = libc::ucred {
         pid: 0,
         uid: u32::MAX,
@@ -37,7 +37,7 @@ pub(crate) fn peer_user(socket: BorrowedFd<'_>) -> io::Result<u32> {
             &raw mut length,
         )
     })?;
-    Ok(peer.uid)
+    Ok(peer)
 }
 
 /// Opens another descriptor of a FUSE connection. When it is closed, the kernel fails the requests

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use cairn_client::discovery::Cluster;
 use cairn_client::{ClusterConfig, LoginConnection};
 use cairn_identity::prove_login;
-use cairn_protocol::user_token::UserToken;
+use cairn_protocol::user_token::{UserToken, claimed_id};
 use clap::Args;
 
 use crate::arguments::Global;
@@ -36,7 +36,7 @@ pub(crate) struct Login {
 
 /// Revoke the token of `dfs login`, and remove it from this machine.
 ///
-/// Mounts that use it lose their access, so unmount them first. Tokens and S3 keys that it issued
+/// Your mounts that use it commit their changes first, and lose their access. Tokens and S3 keys that it issued
 /// end too, except Hadoop's delegation tokens.
 #[derive(Debug, Args)]
 pub(crate) struct Logout {}
@@ -139,6 +139,10 @@ impl Logout {
         let text = std::fs::read_to_string(&store.token_file).context("read the stored token")?;
         if let Ok(token) = text.parse::<UserToken>() {
             let revoke = async {
+                if let Some(id) = claimed_id(token.bytes()) {
+                    cairn_daemon::blocking(move || cairn_fuse_mount::flush_mounts_of_token(id))
+                        .await?;
+                }
                 anyhow::Ok(
                     LoginConnection::new(&anonymous(global, &cluster).await?)?
                         .logout(&token)

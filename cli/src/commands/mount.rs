@@ -3,16 +3,20 @@
 mod background;
 mod disk_cache;
 mod helper;
+mod inherit;
+mod journal;
 mod options;
 mod takeover;
 
 use std::os::unix::process::parent_id;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
 use cairn_daemon::telemetry::init_logs;
-use cairn_fuse_mount::{Mount as Mounted, MountConfig, is_mount, mounted_before, remount};
+use cairn_fuse_mount::{
+    Mount as Mounted, MountConfig, is_mount, mounted_before, previous_arguments, remount,
+};
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
@@ -38,7 +42,14 @@ const LOOK: Duration = Duration::from_millis(50);
 #[derive(Debug, Args)]
 pub(crate) struct Mount {
     /// Empty directory to mount on.
-    mountpoint: PathBuf,
+    #[arg(required_unless_present_any = ["pending", "replay"])]
+    mountpoint: Option<PathBuf>,
+    /// Do not mount. List your journals that hold uncommitted changes, or those of MOUNTPOINT.
+    #[arg(long, conflicts_with_all = ["replay", "takeover", "check"])]
+    pending: bool,
+    /// Do not mount. Commit the changes in those journals, and fail unless all take effect.
+    #[arg(long, conflicts_with_all = ["takeover", "check"])]
+    replay: bool,
     /// Stay in the foreground.
     #[arg(short = 'f', long)]
     foreground: bool,
@@ -54,6 +65,9 @@ pub(crate) struct Mount {
     /// The options hard, timeout=TIME, log=FILE and
     /// token_file=FILE correspond to --hard, --timeout, --log and --token-file. With wsync, as with
     /// sync and dirsync, a call returns only after the cluster has recorded its changes.
+    /// journal=DIR keeps acknowledged changes below DIR until they are committed, and with
+    /// journal=none each close waits for its commit (default: CAIRN_JOURNAL, else /var/lib/cairn or
+    /// your state directory, and none in a container).
     /// read_ahead_max=SIZE limits the memory for read-ahead (default 64M), and cache_size=SIZE
     /// that for cached names, attributes and small files (default 256M). cache_dir=DIR keeps file
     /// data on a local disk across mounts, up to cache_disk=SIZE (default 10G). Mounts are nosuid and
@@ -74,10 +88,30 @@ pub(crate) struct Mount {
 }
 
 impl Mount {
-    pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
+    pub(crate) async fn run(mut self, global: &Global) -> anyhow::Result<Ending> {
+        let mut global = global.clone();
+        let is_complete = self.succession.systemd || self.options.iter().any(|it| it == "defaults");
+        if self.succession.takeover
+            && self.foreground
+            && !is_complete
+            && let Some(previous) =
+                previous_arguments(self.mountpoint(), &self.succession.config()?)
+        {
+            self.inherit(&mut global, &previous);
+        }
         let options = options::parse(&self.options, self.sloppy)?;
+        if self.pending || self.replay {
+            init_logs("warn")?;
+            let global = self.replay.then(|| self.asks_as(&global, &options));
+            return journal::list_or_replay(
+                options.journal.as_ref(),
+                self.mountpoint.as_deref(),
+                global.as_ref(),
+            )
+            .await;
+        }
         if self.succession.check {
-            self.succession.check_served(&self.mountpoint)?;
+            self.succession.check_served(self.mountpoint())?;
             return Ok(Ending::Done);
         }
         if options.remount {
@@ -89,22 +123,28 @@ impl Mount {
                 ));
             }
             if !self.fake {
-                remount(&self.mountpoint, options.read_only, &options.kernel)?;
+                remount(self.mountpoint(), options.read_only, &options.kernel)?;
             }
             return Ok(Ending::Done);
         }
-        self.succession.prepare(&self.mountpoint)?;
+        self.succession.prepare(self.mountpoint())?;
         if self.fake {
             return Ok(Ending::Done);
         }
         if self.foreground {
-            return self.serve(global, options).await;
+            return self.serve(&global, options).await;
         }
         let line = as_helper(std::env::args_os());
         let line = line.unwrap_or_else(|| std::env::args_os().collect());
         spawn_blocking(move || background::start(&line))
             .await
             .context("wait for the mount")?
+    }
+
+    fn mountpoint(&self) -> &Path {
+        self.mountpoint
+            .as_deref()
+            .expect("only --pending and --replay need none")
     }
 
     fn config(&self, global: &Global, options: &Options) -> anyhow::Result<MountConfig> {
@@ -116,8 +156,8 @@ impl Mount {
         let named = self.source.clone().filter(|word| !word.is_empty());
         let source = named.unwrap_or(of_cluster);
         // Without a trailing slash, this sends no request to a mount that is there.
-        let mountpoint = std::fs::canonicalize(PathBuf::from_iter(&self.mountpoint))
-            .with_context(|| format!("access {}", self.mountpoint.display()))?;
+        let mountpoint = std::fs::canonicalize(PathBuf::from_iter(self.mountpoint()))
+            .with_context(|| format!("access {}", self.mountpoint().display()))?;
         let mut config = MountConfig::new(mountpoint, source);
         config.allow_other = options.allow_other || rustix::process::geteuid().is_root();
         config.read_only = options.read_only;
@@ -127,6 +167,10 @@ impl Mount {
         config.strict_access_times = options.has("strictatime");
         config.kernel_options.clone_from(&options.kernel);
         config.takeover = self.succession.config()?;
+        config.takeover.arguments = self.arguments(global, options);
+        let needs_journal = config.delegations && !config.read_only;
+        config.journal =
+            journal::choose(options.journal.as_ref(), &config.mountpoint, needs_journal)?;
         Ok(config)
     }
 

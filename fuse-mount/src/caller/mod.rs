@@ -1,9 +1,11 @@
 //! Describes the process behind a request.
 
 mod activity;
+mod descriptors;
 mod identity;
 mod thread;
 
 pub(crate) use self::activity::{Activity, Target};
+pub(crate) use self::descriptors::open_inodes;
 pub use self::identity::Requester;
 pub use self::thread::Thread;

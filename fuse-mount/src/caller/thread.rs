@@ -45,6 +45,12 @@ impl Thread {
         id.trim().parse().ok().map(Self)
     }
 
+    /// Whether both threads are known to belong to one process.
+    pub(crate) fn shares_process_with(self, other: Self) -> bool {
+        self.0 != 0
+            && (self == other || self.process().is_some_and(|it| Some(it) == other.process()))
+    }
+
     /// Opens the file with the name of the program. Unlike `stat`, it can be read while an `exec` waits
     /// for this mount to close a file.
     pub(super) fn open_name(self) -> Option<File> {

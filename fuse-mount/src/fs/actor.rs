@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{MountedFs, PAUSE};
+use crate::errno::Outcome;
 use crate::write_behind::Actor;
 
 /// The longest pause between two checks, and the most time that is reserved for the last flush.
@@ -33,17 +34,32 @@ impl MountedFs {
         };
         let expires_at_ms = token.as_ref().map(|it| it.expires_at_ms);
         let is_expiring = expires_at_ms.is_some_and(|it| it <= needed_ms);
-        let is_bound = token.is_some_and(|it| !it.acts_for_others)
+        let is_bound = token.as_ref().is_some_and(|it| !it.acts_for_others)
             || (caller.uid, caller.gid) != self.client.identity();
         self.write_behind.set_actor(Some(Actor {
             caller,
             is_bound,
             is_expiring,
+            token: token.map_or(0, |it| it.id),
         }));
         if is_expiring {
             self.write_behind.request_return();
         }
         expires_at_ms
+    }
+
+    /// If this is the mount's token, commits everything and stops write-behind until the next refresh.
+    pub(crate) async fn prepare_for_logout(&self, token: u64) -> Outcome<()> {
+        let Some(actor) = self.write_behind.actor().filter(|it| it.token == token) else {
+            return Ok(());
+        };
+        self.write_behind.set_actor(Some(Actor {
+            is_expiring: true,
+            ..actor
+        }));
+        self.return_all().await?;
+        self.commit_all().await;
+        Ok(())
     }
 
     /// Runs until the future is dropped, unless the mount has no token.

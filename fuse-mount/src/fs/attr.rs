@@ -45,6 +45,15 @@ impl MountedFs {
             self.forget_read(inode).await;
         }
         self.inodes.changes(inode);
+        if new.size == Some(0) && is_only_modified(&new.change) && self.needs_space() {
+            Box::pin(self.downgrade(inode)).await?;
+            // The truncation sets the time too.
+            let new = NewAttributes {
+                change: AttributeChange::default(),
+                ..new
+            };
+            return Box::pin(self.set_attributes_in_cluster(who, inode, new)).await;
+        }
         if self.can_change_file(inode).await? {
             let set = match new.size {
                 None => self.set_attributes_locally(inode, &new.change).await?,
@@ -62,6 +71,7 @@ impl MountedFs {
             }
             Box::pin(self.downgrade(inode)).await?;
         }
+        self.flush_log().await?;
         Box::pin(self.set_attributes_in_cluster(who, inode, new)).await
     }
 
@@ -147,9 +157,11 @@ impl MountedFs {
             path: Vec::new(),
         });
         match self.write_behind.set_attributes(set) {
-            LocalCreate::Done(_) => {
+            LocalCreate::Done(changed, receipt) => {
                 self.note_local_change(inode, None);
-                Ok(self.own_attributes(inode))
+                let shown = self.own_attributes(inode).unwrap_or(changed);
+                self.acknowledge_change(inode, receipt).await?;
+                Ok(Some(shown))
             }
             // The caller falls back to the cluster, as for any other inode.
             _ => Ok(None),
@@ -210,17 +222,21 @@ impl MountedFs {
             return self.set_attributes_locally(inode, &modified_now()).await;
         }
         let _flush = file.is_dirty().then(|| self.write_behind.flush_now());
-        let truncated = file.truncate_deferred(|| self.write_behind.truncate(inode));
-        if !self
-            .while_answered(inode, truncated)
+        let mut applied = None;
+        let truncated = file.truncate_deferred(|| {
+            applied = self.write_behind.truncate(inode);
+            applied.as_ref().map(|it| it.0.clone())
+        });
+        self.while_answered(inode, truncated)
             .await?
-            .map_err(to_errno)?
-        {
+            .map_err(to_errno)?;
+        let Some((emptied, receipt)) = applied else {
             return Ok(None);
-        }
+        };
         self.small_files.begin(inode);
         self.note_local_change(inode, None);
-        Ok(self.own_attributes(inode))
+        self.acknowledge_change(inode, receipt).await?;
+        Ok(Some(self.own_attributes(inode).unwrap_or(emptied)))
     }
 }
 

@@ -60,6 +60,7 @@ impl MountedFs {
             target: b"",
             replication: self.client.settings().replication,
             is_covered: self.covers_files(),
+            opens: false,
         }
     }
 
@@ -171,6 +172,7 @@ impl MountedFs {
     ) -> Outcome<Attributes> {
         let new = NewInode {
             mode,
+            opens: true,
             ..self.new_in(parent, name, InodeKind::File)
         };
         let stale = |errno| match errno {
@@ -228,6 +230,9 @@ impl MountedFs {
             ..new.clone()
         };
         loop {
+            if new.opens {
+                self.write_behind.wait_for_group().await;
+            }
             // In this order: a refresh may take long, and the delegation is checked after it.
             if !self.expects_names_to_fit().await || !self.can_change(new.parent).await? {
                 self.flush_log().await?;
@@ -241,10 +246,14 @@ impl MountedFs {
                 _ => self.maker(who, group.map(|it| it.gid).into_iter().collect()),
             };
             match self.write_behind.make(&caller, &new) {
-                LocalCreate::Done(attributes) => {
+                LocalCreate::Done(attributes, receipt) => {
                     self.inodes
                         .note_parent(InodeId(attributes.inode), new.parent);
                     self.note_local_change(new.parent, Some(InodeId(attributes.inode)));
+                    match new.opens {
+                        true => self.new_files.insert(InodeId(attributes.inode), receipt),
+                        false => self.acknowledge(receipt).await?,
+                    }
                     return Ok(Some(attributes));
                 }
                 LocalCreate::Exists => return Err(Errno::EEXIST),
@@ -275,8 +284,9 @@ impl MountedFs {
         {
             self.local_attributes(parent).await?;
             match self.write_behind.link(&actor.caller, inode, parent, name) {
-                LocalCreate::Done(linked) => {
+                LocalCreate::Done(linked, receipt) => {
                     self.note_local_change(parent, Some(inode));
+                    self.acknowledge(receipt).await?;
                     return Ok(Some(self.own_attributes(inode).unwrap_or(linked)));
                 }
                 LocalCreate::Exists => return Err(Errno::EEXIST),
@@ -344,7 +354,11 @@ impl MountedFs {
         let is_same = before.session == session;
         let round = if is_same { before.round } else { 0 };
         let tenure = Tenure { session, round };
-        if !made.has_acl && !self.write_behind.begin(tenure, &made) {
+        if !made.has_acl
+            && !self
+                .write_behind
+                .adopt((tenure, self.journal_index()), &made, Default::default())
+        {
             self.write_behind.stray(Some(made.inode));
         }
         Ok(Some(made))

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::MountedFs;
 use super::PAUSE;
+use super::flusher::RETRY_PAUSE_MAX;
 use crate::errno::{Errno, Outcome};
 
 impl MountedFs {
@@ -19,6 +20,25 @@ impl MountedFs {
             biased;
             done = timeout(self.client.patience(), work) => done.map_err(|_| Errno::EIO),
             () = given_up() => Err(Errno::EINTR),
+        }
+    }
+
+    /// Like [`Self::with_timeout`], for work that needs the log to be flushed. It also fails if
+    /// the cluster keeps refusing that.
+    pub(super) async fn await_log<T>(&self, work: impl Future<Output = T>) -> Outcome<T> {
+        let blocked = async {
+            loop {
+                // Long enough for an attempt that began after this call.
+                sleep(2 * RETRY_PAUSE_MAX).await;
+                if let Some(blocker) = self.write_behind.blocker() {
+                    return blocker.errno;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = self.with_timeout(work) => done,
+            errno = blocked => Err(errno),
         }
     }
 

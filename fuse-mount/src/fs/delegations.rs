@@ -12,9 +12,9 @@ use cairn_protocol::{ErrorCode, Failure};
 use futures::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
 
+use super::FILES_MAX;
 use super::MountedFs;
 use super::PAUSE;
-use super::closed_files::FILES_MAX;
 use crate::errno::Outcome;
 use crate::write_behind::{Authority, Dirent};
 
@@ -51,23 +51,25 @@ pub(super) enum Adoption {
 }
 
 impl MountedFs {
-    /// Drops all delegations and pending operations of a session that has ended.
-    pub(super) fn lose(&self, session: u64, error: &Error) {
-        if let Some((lost, names)) = self.write_behind.end(session) {
+    /// Drops all delegations of a session that has ended, once the flusher has completed its log.
+    pub(super) fn lose(&self, session: u64) {
+        if self.write_behind.end(session) {
             self.small_files.clear();
-            if lost > 0 {
-                tracing::error!(%error, lost, names, "the session ended: unflushed changes are lost");
-            }
-            // The kernel may cache the effects of the lost operations.
+            // Other clients may have used the directories since.
             self.tracker.request_reset();
         }
+    }
+
+    /// The newest known log index, if the cluster can replay a journal.
+    pub(super) fn journal_index(&self) -> Option<u64> {
+        (self.client.feature_level() >= level::V0_4).then(|| self.client.applied_index())
     }
 
     /// Drops the delegations of an older session, which has ended if `session` exists.
     pub(super) fn lose_former(&self, session: u64) {
         let former = self.write_behind.session();
         if former != 0 && former < session {
-            self.lose(former, &session_over(InodeId::ROOT));
+            self.lose(former);
         }
     }
 
@@ -95,10 +97,11 @@ impl MountedFs {
 
     pub(super) async fn give_back(&self, session: u64) {
         tracing::debug!("returning the delegations");
-        // The recalling client must see the data of closed files. If that cannot be stored within
-        // the timeout, the return goes ahead without it.
-        let closing = self.write_behind.closing().into_iter().collect();
-        let _ = timeout(self.client.patience(), self.store_all(closing)).await;
+        // There is no timeout, because the recalling client must see the data of closed files.
+        self.write_behind.wait_all_flushed().await;
+        if !self.client.session_may_live(session) {
+            return self.lose(session);
+        }
         // Commit open files too, so that their data keeps its locally assigned times.
         drop(self.appends.write().await);
         let open = self.inodes.files().into_iter();
@@ -113,6 +116,7 @@ impl MountedFs {
         drop(hurry);
         self.write_behind
             .abandon_appends(|inode| self.client.is_dirty(inode));
+        self.write_behind.invalidate(session);
         self.write_behind.wait_all_flushed().await;
         self.publish_all_locks().await;
         let directories = self.write_behind.directories(session);
@@ -124,7 +128,7 @@ impl MountedFs {
                 .await
             {
                 if !self.client.session_may_live(session) {
-                    return self.lose(session, &error);
+                    return self.lose(session);
                 }
                 tracing::debug!(%error, "cannot return delegations yet");
                 sleep(PAUSE).await;
@@ -215,8 +219,7 @@ impl MountedFs {
                         }
                     }
                     Authority::Local(tenure) => {
-                        self.lose(tenure.session, &session_over(inode));
-                        return false;
+                        self.lose(tenure.session);
                     }
                     Authority::Busy => {
                         let _ = timeout(PAUSE, self.write_behind.settled.notified()).await;
@@ -224,7 +227,7 @@ impl MountedFs {
                 }
             }
         };
-        self.with_timeout(decide).await
+        self.await_log(decide).await
     }
 
     /// Whether the cluster has revoked this mount's delegations because the mount was silent. Other
@@ -263,7 +266,7 @@ impl MountedFs {
             self.small_files.evict(inode);
             self.write_behind.wait_pending(inode).await;
         };
-        self.with_timeout(downgraded).await
+        self.await_log(downgraded).await
     }
 
     /// Counts a change in a directory that is not delegated, and requests the directory if this
@@ -324,10 +327,16 @@ impl MountedFs {
 
     /// The highest known ancestor of a directory below the root, or the directory itself.
     fn top_level(&self, directory: InodeId) -> InodeId {
-        let above = |&below: &InodeId| self.inodes.parent(below).filter(|&it| it != InodeId::ROOT);
+        self.known_ancestors(directory)
+            .take_while(|&it| it != InodeId::ROOT)
+            .last()
+            .unwrap_or(directory)
+    }
+
+    /// An inode and the directories in which it and they were last found.
+    pub(super) fn known_ancestors(&self, inode: InodeId) -> impl Iterator<Item = InodeId> {
         // Renames by other clients can leave a cycle in the known parents.
-        let ancestors = std::iter::successors(Some(directory), above).take(64);
-        ancestors.last().unwrap_or(directory)
+        std::iter::successors(Some(inode), |&below| self.inodes.parent(below)).take(64)
     }
 
     /// Whether delegations of this cluster cover the files in a directory.
@@ -407,7 +416,10 @@ impl MountedFs {
                 .filter(|file| entry.covered && is_plain(file) && is_idle(file));
             files.extend(file.filter(|file| self.inodes.see(file.clone()).is_some()));
         }
-        if !self.write_behind.adopt(tenure, &attributes, names) {
+        if !self
+            .write_behind
+            .adopt((tenure, self.journal_index()), &attributes, names)
+        {
             return Ok(Adoption::Refused);
         }
         self.write_behind.adopt_files(directory, &files);

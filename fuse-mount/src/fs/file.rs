@@ -5,7 +5,6 @@ use std::time::Duration;
 use cairn_client::OpenFile;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
-use cairn_protocol::messages::lock::LockSpace;
 use tokio::time::timeout;
 
 use super::ASKS_MAX;
@@ -252,59 +251,6 @@ impl MountedFs {
     /// reported once to this handle, even if other handles have already seen it.
     pub fn opened_as(&self, inode: InodeId, handle: u64) {
         self.inodes.open_as(inode, handle);
-    }
-
-    /// Closes one handle. Commits what was written through memory maps.
-    pub async fn release(&self, inode: InodeId) -> Outcome<()> {
-        let flushed = self.flush(inode).await;
-        self.close_handle(inode).await;
-        flushed
-    }
-
-    pub(super) async fn close_handle(&self, inode: InodeId) {
-        self.write_budgets.revoke(inode);
-        if self.inodes.close(inode) {
-            Box::pin(self.release_claim(inode)).await;
-        }
-    }
-
-    /// A process closes a descriptor: its data is committed, and its `fcntl` locks on the file end.
-    ///
-    /// The data of a file that was created under the current delegation is committed later.
-    pub async fn flush_for(&self, inode: InodeId, handle: u64, owner: u64) -> Outcome<()> {
-        let flushed = match self.expects_data_to_fit(inode).await && self.store_soon(inode) {
-            true => Ok(()),
-            false => Box::pin(self.flush_as(inode, handle)).await,
-        };
-        self.keep_close_error(inode, flushed);
-        self.end_locks(inode, |it, _| it == (LockSpace::Posix, owner))
-            .await;
-        flushed.and(self.check_inherited_error(inode, handle))
-    }
-
-    /// Handles the last close of an open file, and releases the locks that were taken through it.
-    pub async fn release_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
-        self.openers.forget(inode, handle);
-        self.end_locks(inode, |_, through| through == handle).await;
-        if self
-            .inodes
-            .file(inode)
-            .is_some_and(|file| file.is_fragmented())
-        {
-            self.fragmented.push(inode);
-        }
-        let flushed = match self.store_soon(inode) {
-            true => Ok(()),
-            false => Box::pin(self.flush_as(inode, handle)).await,
-        };
-        self.keep_close_error(inode, flushed);
-        self.inodes.close_as(handle);
-        self.close_handle(inode).await;
-        if self.local_locks.has_file(inode) && !self.inodes.is_open(inode) {
-            // The keeper retries after a failure.
-            let _ = Box::pin(self.publish_locks(inode)).await;
-        }
-        flushed
     }
 
     /// Makes sure that the kernel caches nothing stale of a file that is being opened.

@@ -3,6 +3,7 @@
 use cairn_client::{FileSystem, Subject};
 use cairn_protocol::Failure;
 use cairn_protocol::messages::common::Attributes;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,16 +12,23 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::Commit;
 use futures::future::BoxFuture;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::MountedFs;
 use super::PAUSE;
 use super::delegations::session_over;
-use crate::errno::{Errno, Outcome};
-use crate::write_behind::{Batch, FlushError, WriteBehind, describe, size_after};
+use crate::errno::{Outcome, to_errno};
+use crate::journal::format::Owner;
+use crate::journal::store::JournalStore;
+use crate::journal::writer::JournalWriter;
+use crate::write_behind::sender::Sender;
+use crate::write_behind::{Blocker, FlushError, PendingOp, WriteBehind, size_after};
 
 /// How long a pending operation waits for others to join its batch, unless a caller waits for it.
 pub(super) const LINGER: Duration = Duration::from_millis(20);
+
+/// The longest pause between two attempts at a batch.
+pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Routes the commits of one file through the log of pending operations.
 #[derive(Debug)]
@@ -62,21 +70,20 @@ impl Custodian for LogCustodian {
                 return Some(InCustody::Failed(error));
             }
             let size = size_after(&commit);
-            if let Some((completion, attributes)) = self.write_behind.commit(commit) {
-                return Some(match completion.await {
-                    Ok(Ok(())) => InCustody::Committed(self.at_known_version(attributes)),
-                    Ok(Err(FlushError::Refused(error))) => InCustody::Failed(error),
-                    Ok(Err(FlushError::NotSent)) => InCustody::Failed(session_over(self.inode)),
-                    Ok(Err(FlushError::Unknown { after })) => InCustody::Unknown {
+            if let Some((receipt, attributes)) = self.write_behind.commit(commit) {
+                return Some(match receipt.result().await {
+                    Ok(()) => InCustody::Committed(self.at_known_version(attributes)),
+                    Err(FlushError::Refused(error)) => InCustody::Failed(error),
+                    Err(FlushError::NotSent) => InCustody::Failed(session_over(self.inode)),
+                    Err(FlushError::Unknown { after }) => InCustody::Unknown {
                         version_before: after,
                     },
-                    Err(_) => InCustody::Unknown { version_before: 0 },
                 });
             }
             if let Some(attributes) = self.write_behind.commit_to_gone(self.inode, size) {
                 return Some(InCustody::Committed(attributes));
             }
-            // The file's create must reach the cluster before its commit.
+            // Earlier operations, which may include the file's create, are committed first.
             self.write_behind.wait_all_flushed().await;
             None
         })
@@ -85,6 +92,7 @@ impl Custodian for LogCustodian {
     fn release(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.write_behind.release_inode(self.inode).await;
+            self.write_behind.wait_all_flushed().await;
             self.check_appends()
         })
     }
@@ -100,6 +108,24 @@ impl Drop for FlusherGuard<'_> {
 }
 
 impl MountedFs {
+    /// Creates this mount's journal, which lets it acknowledge operations before their commit.
+    /// `user` is its user in the cluster. Call this before [`Self::run_write_behind`]. Blocks.
+    pub fn start_journal(
+        &self,
+        store: &JournalStore,
+        user: u32,
+        mountpoint: &Path,
+    ) -> std::io::Result<()> {
+        let owner = Owner {
+            cluster: self.client.cluster_id().to_vec(),
+            user,
+            mountpoint: mountpoint.as_os_str().as_encoded_bytes().to_vec(),
+        };
+        self.write_behind
+            .set_journal(JournalWriter::new(store.create_journal(owner)?));
+        Ok(())
+    }
+
     /// Flushes pending operations and returns delegations until the future is dropped. The mount
     /// acquires exclusive delegations only while this runs.
     pub async fn run_write_behind(&self) {
@@ -113,25 +139,42 @@ impl MountedFs {
     }
 
     pub(super) async fn run_flusher(&self) {
+        let log = &self.write_behind;
+        // A sender lasts until the next return.
+        let mut current: Option<(u64, Sender)> = None;
         loop {
-            self.write_behind.work.notified().await;
+            log.work.notified().await;
             self.linger().await;
-            let closed = self.write_behind.take_closed();
-            for &inode in &closed {
+            let appended = log.take_due_appends();
+            for &inode in &appended {
                 if let Some(file) = self.client.opened_file(inode) {
                     file.commit_soon();
                 }
             }
-            // Their commits then leave together with their creates.
-            if !closed.is_empty() {
+            // Their commits then join this batch.
+            if !appended.is_empty() {
                 self.linger().await;
             }
-            if let Some(batch) = self.write_behind.take_batch() {
-                self.send_batch(batch).await;
-                self.write_behind.set_in_flight(false);
-                // There may be more by now.
-                self.write_behind.work.notify_one();
+            let batch = log.take_batch();
+            if !batch.is_empty() {
+                let returns = log.return_count();
+                current.take_if(|it| it.0 != returns);
+                let new = || {
+                    (
+                        returns,
+                        Sender::new(&self.client, log.session(), log.conflict_report()),
+                    )
+                };
+                self.send_batch(&mut current.get_or_insert_with(new).1, batch)
+                    .await;
+            } else if log.has_unflushed() {
+                let deadline = log.group_deadline().unwrap_or_else(Instant::now);
+                let _ = timeout_at(deadline, log.work.notified()).await;
+            } else {
+                continue;
             }
+            // There may be more by now.
+            log.work.notify_one();
         }
     }
 
@@ -143,57 +186,60 @@ impl MountedFs {
         }
     }
 
-    pub(super) async fn send_batch(&self, mut batch: Batch) {
-        // Restart the timeout for each part: a cluster that replies part by part is still
-        // responsive.
-        self.write_behind.set_in_flight(true);
-        loop {
-            let steps = batch.steps.clone();
-            let sent_after = self.client.applied_index();
-            let flushed = self
-                .client
-                .write_behind_from(batch.session, steps, batch.origins())
-                .await;
-            let error = match flushed {
-                Ok(()) => return self.write_behind.flushed(batch),
-                Err(error) => error,
-            };
-            let code = error.code();
-            let unknown = code == ErrorCode::OutcomeUnknown;
-            if unknown || !self.client.session_may_live(batch.session) {
-                let names = describe::of_all(batch.steps.iter());
-                tracing::error!(%error, names, "the session ended: the outcome of these changes is unknown");
-                self.lose(batch.session, &error);
-                return self.write_behind.lost(batch, unknown.then_some(sent_after));
-            }
-            if code.is_retryable() || code == ErrorCode::SessionExpired {
-                tracing::debug!(%error, "changes not flushed yet");
-                sleep(PAUSE).await;
-                continue;
-            }
-            if batch.steps.len() == 1 {
-                let change = describe::of_all(batch.steps.iter());
-                if batch.has_waiter() {
-                    tracing::debug!(%error, change, "refused");
-                } else {
-                    tracing::error!(%error, change, "the cluster refused a pending change, which is lost");
+    async fn send_batch(&self, sender: &mut Sender, mut batch: Vec<PendingOp>) {
+        let (session, mut pause) = (sender.session, PAUSE);
+        while !batch.is_empty() {
+            let (done, result) = match sender.advance(&mut batch).await {
+                Ok(progress) => progress,
+                Err(error) => {
+                    self.note_stall(error);
+                    sleep(pause).await;
+                    pause = RETRY_PAUSE_MAX.min(2 * pause);
+                    for it in &mut batch {
+                        it.entry
+                            .content
+                            .take_if(|it| self.write_behind.is_discarded(InodeId(it.inode)));
+                    }
+                    continue;
                 }
+            };
+            if sender.is_late || result.is_err() {
+                // The local state and the kernel's caches may show what did not happen.
+                self.write_behind.invalidate(session);
                 self.tracker.request_reset();
-                // A name that the operation should have removed still exists, and no later
-                // operation may assume that it is gone. The local state of its directory is wrong.
-                self.write_behind.request_return();
-                let sources = batch.sources(code).into_iter().collect();
-                self.return_early(batch.session, sources).await;
-                self.write_behind.failed(batch, &error);
-                return;
             }
-            // A batch is atomic: either one operation is at fault, or the batch is too large. Split
-            // it in halves, because each refusal may cost the namenodes as much as the largest
-            // command.
-            let rest = batch.split_off_rest();
-            Box::pin(self.send_batch(batch)).await;
-            return Box::pin(self.send_batch(rest)).await;
+            if let (Err(FlushError::Refused(_)), [refused]) = (&result, &done[..]) {
+                self.return_early(session, refused.sources.clone()).await;
+            }
+            let lost = done
+                .iter()
+                .filter(|it| it.has_conflict || (it.entry.opens && result.is_err()));
+            self.record_loss(lost.flat_map(PendingOp::inodes).collect())
+                .await;
+            self.write_behind.complete(done, &result, !batch.is_empty());
         }
+        if !self.client.session_may_live(session) {
+            self.lose(session);
+        }
+    }
+
+    /// Lets callers fail early with the cause, unless the cluster is merely unreachable.
+    fn note_stall(&self, error: Error) {
+        let needs_space = matches!(error.code(), ErrorCode::NoSpace | ErrorCode::QuotaExceeded);
+        let is_definite = needs_space
+            || matches!(
+                error.code(),
+                ErrorCode::Unauthenticated | ErrorCode::NotEnoughDatanodes
+            );
+        if is_definite && self.write_behind.blocker().is_none() {
+            tracing::warn!(%error, "cannot commit the pending changes; retrying");
+        } else {
+            tracing::debug!(%error, "changes not flushed yet");
+        }
+        self.write_behind.set_blocker(is_definite.then(|| Blocker {
+            errno: to_errno(error),
+            needs_space,
+        }));
     }
 
     /// Orders the commits of this file with all other pending operations.
@@ -208,24 +254,26 @@ impl MountedFs {
         }
     }
 
-    /// Waits until all pending operations are flushed. Call this before changing anything but file
-    /// data in the cluster, so that the cluster never has a later change without an earlier one.
-    /// Returns at once if nothing is pending.
+    /// Waits until all pending operations are flushed. Call this before changing anything in the
+    /// cluster, so that the cluster never has a later change without an earlier one.
     pub(super) async fn flush_log(&self) -> Outcome<()> {
-        self.with_timeout(self.write_behind.wait_all_flushed())
-            .await
+        match self.write_behind.has_unflushed() {
+            true => Box::pin(self.await_log(self.write_behind.wait_all_flushed())).await,
+            false => Ok(()),
+        }
     }
 
-    /// Commits closed files and flushes all pending operations, for a caller that needs durability.
-    /// Fails with `EIO` on a write-back error that has not been reported yet.
-    pub async fn sync_names(&self) -> Outcome<()> {
-        let flushed = async {
-            let stored = self.store_closed().await;
-            (stored, self.write_behind.wait_flushed().await)
-        };
-        match self.with_timeout(flushed).await? {
-            (stored, true) => stored,
-            (_, false) => Err(Errno::EIO),
+    /// Waits until the pending operations on one inode are flushed.
+    pub(super) async fn flush_inode(&self, inode: InodeId) -> Outcome<()> {
+        self.write_behind.end_hold(inode);
+        match self.write_behind.pending_step(inode) {
+            Some(step) => Box::pin(self.await_log(self.write_behind.wait_step(step))).await,
+            None => Ok(()),
         }
+    }
+
+    /// Whether the log waits for space. Calls that free some may then overtake it.
+    pub(super) fn needs_space(&self) -> bool {
+        self.write_behind.blocker().is_some_and(|it| it.needs_space)
     }
 }

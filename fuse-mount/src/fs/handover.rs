@@ -11,8 +11,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
+use super::FILES_MAX;
 use super::MountedFs;
-use super::closed_files::FILES_MAX;
 use super::feed::FeedState;
 use crate::caller::Thread;
 use crate::coherence::changes::invalidation_of;
@@ -100,6 +100,7 @@ impl MountedFs {
         let (frozen, session) = self.client.export_session().await;
         let (files, mut handles) = self.inodes.export_files();
         for it in &mut handles {
+            it.has_error |= self.new_files.has_failed(InodeId(it.inode));
             it.writer = self
                 .openers
                 .lock()

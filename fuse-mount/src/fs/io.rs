@@ -6,7 +6,7 @@ use cairn_protocol::ids::InodeId;
 use super::MountedFs;
 use super::admission::Admission;
 use crate::coherence::invalidate::Invalidation;
-use crate::errno::{Outcome, to_errno};
+use crate::errno::{Errno, Outcome, to_errno};
 
 /// Most uncommitted bytes with which an append is still local. More would start a stream, whose
 /// commits do not go through the log.
@@ -26,7 +26,16 @@ impl MountedFs {
         let file = self.file(inode)?;
         let read = match self.read_prefetched(&file, offset, length).await {
             Some(read) => read,
-            None => file.read(offset, length).await.map_err(to_errno)?,
+            None => match file.read(offset, length).await.map_err(to_errno) {
+                // A concurrent close has moved the data to the log.
+                Err(Errno::ENOENT) => {
+                    self.flush_inode(inode).await?;
+                    Box::pin(file.read(offset, length))
+                        .await
+                        .map_err(to_errno)?
+                }
+                read => read?,
+            },
         };
         // The read may have been slow, and a new holder of the lock may have written these bytes.
         self.check_locks(inode).await?;
@@ -114,6 +123,10 @@ impl MountedFs {
 
     pub(super) async fn buffer(&self, inode: InodeId, offset: u64, bytes: Bytes) -> Outcome<()> {
         self.check_locks(inode).await?;
+        if !self.write_behind.is_exclusive(inode) && self.write_behind.has_unflushed() {
+            // Its commit must not overtake the pending operations.
+            self.attach_custodian(inode);
+        }
         let written = self.file(inode)?.write(offset, bytes.clone()).await;
         if written.is_err() {
             self.small_files.evict(inode);
@@ -172,6 +185,7 @@ impl MountedFs {
         self.check_locks(inode).await?;
 
         self.downgrade(inode).await?;
+        self.flush_log().await?;
         let appended = self.file(inode)?.append(bytes).await.map_err(to_errno);
         self.note_cluster_change(inode);
         self.doubt_if_unknown(&appended);

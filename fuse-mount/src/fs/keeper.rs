@@ -49,8 +49,15 @@ impl MountedFs {
             claimed,
             lost,
         } = self.inodes.look();
-        self.look_after_closed(&lost);
+        // No close is left to report these.
+        let closed = lost
+            .iter()
+            .copied()
+            .filter(|&it| !self.inodes.is_open(it))
+            .collect();
+        self.record_loss(closed).await;
         for inode in lost {
+            self.small_files.evict(inode);
             // Do not wait: whatever blocks the kernel must not block the keeper.
             self.invalidator
                 .invalidate_soon(Invalidation::Pages { inode, from: 0 });
@@ -98,7 +105,6 @@ impl MountedFs {
     pub(super) async fn keep_unlinked(&self, inode: InodeId) {
         // The uncommitted data of a closed file is no longer needed, and its space should be freed.
         if let Some(claimed) = self.inodes.drop_closed(inode) {
-            self.write_behind.closed(inode, None);
             if claimed {
                 self.release_claim(inode).await;
             }

@@ -90,7 +90,7 @@ impl MountedFs {
             return Ok(());
         }
         // The file may not exist in the cluster yet.
-        self.flush_log().await?;
+        self.flush_inode(inode).await?;
         let whole = LockRequest {
             space,
             ..LockRequest::exclusive(DELEGATION_LOCK_OWNER)

@@ -31,6 +31,20 @@ impl MountedFs {
         thread: Thread,
         wait: Option<&CancellationToken>,
     ) -> Outcome<()> {
+        self.inodes
+            .with_open_list(|list| list.add_locker(call.handle, call.inode, thread.0 != 0));
+        let changed = self.change_lock(call, thread, wait).await;
+        // The request may have opened the session.
+        self.inodes.note_session(self.client.session());
+        changed
+    }
+
+    async fn change_lock(
+        &self,
+        call: LockCall,
+        thread: Thread,
+        wait: Option<&CancellationToken>,
+    ) -> Outcome<()> {
         let route = Box::pin(self.route_lock(&call, thread, wait.is_some())).await?;
         if matches!(route, Route::Local) {
             return Ok(());
@@ -49,6 +63,9 @@ impl MountedFs {
             // Commit before another client can get the lock, so that it sees everything written
             // under the lock and no such write arrives later.
             self.flush_completely(call.inode).await?;
+            if wrote {
+                self.flush_log().await?;
+            }
         }
         if call.mode == LockMode::Unlocked {
             return self.unlock(&call, request, wrote).await;
@@ -237,6 +254,9 @@ impl MountedFs {
             return Ok(());
         }
         self.flush_completely(inode).await?;
+        if self.locks.has_writer(inode, owner) {
+            self.flush_log().await?;
+        }
         let (space, number_of_owner) = owner;
         let released = self
             .client

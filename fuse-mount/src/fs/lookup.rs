@@ -84,8 +84,11 @@ impl MountedFs {
     /// Fixes the timestamps of an open file's buffered writes, so that the times reported now stay
     /// true after the commit.
     pub(super) async fn decide_times(&self, inode: InodeId) {
-        if let Some(file) = self.inodes.file(inode) {
-            file.decide_times().await;
+        // The commit may wait for the log, which must not hold up a reader.
+        if let Some(file) = self.inodes.file(inode)
+            && !self.write_behind.is_overdue()
+        {
+            let _ = Box::pin(self.await_log(file.decide_times())).await;
         }
     }
 

@@ -5,12 +5,13 @@
 //! run as the user who mounted. Only an operation whose result depends on the caller runs as the
 //! calling process: a create, for the owner and group, and setting an ACL.
 
+mod acknowledge;
 mod actor;
 mod admission;
 mod atime;
 mod attr;
 mod change;
-mod closed_files;
+mod close;
 mod create;
 mod deadline;
 mod defragment;
@@ -27,6 +28,7 @@ mod local_locks;
 mod locks;
 mod lookup;
 mod maps;
+mod orphan_locks;
 mod permissions;
 mod prefetch;
 mod ranges;
@@ -81,6 +83,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// reply is stale only if this mount or another client changes the file continuously.
 const ASKS_MAX: u32 = 8;
 
+/// Most files that are committed concurrently.
+const FILES_MAX: usize = 64;
+
 /// The file system behind one mount.
 #[derive(Debug)]
 pub struct MountedFs {
@@ -103,6 +108,7 @@ pub struct MountedFs {
     pub(crate) invalidator: Invalidator,
     pub(crate) tracker: CacheTracker,
     pub(crate) write_behind: Arc<WriteBehind>,
+    new_files: acknowledge::NewFiles,
     free_space: FreeSpace,
     write_budgets: WriteBudgets,
     small_files: SmallFileCache,
@@ -163,6 +169,7 @@ impl MountedFs {
             feed: tokio::sync::Mutex::default(),
             tracker: CacheTracker::new(keep, cache_bytes / 512),
             write_behind: Arc::new(WriteBehind::new(cache_bytes / 2048)),
+            new_files: acknowledge::NewFiles::default(),
             free_space: FreeSpace::default(),
             write_budgets: WriteBudgets::default(),
             small_files: SmallFileCache::new(cache_bytes / 4),
@@ -188,7 +195,9 @@ impl MountedFs {
     /// Returns the tightest quotas that apply to an inode.
     pub async fn limits(&self, inode: InodeId) -> Outcome<cairn_client::Usage> {
         // The cluster may not know the inode yet.
-        self.flush_log().await?;
+        if !self.write_behind.is_overdue() {
+            self.flush_log().await?;
+        }
         match self.client.limits(inode).await.map_err(to_errno) {
             // `fstatfs` works on a removed directory too.
             Err(crate::errno::Errno::ENOENT) => Ok(cairn_client::Usage::default()),

@@ -48,6 +48,7 @@ impl MountedFs {
             return Ok(());
         }
         self.downgrade(inode).await?;
+        self.flush_log().await?;
         let changed = match mode & !libc::FALLOC_FL_KEEP_SIZE {
             0 => file.grow(end).await,
             libc::FALLOC_FL_PUNCH_HOLE if keep_size => file.punch_hole(offset, length, false).await,
@@ -132,6 +133,7 @@ impl MountedFs {
         }
         self.downgrade(source).await?;
         self.downgrade(target).await?;
+        self.flush_log().await?;
         self.flush(source).await?;
         target_file.flush().await.map_err(to_errno)?;
         let length = length.min(COPY_BYTES_MAX);

@@ -38,7 +38,9 @@ impl MountedFs {
                 .flatten();
             // If some entries are not exclusive, one listing fetches all their attributes.
             let known = known.filter(|entries| {
-                !attributes || entries.iter().all(|entry| entry.attributes.is_some())
+                !attributes
+                    || self.write_behind.is_overdue()
+                    || entries.iter().all(|entry| entry.attributes.is_some())
             });
             directory.begin(known).await;
         }

@@ -17,8 +17,7 @@ use crate::caller::Thread;
 use crate::coherence::invalidate::Invalidation;
 use crate::config::HELD_CACHE_MAX;
 use crate::errno::{Errno, Outcome};
-use crate::inode::journal::Journal;
-use crate::record::ErrorRecord;
+use crate::inode::open_list::OpenList;
 
 /// What earlier processes of this mount have left in the kernel.
 #[derive(Debug, Default)]
@@ -32,6 +31,8 @@ pub(crate) struct Lineage {
     looked_up: Mutex<BTreeSet<InodeId>>,
     /// The inodes for which the kernel may still have pages from before the crash.
     stale_pages: Mutex<BTreeSet<InodeId>>,
+    /// Notified when the kernel releases a lost file handle.
+    pub(super) released: tokio::sync::Notify,
 }
 
 impl Lineage {
@@ -70,37 +71,34 @@ fn monotonic_ns() -> u64 {
 }
 
 impl MountedFs {
-    /// Prepares a new file system to continue a mount whose process has died.
-    pub(crate) async fn recover(&mut self, mut journal: Journal) {
+    /// Prepares a new file system to continue a mount whose process has died. `has_journal` says
+    /// that its journal was found and replayed.
+    pub(crate) fn recover(&mut self, mut list: OpenList, has_journal: bool) {
         // No process allocates a handle per nanosecond, so the clock is ahead of all earlier ones.
         let now_ns = monotonic_ns();
         self.lineage.first_handle = now_ns;
         self.lineage.untracked_until_ns = now_ns + HELD_CACHE_MAX.as_nanos() as u64;
         self.last_handle.store(now_ns, Ordering::Relaxed);
         self.directories.import(now_ns, Vec::new());
-        journal.note_crash();
-        self.write_behind.import_errors(ErrorRecord {
-            is_unreported: journal.has_unflushed(),
-            ..ErrorRecord::default()
-        });
-        for inode in journal.generations().into_keys() {
+        list.note_crash();
+        if list.flags().has_loss || (list.flags().needs_journal && !has_journal) {
+            tracing::error!(
+                "changes from before the crash are missing; the next fsync of each directory fails"
+            );
+            self.write_behind.record_unplaced_loss();
+        }
+        for inode in list.generations().into_keys() {
             lock(&self.lineage.stale_pages).insert(inode);
             self.invalidator
                 .invalidate_soon(Invalidation::Pages { inode, from: 0 });
         }
-        if let Err(error) = self.client.close_orphaned_session(journal.session()).await {
-            tracing::warn!(%error, "the locks of the crashed process last until its session expires");
-        }
     }
 
     /// Starts to list the open files. Call this before the first request.
-    pub(crate) fn keep_journal(&self, journal: Journal) -> std::io::Result<()> {
-        self.write_behind
-            .keep_unflushed_flag(journal.unflushed_flag()?);
-        self.lineage
-            .generations
-            .get_or_init(|| journal.generations());
-        self.inodes.set_journal(Some(journal));
+    pub(crate) fn keep_open_list(&self, list: OpenList) -> std::io::Result<()> {
+        self.write_behind.keep_crash_flags(list.flag_writer()?);
+        self.lineage.generations.get_or_init(|| list.generations());
+        self.inodes.set_open_list(Some(list));
         Ok(())
     }
 

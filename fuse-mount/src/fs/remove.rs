@@ -6,7 +6,7 @@ use cairn_protocol::messages::trash::DeletionOrigin;
 use super::MountedFs;
 use super::entry;
 use crate::coherence::directories::Effect;
-use crate::errno::{Outcome, to_errno};
+use crate::errno::{Errno, Outcome, to_errno};
 use crate::write_behind::{Dirent, LocalChange};
 
 impl MountedFs {
@@ -22,17 +22,19 @@ impl MountedFs {
         parent: InodeId,
         name: &[u8],
     ) -> Outcome<()> {
-        self.store_for_trash(parent, name).await;
+        if self.needs_space() {
+            return Box::pin(self.unlink_for_space(origin, parent, name)).await;
+        }
         while self.can_change(parent).await? {
             self.local_attributes(parent).await?;
             let is_open = |inode| self.inodes.is_open(inode);
             match self.write_behind.unlink(origin, parent, name, is_open) {
-                LocalChange::Done(inode) => {
+                LocalChange::Done(inode, receipt) => {
                     if self.write_behind.attributes(inode).is_none() {
                         self.small_files.evict(inode);
                     }
                     self.note_local_change(parent, Some(inode));
-                    return Ok(());
+                    return self.acknowledge(receipt).await;
                 }
                 LocalChange::Refused(errno) => return Err(errno),
                 LocalChange::Busy => continue,
@@ -61,6 +63,43 @@ impl MountedFs {
         Ok(())
     }
 
+    /// Removes a file without waiting for the log, which needs its space.
+    async fn unlink_for_space(
+        &self,
+        origin: DeletionOrigin,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Outcome<()> {
+        let log = &self.write_behind;
+        if let Some(found) = log.find(parent, name) {
+            let inode = found.ok_or(Errno::ENOENT)?.inode;
+            if log.pending_step(inode).is_some()
+                && let LocalChange::Done(_, receipt) =
+                    log.unlink(origin, parent, name, |it| self.inodes.is_open(it))
+            {
+                log.discard_if_gone(inode);
+                self.note_local_change(parent, Some(inode));
+                return self.acknowledge(receipt).await;
+            }
+            // After this, no pending operation refers to the name.
+            self.downgrade(inode).await?;
+        }
+        let removed = self
+            .client
+            .deleting_from(origin)
+            .unlink(entry(parent, name))
+            .await
+            .map_err(to_errno);
+        self.doubt_if_unknown(&removed);
+        let removed = removed?;
+        log.note_early_unlink(parent, name, removed.ctime_ns);
+        self.note_local_change(parent, Some(InodeId(removed.inode)));
+        if removed.nlink == 0 {
+            self.keep_unlinked(InodeId(removed.inode)).await;
+        }
+        Ok(())
+    }
+
     /// Removes an empty directory.
     pub async fn rmdir(&self, parent: InodeId, name: &[u8]) -> Outcome<()> {
         self.rmdir_from(DeletionOrigin::plain(), parent, name).await
@@ -75,10 +114,10 @@ impl MountedFs {
         while self.can_change(parent).await? {
             self.local_attributes(parent).await?;
             match self.write_behind.rmdir(origin, parent, name) {
-                LocalChange::Done(inode) => {
+                LocalChange::Done(inode, receipt) => {
                     self.inodes.note_removed(inode);
                     self.note_local_change(parent, Some(inode));
-                    return Ok(());
+                    return self.acknowledge(receipt).await;
                 }
                 LocalChange::Refused(errno) => return Err(errno),
                 LocalChange::Busy => {}

@@ -33,8 +33,6 @@ impl MountedFs {
         (new_parent, new_name): (InodeId, &[u8]),
         mode: RenameMode,
     ) -> Outcome<()> {
-        self.store_linked().await?;
-        self.store_for_trash(new_parent, new_name).await;
         while self.can_change(parent).await? && self.can_change(new_parent).await? {
             self.store_before_rename((parent, name), (new_parent, new_name))
                 .await?;
@@ -46,12 +44,12 @@ impl MountedFs {
                 .write_behind
                 .rename(origin, (parent, name), target, mode, is_open)
             {
-                LocalChange::Done(inode) => {
+                LocalChange::Done(inode, receipt) => {
                     self.note_local_change(inode, None);
                     self.note_local_change(parent, None);
                     self.inodes.note_parent(inode, new_parent);
                     self.note_local_change(new_parent, None);
-                    return Ok(());
+                    return self.acknowledge(receipt).await;
                 }
                 LocalChange::Refused(errno) => return Err(errno),
                 LocalChange::Busy => {}
@@ -104,7 +102,6 @@ impl MountedFs {
             made = Some(whiteout.attributes);
             Ok(moved.attributes)
         };
-        self.store_linked().await?;
         self.rename_in_cluster(from, to, mode, both).await?;
         if let Some(whiteout) = made {
             self.note_made(from.0, from.1, &whiteout);
@@ -137,7 +134,10 @@ impl MountedFs {
             self.store_before_cluster_rename(to, from).await?;
         }
         let moved = self.write_behind.find(parent, name).flatten();
-        let replaced = self.write_behind.find(new_parent, new_name).flatten();
+        let replaced = match self.write_behind.find(new_parent, new_name) {
+            None if mode == RenameMode::Replace => self.replaced_directory(parent, to).await,
+            found => found.flatten(),
+        };
         // The replaced file may be open on this mount. The keeper claims it well before the cluster
         // reclaims it.
         let rename = async { rename.await.map_err(to_errno) };
@@ -167,6 +167,82 @@ impl MountedFs {
         Ok(())
     }
 
+    /// Commits the data of an open file before it replaces another file.
+    pub(super) async fn store_before_rename(
+        &self,
+        from: (InodeId, &[u8]),
+        to: (InodeId, &[u8]),
+    ) -> Outcome<()> {
+        let found = |(parent, name)| self.write_behind.find(parent, name).flatten();
+        match (found(from), found(to)) {
+            (Some(source), Some(_)) => self.store(source.inode).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Self::store_before_rename`], for a rename in the cluster. It looks the names up
+    /// there, because the mount may have dropped them since the file was written.
+    pub(super) async fn store_before_cluster_rename(
+        &self,
+        from: (InodeId, &[u8]),
+        to: (InodeId, &[u8]),
+    ) -> Outcome<()> {
+        if !self.inodes.is_anything_dirty() {
+            return Ok(());
+        }
+        let found = async |(parent, name)| match self.client.stat_link(entry(parent, name)).await {
+            Ok(attributes) => Ok(Some(attributes.inode)),
+            Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
+            Err(error) => Err(to_errno(error)),
+        };
+        let Some(source) = found(from).await? else {
+            // The rename itself reports the missing source.
+            return Ok(());
+        };
+        if self.client.is_dirty(InodeId(source)) && found(to).await?.is_some() {
+            self.store(InodeId(source)).await?;
+        }
+        Ok(())
+    }
+
+    /// Commits a file's data and downgrades it. Call this before the file gets a name that other
+    /// clients can see.
+    pub(super) async fn store_and_downgrade(&self, inode: InodeId) -> Outcome<()> {
+        self.write_behind.uncover(inode);
+        self.publish_locks(inode).await?;
+        // An append in progress has passed its check of the coverage.
+        drop(self.with_timeout(self.appends.write()).await?);
+        if self.write_behind.has_appends(inode) {
+            self.store(inode).await?;
+        }
+        self.downgrade(inode).await
+    }
+
+    /// Finds the directory that a rename is about to replace in an undelegated one.
+    async fn replaced_directory(
+        &self,
+        parent: InodeId,
+        (new_parent, new_name): (InodeId, &[u8]),
+    ) -> Option<Dirent> {
+        let has_only_files = |it| {
+            self.tracker
+                .cached_directory(it)
+                .is_some_and(|it| it.nlink == 2)
+        };
+        if has_only_files(parent) || has_only_files(new_parent) {
+            return None;
+        }
+        let found = self
+            .client
+            .stat_link(entry(new_parent, new_name))
+            .await
+            .ok()?;
+        (found.kind() == InodeKind::Directory).then_some(Dirent {
+            inode: InodeId(found.inode),
+            kind: found.kind,
+        })
+    }
+
     /// Applies a rename that the cluster has committed to the delegated directories.
     pub(super) fn note_moved(
         &self,
@@ -193,6 +269,7 @@ impl MountedFs {
             self.write_behind.note_name(parent, name, None);
             if let Some(replaced) = replaced {
                 self.write_behind.forget_directory(replaced.inode);
+                self.inodes.note_removed(replaced.inode);
             }
         }
         self.write_behind

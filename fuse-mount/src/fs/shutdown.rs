@@ -47,11 +47,22 @@ impl MountedFs {
             }
         }
         synced = synced.and(self.flush_the_rest().await);
+        let unflushed = |message: String| {
+            Err(Error::Refused {
+                subject: Subject::Cluster,
+                failure: Failure::new(ErrorCode::OutcomeUnknown, message),
+            })
+        };
+        if let Some(path) = self.write_behind.close_journal() {
+            // The session stays, so that other clients keep waiting for these changes.
+            return unflushed(format!(
+                "the last changes could not be flushed to the cluster, and wait in the journal {path:?}; mount again, or run `dfs mount --replay`"
+            ));
+        }
         if synced.is_err() {
-            let message = "the last changes could not be flushed to the cluster";
-            let failure = Failure::new(ErrorCode::OutcomeUnknown, message);
-            let subject = Subject::Cluster;
-            first = first.and(Err(Error::Refused { subject, failure }));
+            first = first.and(unflushed(
+                "the last changes could not be flushed to the cluster".to_owned(),
+            ));
         }
         match self.client.clone().close().await {
             // Only the session could not be closed, and it expires by itself.

@@ -1,5 +1,4 @@
-//! Gives the trash what it needs of a deletion: the user, the program's relation to the file, and
-//! the file's last data.
+//! Gives the trash what it needs of a deletion: the user, and the program's relation to the file.
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::trash::{DeletionKind, DeletionOrigin};
@@ -41,17 +40,5 @@ impl MountedFs {
                 .map(|it| it.inode),
         };
         inode.is_some_and(|inode| self.activity.has_written(thread, Target::Inode(inode)))
-    }
-
-    /// Commits the data of a closed file that is about to lose a name in a delegated directory. The
-    /// mount would otherwise discard it, and the trash would restore an empty file.
-    pub(super) async fn store_for_trash(&self, parent: InodeId, name: &[u8]) {
-        if let Some(Some(found)) = self.write_behind.find(parent, name)
-            && self.write_behind.is_closing(found.inode)
-            && self.client.settings().trash_retention_ms > 0
-        {
-            // A file must be removable even if its data cannot be stored.
-            let _ = self.with_timeout(Box::pin(self.store(found.inode))).await;
-        }
     }
 }

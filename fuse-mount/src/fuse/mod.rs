@@ -616,6 +616,7 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         if self.is_lost(handle) {
+            self.fs.release_lost(handle.0);
             return reply.error(fuser::Errno::EIO);
         }
         let fs = self.fs.clone();

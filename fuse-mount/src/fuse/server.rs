@@ -259,7 +259,7 @@ impl Pause<'_> {
         for descriptor in [server.descriptor, server.channel.as_raw_fd()] {
             sys::redirect(descriptor, null.as_fd()).expect("both descriptors are open");
         }
-        server.fs.inodes.set_journal(None);
+        server.fs.inodes.set_open_list(None);
         std::mem::forget(self);
     }
 }

@@ -1,9 +1,9 @@
 //! Holds the mount's state for each inode, and its open files and directories.
 
 pub(crate) mod atime;
-pub(crate) mod journal;
 pub(crate) mod listing;
 mod open;
+pub(crate) mod open_list;
 mod sizes;
 mod table;
 

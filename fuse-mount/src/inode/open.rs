@@ -164,8 +164,8 @@ impl InodeTable {
         let record = state.records.update(inode);
         let was_open = record.is_open;
         (record.versions, record.is_open) = (None, true);
-        if !was_open && let Some(journal) = &mut state.journal {
-            journal.set_open(inode, true);
+        if !was_open && let Some(open_list) = &mut state.open_list {
+            open_list.set_open(inode, true);
         }
         let mut shown = attributes.clone();
         state.reads.show(&mut shown);
@@ -627,8 +627,8 @@ impl State {
         let Some(open) = self.open.remove(&inode) else {
             return false;
         };
-        if let Some(journal) = &mut self.journal {
-            journal.set_open(inode, false);
+        if let Some(open_list) = &mut self.open_list {
+            open_list.set_open(inode, false);
         }
         let record = self.records.update(inode);
         record.is_open = false;

@@ -15,8 +15,8 @@ use cairn_protocol::messages::common::{Attributes, InodeKind};
 use tokio::time::Instant;
 
 use super::atime::AtimeUpdates;
-use super::journal::Journal;
 use super::open::{OpenInode, Versions};
+use super::open_list::OpenList;
 use super::sizes::KernelSize;
 use crate::caller::Thread;
 use crate::record::InodeRecord;
@@ -37,7 +37,7 @@ pub(super) struct State {
     /// File handles whose write-back error the previous process had not reported.
     pub(super) inherited_errors: BTreeSet<u64>,
     /// Kept only for a mount with a holder.
-    pub(super) journal: Option<Journal>,
+    pub(super) open_list: Option<OpenList>,
     pub(super) reads: AtimeUpdates,
     /// Files that were just opened or locked, and until when programs ask for their size.
     pub(super) size_requests: BTreeMap<InodeId, Instant>,
@@ -145,15 +145,22 @@ impl InodeTable {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn set_journal(&self, journal: Option<Journal>) {
-        self.lock().journal = journal;
+    pub(crate) fn set_open_list(&self, list: Option<OpenList>) {
+        self.lock().open_list = list;
     }
 
-    /// Records the session that a successor should end after a crash.
+    /// Returns the default if the mount has no holder.
+    pub(crate) fn with_open_list<T: Default>(&self, access: impl FnOnce(&mut OpenList) -> T) -> T {
+        self.lock()
+            .open_list
+            .as_mut()
+            .map(access)
+            .unwrap_or_default()
+    }
+
+    /// Records the session whose locks a successor keeps after a crash.
     pub(crate) fn note_session(&self, session: u64) {
-        if let Some(journal) = &mut self.lock().journal {
-            journal.set_session(session);
-        }
+        self.with_open_list(|list| list.set_session(session));
     }
 
     /// Returns the records that a successor cannot rebuild.

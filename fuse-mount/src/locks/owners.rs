@@ -130,6 +130,11 @@ fn owner_record(inode: InodeId, (space, owner): Owner) -> LockRecord {
 }
 
 impl Locks {
+    /// Whether an owner may hold a write lock on a file.
+    pub(crate) fn has_writer(&self, inode: InodeId, owner: Owner) -> bool {
+        self.lock().writers.contains_key(&(inode, owner))
+    }
+
     /// Returns the owners, for a successor.
     pub(crate) fn export(&self) -> LockTables {
         let (state, mut tables) = (self.lock(), LockTables::default());

@@ -17,11 +17,11 @@ use super::control::{self, holder_flag};
 use super::mountinfo::{Entry, mounted_at};
 use super::mountpoint::{check_mountpoint, detach};
 use super::systemd::Systemd;
-use crate::config::{HolderAddress, MountConfig};
+use crate::config::{HolderAddress, MountConfig, TakeoverConfig};
 use crate::fs::MountedFs;
 use crate::fuse::session::{self, KIND};
 use crate::fuse::{Standby, read_init};
-use crate::inode::journal::Journal;
+use crate::inode::open_list::OpenList;
 use crate::link::{Kind, Link, is_socket, store};
 use crate::record::{FORMAT, Hello, Identity};
 use crate::sys;
@@ -130,6 +130,7 @@ impl Peers {
         mut fs: MountedFs,
         connection: &Connection,
         snapshot: Option<Snapshot>,
+        has_journal: bool,
         runtime: &Handle,
     ) -> anyhow::Result<(Arc<MountedFs>, Standby)> {
         let (channel, waiters) = match snapshot {
@@ -142,7 +143,10 @@ impl Peers {
                 tracing::warn!(
                     "recovering the mount after a crash; files that were open fail with EIO"
                 );
-                runtime.block_on(fs.recover(Journal::read(connection.journal.try_clone()?)?));
+                fs.recover(
+                    OpenList::read(connection.open_list.try_clone()?)?,
+                    has_journal,
+                );
                 (
                     sys::clone_device(connection.device.as_fd()).context("clone /dev/fuse")?,
                     Vec::new(),
@@ -206,6 +210,7 @@ impl Peers {
             init_reply: Vec::new(),
             allow_other: config.allow_other,
             read_only: config.read_only,
+            arguments: config.takeover.arguments.clone(),
         };
         let standby = Standby::start(
             fs.clone(),
@@ -220,7 +225,7 @@ impl Peers {
             device,
             identity_file: store(&identity)?,
             identity,
-            journal: store(&())?,
+            open_list: store(&())?,
         };
         if let Some(systemd) = &self.systemd {
             systemd.store(&connection).context("notify systemd")?;
@@ -230,8 +235,8 @@ impl Peers {
 }
 
 /// Makes processes with the same control socket start one after the other. Blocks.
-pub(super) fn lock_start(config: &MountConfig) -> anyhow::Result<Option<File>> {
-    let Some(control) = &config.takeover.control else {
+pub(super) fn lock_start(takeover: &TakeoverConfig) -> anyhow::Result<Option<File>> {
+    let Some(control) = &takeover.control else {
         return Ok(None);
     };
     let mut path = control.clone().into_os_string();

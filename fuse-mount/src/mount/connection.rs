@@ -14,7 +14,7 @@ pub(super) struct Connection {
     pub(super) device: OwnedFd,
     pub(super) identity: Identity,
     pub(super) identity_file: File,
-    pub(super) journal: File,
+    pub(super) open_list: File,
 }
 
 /// What a process adds when it stops in an orderly way.
@@ -29,7 +29,7 @@ impl Connection {
         [
             self.device.as_fd(),
             self.identity_file.as_fd(),
-            self.journal.as_fd(),
+            self.open_list.as_fd(),
         ]
     }
 
@@ -41,7 +41,7 @@ impl Connection {
                 .next()
                 .context("a descriptor of the mount is missing")
         };
-        let (device, identity_file, journal) = (next()?, next()?.into(), next()?.into());
+        let (device, identity_file, open_list) = (next()?, next()?.into(), next()?.into());
         let identity = load(&identity_file).context("read the mount's identity")?;
         let snapshot = match next() {
             Ok(channel) => Some(Snapshot {
@@ -55,7 +55,7 @@ impl Connection {
                 device,
                 identity,
                 identity_file,
-                journal,
+                open_list,
             },
             snapshot,
         ))

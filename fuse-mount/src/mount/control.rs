@@ -36,7 +36,8 @@ use crate::record::{FORMAT, Hello};
 /// How often the thread checks for its end and for a new holder.
 const TICK: Duration = Duration::from_millis(50);
 /// Timeout for each of the two flushes, and for the successor's import.
-const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+const SLOW: &str = "it cannot flush its changes in time; see `dfs status`";
 
 /// The state of the control thread. Its methods block.
 pub(super) struct Control {
@@ -163,6 +164,18 @@ impl Control {
             Kind::CHECK => {
                 Ok(link.send(Kind::DONE, self.config.takeover.instance.as_bytes(), &[])?)
             }
+            Kind::ARGUMENTS => Ok(link.send(Kind::DONE, &self.config.takeover.arguments, &[])?),
+            Kind::FLUSH => {
+                let flushed = self
+                    .server
+                    .fs
+                    .prepare_for_logout(u64::from_le_bytes(request.body[..].try_into()?));
+                let flushed = self
+                    .runtime
+                    .block_on(async { timeout(STEP_TIMEOUT, flushed).await });
+                let failure = if flushed == Ok(Ok(())) { "" } else { SLOW };
+                Ok(link.send(Kind::DONE, failure.as_bytes(), &[])?)
+            }
             Kind::TAKE_OVER => {
                 self.admit(&Hello::decode(&request.body[..])?)?;
                 let handed = self.hand_over(|descriptors| {
@@ -229,7 +242,6 @@ impl Control {
         &self,
         deliver: impl FnOnce(&[BorrowedFd<'_>]) -> io::Result<()>,
     ) -> anyhow::Result<()> {
-        const SLOW: &str = "it cannot flush its changes in time; see `dfs status`";
         let (server, fs) = (&self.server, &self.server.fs);
         let null = File::options().write(true).open("/dev/null")?;
         let (pause, (session, mut state)) = self.runtime.block_on(async {

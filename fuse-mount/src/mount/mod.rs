@@ -4,8 +4,10 @@ mod acquire;
 mod connection;
 mod control;
 mod cwd;
+mod journals;
 mod mountinfo;
 mod mountpoint;
+mod requests;
 mod systemd;
 mod unmount;
 mod watchdog;
@@ -19,19 +21,23 @@ use self::connection::Connection;
 use self::control::Control;
 pub use self::control::serving_instance;
 pub use self::cwd::look_up_if_asked;
+pub use self::journals::remove_if_unused;
 use self::mountinfo::{Entry, mounted_at};
 pub use self::mountinfo::{is_mount, mounted_before};
 pub use self::mountpoint::{check_mountpoint, release_killed, remount};
+pub use self::requests::{flush_mounts_of_token, previous_arguments};
 use self::unmount::ExitSocket;
 pub use self::unmount::Unmounting;
 use crate::coherence::invalidate::Invalidator;
 use crate::config::{AccessTimes, HELD_CACHE_MAX, MountConfig};
 use crate::fs::MountedFs;
 use crate::fuse::Server;
-use crate::inode::journal::Journal;
+use crate::inode::open_list::OpenList;
+use crate::link::store;
 use anyhow::Context;
 use cairn_client::FileSystem;
 use cairn_daemon::{Clock, Tasks};
+use cairn_protocol::level;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -81,7 +87,7 @@ impl Mount {
         mut config: MountConfig,
         runtime: Handle,
     ) -> anyhow::Result<Self> {
-        let _starting = acquire::lock_start(&config)?;
+        let _starting = acquire::lock_start(&config.takeover)?;
         let mountpoint = config.mountpoint.clone();
         let mut peers = Peers::default();
         let (connection, server) = serve(client, &mut config, &mut peers, &runtime)?;
@@ -221,6 +227,7 @@ impl Mount {
             }
             self.keepers.kill();
             self.flusher.kill();
+            self.fs.write_behind.close_journal();
             if let Some(exit_socket) = &self.exit_socket {
                 exit_socket.say("");
             }
@@ -279,10 +286,17 @@ fn serve(
     let (invalidator, invalidations) = Invalidator::new();
     let fs = MountedFs::with_cache_size(client, invalidator, config.cache, config.cache_bytes)
         .with_access_times(access_times, config.strict_access_times, Clock::system());
+    let is_takeover = matches!(found, Some((_, Some(_))));
+    let replayed = journals::start(&fs, config, is_takeover, runtime)?;
     let (fs, connection, standby) = match found {
-        Some((connection, snapshot)) => {
+        Some((mut connection, snapshot)) => {
+            connection
+                .identity
+                .arguments
+                .clone_from(&config.takeover.arguments);
+            connection.identity_file = store(&connection.identity)?;
             let (fs, standby) = peers
-                .resume(fs, &connection, snapshot, runtime)
+                .resume(fs, &connection, snapshot, !replayed.is_empty(), runtime)
                 .context(context)?;
             (fs, connection, standby)
         }
@@ -293,7 +307,11 @@ fn serve(
         }
     };
     if is_held {
-        fs.keep_journal(Journal::read(connection.journal.try_clone()?)?)?;
+        fs.keep_open_list(OpenList::read(connection.open_list.try_clone()?)?)?;
+    }
+    for journal in replayed {
+        // It is empty, and the next mount tries again.
+        let _ = journal.remove();
     }
     let server = standby
         .serve(&connection.device, invalidations, is_held)
@@ -303,7 +321,7 @@ fn serve(
 
 /// Starts the background tasks. The mount cannot work without any one of them.
 fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (Tasks, Tasks) {
-    let delegations = config.delegations;
+    let (delegations, is_held) = (config.delegations, config.takeover.holder.is_some());
     let _runtime = runtime.enter();
     let (keepers, flusher) = (Tasks::new(), Tasks::new());
     let (keeper_fs, feed_fs, flusher_fs) = (fs.clone(), fs.clone(), fs.clone());
@@ -324,6 +342,10 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
     }
     flusher.component("flusher", |stop| async move {
         if delegations {
+            // Below this level, a recovery could not revoke delegations and keep the locks.
+            while is_held && flusher_fs.client.feature_level() < level::V0_4 {
+                sleep(flusher_fs.keeper_pause()).await;
+            }
             // Runs until the task is killed.
             flusher_fs.run_write_behind().await;
         }
@@ -364,7 +386,7 @@ async fn look_after(fs: Arc<MountedFs>) {
             fs.flush_access_times().await;
         }
     };
-    tokio::join!(open_files, left_locks, reads);
+    tokio::join!(open_files, left_locks, reads, fs.keep_orphan_locks());
 }
 
 /// Raises the kernel's read-ahead from its default of 128 KiB, which splits one request into eight.

@@ -88,14 +88,38 @@ fn find_source(table: &str, source: &str, is_served: fn(&Entry) -> bool) -> Opti
         if of.next() != Some(KIND) || of.next() != Some(source) || root != "/" {
             return None;
         }
-        let path = ESCAPED
-            .iter()
-            .rfold(shown.to_owned(), |path, (plain, escaped)| {
-                path.replace(escaped, plain)
-            });
+        let path = unescape(shown);
         let topmost = find(table, &path)?;
         (topmost.device == device && is_served(&topmost)).then(|| path.into())
     })
+}
+
+fn unescape(shown: &str) -> String {
+    ESCAPED
+        .iter()
+        .rfold(shown.to_owned(), |path, (plain, escaped)| {
+            path.replace(escaped, plain)
+        })
+}
+
+/// All Cairn mounts that no other mount hides.
+pub(super) fn all_mounts() -> Vec<(PathBuf, Entry)> {
+    let table = read_table("/proc/self/mountinfo").unwrap_or_default();
+    let mount = |line: &str| {
+        let path = unescape(line.split(' ').nth(4)?);
+        let topmost = find(&table, &path).filter(|it| it.kind == KIND)?;
+        Some((path.into(), topmost))
+    };
+    table
+        .lines()
+        .filter(|it| it.contains(KIND))
+        .filter_map(mount)
+        .collect()
+}
+
+/// Like [`is_mount`] for a canonical path, which it does not access.
+pub(super) fn is_listed(mountpoint: &Path) -> bool {
+    all_mounts().iter().any(|it| it.0 == mountpoint)
 }
 
 #[cfg(test)]

@@ -9,8 +9,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 use tokio::time::Instant;
 
-use super::log::FlushError;
-use super::{Directory, Dirent, ExclusiveInode, Phase, State, WriteBehind, describe};
+use super::{Directory, Dirent, ExclusiveInode, Phase, State, WriteBehind};
 
 /// How long unidentified strays may exist after a request whose outcome is unknown.
 pub(super) const UNSURE: Duration = Duration::from_secs(600);
@@ -29,42 +28,27 @@ impl WriteBehind {
         self.lock().strays.contains(&directory)
     }
 
-    /// Records the delegation of a new, empty directory. If this returns false, the mount does not
-    /// use the delegation and the caller must return it.
-    pub(crate) fn begin(&self, tenure: Tenure, made: &Attributes) -> bool {
-        self.adopt(tenure, made, BTreeMap::new())
-    }
-
     /// Records the delegation of a directory with these entries. If this returns false, the mount
-    /// does not use the delegation and the caller must return it.
+    /// does not use the delegation and the caller must return it. `log_index` is at least that of
+    /// the grant, or `None` if the cluster cannot replay a journal.
     pub(crate) fn adopt(
         &self,
-        tenure: Tenure,
+        (tenure, log_index): (Tenure, Option<u64>),
         made: &Attributes,
         names: BTreeMap<Box<[u8]>, Dirent>,
     ) -> bool {
         let mut state = self.lock();
-        // Session ids increase, so a smaller one belongs to a session that has ended.
-        if !state.can_flush()
-            || state.phase == Phase::Returning
-            || tenure.session < state.tenure.session
-        {
+        if !state.can_flush() || state.phase >= Phase::Draining {
             return false;
         }
-        if state.tenure.session != tenure.session {
-            let former = state.tenure.session;
-            if former != 0 {
-                drop(state);
-                self.end(former);
-                state = self.lock();
-                if state.tenure.session != 0 {
-                    return false;
-                }
-            }
+        if state.tenure.session == 0 {
             state.tenure = tenure;
+            if let Some((journal, log_index)) = state.log.journal.as_mut().zip(log_index) {
+                journal.begin(tenure.session, log_index);
+            }
         }
         if state.tenure != tenure {
-            // The delegations of the other round must be returned first.
+            // The delegations of the other session or round must be returned first.
             return false;
         }
         if state.strays.contains(&InodeId(made.inode)) {
@@ -197,8 +181,17 @@ impl WriteBehind {
             state.phase = Phase::Active;
             return None;
         }
-        state.phase = Phase::Returning;
+        state.phase = state.phase.max(Phase::Draining);
         Some(state.tenure.session)
+    }
+
+    /// Stops answering from this session's local state, and requests the return.
+    pub(crate) fn invalidate(&self, session: u64) {
+        let mut state = self.lock();
+        if state.tenure.session == session {
+            state.phase = Phase::Returning;
+            self.wanted_back.notify_one();
+        }
     }
 
     /// Lists the directories to return, by inode number. Call this after the log has been flushed.
@@ -233,26 +226,18 @@ impl WriteBehind {
         state.own.remove(&inode);
     }
 
-    /// Drops all delegations because their session has ended. The pending operations are lost.
-    ///
-    /// Returns how many were lost and a description of those not yet taken into a batch, or `None`
-    /// if `session` is not the current holder.
-    pub(crate) fn end(&self, session: u64) -> Option<(u64, String)> {
+    /// Drops all delegations because their session has ended. Returns false if it is not the
+    /// holder, or if the flusher has yet to complete its operations.
+    pub(crate) fn end(&self, session: u64) -> bool {
+        self.invalidate(session);
         let mut state = self.lock();
-        if state.tenure.session != session {
-            return None;
+        if state.tenure.session != session || *self.flushed.borrow() < state.log.last {
+            return false;
         }
-        let last = state.log.last;
-        let lost = last - *self.flushed.borrow();
-        state.errors.failures += u64::from(lost > 0);
-        state.fail_after(last - lost);
-        let names = describe::of_all(state.log.pending.iter().map(|waiting| &waiting.step));
         state.forget();
-        state.strays.clear();
-        state.unsure = None;
         drop(state);
-        self.mark_flushed(last);
-        Some((lost, names))
+        self.settled.notify_waiters();
+        true
     }
 
     /// Stores a range of inode numbers that the session has reserved for new inodes.
@@ -271,11 +256,12 @@ impl WriteBehind {
     /// Takes over existing files of a directory that was just adopted.
     pub(crate) fn adopt_files(&self, directory: InodeId, files: &[Attributes]) {
         let mut state = self.lock();
-        if state.phase == Phase::Returning || !state.delegated.contains_key(&directory) {
+        if state.phase >= Phase::Draining || !state.delegated.contains_key(&directory) {
             return;
         }
         for attributes in files {
             let inode = InodeId(attributes.inode);
+            state.set_clock(attributes.ctime_ns);
             state.covered.insert(inode);
             state.own.entry(inode).or_insert_with(|| ExclusiveInode {
                 attributes: attributes.clone(),
@@ -333,18 +319,19 @@ impl State {
         meant
     }
 
-    /// Drops all delegations and fails the operations that are still queued.
+    /// Drops all delegations. No operation is pending.
     pub(super) fn forget(&mut self) {
-        for completion in self.log.pending.drain(..).filter_map(|it| it.completion) {
-            let _ = completion.send(Err(FlushError::NotSent));
+        if let Some(journal) = &mut self.log.journal {
+            journal.end();
         }
         self.returns += 1;
         self.delegated.clear();
         self.names = 0;
         self.own.clear();
         self.covered.clear();
-        self.closed_files.appended.clear();
+        self.appends.appended.clear();
         self.gone.clear();
+        self.discarded.clear();
         self.common.clear();
         self.tenure = Tenure::default();
         self.phase = Phase::Active;

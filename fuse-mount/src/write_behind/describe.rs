@@ -1,89 +1,88 @@
-//! Describes lost operations in words, for log messages.
+//! Describes operations in words, for reports.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_client::FileSystem;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{OperationKind, Step};
+use tokio::time::timeout;
 
-/// Most operations that are described. The rest are only counted.
-const NAMED_MAX: usize = 20;
+/// A lookup may wait for the dead process's delegations.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Describes the first operations and counts the rest.
-pub(crate) fn of_all<'a>(mut steps: impl Iterator<Item = &'a Step>) -> String {
-    let mut words: Vec<String> = steps.by_ref().take(NAMED_MAX).map(of).collect();
-    let more = steps.count();
-    if more > 0 {
-        words.push(format!("and {more} more"));
-    }
-    words.join("; ")
-}
-
-/// Describes one operation.
-fn of(step: &Step) -> String {
-    let (what, place) = match &step.operation.kind {
-        Some(OperationKind::Create(create)) => ("make", &create.location),
-        Some(OperationKind::Mkdir(mkdir)) => ("create directory", &mkdir.location),
-        Some(OperationKind::Symlink(symlink)) => ("create symbolic link", &symlink.location),
-        Some(OperationKind::Unlink(unlink)) => ("remove", &unlink.location),
-        Some(OperationKind::Rmdir(rmdir)) => ("remove directory", &rmdir.location),
-        Some(OperationKind::SetAttributes(set)) => ("change attributes of", &set.location),
-        Some(OperationKind::Commit(commit)) => ("write to", &commit.location),
-        Some(OperationKind::Truncate(truncate)) => ("truncate", &truncate.location),
-        Some(OperationKind::Rename(rename)) => {
-            let (from, to) = (named(&rename.source), named(&rename.target));
-            return format!("rename {from} to {to}");
-        }
-        Some(OperationKind::Link(link)) => {
-            let (from, to) = (named(&link.source), named(&link.location));
-            return format!("link {from} as {to}");
-        }
-        _ => return "another change".to_owned(),
+/// Returns a step's verb, the place that it changes, and the source of a rename or a link.
+pub(super) fn parts(step: &Step) -> (&'static str, Option<&Location>, Option<&Location>) {
+    let (verb, place, source) = match &step.operation.kind {
+        Some(OperationKind::Create(it)) => ("create", &it.location, None),
+        Some(OperationKind::Mkdir(it)) => ("create directory", &it.location, None),
+        Some(OperationKind::Symlink(it)) => ("create symbolic link", &it.location, None),
+        Some(OperationKind::Unlink(it)) => ("remove", &it.location, None),
+        Some(OperationKind::Rmdir(it)) => ("remove directory", &it.location, None),
+        Some(OperationKind::SetAttributes(it)) => ("set the attributes of", &it.location, None),
+        Some(OperationKind::Commit(it)) => ("write to", &it.location, None),
+        Some(OperationKind::Truncate(it)) => ("truncate", &it.location, None),
+        Some(OperationKind::Rename(it)) => ("rename", &it.target, Some(&it.source)),
+        Some(OperationKind::Link(it)) => ("link", &it.location, Some(&it.source)),
+        _ => return ("make a change", None, None),
     };
-    format!("{what} {}", named(place))
+    (verb, Some(place), source)
 }
 
-fn named(place: &Location) -> String {
-    let name = String::from_utf8_lossy(&place.path);
-    match place.path.is_empty() {
-        true => format!("inode {}", place.inode),
-        false => format!("{name:?} in directory inode {}", place.inode),
-    }
+/// Caches the paths of inodes. One that has none is shown by its number.
+#[derive(Default)]
+pub(super) struct PathNames {
+    /// `None` if the cluster does not know these inode numbers, or has not replied in time.
+    pub(super) client: Option<FileSystem>,
+    paths: BTreeMap<u64, String>,
 }
 
-#[cfg(test)]
-mod tests {
-    use cairn_protocol::ids::InodeId;
-    use cairn_protocol::messages::common::Location;
-    use cairn_protocol::messages::operation::{Commit, Mkdir, OperationKind, Step, Unlink};
-
-    use super::{NAMED_MAX, of_all};
-
-    fn step(kind: OperationKind) -> Step {
-        Step {
-            operation: kind.into(),
-            ..Step::default()
+impl PathNames {
+    pub(super) async fn describe(&mut self, step: &Step) -> String {
+        let (verb, place, source) = parts(step);
+        let mut text = verb.to_owned();
+        if let Some(source) = source {
+            text += &format!(" {:?} to", self.path(source).await);
         }
+        if let Some(place) = place {
+            let path = self.path(place).await;
+            text += &format!(" {path:?}");
+            if step.inode != 0 {
+                self.paths.insert(step.inode, path);
+            }
+        }
+        if let Some(OperationKind::Symlink(link)) = &step.operation.kind {
+            text += &format!(" to {:?}", String::from_utf8_lossy(&link.target));
+        }
+        text
     }
 
-    #[test]
-    fn the_first_changes_are_named_and_the_others_counted() {
-        let location = Location::entry(InodeId(7), "a b");
-        let mkdir = OperationKind::Mkdir(Mkdir {
-            location: location.clone(),
-            ..Mkdir::default()
-        });
-        let commit = OperationKind::Commit(Commit {
-            location: Location::inode(InodeId(8)),
-            ..Commit::default()
-        });
-        let steps = [step(mkdir), step(commit)];
-        let words = of_all(steps.iter());
-        assert_eq!(
-            words,
-            "create directory \"a b\" in directory inode 7; write to inode 8"
-        );
-        let unlink = step(OperationKind::Unlink(Unlink { location }));
-        let many = vec![unlink; NAMED_MAX + 3];
-        let words = of_all(many.iter());
-        assert_eq!(words.matches("remove").count(), NAMED_MAX);
-        assert!(words.ends_with("; and 3 more"), "{words}");
+    pub(super) async fn path(&mut self, place: &Location) -> String {
+        let inode = place.inode;
+        if let Some(client) = self
+            .client
+            .as_ref()
+            .filter(|_| !self.paths.contains_key(&inode))
+        {
+            match timeout(LOOKUP_TIMEOUT, client.find_path(InodeId(inode))).await {
+                Ok(found) => self
+                    .paths
+                    .extend(found.map(|it| (inode, String::from_utf8_lossy(&it).into_owned()))),
+                Err(_) => self.client = None,
+            }
+        }
+        let base = self
+            .paths
+            .entry(inode)
+            .or_insert_with(|| format!("<inode {inode}>"));
+        match &place.path[..] {
+            [] => base.clone(),
+            name => format!(
+                "{}/{}",
+                base.trim_end_matches('/'),
+                String::from_utf8_lossy(name)
+            ),
+        }
     }
 }

@@ -1,14 +1,15 @@
 //! Holds the attributes of exclusive inodes and changes them locally.
 
+use bytes::Bytes;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::Truncate;
 use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes};
-use tokio::sync::oneshot;
 
-use super::log::FlushError;
-use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind};
+use super::log::entry;
+use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, Receipt, State, WriteBehind};
+use crate::journal::format::Content;
 
 /// Most non-exclusive inodes whose last operation is tracked. Beyond that, the mount returns its
 /// delegations.
@@ -38,7 +39,7 @@ impl WriteBehind {
     }
 
     /// Empties an exclusive file, and returns its new attributes.
-    pub(crate) fn truncate(&self, inode: InodeId) -> Option<Attributes> {
+    pub(crate) fn truncate(&self, inode: InodeId) -> Option<(Attributes, Receipt)> {
         let mut state = self.lock();
         let (now, is_active) = (state.now(), state.phase == Phase::Active);
         let own = state.own.get_mut(&inode).filter(|_| is_active)?;
@@ -53,17 +54,75 @@ impl WriteBehind {
             // If this arrives late, it must not remove what another client has written since.
             written_ms: now / 1_000_000,
         };
-        let step = state.push(
-            OperationKind::Truncate(truncate),
-            InodeId(0),
-            now,
-            None,
-            None,
-        );
-        state.note_step(inode, step);
+        let receipt = state.push(entry(OperationKind::Truncate(truncate), now), Vec::new());
+        state.note_step(inode, receipt.seq);
         drop(state);
         self.work.notify_one();
-        Some(attributes)
+        Some((attributes, receipt))
+    }
+
+    /// Journals the whole content of a held file. Returns false if its close must commit it.
+    pub(crate) fn add_content(&self, inode: InodeId, bytes: Bytes, size: u64) -> bool {
+        let state = &mut *self.lock();
+        let is_accepted =
+            state.phase == Phase::Active && state.log.accepts_content(inode, bytes.len());
+        let Some(own) = state
+            .own
+            .get_mut(&inode)
+            .filter(|it| is_accepted && !it.committed)
+        else {
+            return false;
+        };
+        let Attributes {
+            mtime_ns,
+            ctime_ns,
+            replication,
+            ..
+        } = own.attributes;
+        let times = SetAttributes {
+            location: Location::inode(inode),
+            mtime_ns: Some(mtime_ns),
+            ..SetAttributes::default()
+        };
+        let mut entry = entry(OperationKind::SetAttributes(times), ctime_ns);
+        entry.content = Some(Content {
+            inode: inode.0,
+            size,
+            replication,
+            bytes,
+        });
+        state.log.write(&mut entry);
+        if !entry.is_journaled() {
+            return false;
+        }
+        own.committed = true;
+        (own.attributes.size, own.attributes.allocated) = (size, entry.content_bytes() as u64);
+        let receipt = state.enqueue(entry, Vec::new());
+        state.note_step(inode, receipt.seq);
+        true
+    }
+
+    /// Returns the sequence number of the last operation on an inode, unless it is flushed.
+    pub(crate) fn pending_step(&self, inode: InodeId) -> Option<u64> {
+        let state = self.lock();
+        let step = state
+            .own
+            .get(&inode)
+            .map(|it| &it.step)
+            .max(state.common.get(&inode));
+        step.copied().filter(|&it| *self.flushed.borrow() < it)
+    }
+
+    /// Lets the flusher drop the pending content of a file that has lost its last name.
+    pub(crate) fn discard_if_gone(&self, inode: InodeId) {
+        let mut state = self.lock();
+        if state.gone.contains(&inode) {
+            state.discarded.insert(inode);
+        }
+    }
+
+    pub(crate) fn is_discarded(&self, inode: InodeId) -> bool {
+        self.lock().discarded.contains(&inode)
     }
 
     /// Returns the attributes of an exclusive inode.
@@ -111,6 +170,7 @@ impl WriteBehind {
     /// Flushes an inode's pending operations and makes the namenodes authoritative for it again.
     /// Cancel-safe.
     pub(crate) async fn release_inode(&self, inode: InodeId) {
+        self.end_hold(inode);
         loop {
             let step = {
                 let mut state = self.lock();
@@ -152,6 +212,7 @@ impl WriteBehind {
         else {
             return;
         };
+        state.set_clock(attributes.ctime_ns);
         state
             .own
             .entry(InodeId(inode))
@@ -184,12 +245,9 @@ impl WriteBehind {
         }
     }
 
-    /// Appends a commit to the log, or returns `None` if the inode is not exclusive. The receiver
-    /// gets the result of the flush.
-    pub(crate) fn commit(
-        &self,
-        mut commit: Commit,
-    ) -> Option<(oneshot::Receiver<Result<(), FlushError>>, Attributes)> {
+    /// Appends a commit to the log, or returns `None` if the inode is not exclusive. It is not
+    /// journaled, because no program has been promised it.
+    pub(crate) fn commit(&self, mut commit: Commit) -> Option<(Receipt, Attributes)> {
         let mut state = self.lock();
         let inode = commit.location.inode;
         let own = state.own.get_mut(&InodeId(inode))?;
@@ -202,18 +260,13 @@ impl WriteBehind {
         // 0 would mean "now", and many archives contain that time.
         commit.mtime_ns = attributes.mtime_ns.max(1);
         let (at_ns, attributes) = (attributes.ctime_ns, attributes.clone());
-        let (completion, answer) = oneshot::channel();
-        let step = state.push(
-            OperationKind::Commit(commit),
-            InodeId(0),
-            at_ns,
-            None,
-            Some(completion),
-        );
-        state.note_step(InodeId(inode), step);
+        let receipt = state.enqueue(entry(OperationKind::Commit(commit), at_ns), Vec::new());
+        state.note_step(InodeId(inode), receipt.seq);
+        state.log.expedite(receipt.seq);
         drop(state);
+        self.end_hold(InodeId(inode));
         self.work.notify_one();
-        Some((answer, attributes))
+        Some((receipt, attributes))
     }
 
     /// Changes the attributes of an exclusive inode.
@@ -252,22 +305,14 @@ impl WriteBehind {
         }
         attributes.ctime_ns = now;
         let changed = attributes.clone();
-        if !state.merge(&set, now) {
-            let step = state.push(
-                OperationKind::SetAttributes(set),
-                InodeId(0),
-                now,
-                None,
-                None,
-            );
-            state.note_step(InodeId(inode), step);
-        }
+        let receipt = state.push(entry(OperationKind::SetAttributes(set), now), Vec::new());
+        state.note_step(InodeId(inode), receipt.seq);
         if let Some(directory) = state.delegated.get_mut(&InodeId(inode)) {
             directory.changes += 1;
         }
         drop(state);
         self.work.notify_one();
-        LocalCreate::Done(changed)
+        LocalCreate::Done(changed, receipt)
     }
 
     /// Returns the attributes after a commit to a file that has lost its last name. Such a commit

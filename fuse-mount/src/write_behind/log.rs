@@ -1,60 +1,69 @@
-//! The ordered log of pending operations, and its batches.
+//! The ordered log of pending operations.
+//!
+//! The log consists of *groups*, which a batch never divides. A group stays open while a file that
+//! was created in it is *held*: its program may still close it, and the content is then committed
+//! with the creation. No other client can thus see such a file empty after its close.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use cairn_client::Error;
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::common::Caller;
-use cairn_protocol::messages::operation::{OperationKind, SetAttributes, Step};
-use cairn_protocol::messages::trash::DeletionOrigin;
+use cairn_protocol::messages::operation::{OperationKind, Step};
+use futures::FutureExt;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
+use super::batch::{self, BATCH_MAX, FlushError, PendingOp, Receipt};
 use super::{State, WriteBehind};
+use crate::errno::Errno;
+use crate::journal::conflicts::ConflictReport;
+use crate::journal::format::Entry;
+use crate::journal::writer::JournalWriter;
+
+/// Most queued operations. Beyond that, local changes wait until some are flushed.
+const PENDING_MAX: usize = 8192;
+/// Most bytes of content in the log. Beyond that, a close commits its file.
+const CONTENT_BYTES_MAX: usize = 64 << 20;
+/// Once a batch has been in flight for this long, local changes wait.
+const OVERDUE: Duration = Duration::from_secs(1);
+/// How long a group waits for its files: at most; once it is large; once a caller waits for it.
+const HOLD_MAX: Duration = Duration::from_millis(500);
+const HOLD_IF_LARGE: Duration = Duration::from_millis(10);
+const HOLD_IF_AWAITED: Duration = Duration::from_millis(1);
 
 /// Operations that were applied locally, in order.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    pub(super) pending: VecDeque<PendingOp>,
+    pending: VecDeque<PendingOp>,
     /// Sequence number of the newest operation.
     pub(super) last: u64,
-    /// When the batch in flight was sent.
+    group: Option<OpenGroup>,
+    /// Includes the batch in flight.
+    content_bytes: usize,
+    /// When the flusher took the batch in flight, or last made progress with it.
     in_flight_since: Option<Instant>,
+    blocker: Option<Blocker>,
+    pub(super) journal: Option<JournalWriter>,
 }
 
-/// Most operations in one batch.
-pub(super) const BATCH_MAX: usize = 512;
-
-/// Most queued operations. Beyond that, local changes wait until some are flushed.
-pub(crate) const PENDING_MAX: usize = 8192;
-
-/// Why the flush of an operation failed.
+/// The newest group, while it holds files.
 #[derive(Debug)]
-pub(crate) enum FlushError {
-    /// The namenode refused the operation.
-    Refused(Error),
-    /// The session ended before the operation was sent.
-    NotSent,
-    /// The session ended after the operation was sent. If it was applied, its Raft log index is
-    /// greater than `after`.
-    Unknown { after: u64 },
+struct OpenGroup {
+    first: u64,
+    held: BTreeSet<InodeId>,
+    deadline: Instant,
+    /// New files wait for the next group, or concurrent programs would keep this one open.
+    is_ending: bool,
 }
 
-/// Receives the result of flushing one operation. If it is dropped, the outcome is unknown.
-pub(super) type Completion = oneshot::Sender<Result<(), FlushError>>;
-
-/// An operation that was applied locally and is not yet flushed.
-#[derive(Debug)]
-pub(super) struct PendingOp {
-    number: u64,
-    pub(super) step: Step,
-    pub(super) completion: Option<Completion>,
-    /// Directories in which later operations depend on this one, because it frees a name or gives a
-    /// file another one.
-    sources: Vec<InodeId>,
-    origin: Option<DeletionOrigin>,
+/// Why the cluster keeps refusing the batch in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Blocker {
+    pub(crate) errno: Errno,
+    /// Deleting files would help.
+    pub(crate) needs_space: bool,
 }
 
 /// Keeps the flusher from lingering while a caller waits.
@@ -66,55 +75,186 @@ impl Drop for FlushNow<'_> {
     }
 }
 
-/// The operations that are flushed in one request.
-pub(crate) struct Batch {
-    pub(crate) session: u64,
-    pub(crate) steps: Vec<Step>,
-    waiting: Vec<PendingOp>,
+/// Returns the entry for an operation that was applied at this time.
+pub(super) fn entry(operation: OperationKind, at_ns: u64) -> Entry {
+    let step = Step {
+        operation: operation.into(),
+        at_ns,
+        ..Step::default()
+    };
+    Entry {
+        step,
+        ..Entry::default()
+    }
 }
 
-impl Batch {
-    /// Returns the origin of each operation, up to the last one that deletes a name.
-    pub(crate) fn origins(&self) -> Vec<DeletionOrigin> {
-        let last = self.waiting.iter().rposition(|it| it.origin.is_some());
-        let operations = &self.waiting[..last.map_or(0, |index| index + 1)];
-        operations
-            .iter()
-            .map(|it| it.origin.unwrap_or_default())
-            .collect()
+impl Log {
+    fn is_overdue(&self) -> bool {
+        self.blocker.is_some()
+            || self
+                .in_flight_since
+                .is_some_and(|it| it.elapsed() >= OVERDUE)
     }
 
-    /// Whether a caller waits for the result of the first operation, and so handles its failure.
-    pub(crate) fn has_waiter(&self) -> bool {
-        self.waiting
-            .first()
-            .is_some_and(|it| it.completion.is_some())
+    pub(super) fn accepts_changes(&self) -> bool {
+        self.pending.len() < PENDING_MAX && !self.is_overdue()
     }
 
-    /// Returns the directories in which no more names may be removed if the batch fails with
-    /// `refusal`. Such a name may be the last one of a file that did not get its new name, or refer
-    /// to another file than the mount assumed.
-    pub(crate) fn sources(&self, refusal: ErrorCode) -> BTreeSet<InodeId> {
-        let is_as_wanted = |it: &PendingOp| {
-            let unlinks = matches!(it.step.operation.kind, Some(OperationKind::Unlink(_)));
-            unlinks && refusal == ErrorCode::NotFound
-        };
-        let missed = self.waiting.iter().filter(|it| !is_as_wanted(it));
-        missed.flat_map(|it| &it.sources).copied().collect()
+    fn is_journaling(&self) -> bool {
+        self.journal
+            .as_ref()
+            .is_some_and(JournalWriter::accepts_entries)
     }
 
-    /// Keeps the first half of the operations and returns the rest.
-    pub(crate) fn split_off_rest(&mut self) -> Self {
-        let half = self.steps.len() / 2;
-        Self {
-            session: self.session,
-            steps: self.steps.split_off(half),
-            waiting: self.waiting.split_off(half),
+    /// Whether this much content of a file can still join its creation.
+    pub(super) fn accepts_content(&self, inode: InodeId, bytes: usize) -> bool {
+        self.is_journaling()
+            && self
+                .group
+                .as_ref()
+                .is_some_and(|it| it.held.contains(&inode))
+            && self.content_bytes + bytes <= CONTENT_BYTES_MAX
+            && !self.is_overdue()
+    }
+
+    /// Writes an entry to the journal, if there is one.
+    pub(super) fn write(&mut self, entry: &mut Entry) {
+        entry.starts_group = self.group.is_none();
+        if let Some(journal) = &mut self.journal {
+            journal.append(entry);
+        }
+    }
+
+    /// Ends the open group soon, if it contains this operation.
+    pub(super) fn expedite(&mut self, seq: u64) {
+        if self.group.as_ref().is_some_and(|it| it.first <= seq) {
+            self.end_group(HOLD_IF_AWAITED);
+        }
+    }
+
+    fn end_group(&mut self, within: Duration) {
+        if !self.is_journaling() {
+            // Every close waits for its commit anyway.
+            self.group = None;
+        } else if let Some(group) = &mut self.group {
+            group.deadline = group.deadline.min(Instant::now() + within);
+            group.is_ending = true;
+        }
+    }
+
+    fn open_group(&mut self) -> Option<&OpenGroup> {
+        self.group.take_if(|it| it.deadline <= Instant::now());
+        self.group.as_ref()
+    }
+}
+
+impl State {
+    /// Journals and queues an operation. See [`PendingOp::sources`].
+    pub(super) fn push(&mut self, mut entry: Entry, sources: Vec<InodeId>) -> Receipt {
+        self.log.write(&mut entry);
+        self.enqueue(entry, sources)
+    }
+
+    /// Queues an operation, whether or not it is in the journal.
+    pub(super) fn enqueue(&mut self, mut entry: Entry, sources: Vec<InodeId>) -> Receipt {
+        let log = &mut self.log;
+        log.last += 1;
+        let seq = log.last;
+        entry.starts_group = log.group.is_none();
+        if entry.opens {
+            let group = log.group.get_or_insert_with(|| OpenGroup {
+                first: seq,
+                held: BTreeSet::new(),
+                deadline: Instant::now() + HOLD_MAX,
+                is_ending: false,
+            });
+            group.held.insert(InodeId(entry.step.inode));
+        }
+        match log
+            .group
+            .as_ref()
+            .map_or(0, |it| (seq - it.first) as usize + 1)
+        {
+            BATCH_MAX => log.group = None,
+            length if length == BATCH_MAX / 2 => log.end_group(HOLD_IF_LARGE),
+            _ => {}
+        }
+        log.content_bytes += entry.content_bytes();
+        let (completion, result) = (!entry.is_journaled()).then(oneshot::channel).unzip();
+        log.pending.push_back(PendingOp {
+            seq,
+            completion,
+            sources,
+            ..PendingOp::new(entry)
+        });
+        self.update_crash_flags();
+        self.touch();
+        Receipt {
+            seq,
+            result: result.map(FutureExt::shared),
         }
     }
 }
 
 impl WriteBehind {
+    pub(crate) fn set_journal(&self, journal: JournalWriter) {
+        self.lock().log.journal = Some(journal);
+    }
+
+    pub(crate) fn is_journaling(&self) -> bool {
+        self.lock().log.is_journaling()
+    }
+
+    pub(crate) fn conflict_report(&self) -> Option<ConflictReport> {
+        Some(ConflictReport::of(
+            self.lock().log.journal.as_ref()?.journal(),
+        ))
+    }
+
+    /// Unlocks the journal. Returns its path if operations wait in it, and deletes it otherwise.
+    pub(crate) fn close_journal(&self) -> Option<PathBuf> {
+        let mut writer = self.lock().log.journal.take()?;
+        if writer.has_pending() {
+            return Some(writer.journal().path());
+        }
+        writer.end();
+        // The next mount deletes what is left.
+        let _ = writer.journal().remove();
+        None
+    }
+
+    /// Stops waiting for the content of a new file.
+    pub(crate) fn end_hold(&self, inode: InodeId) {
+        let is_last = |it: &mut OpenGroup| it.held.remove(&inode) && it.held.is_empty();
+        let ended = self.lock().log.group.take_if(is_last);
+        if let Some(group) = ended {
+            self.work.notify_one();
+            if group.is_ending {
+                self.settled.notify_waiters();
+            }
+        }
+    }
+
+    /// Returns when the open group ends at the latest, if there is one.
+    pub(crate) fn group_deadline(&self) -> Option<Instant> {
+        self.lock().log.group.as_ref().map(|it| it.deadline)
+    }
+
+    /// Waits while the open group takes no more files. Cancel-safe.
+    pub(crate) async fn wait_for_group(&self) {
+        loop {
+            let settled = self.settled.notified();
+            let ending = self
+                .lock()
+                .log
+                .open_group()
+                .filter(|it| it.is_ending)
+                .map(|it| it.deadline);
+            let Some(deadline) = ending else { return };
+            let _ = Box::pin(timeout_at(deadline, settled)).await;
+        }
+    }
+
     /// Keeps the flusher from lingering until the guard is dropped.
     pub(crate) fn flush_now(&self) -> FlushNow<'_> {
         self.hurried.fetch_add(1, Ordering::SeqCst);
@@ -124,201 +264,86 @@ impl WriteBehind {
 
     /// Whether a caller waits for a flush or a full batch is pending.
     pub(crate) fn is_flush_due(&self) -> bool {
-        self.hurried.load(Ordering::SeqCst) > 0 || self.lock().log.pending.len() >= BATCH_MAX
+        let log = &self.lock().log;
+        self.hurried.load(Ordering::SeqCst) > 0
+            || log.pending.len() >= BATCH_MAX
+            || log.content_bytes >= batch::BYTES_ENOUGH
     }
 
-    /// Takes the next operations to flush, in order. Returns `None` if there are none.
-    pub(crate) fn take_batch(&self) -> Option<Batch> {
-        let mut state = self.lock();
-        let count = state.log.pending.len().min(BATCH_MAX);
-        if count == 0 {
-            return None;
-        }
-        let waiting: Vec<PendingOp> = state.log.pending.drain(..count).collect();
-        let steps = waiting.iter().map(|waiting| waiting.step.clone()).collect();
-        Some(Batch {
-            session: state.tenure.session,
-            steps,
-            waiting,
-        })
+    /// Takes the next complete groups, which may be none.
+    pub(crate) fn take_batch(&self) -> Vec<PendingOp> {
+        let log = &mut self.lock().log;
+        let end = log.open_group().map_or(u64::MAX, |it| it.first);
+        let ready = log.pending.partition_point(|it| it.seq < end);
+        log.in_flight_since = (ready > 0).then(Instant::now);
+        batch::take(&mut log.pending, ready)
     }
 
-    /// Records that a batch was sent (`true`) or that its reply has arrived (`false`).
-    pub(crate) fn set_in_flight(&self, is_in_flight: bool) {
-        self.lock().log.in_flight_since = is_in_flight.then(Instant::now);
-    }
-
-    /// Returns when the batch in flight was sent, or `None` if there is none.
+    /// Returns since when the batch in flight has made no progress, or `None` if there is none.
     pub(crate) fn in_flight_since(&self) -> Option<Instant> {
         self.lock().log.in_flight_since
     }
 
-    /// Records that the cluster has applied a batch.
-    pub(crate) fn flushed(&self, batch: Batch) {
-        let mut last = 0;
-        for waiting in batch.waiting {
-            last = waiting.number;
-            if let Some(completion) = waiting.completion {
-                // The caller may have stopped waiting.
-                let _ = completion.send(Ok(()));
-            }
-        }
-        self.mark_flushed(last);
-        self.update_unflushed_flag();
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.lock().log.is_overdue()
     }
 
-    /// Records that a batch has failed for good. Each operation's error goes to the caller that
-    /// waits for it, or else becomes a write-back error.
-    pub(crate) fn failed(&self, batch: Batch, error: &Error) {
-        let mut last = 0;
-        for (waiting, step) in batch.waiting.into_iter().zip(&batch.steps) {
-            last = waiting.number;
-            match waiting.completion {
-                Some(completion) => {
-                    let _ = completion.send(Err(FlushError::Refused(error.clone())));
-                }
-                None => {
-                    let mut state = self.lock();
-                    state.errors.failures += 1;
-                    state.errors.failed_inodes.insert_step(step);
-                }
-            }
-        }
-        self.mark_flushed(last);
+    pub(crate) fn set_blocker(&self, blocker: Option<Blocker>) {
+        self.lock().log.blocker = blocker;
     }
 
-    /// Fails a batch whose session has ended ([`WriteBehind::end`]). If the batch was sent, its
-    /// outcome is unknown, and `sent_after` is the last Raft log index known at that time.
-    pub(crate) fn lost(&self, batch: Batch, sent_after: Option<u64>) {
-        for completion in batch.waiting.into_iter().filter_map(|it| it.completion) {
-            let error = match sent_after {
-                Some(after) => FlushError::Unknown { after },
-                None => FlushError::NotSent,
-            };
-            let _ = completion.send(Err(error));
-        }
+    pub(crate) fn blocker(&self) -> Option<Blocker> {
+        self.lock().log.blocker
     }
 
-    pub(super) fn mark_flushed(&self, last: u64) {
-        self.flushed.send_if_modified(|flushed| {
-            let grows = *flushed < last;
-            *flushed = (*flushed).max(last);
-            grows
-        });
+    /// Records the final result of the oldest operations in flight. `has_rest` says that their
+    /// batch has more.
+    pub(crate) fn complete(
+        &self,
+        operations: Vec<PendingOp>,
+        result: &Result<(), FlushError>,
+        has_rest: bool,
+    ) {
+        let mut state = self.lock();
+        let log = &mut state.log;
+        (log.in_flight_since, log.blocker) = (has_rest.then(Instant::now), None);
+        log.content_bytes -= operations.iter().map(|it| it.queued_bytes).sum::<usize>();
+        if let Some(last) = operations.iter().rfind(|it| it.entry.is_journaled())
+            && let Some(journal) = &mut log.journal
+        {
+            journal.commit(last.entry.expected.position);
+        }
+        state.update_crash_flags();
+        drop(state);
+        if let Some(last) = operations.last() {
+            self.flushed.send_replace(last.seq);
+        }
+        for completion in operations.into_iter().filter_map(|it| it.completion) {
+            // The caller may have stopped waiting.
+            let _ = completion.send(result.clone());
+        }
         self.settled.notify_waiters();
     }
 
-    /// Waits until all earlier operations are flushed. Returns false if there is a failure that had
-    /// not been reported before the call. Cancel-safe.
-    pub(crate) async fn wait_flushed(&self) -> bool {
-        let (last, heard) = {
-            let state = self.lock();
-            (state.log.last, state.errors.failures_reported)
-        };
-        self.wait_step(last).await;
-        let mut state = self.lock();
-        // All concurrent waiters see the failure.
-        state.errors.failures_reported = state.errors.failures;
-        let is_clean = state.errors.failures == heard;
-        drop(state);
-        self.update_unflushed_flag();
-        is_clean
+    pub(crate) fn has_unflushed(&self) -> bool {
+        let last = self.lock().log.last;
+        *self.flushed.borrow() < last
     }
 
-    /// Like [`Self::wait_flushed`], but leaves failures for another caller to report. Cancel-safe.
+    /// Waits until all earlier operations are flushed or have failed for good. Cancel-safe.
     pub(crate) async fn wait_all_flushed(&self) {
         let last = self.lock().log.last;
         self.wait_step(last).await;
     }
 
-    pub(super) async fn wait_step(&self, step: u64) {
+    pub(crate) async fn wait_step(&self, step: u64) {
         if *self.flushed.borrow() < step {
+            self.lock().log.expedite(step);
             let _hurry = self.flush_now();
             self.work.notify_one();
             let mut flushed = self.flushed.subscribe();
             // The sender lives in self.
             let _ = flushed.wait_for(|&flushed| flushed >= step).await;
         }
-    }
-}
-
-impl State {
-    pub(super) fn push(
-        &mut self,
-        operation: OperationKind,
-        inode: InodeId,
-        at_ns: u64,
-        caller: Option<Caller>,
-        completion: Option<Completion>,
-    ) -> u64 {
-        self.log.last += 1;
-        self.set_unflushed(true);
-        let step = Step {
-            operation: operation.into(),
-            inode: inode.0,
-            at_ns,
-            caller,
-        };
-        let number = self.log.last;
-        self.log.pending.push_back(PendingOp {
-            number,
-            step,
-            completion,
-            sources: Vec::new(),
-            origin: None,
-        });
-        self.touch();
-        number
-    }
-
-    /// Appends an operation that changes the names of a file. See [`Batch::sources`].
-    pub(super) fn push_naming(
-        &mut self,
-        operation: OperationKind,
-        at_ns: u64,
-        sources: Vec<InodeId>,
-    ) -> u64 {
-        let number = self.push(operation, InodeId(0), at_ns, None, None);
-        if let Some(waiting) = self.log.pending.back_mut() {
-            waiting.sources = sources;
-        }
-        number
-    }
-
-    /// Sets the origin of the last queued operation.
-    pub(super) fn set_origin(&mut self, origin: DeletionOrigin) {
-        if let Some(last) = self.log.pending.back_mut() {
-            last.origin = Some(origin);
-        }
-    }
-
-    /// Merges an attribute change into the last queued operation, if that sets attributes of the
-    /// same inode. Returns whether it did.
-    pub(super) fn merge(&mut self, set: &SetAttributes, at_ns: u64) -> bool {
-        let Some(PendingOp { step, .. }) = self.log.pending.back_mut() else {
-            return false;
-        };
-        let Some(OperationKind::SetAttributes(before)) = &mut step.operation.kind else {
-            return false;
-        };
-        if before.location != set.location {
-            return false;
-        }
-        before.mode = set.mode.or(before.mode);
-        before.uid = set.uid.or(before.uid);
-        before.gid = set.gid.or(before.gid);
-        // Keep both times as they were applied locally: "now" is the time of the call that set it.
-        if set.atime_now || set.atime_ns.is_some() {
-            (before.atime_now, before.atime_ns) = (set.atime_now, set.atime_ns);
-        } else if before.atime_now {
-            (before.atime_now, before.atime_ns) = (false, Some(step.at_ns));
-        }
-        if set.mtime_now || set.mtime_ns.is_some() {
-            (before.mtime_now, before.mtime_ns) = (set.mtime_now, set.mtime_ns);
-        } else if before.mtime_now {
-            (before.mtime_now, before.mtime_ns) = (false, Some(step.at_ns));
-        }
-        step.at_ns = at_ns;
-        true
     }
 }

@@ -7,22 +7,28 @@
 //! - A *delegated directory* is one whose entries the mount knows in full and alone changes.
 //! - An *exclusive inode* is one whose attributes the mount knows and alone changes: a delegated
 //!   directory, an inode created in one, or an existing file adopted with its directory.
-//! - A *pending operation* was applied locally and is not yet flushed.
+//! - A *pending operation* was applied locally and is not yet flushed. Its caller waits for the
+//!   flush unless it is in the journal.
 //!
 //! An inode stays exclusive until it needs an operation that the mount cannot apply locally, such
 //! as a link in an undelegated directory or an extended attribute. The mount then flushes its
 //! pending operations, and the namenodes are authoritative again. All this state depends on the
-//! session that holds the delegations, and is void once that session ends.
+//! session that holds the delegations, and is void once that session ends. Only journaled
+//! operations outlast it.
 
-mod closed_files;
+mod appends;
+mod batch;
 mod delegations;
-pub(crate) mod describe;
+mod describe;
 mod errors;
 pub(crate) mod free_space;
 mod inodes;
 mod log;
 mod namespace;
 mod policy;
+pub(crate) mod replay;
+mod rescue;
+pub(crate) mod sender;
 pub(crate) mod small_files;
 #[cfg(test)]
 mod tests;
@@ -39,11 +45,12 @@ use cairn_protocol::messages::common::Attributes;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use self::closed_files::ClosedFiles;
+use self::appends::Appends;
+pub(crate) use self::batch::{FlushError, PendingOp, Receipt};
 use self::errors::Errors;
 pub(crate) use self::inodes::size_after;
-pub(crate) use self::log::{Batch, FlushError};
-use self::log::{Log, PENDING_MAX};
+pub(crate) use self::log::Blocker;
+use self::log::Log;
 pub(crate) use self::namespace::{LocalChange, LocalCreate, NewInode};
 use self::policy::Policy;
 
@@ -55,7 +62,9 @@ enum Phase {
     Active,
     /// Another client waits for a directory, or a limit is reached.
     Recalled,
-    /// The delegations are being returned. No new operation is applied locally.
+    /// The log is being flushed for a return. Changes wait, and reads go on.
+    Draining,
+    /// The local state may be out of date, so reads wait too.
     Returning,
 }
 
@@ -101,8 +110,10 @@ pub(crate) struct Actor {
     pub(crate) caller: Caller,
     /// The mount's token is bound to one user, as whom the cluster performs every operation.
     pub(crate) is_bound: bool,
-    /// The token is about to expire, after which pending operations could not be flushed.
+    /// The token is about to end, after which pending operations could not be flushed.
     pub(crate) is_expiring: bool,
+    /// The id of its token, or 0.
+    pub(crate) token: u64,
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +135,8 @@ struct State {
     own: HashMap<InodeId, ExclusiveInode>,
     /// Exclusive files that lost their last name while not open. Their data need not be committed.
     gone: HashSet<InodeId>,
+    /// Those among them that were removed to make space, whose content the trash does not get.
+    discarded: HashSet<InodeId>,
     log: Log,
     /// Inode numbers, and the session that has reserved them.
     reserved: (u64, Range<u64>),
@@ -132,7 +145,7 @@ struct State {
     latest_ns: u64,
     phase: Phase,
     errors: Errors,
-    closed_files: ClosedFiles,
+    appends: Appends,
     /// Directories that may be delegated to this session although the mount has no record of them.
     /// They must be returned.
     strays: BTreeSet<InodeId>,
@@ -158,7 +171,7 @@ pub(crate) struct WriteBehind {
     pub(crate) wanted_back: Notify,
     /// Operations up to this sequence number are flushed or have failed for good.
     flushed: watch::Sender<u64>,
-    /// Notified when a flush, a return or the commit of a closed file ends.
+    /// Notified when a flush, a return or an awaited group ends.
     pub(crate) settled: Notify,
 }
 
@@ -169,7 +182,7 @@ pub(crate) enum Authority {
     Cluster,
     /// This mount is, for as long as this holder keeps its delegations. It operates locally.
     Local(Tenure),
-    /// A return is in progress or the log is full. The caller retries shortly.
+    /// A return is in progress or the log is full or overdue. The caller retries shortly.
     Busy,
 }
 
@@ -216,7 +229,8 @@ impl WriteBehind {
         if !known {
             return Authority::Cluster;
         }
-        if state.phase == Phase::Returning || (changes && state.log.pending.len() >= PENDING_MAX) {
+        let takes_changes = || state.phase < Phase::Draining && state.log.accepts_changes();
+        if state.phase == Phase::Returning || (changes && !takes_changes()) {
             return Authority::Busy;
         }
         Authority::Local(state.tenure)
@@ -239,7 +253,7 @@ impl State {
     fn touch(&mut self) {
         self.used_at = Some(Instant::now());
         let files = self.own.len().max(self.covered.len());
-        let inodes = files.max(self.closed_files.appended.len()) + self.delegated.len();
+        let inodes = files.max(self.appends.appended.len()) + self.delegated.len();
         if inodes > self.capacity || self.names > 4 * self.capacity {
             self.phase = self.phase.max(Phase::Recalled);
         }

@@ -9,7 +9,8 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::messages::query::ListingEntry;
 use cairn_protocol::messages::trash::DeletionOrigin;
 
-use super::{Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, State, WriteBehind};
+use super::log::entry;
+use super::{Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, Receipt, State, WriteBehind};
 use crate::errno::Errno;
 
 /// Most deleted files that are remembered. The data of any other is committed needlessly.
@@ -32,6 +33,8 @@ pub(crate) struct NewInode<'a> {
     pub(crate) replication: u32,
     /// The cluster's delegations cover files.
     pub(crate) is_covered: bool,
+    /// The caller opens the file, and will close it.
+    pub(crate) opens: bool,
 }
 
 /// The result of a local create, link or attribute change.
@@ -42,7 +45,7 @@ pub(crate) struct NewInode<'a> {
 )]
 pub(crate) enum LocalCreate {
     /// It succeeded, and these are the inode's attributes.
-    Done(Attributes),
+    Done(Attributes, Receipt),
     /// The name already exists.
     Exists,
     /// No reserved inode number is left.
@@ -54,10 +57,10 @@ pub(crate) enum LocalCreate {
 }
 
 /// The result of a local removal or rename.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum LocalChange {
     /// It succeeded, and the name referred to this inode.
-    Done(InodeId),
+    Done(InodeId, Receipt),
     /// It failed with this error.
     Refused(Errno),
     /// The delegations are being returned. The caller retries.
@@ -132,7 +135,10 @@ impl WriteBehind {
         };
         let now = state.now();
         let attributes = new.attributes(who, &above, InodeId(inode), now);
-        let step = state.push(new.operation(), InodeId(inode), now, caller, None);
+        let mut entry = entry(new.operation(), now);
+        (entry.step.inode, entry.step.caller, entry.opens) = (inode, caller, new.opens);
+        let receipt = state.push(entry, Vec::new());
+        let step = receipt.seq;
         let named = Dirent {
             inode: InodeId(inode),
             kind: attributes.kind,
@@ -154,7 +160,7 @@ impl WriteBehind {
         }
         drop(state);
         self.work.notify_one();
-        LocalCreate::Done(attributes)
+        LocalCreate::Done(attributes, receipt)
     }
 
     /// Links a locally created exclusive inode, other than a directory, into a delegated directory.
@@ -176,8 +182,7 @@ impl WriteBehind {
         let (kind, above) = (file.attributes.kind, &above.attributes);
         let is_plain = kind != InodeKind::Directory as i32
             && file.made_here
-            && file.attributes.nlink < LINKS_MAX
-            && !state.closed_files.lost.contains(&inode);
+            && file.attributes.nlink < LINKS_MAX;
         let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
         let here = state.delegated.contains_key(&parent) && !above.has_acl && may_make(who, above);
         if !is_plain || !fits || !here {
@@ -193,7 +198,8 @@ impl WriteBehind {
         };
         let (mut attributes, sources) = (file.attributes.clone(), file.directories.clone());
         let now = state.now();
-        let step = state.push_naming(OperationKind::Link(link), now, sources);
+        let receipt = state.push(entry(OperationKind::Link(link), now), sources);
+        let step = receipt.seq;
         state.add(parent, name, Dirent { inode, kind }, (now, step));
         attributes.nlink += 1;
         attributes.ctime_ns = now;
@@ -202,12 +208,9 @@ impl WriteBehind {
             own.attributes = attributes.clone();
             own.step = step;
         }
-        if state.closed_files.closing.contains_key(&inode) {
-            state.closed_files.linked.insert(inode);
-        }
         drop(state);
         self.work.notify_one();
-        LocalCreate::Done(attributes)
+        LocalCreate::Done(attributes, receipt)
     }
 
     /// Removes an entry other than a directory. `is_open` says whether a program has an inode open.
@@ -233,14 +236,16 @@ impl WriteBehind {
         }
         let location = location(parent, name);
         let now = state.now();
-        let unlink = OperationKind::Unlink(Unlink { location });
-        let step = state.push_naming(unlink, now, vec![parent]);
-        state.set_origin(origin);
+        let mut entry = entry(OperationKind::Unlink(Unlink { location }), now);
+        (entry.origin, entry.expected.source) = (Some(origin), named.inode.0);
+        entry.expected.keeps_link = state.has_other_link(named.inode);
+        let receipt = state.push(entry, vec![parent]);
+        let step = receipt.seq;
         state.remove(parent, name, (now, step));
         state.drop_link(named.inode, (now, step));
         drop(state);
         self.work.notify_one();
-        LocalChange::Done(named.inode)
+        LocalChange::Done(named.inode, receipt)
     }
 
     /// Removes an empty directory.
@@ -270,15 +275,16 @@ impl WriteBehind {
         }
         let location = location(parent, name);
         let now = state.now();
-        let rmdir = OperationKind::Rmdir(Rmdir { location });
-        let step = state.push(rmdir, InodeId(0), now, None, None);
-        state.set_origin(origin);
+        let mut entry = entry(OperationKind::Rmdir(Rmdir { location }), now);
+        (entry.origin, entry.expected.source) = (Some(origin), named.inode.0);
+        let receipt = state.push(entry, Vec::new());
+        let step = receipt.seq;
         state.remove(parent, name, (now, step));
         state.take(named.inode);
         state.own.remove(&named.inode);
         drop(state);
         self.work.notify_one();
-        LocalChange::Done(named.inode)
+        LocalChange::Done(named.inode, receipt)
     }
 
     /// Renames an entry, replacing any target that is not a directory. A directory is renamed
@@ -327,8 +333,12 @@ impl WriteBehind {
             mode: mode as i32,
         };
         let now = state.now();
-        let step = state.push_naming(OperationKind::Rename(rename), now, both.to_vec());
-        state.set_origin(origin);
+        let mut entry = entry(OperationKind::Rename(rename), now);
+        (entry.origin, entry.expected.source) = (Some(origin), source.inode.0);
+        entry.expected.target = target.map_or(0, |it| it.inode.0);
+        entry.expected.keeps_link = target.is_some_and(|it| state.has_other_link(it.inode));
+        let receipt = state.push(entry, both.to_vec());
+        let step = receipt.seq;
         if let Some(target) = target {
             state.remove(new_parent, new_name, (now, step));
             state.drop_link(target.inode, (now, step));
@@ -345,7 +355,15 @@ impl WriteBehind {
         }
         drop(state);
         self.work.notify_one();
-        LocalChange::Done(source.inode)
+        LocalChange::Done(source.inode, receipt)
+    }
+
+    /// Records that the cluster has removed an entry ahead of the pending operations.
+    pub(crate) fn note_early_unlink(&self, directory: InodeId, name: &[u8], ctime_ns: u64) {
+        let mut state = self.lock();
+        state.set_clock(ctime_ns);
+        let at = (state.now(), state.log.last);
+        state.remove(directory, name, at);
     }
 
     /// Records that the cluster has added, replaced or removed an entry. The pending operations
@@ -383,11 +401,18 @@ impl State {
         } else if uid == 0 {
             Some(Some(Caller {
                 umask: 0,
+                token: Vec::new(),
                 ..who.clone()
             }))
         } else {
             None
         }
+    }
+
+    fn has_other_link(&self, inode: InodeId) -> bool {
+        self.own
+            .get(&inode)
+            .is_some_and(|it| it.attributes.nlink > 1)
     }
 
     /// Removes one link of a file that is not open.
@@ -407,12 +432,8 @@ impl State {
     /// Drops an exclusive file that has lost its last name.
     fn bury(&mut self, inode: InodeId) {
         self.covered.remove(&inode);
-        self.closed_files.appended.remove(&inode);
+        self.appends.appended.remove(&inode);
         self.own.remove(&inode);
-        self.closed_files.closing.remove(&inode);
-        self.closed_files.linked.remove(&inode);
-        self.closed_files.linked_lost.remove(&inode);
-        self.closed_files.lost.remove(&inode);
         if self.gone.len() >= GONE_MAX {
             self.gone.clear();
         }

@@ -2,23 +2,27 @@
 use cairn_protocol::ids::InodeId;
 use std::collections::BTreeMap;
 
-use cairn_client::{Error, Subject, Tenure};
-use cairn_protocol::ErrorCode;
-use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
-use cairn_protocol::messages::operation::{Commit, RenameMode};
-use tokio::sync::oneshot::Receiver;
+use cairn_client::Tenure;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::operation::RenameMode;
 
+use super::batch::BATCH_MAX;
 use super::namespace::LINKS_MAX;
 use super::policy::WORKED_IN_MAX;
-use super::{Actor, Dirent, FlushError, LocalChange, LocalCreate, NewInode, WriteBehind};
+use super::{Actor, Dirent, LocalChange, LocalCreate, NewInode, WriteBehind};
+use crate::journal::store::JournalStore;
+use crate::journal::writer::JournalWriter;
 
 const CAPACITY: usize = 1 << 15;
 const NAMES_MAX: usize = 4 * CAPACITY;
 const SESSION: u64 = 7;
-const TENURE: Tenure = Tenure {
-    session: SESSION,
-    round: 0,
-};
+const TENURE: (Tenure, Option<u64>) = (
+    Tenure {
+        session: SESSION,
+        round: 0,
+    },
+    Some(1),
+);
 const TOP: InodeId = InodeId(100);
 
 fn directory(inode: InodeId) -> Attributes {
@@ -60,57 +64,12 @@ fn make(write_behind: &WriteBehind, name: &str) -> InodeId {
         target: b"",
         replication: 3,
         is_covered: true,
+        opens: name.starts_with("open"),
     };
     match write_behind.make(&Default::default(), &new) {
-        LocalCreate::Done(made) => InodeId(made.inode),
+        LocalCreate::Done(made, _) => InodeId(made.inode),
         other => panic!("{other:?}"),
     }
-}
-
-fn commit(write_behind: &WriteBehind, inode: InodeId) -> Receiver<Result<(), FlushError>> {
-    let commit = Commit {
-        location: Location {
-            inode: inode.0,
-            path: Vec::new(),
-        },
-        ..Commit::default()
-    };
-    write_behind.commit(commit).expect("an own one").0
-}
-
-#[test]
-fn whoever_committed_hears_whether_that_was_sent_before_the_session_ended() {
-    let write_behind = delegate(&[]);
-    let file = make(&write_behind, "file");
-    let mut sent = commit(&write_behind, file);
-    let batch = write_behind.take_batch().expect("two steps");
-    let mut waits = commit(&write_behind, file);
-    let (lost, names) = write_behind.end(SESSION).unwrap();
-    assert_eq!(lost, 3);
-    assert_eq!(names, format!("write to inode {file}"));
-    assert!(matches!(waits.try_recv(), Ok(Err(FlushError::NotSent))));
-    assert!(sent.try_recv().is_err(), "it is still on its way");
-    write_behind.lost(batch, Some(42));
-    let unknown = sent.try_recv();
-    assert!(matches!(
-        unknown,
-        Ok(Err(FlushError::Unknown { after: 42 }))
-    ));
-    assert!(write_behind.commit_to_gone(file, 0).is_none());
-}
-
-#[test]
-fn a_session_that_ends_before_a_batch_is_sent_leaves_no_doubt() {
-    let write_behind = delegate(&[]);
-    let file = make(&write_behind, "file");
-    let mut completion = commit(&write_behind, file);
-    let batch = write_behind.take_batch().expect("two steps");
-    write_behind.end(SESSION);
-    write_behind.lost(batch, None);
-    assert!(matches!(
-        completion.try_recv(),
-        Ok(Err(FlushError::NotSent))
-    ));
 }
 
 #[test]
@@ -122,10 +81,9 @@ fn names_are_counted_and_when_there_are_too_many_all_are_given_back() {
     let open = |_| false;
     let (a, b) = ((TOP, &b"a"[..]), (TOP, &b"b"[..]));
     let moved = write_behind.rename(Default::default(), a, b, RenameMode::Replace, open);
-    assert_eq!(moved, LocalChange::Done(InodeId(1)));
-    assert_eq!(
-        write_behind.unlink(Default::default(), TOP, b"c", open),
-        LocalChange::Done(InodeId(3))
+    assert!(matches!(moved, LocalChange::Done(it, _) if it == InodeId(1)));
+    assert!(
+        matches!(write_behind.unlink(Default::default(), TOP, b"c", open), LocalChange::Done(it, _) if it == InodeId(3))
     );
     assert_eq!(names(), 2);
     let kind = InodeKind::File as i32;
@@ -169,7 +127,9 @@ fn names_are_counted_and_when_there_are_too_many_all_are_given_back() {
         }
     }
     assert!(!write_behind.accepts_delegations());
-    write_behind.end(SESSION);
+    assert!(!write_behind.end(SESSION), "operations are pending");
+    flush(&write_behind);
+    assert!(write_behind.end(SESSION));
     assert_eq!(names(), 0);
 }
 
@@ -186,64 +146,12 @@ fn directories_that_others_want_are_remembered_within_bounds() {
 fn a_change_to_a_shared_inode_is_pending_until_it_is_flushed() {
     let write_behind = delegate(&[("a", 50)]);
     assert!(!write_behind.has_pending(InodeId(50)));
-    assert_eq!(
-        write_behind.unlink(Default::default(), TOP, b"a", |_| false),
-        LocalChange::Done(InodeId(50))
+    assert!(
+        matches!(write_behind.unlink(Default::default(), TOP, b"a", |_| false), LocalChange::Done(it, _) if it == InodeId(50))
     );
     assert!(write_behind.has_pending(InodeId(50)));
-    let batch = write_behind.take_batch().expect("one step");
-    write_behind.flushed(batch);
+    flush(&write_behind);
     assert!(!write_behind.has_pending(InodeId(50)));
-}
-
-#[test]
-fn a_file_whose_bytes_were_lost_is_known_for_one_who_asks() {
-    let write_behind = delegate(&[]);
-    let (kept, lost) = (make(&write_behind, "kept"), make(&write_behind, "lost"));
-    assert!(write_behind.close_soon(kept, 0) && write_behind.close_soon(lost, 0));
-    write_behind.closed(kept, Some(0));
-    write_behind.closed(lost, Some(1));
-    assert!(!write_behind.take_lost(kept));
-    assert!(write_behind.is_lost(lost) && write_behind.take_lost(lost));
-    assert!(!write_behind.take_lost(lost));
-}
-
-#[tokio::test]
-async fn a_loss_is_kept_for_what_it_concerns_whoever_hears_of_it_first() {
-    for is_refused in [true, false] {
-        let write_behind = delegate(&[]);
-        let stored = make(&write_behind, "stored");
-        write_behind.flushed(write_behind.take_batch().unwrap());
-        let lost = make(&write_behind, "lost");
-        let batch = write_behind.take_batch().unwrap();
-        if is_refused {
-            let (subject, failure) = (Subject::Cluster, ErrorCode::NoSpace.into());
-            write_behind.failed(batch, &Error::Refused { subject, failure });
-        } else {
-            write_behind.end(SESSION);
-        }
-        assert!(!write_behind.wait_flushed().await);
-        let failed_inodes = || [TOP, lost, stored].map(|inode| write_behind.take_error(inode));
-        assert_eq!(failed_inodes(), [true, true, false]);
-        assert_eq!(failed_inodes(), [false; 3]);
-    }
-}
-
-#[test]
-fn a_batch_is_halved_in_order_and_each_half_answers_for_its_own_steps() {
-    let write_behind = delegate(&[]);
-    let mut early = commit(&write_behind, make(&write_behind, "early"));
-    let mut late = commit(&write_behind, make(&write_behind, "late"));
-    let mut batch = write_behind.take_batch().unwrap();
-    let steps = batch.steps.clone();
-    let rest = batch.split_off_rest();
-    assert_eq!(batch.steps, steps[..2]);
-    assert_eq!(rest.steps, steps[2..]);
-    write_behind.flushed(batch);
-    assert!(matches!(early.try_recv(), Ok(Ok(()))));
-    assert!(late.try_recv().is_err());
-    write_behind.flushed(rest);
-    assert!(matches!(late.try_recv(), Ok(Ok(()))));
 }
 
 fn link(write_behind: &WriteBehind, inode: InodeId, parent: InodeId, name: &str) -> LocalCreate {
@@ -258,7 +166,7 @@ fn a_file_goes_with_its_last_name_however_it_loses_them() {
     for name in ["b", "c"] {
         assert!(matches!(
             link(&write_behind, file, TOP, name),
-            LocalCreate::Done(_)
+            LocalCreate::Done(..)
         ));
     }
     assert!(matches!(
@@ -266,19 +174,16 @@ fn a_file_goes_with_its_last_name_however_it_loses_them() {
         LocalCreate::Exists
     ));
     assert_eq!(links(), Some(3));
-    assert!(write_behind.close_soon(file, 0));
-    assert_eq!(
-        write_behind.unlink(Default::default(), TOP, b"a", |_| false),
-        LocalChange::Done(file)
+    assert!(
+        matches!(write_behind.unlink(Default::default(), TOP, b"a", |_| false), LocalChange::Done(it, _) if it == file)
     );
     make(&write_behind, "other");
     let (from, to) = ((TOP, &b"other"[..]), (TOP, &b"b"[..]));
     write_behind.rename(Default::default(), from, to, RenameMode::Replace, |_| false);
     assert_eq!(links(), Some(1));
-    assert!(write_behind.is_closing(file) && !write_behind.is_gone(file));
-    assert_eq!(
-        write_behind.unlink(Default::default(), TOP, b"c", |_| false),
-        LocalChange::Done(file)
+    assert!(!write_behind.is_gone(file));
+    assert!(
+        matches!(write_behind.unlink(Default::default(), TOP, b"c", |_| false), LocalChange::Done(it, _) if it == file)
     );
     assert!(links().is_none() && write_behind.is_gone(file));
 }
@@ -286,16 +191,13 @@ fn a_file_goes_with_its_last_name_however_it_loses_them() {
 #[test]
 fn links_that_could_be_refused_are_left_to_the_cluster() {
     let write_behind = delegate(&[("common", 50)]);
-    let (file, lost) = (make(&write_behind, "file"), make(&write_behind, "lost"));
-    assert!(write_behind.close_soon(lost, 0));
-    write_behind.closed(lost, Some(1));
+    let (file, other) = (make(&write_behind, "file"), make(&write_behind, "other"));
     let long = "x".repeat(256);
     let left = [
         (InodeId(50), TOP, "a"),
         (TOP, TOP, "a"),
-        (lost, TOP, "a"),
         (file, InodeId(TOP.0 + 1), "a"),
-        (file, lost, "a"),
+        (file, other, "a"),
         (file, TOP, long.as_str()),
     ];
     for (inode, parent, name) in left {
@@ -304,7 +206,7 @@ fn links_that_could_be_refused_are_left_to_the_cluster() {
     }
     for count in 2..=LINKS_MAX {
         let made = link(&write_behind, file, TOP, &count.to_string());
-        assert!(matches!(made, LocalCreate::Done(it) if it.nlink == count));
+        assert!(matches!(made, LocalCreate::Done(it, _) if it.nlink == count));
     }
     assert!(matches!(
         link(&write_behind, file, TOP, "a"),
@@ -316,44 +218,18 @@ fn links_that_could_be_refused_are_left_to_the_cluster() {
 fn a_link_knows_where_the_other_names_are_by_then() {
     let write_behind = delegate(&[]);
     for inode in (TOP.0 + 1..TOP.0 + 4).map(InodeId) {
-        assert!(write_behind.begin(TENURE, &directory(inode)));
+        assert!(write_behind.adopt(TENURE, &directory(inode), BTreeMap::new()));
     }
     let file = make(&write_behind, "a");
     let (from, to) = ((TOP, &b"a"[..]), (InodeId(TOP.0 + 1), &b"a"[..]));
     write_behind.rename(Default::default(), from, to, RenameMode::Replace, |_| false);
     link(&write_behind, file, InodeId(TOP.0 + 2), "b");
-    write_behind.flushed(write_behind.take_batch().unwrap());
+    flush(&write_behind);
     link(&write_behind, file, InodeId(TOP.0 + 3), "c");
-    let batch = write_behind.take_batch().unwrap();
-    let sources = batch.sources(ErrorCode::AlreadyExists);
-    assert_eq!(sources, [InodeId(TOP.0 + 1), InodeId(TOP.0 + 2)].into());
-}
-
-#[test]
-fn nothing_counts_on_a_name_being_free_that_could_not_be_removed() {
-    let write_behind = delegate(&[("a", 50)]);
-    write_behind.unlink(Default::default(), TOP, b"a", |_| false);
-    let batch = write_behind.take_batch().unwrap();
-    assert_eq!(batch.sources(ErrorCode::PreconditionFailed), [TOP].into());
-    assert!(batch.sources(ErrorCode::NotFound).is_empty());
-}
-
-#[test]
-fn linked_files_are_known_until_they_are_stored_and_their_loss_until_it_is_heard() {
-    let write_behind = delegate(&[]);
-    let [early, late, plain] = ["early", "late", "plain"].map(|name| make(&write_behind, name));
-    link(&write_behind, early, TOP, "before its close");
-    for file in [early, late, plain] {
-        assert!(write_behind.close_soon(file, 0));
-    }
-    link(&write_behind, late, TOP, "after its close");
-    assert_eq!(write_behind.linked(), [early, late].into());
-    write_behind.closed(early, Some(0));
-    write_behind.closed(plain, Some(1));
-    assert!(!write_behind.take_linked_lost());
-    write_behind.closed(late, Some(1));
-    assert!(write_behind.linked().is_empty());
-    assert!(write_behind.take_linked_lost() && !write_behind.take_linked_lost());
+    assert_eq!(
+        write_behind.take_batch()[0].sources,
+        [InodeId(TOP.0 + 1), InodeId(TOP.0 + 2)]
+    );
 }
 
 #[test]
@@ -362,11 +238,73 @@ fn an_append_that_is_uncommitted_at_a_return_is_abandoned() {
     let [committed, dirty] = ["committed", "dirty"].map(|name| make(&write_behind, name));
     for file in [committed, dirty] {
         assert_eq!(write_behind.begin_append(file), Some(0));
-        assert!(!write_behind.close_soon(file, 0), "a close commits appends");
     }
     write_behind.request_return();
     assert_eq!(write_behind.begin_append(dirty), None);
     write_behind.abandon_appends(|file| file == dirty);
     assert!(!write_behind.take_abandoned(committed));
     assert!(write_behind.take_abandoned(dirty) && !write_behind.take_abandoned(dirty));
+}
+
+/// Completes the next batch, and returns its length.
+fn flush(write_behind: &WriteBehind) -> usize {
+    let batch = write_behind.take_batch();
+    let length = batch.len();
+    write_behind.complete(batch, &Ok(()), false);
+    length
+}
+
+fn with_journal() -> (tempfile::TempDir, WriteBehind) {
+    let (parent, write_behind) = (tempfile::tempdir().unwrap(), delegate(&[]));
+    let store = JournalStore::create(parent.path()).unwrap();
+    let mut writer = JournalWriter::new(store.create_journal(Default::default()).unwrap());
+    writer.begin(SESSION, 1);
+    write_behind.set_journal(writer);
+    (parent, write_behind)
+}
+
+fn close(write_behind: &WriteBehind, inode: InodeId, length: usize) -> bool {
+    let is_journaled = write_behind.add_content(inode, vec![1; length].into(), length as u64);
+    write_behind.end_hold(inode);
+    is_journaled
+}
+
+#[tokio::test(start_paused = true)]
+async fn content_leaves_with_its_creation_or_is_not_accepted() {
+    let (_parent, log) = with_journal();
+    for index in 0..BATCH_MAX - 2 {
+        make(&log, &index.to_string());
+    }
+    let (first, second) = (make(&log, "open 1"), make(&log, "open 2"));
+    assert!(close(&log, first, 1) && close(&log, second, 2));
+    let slow = make(&log, "open 3");
+    assert_eq!(flush(&log), BATCH_MAX - 2);
+    let batch = log.take_batch();
+    assert_eq!(
+        Vec::from_iter(batch.iter().map(|it| it.entry.content_bytes())),
+        [1, 2, 0, 0]
+    );
+    log.complete(batch, &Ok(()), false);
+    assert_eq!(flush(&log), 0);
+    tokio::time::sleep_until(log.group_deadline().unwrap()).await;
+    assert_eq!(flush(&log), 1);
+    assert!(
+        !close(&log, slow, 3),
+        "other clients may have seen it empty"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_or_overdue_log_acknowledges_nothing_early() {
+    let (_parent, log) = with_journal();
+    let fits = |index: &u32| close(&log, make(&log, &format!("open {index}")), 4 << 20);
+    assert_eq!((0..99).take_while(fits).count(), 16);
+    flush(&log);
+    let batch = log.take_batch();
+    tokio::time::advance(std::time::Duration::from_secs(1)).await;
+    assert!(!fits(&100));
+    assert_eq!(log.authority(TOP, true), super::Authority::Busy);
+    assert_eq!(log.authority(TOP, false), super::Authority::Local(TENURE.0));
+    log.complete(batch, &Ok(()), false);
+    assert!(fits(&101));
 }

@@ -32,6 +32,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// What a cluster is made of.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
+    /// Decides the cluster's id, and its other random choices.
+    pub seed: u64,
     /// One, three or five.
     pub namenodes: usize,
     /// Any number.
@@ -99,6 +101,7 @@ impl ClusterOptions {
 impl Default for ClusterOptions {
     fn default() -> Self {
         Self {
+            seed: 1,
             namenodes: 1,
             datanodes: 3,
             replication: 3,
@@ -184,7 +187,7 @@ impl MiniCluster {
             namenodes: BTreeMap::new(),
             datanodes: BTreeMap::new(),
             datanode_ids: BTreeMap::new(),
-            rng: StdRng::seed_from_u64(1),
+            rng: StdRng::seed_from_u64(options.seed),
             _watchdog: Watchdog::start(),
         };
         for (index, listener) in listeners.into_iter().enumerate() {

@@ -27,6 +27,7 @@ mod members;
 mod mount;
 mod mount_delegated;
 mod mount_existing;
+mod mount_journal;
 mod mount_locks;
 mod open_file;
 mod permissions;

@@ -10,18 +10,22 @@ use cairn_client::{
     WriteOptions,
 };
 use cairn_fuse_mount::Errno;
-use cairn_fuse_mount::{Invalidation, Invalidator, MountedFs, NewAttributes, Requester};
+use cairn_fuse_mount::{
+    Invalidation, Invalidator, JournalStore, MountedFs, NewAttributes, Requester,
+};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind};
 use cairn_protocol::messages::feed::ChangeKind;
 use cairn_protocol::messages::operation::{IfExists, RenameMode, XattrMode};
 use cairn_tests::harness::{ClusterOptions, MiniCluster, Sleeper};
+use tempfile::TempDir;
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 const ROOT: InodeId = InodeId::ROOT;
 const KEEP: Duration = Duration::from_secs(3600);
-const SUPERUSER: Requester = Requester {
+pub(crate) const SUPERUSER: Requester = Requester {
     uid: 0,
     gid: 0,
     pid: 0,
@@ -29,23 +33,40 @@ const SUPERUSER: Requester = Requester {
 };
 
 /// A mount that hears of changes and tells its own, as long as its tasks run.
-struct Delegate {
-    mount: Arc<MountedFs>,
+pub(crate) struct Delegate {
+    pub(crate) mount: Arc<MountedFs>,
     tasks: JoinSet<()>,
+    journals: TempDir,
+    pause: (Arc<Notify>, Arc<Mutex<()>>),
 }
 
 impl Delegate {
     async fn start(fs: FileSystem) -> Self {
         let mut started = Self::listen(fs);
         let flusher_fs = started.mount.clone();
-        started
-            .tasks
-            .spawn(async move { flusher_fs.run_write_behind().await });
+        let (requested, running) = started.pause.clone();
+        started.tasks.spawn(async move {
+            let mut flusher = Box::pin(flusher_fs.run_write_behind());
+            loop {
+                let _running = running.lock().await;
+                futures::future::select(&mut flusher, Box::pin(requested.notified())).await;
+            }
+        });
         started
     }
 
     /// One that tells nothing by itself.
     fn listen(fs: FileSystem) -> Self {
+        let started = Self::without_journal(fs);
+        let store = JournalStore::create(started.journals.path()).unwrap();
+        started
+            .mount
+            .start_journal(&store, 0, "/mnt".as_ref())
+            .unwrap();
+        started
+    }
+
+    pub(crate) fn without_journal(fs: FileSystem) -> Self {
         let (caches, mut forgets) = Invalidator::new();
         let mount = Arc::new(MountedFs::new(fs, caches, KEEP));
         let mut tasks = JoinSet::new();
@@ -56,11 +77,24 @@ impl Delegate {
         });
         let listens = mount.clone();
         tasks.spawn(async move { listens.follow_changes().await });
-        Self { mount, tasks }
+        Self {
+            mount,
+            tasks,
+            journals: TempDir::new().unwrap(),
+            pause: Default::default(),
+        }
+    }
+
+    /// Stops the flusher until the guard is dropped, so that no timer decides what is pending.
+    async fn pause_flusher(&self) -> OwnedMutexGuard<()> {
+        let (requested, running) = self.pause.clone();
+        futures::future::join(running.lock_owned(), async { requested.notify_one() })
+            .await
+            .0
     }
 
     /// Makes a directory that is delegated to it.
-    async fn directory(&self, name: &str) -> InodeId {
+    pub(crate) async fn directory(&self, name: &str) -> InodeId {
         for attempt in 0.. {
             let name = if attempt == 0 {
                 name.to_owned()
@@ -80,7 +114,7 @@ impl Delegate {
     }
 
     /// Makes a file with this content, and closes it.
-    async fn put(&self, parent: InodeId, name: &str, bytes: &str) -> InodeId {
+    pub(crate) async fn put(&self, parent: InodeId, name: &str, bytes: &str) -> InodeId {
         let made = self
             .mount
             .create(SUPERUSER, parent, name.as_bytes(), 0o644, true);
@@ -107,7 +141,7 @@ async fn given_back(mount: &MountedFs, directory: InodeId) {
 }
 
 /// A client that soon gives up.
-async fn impatient(cluster: &MiniCluster, patience: Duration) -> FileSystem {
+pub(crate) async fn impatient(cluster: &MiniCluster, patience: Duration) -> FileSystem {
     let mut config = ClusterConfig::new(cluster.addresses().to_vec(), Caller::default());
     config.timeouts.patience = patience;
     config.timeouts.pipeline = patience / 2;
@@ -122,7 +156,7 @@ async fn kill_datanodes(cluster: &mut MiniCluster) {
 }
 
 /// Everything below a directory as another client sees it: kinds, modes, and contents or targets.
-async fn tree(fs: &FileSystem, path: &str) -> BTreeMap<String, (i32, u32, String)> {
+pub(crate) async fn tree(fs: &FileSystem, path: &str) -> BTreeMap<String, (i32, u32, String)> {
     let mut all = BTreeMap::new();
     let mut open = vec![path.to_owned()];
     while let Some(directory) = open.pop() {
@@ -495,8 +529,7 @@ async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
     let twice = a.put(top, "one", "both").await;
     mount.link(twice, top, b"two").await.unwrap();
     mount.sync_names().await.unwrap();
-    // A link that waited for the cluster would wait for the file's bytes.
-    kill_datanodes(&mut cluster).await;
+    let paused = a.pause_flusher().await;
     let file = a.put(top, "tmp", "object").await;
     let linked = mount.link(file, top, b"final").await.unwrap();
     assert_eq!((linked.inode, linked.nlink, linked.size), (file.0, 2, 6));
@@ -504,15 +537,12 @@ async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
     mount.unlink(top, b"tmp").await.unwrap();
     let here = mount.lookup(top, b"final").await.unwrap();
     assert_eq!((here.nlink, here.size), (1, 6));
-    // What is renamed later may refer to it.
-    let renamed = mount.rename((top, b"one"), (top, b"ref"), RenameMode::Replace);
-    renamed.await.unwrap_err();
-    for index in 0..3 {
-        cluster.start_datanode(index).await.unwrap();
-        cluster.wait_registered(index).await.unwrap();
-    }
-    let renamed = mount.rename((top, b"one"), (top, b"ref"), RenameMode::Replace);
-    renamed.await.unwrap();
+    mount
+        .rename((top, b"one"), (top, b"ref"), RenameMode::Replace)
+        .await
+        .unwrap();
+    drop(paused);
+    mount.sync_names().await.unwrap();
     assert_eq!(fs.stat(file).await.unwrap().size, 6);
     assert_eq!(tree_names(&fs, "/top").await, ["final", "ref", "two"]);
     assert_eq!(fs.read_file("/top/final").await.unwrap(), "object");
@@ -528,7 +558,7 @@ async fn a_file_is_linked_and_loses_its_first_name_without_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_keeps_its_old_name_if_its_new_one_was_taken_while_the_mount_slept() {
+async fn a_file_gets_a_recovery_name_if_its_new_one_was_taken_while_the_mount_slept() {
     let options = ClusterOptions {
         namenodes: 1,
         session_ttl: Duration::from_secs(3),
@@ -552,7 +582,12 @@ async fn a_file_keeps_its_old_name_if_its_new_one_was_taken_while_the_mount_slep
     fs.create("/to/file", 0o644, IfExists::Fail).await.unwrap();
     drop(asleep);
     assert_eq!(a.mount.sync_names().await, Err(Errno::EIO));
-    assert_eq!(fs.read_file("/from/file").await.unwrap(), "mine");
+    assert_eq!(
+        fs.read_file(format!("/to/file.recovered-{file}").as_str())
+            .await
+            .unwrap(),
+        "mine"
+    );
     assert_eq!(fs.read_file("/to/file").await.unwrap(), "");
     cluster.check(&fs).await.unwrap();
 }
@@ -724,22 +759,21 @@ async fn no_file_takes_the_place_of_another_without_its_bytes() {
     a.put(top, "conf", "old").await;
     mount.sync_names().await.unwrap();
     kill_datanodes(&mut cluster).await;
+    let paused = a.pause_flusher().await;
     let closed = a.put(top, "closed", "new").await;
     let made = mount.create(SUPERUSER, top, b"open", 0o644, true).await;
     let open = made.unwrap().inode;
     mount.write(InodeId(open), 0, "newer".into()).await.unwrap();
+    drop(paused);
     let conf = (top, &b"conf"[..]);
-    for name in [&b"closed"[..], b"open"] {
-        mount
-            .rename((top, name), conf, RenameMode::Replace)
-            .await
-            .unwrap_err();
-        // Nor does it come to where others see it.
-        let elsewhere = (common, &b"moved"[..]);
-        let moved = mount.rename((top, &b"closed"[..]), elsewhere, RenameMode::Replace);
-        moved.await.unwrap_err();
-        mount.link(closed, common, b"linked").await.unwrap_err();
-    }
+    mount
+        .rename((top, b"open"), conf, RenameMode::Replace)
+        .await
+        .unwrap_err();
+    // Nor does a file come to where others see it.
+    let moved = mount.rename((top, b"closed"), (common, b"moved"), RenameMode::Replace);
+    moved.await.unwrap_err();
+    mount.link(closed, common, b"linked").await.unwrap_err();
     assert!(tree_names(&fs, "/common").await.is_empty());
     for index in 0..3 {
         cluster.start_datanode(index).await.unwrap();
@@ -767,37 +801,27 @@ async fn bytes_of_closed_files_are_kept_until_they_are_stored_whoever_looks_mean
     let a = Delegate::start(client.clone()).await;
     let mount = &a.mount;
     let top = a.directory("top").await;
-    a.put(top, "conf", "old").await;
+    let old = a.put(top, "conf", "old").await;
     mount.sync_names().await.unwrap();
     kill_datanodes(&mut cluster).await;
-    let late = a.put(top, "late", "new").await;
-    let replace = || {
-        let (from, to) = ((top, &b"late"[..]), (top, &b"conf"[..]));
-        mount.rename(from, to, RenameMode::Replace)
-    };
+    let paused = a.pause_flusher().await;
+    a.put(top, "late", "new").await;
+    mount
+        .rename((top, b"late"), (top, b"conf"), RenameMode::Replace)
+        .await
+        .unwrap();
+    drop(paused);
     // Each time, not once: nothing is stored by asking.
     for _ in 0..2 {
-        for _ in 0..20 {
-            mount.look_after_open_files().await;
-        }
+        mount.look_after_open_files().await;
         mount.sync_names().await.unwrap_err();
-        replace().await.unwrap_err();
     }
-    // Now the directory is given back, and the mount knows none of its names any more.
-    assert_eq!(tree_names(&fs, "/top").await, ["conf", "late"]);
-    given_back(mount, top).await;
-    replace().await.unwrap_err();
-    mount.sync_names().await.unwrap_err();
-    assert!(client.is_dirty(InodeId(late.0)));
+    // The holder's own queries recall nothing.
+    assert_eq!(client.stat("/top/conf").await.unwrap().inode, old.0);
     for index in 0..3 {
         cluster.start_datanode(index).await.unwrap();
         cluster.wait_registered(index).await.unwrap();
     }
-    assert_eq!(fs.read_file("/top/conf").await.unwrap(), "old");
-    while mount.sync_names().await.is_err() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    replace().await.unwrap();
     assert_eq!(fs.read_file("/top/conf").await.unwrap(), "new");
 }
 
@@ -1004,6 +1028,8 @@ async fn a_kernel_that_is_held_up_keeps_nobody_out_of_a_directory() {
     let mut a = Delegate {
         mount: Arc::new(mount),
         tasks: JoinSet::new(),
+        journals: TempDir::new().unwrap(),
+        pause: Default::default(),
     };
     let (held, is_held) = tokio::sync::oneshot::channel();
     let inode = InodeId(fs.stat("/x/f").await.unwrap().inode);
@@ -1095,7 +1121,7 @@ async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_witho
     let top = a.directory("top").await;
     // Whatever waited for the cluster would wait for the file's bytes.
     kill_datanodes(&mut cluster).await;
-    let mut files = Vec::new();
+    let paused = a.pause_flusher().await;
     for (name, size) in [("filled", 6), ("sparse", 9)] {
         let made = mount.create(SUPERUSER, top, name.as_bytes(), 0o644, true);
         let inode = InodeId(made.await.unwrap().inode);
@@ -1109,26 +1135,14 @@ async fn a_new_file_is_given_its_size_without_the_cluster_and_never_has_it_witho
         mount.release_for(inode, 0).await.unwrap();
         let set = mount.set_attributes(SUPERUSER, inode, modified_at(7)).await;
         assert_eq!(set.unwrap().size, size);
-        files.push(inode);
     }
+    drop(paused);
     // What a crash would leave.
-    for &inode in &files {
-        let told = async {
-            loop {
-                match holder.stat(inode).await {
-                    Ok(told) if told.mtime_ns == 7 => break told,
-                    _ => tokio::time::sleep(Duration::from_millis(5)).await,
-                }
-            }
-        };
-        let told = tokio::time::timeout(Duration::from_secs(60), told).await;
-        assert_eq!(told.expect("its time is told").size, 0);
-    }
+    assert!(holder.list_all(top).await.unwrap().is_empty());
     for index in 0..3 {
         cluster.start_datanode(index).await.unwrap();
         cluster.wait_registered(index).await.unwrap();
     }
-    mount.sync_names().await.unwrap();
     for (path, content) in [("/top/filled", "abcdef"), ("/top/sparse", "abcdef\0\0\0")] {
         assert_eq!(fs.read_file(path).await.unwrap(), content);
         assert_eq!(fs.stat(path).await.unwrap().mtime_ns, 7, "{path}");

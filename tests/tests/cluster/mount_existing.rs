@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::{AttributeChange, FileSystem, LockRequest, WriteOptions};
-use cairn_fuse_mount::{Errno, Invalidator, LockCall, MountedFs, NewAttributes, Requester, Thread};
+use cairn_fuse_mount::{
+    Errno, Invalidator, JournalStore, LockCall, MountedFs, NewAttributes, Requester, Thread,
+};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::{LockMode, LockSpace};
 use cairn_protocol::messages::operation::{IfExists, RenameMode};
@@ -29,6 +31,7 @@ struct Scene {
     mount: Arc<MountedFs>,
     tasks: JoinSet<()>,
     directory: InodeId,
+    _journals: tempfile::TempDir,
 }
 
 impl Scene {
@@ -43,6 +46,14 @@ impl Scene {
             invalidator,
             Duration::from_secs(3600),
         ));
+        let journals = tempfile::tempdir().unwrap();
+        mount
+            .start_journal(
+                &JournalStore::create(journals.path()).unwrap(),
+                0,
+                "/mnt".as_ref(),
+            )
+            .unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             while let Some(request) = queue.next().await {
@@ -60,6 +71,7 @@ impl Scene {
             mount,
             tasks,
             directory,
+            _journals: journals,
         };
         for index in 0..FILES {
             scene

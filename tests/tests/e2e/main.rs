@@ -22,6 +22,7 @@ mod hdfs;
 mod hdfs_wire;
 mod identity;
 mod inode_numbers;
+mod journal;
 mod leaving;
 mod maintenance;
 mod manuals;

@@ -403,6 +403,7 @@ fn others_than_root_mount_with_the_program_that_may() {
         let user = format!("setpriv --reuid {NOBODY} --regid {NOBODY} --clear-groups");
         let script = format!("{devices} && {settings} && exec {user} sh -c \"$1\"");
         command.args(["--mount", "sh", "-c", &script, mode, line]);
+        command.env("CAIRN_JOURNAL", "devices/journals");
         command.env("CAIRN_CLUSTER", &cluster.address);
         if !helper.is_empty() {
             command.env("FUSERMOUNT_PATH", helper);

@@ -86,6 +86,7 @@ pub(crate) fn dfs_at(program: &Path, home: &Path) -> Command {
     command
         .env("HOME", home)
         .env("XDG_CONFIG_HOME", home.join("none"))
+        .env("CAIRN_JOURNAL", home)
         .stdin(Stdio::null());
     for variable in [
         "CAIRN_CLUSTER",

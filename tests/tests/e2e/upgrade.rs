@@ -100,6 +100,37 @@ fn a_cluster_of_0_3_0_is_upgraded_downgraded_and_upgraded_under_load() {
     upgrade("53da619b", level::MIRRORS);
 }
 
+/// The new program inherits `wsync`, and starts a journal only once that is turned off.
+fn take_over_old_mount(nodes: &mut Nodes) {
+    let (path, journals) = (nodes.path("mount"), nodes.path("journals"));
+    let mount = Mounted::start(
+        nodes.command(&["mount", "-f"]),
+        path.clone().into(),
+        &["-owsync"],
+    );
+    let old = std::mem::replace(&mut nodes.program, binary());
+    for (option, has_journal) in [
+        (format!("-ojournal={journals}"), false),
+        ("-onowsync".to_owned(), true),
+    ] {
+        nodes.dfs(&["mount", &path, "--takeover", &option]).ok();
+        assert_eq!(fs::exists(&journals).expect("a local path"), has_journal);
+    }
+    tool(
+        "cp",
+        &["-r", &nodes.path("load"), &nodes.path("mount/copy")],
+    )
+    .ok();
+    nodes.program = old;
+    nodes.dfs(&["mount", &path, "--takeover"]).ok();
+    tool(
+        "diff",
+        &["-r", &nodes.path("load"), &nodes.path("mount/copy")],
+    )
+    .ok();
+    mount.unmount();
+}
+
 fn upgrade(commit: &str, old_level: u32) {
     let releases = PathBuf::from(std::env::var_os("CAIRN_RELEASES").expect("the old programs"));
     let old = releases.join(commit).join("dfs");
@@ -170,6 +201,9 @@ fn upgrade(commit: &str, old_level: u32) {
     )
     .ok();
     mount.unmount();
+    if old_level >= level::MIRRORS {
+        take_over_old_mount(&mut nodes);
+    }
     if has_trash {
         nodes.dfs(&["rm", "-r", "/before"]).ok();
         nodes.dfs(&["trash", "restore", "/before"]).ok();

@@ -55,6 +55,7 @@ const CRATES: &[Crate] = &[
             &["fuse"],
             &["fs"],
             &["write_behind"],
+            &["journal"],
             &["locks"],
             &["coherence"],
             &["inode"],

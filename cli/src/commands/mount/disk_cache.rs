@@ -17,8 +17,7 @@ pub(super) async fn attach(
     let directory = resolve(&std::path::absolute(directory)?);
     // The mount would wait for itself.
     ensure!(
-        !directory.starts_with(mountpoint)
-            && !directory.ancestors().any(cairn_fuse_mount::is_mount),
+        !is_in_mount(&directory, mountpoint),
         "the cache must be on a local disk, not inside a Cairn mount"
     );
     Ok(fs
@@ -26,8 +25,13 @@ pub(super) async fn attach(
         .await?)
 }
 
+/// Whether a resolved path is in the new mount, or in an existing one.
+pub(super) fn is_in_mount(path: &Path, mountpoint: &Path) -> bool {
+    path.starts_with(mountpoint) || path.ancestors().any(cairn_fuse_mount::is_mount)
+}
+
 /// Resolves links and `..` in a path whose end may not exist yet.
-fn resolve(path: &Path) -> PathBuf {
+pub(super) fn resolve(path: &Path) -> PathBuf {
     path.components()
         .fold(PathBuf::new(), |mut resolved, component| {
             match component {

@@ -9,6 +9,7 @@ use cairn_daemon::config::duration;
 use cairn_fuse_mount::AccessTimes;
 use cairn_protocol::config::path;
 
+use super::journal::JournalSetting;
 use crate::quantity;
 
 /// What may be read ahead by all open files together, in bytes.
@@ -28,6 +29,7 @@ pub(super) struct Options {
     pub(super) hard: bool,
     /// Names are told to the cluster before calls return.
     pub(super) wsync: bool,
+    pub(super) journal: Option<JournalSetting>,
     pub(super) timeout: Option<Duration>,
     pub(super) log: Option<PathBuf>,
     /// A file with what proves who asks.
@@ -58,6 +60,7 @@ impl Options {
         let options = [
             ("hard", self.hard),
             ("wsync", self.wsync),
+            ("journal", self.journal.is_some()),
             ("timeout", self.timeout.is_some()),
             ("log", self.log.is_some()),
             ("token_file", self.token_file.is_some()),
@@ -94,6 +97,11 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
             ("rw", None) => options.read_only = false,
             ("hard", None) => options.hard = true,
             ("wsync", None) => options.wsync = true,
+            ("nowsync", None) => options.wsync = false,
+            ("journal", value) => {
+                let journal = JournalSetting::parse(value.unwrap_or_default());
+                options.journal = Some(journal.with_context(|| format!("mount option `{word}`"))?);
+            }
             ("soft", None) => options.hard = false,
             ("allow_other", None) => options.allow_other = true,
             ("remount", None) => options.remount = true,
@@ -328,6 +336,10 @@ mod tests {
     fn an_unknown_word_is_named_unless_the_caller_is_sloppy() {
         for word in [
             "bogus",
+            "journal",
+            "journal=",
+            "journal=off",
+            "journal=True",
             "context=\"a,ro",
             "X-mount.subdir=a",
             "timeout",

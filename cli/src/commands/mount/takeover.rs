@@ -11,7 +11,8 @@ use clap::Args;
 #[derive(Debug, Args)]
 pub(super) struct Takeover {
     /// Replace the process of the mount at MOUNTPOINT without disturbing programs, or recover the
-    /// mount after a crash. If nothing is mounted there, mount.
+    /// mount after a crash. If nothing is mounted there, mount. Options that you do not name stay
+    /// as they were, unless you give -o defaults or --systemd.
     #[arg(long)]
     pub(super) takeover: bool,
     /// Unix socket at which processes in different containers find each other for a takeover.

@@ -59,7 +59,7 @@ impl Holder {
         while !self.stop.get() {
             // Another process: it must not be taken for the one before.
             self.config.seed = Some(self.rng.next_u64());
-            let mounted = Mounted::start(&self.config).await?;
+            let mounted = Mounted::start(&self.config, self.rng.random_bool(0.7)).await?;
             self.live(mounted).await;
         }
         Ok(())
@@ -175,7 +175,7 @@ impl Holder {
         if !alive {
             let mut tree = tree.borrow_mut();
             tree.over = true;
-            tree.late = now.session == tenure.session;
+            tree.late = now.session == tenure.session || mounted.has_journal;
             tree.contents
                 .values_mut()
                 .for_each(|content| content.lose());

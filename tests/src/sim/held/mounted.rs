@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{ClusterConfig, FileSystem, Tenure};
-use cairn_fuse_mount::{Invalidator, MountedFs, Requester};
+use cairn_fuse_mount::{Invalidator, JournalStore, MountedFs, Requester};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -26,18 +26,25 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A mount that is up, until it leaves or is dropped: then it died.
 pub(crate) struct Mounted {
     pub(crate) fs: FileSystem,
+    /// Its pending operations outlast its session.
+    pub(crate) has_journal: bool,
     pub(crate) mount: Arc<MountedFs>,
     /// What hears of changes and looks after open files.
     keepers: JoinSet<()>,
     /// Flushes pending operations and returns delegations.
     flusher: JoinSet<()>,
+    _journals: tempfile::TempDir,
 }
 
 impl Mounted {
-    pub(crate) async fn start(config: &ClusterConfig) -> anyhow::Result<Self> {
+    pub(crate) async fn start(config: &ClusterConfig, has_journal: bool) -> anyhow::Result<Self> {
         let fs = connect(config, 10).await?;
         let (caches, mut forgets) = Invalidator::new();
         let mount = Arc::new(MountedFs::new(fs.clone(), caches, KEEP));
+        let journals = tempfile::tempdir()?;
+        if has_journal {
+            mount.start_journal(&JournalStore::create(journals.path())?, 0, "/mnt".as_ref())?;
+        }
         let (mut keepers, mut flusher) = (JoinSet::new(), JoinSet::new());
         keepers.spawn(async move {
             while let Some(forget) = forgets.next().await {
@@ -64,9 +71,11 @@ impl Mounted {
         flusher.spawn(async move { flusher_fs.run_write_behind().await });
         Ok(Self {
             fs,
+            has_journal,
             mount,
             keepers,
             flusher,
+            _journals: journals,
         })
     }
 

@@ -20,15 +20,14 @@ const CONTENT: &[u8] = b"some bytes";
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The bytes arrive when the directory is given back and the inode is gone, so their commit is refused. The fsync of another file has
-/// waited for them, and succeeds.
+/// A recall and the fsync of another file both wait for those bytes, and then succeed.
 pub(super) fn fsync_meets_a_removed_file(stage: &mut Stage) -> anyhow::Result<()> {
     let config = stage.cluster.client_config(HOLDER);
     let other = stage.cluster.client_config("visitor");
     let datanodes = stage.cluster.datanodes.iter();
     let datanodes: Vec<String> = datanodes.map(|it| it.name.clone()).collect();
     stage.cluster.client(HOLDER, async move {
-        let mounted = Mounted::start(&config).await?;
+        let mounted = Mounted::start(&config, true).await?;
         let visitor = connect(&other, 10).await?;
         remove_and_sync(&mounted, &visitor, &datanodes).await?;
         ensure!(mounted.leave().await, "the unmount tells of a loss");
@@ -39,7 +38,7 @@ pub(super) fn fsync_meets_a_removed_file(stage: &mut Stage) -> anyhow::Result<()
 }
 
 async fn remove_and_sync(
-    Mounted { fs, mount, .. }: &Mounted,
+    Mounted { mount, .. }: &Mounted,
     visitor: &FileSystem,
     datanodes: &[String],
 ) -> anyhow::Result<()> {
@@ -53,15 +52,12 @@ async fn remove_and_sync(
     os(mount.release_for(InodeId(removed), handle).await)?;
     os(mount.unlink(InodeId(directory), b"removed").await)?;
     let meanwhile = async {
-        // The keeper forgets the file while the fsync waits for it, so the directory does not wait for its bytes.
         mount.look_after_open_files().await;
-        // It is answered when the directory is given back.
-        ensure!(visitor.list_all("/work").await?.len() == 1, "not removed");
-        while mount.is_delegated(InodeId(directory)) || visitor.stat(InodeId(removed)).await.is_ok()
-        {
-            sleep(PAUSE).await;
-        }
-        ensure!(fs.is_dirty(InodeId(removed)), "nothing is on its way");
+        let listed = tokio::time::timeout(50 * PAUSE, visitor.list_all("/work")).await;
+        ensure!(
+            listed.is_err(),
+            "the directory was returned ahead of a closed file's data"
+        );
         for datanode in datanodes {
             turmoil::release(HOLDER, datanode.as_str());
         }
@@ -69,6 +65,7 @@ async fn remove_and_sync(
     };
     let (synced, staged) = tokio::join!(mount.sync_for(InodeId(kept), kept_handle), meanwhile);
     staged?;
+    ensure!(visitor.list_all("/work").await?.len() == 1, "not removed");
     os(synced).context("fsync of the file that is kept")?;
     let file = visitor.open_file(InodeId(kept)).await?;
     ensure!(file.read(0, 100).await? == CONTENT, "other bytes");

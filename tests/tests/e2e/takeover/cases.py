@@ -10,7 +10,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from cairn_rig import eventually, freeze, is_mounted
+from cairn_rig import eventually, freeze, is_mounted, run
 from rig import DFS, Program, Rig, Systemd, has_blocked_invalidation
 
 CONTAINER = "unshare --pid --fork --kill-child"
@@ -121,7 +121,8 @@ class Cases(Rig):
             self.mount(self.holder_flag)
             self.assertEqual(new.result(), "ok")
             eventually(lambda old=old: old.attempt("os.pread(f, 3, 0)") == "EIO")
-            new.run(f"{OPEN}; {TRY_LOCK}; assert os.read(f, 3) == b'one'")
+            new.run(f"{OPEN}; assert os.read(f, 3) == b'one'")
+            new.run(TRY_LOCK, "EAGAIN")
             mount = self.mount(self.holder_flag)
             new.run("os.stat('file'); os.listdir(); assert os.pread(f, 3, 0) == b'one'")
             for call in ("pread(f, 3, 0)", "write(f, b'x')", "ftruncate(f, 0)", "fsync(f)", "listdir(d)"):
@@ -129,6 +130,7 @@ class Cases(Rig):
             old.run(TRY_LOCK, "EIO")
             old.begin("m[:] = b'bad'")
             self.assertEqual(old.process.wait(60), -signal.SIGBUS)
+            eventually(lambda new=new: new.attempt(TRY_LOCK) == "ok")
             self.complete(new, path="/volume/file")
             new.run("os.truncate('file', 0)")
 
@@ -155,21 +157,22 @@ class Cases(Rig):
             with self.subTest(name):
                 old.run("os.readv(os.open('/dev/zero', os.O_RDONLY), maps[-1:])", "EFAULT")
 
-    def test_a_recovery_reports_lost_changes_and_distrusts_cached_names(self) -> None:
+    def test_a_recovery_completes_pending_changes_and_distrusts_cached_names(self) -> None:
         cluster = self.up()
         self.hold()
         self.dfs("put", "-", "/file", input="kept")
         mount = self.mount(self.holder_flag)
         program = Program(self, self.top)
         program.run("open('file').read(); os.mkdir('d'); [os.mknod(f'd/{n}') for n in range(50)]")
+        run("sync", self.top)
         freeze(cluster)
-        program.run("os.mknod('d/lost')")
+        program.run("os.mknod('d/pending')")
         mount.kill()
         mount.wait(60)
         cluster.send_signal(signal.SIGCONT)
         self.mount(self.holder_flag)
-        for result in ("EIO", "ok"):
-            program.run("os.fsync(os.open('d', os.O_RDONLY))", result)
+        program.run("os.fsync(os.open('d', os.O_RDONLY))")
+        self.dfs("stat", "/d/pending")
         self.dfs("mv", "/file", "/rotated")
         self.dfs("put", "-", "/file", input="other")
         program.run("f = os.open('file', os.O_WRONLY | os.O_TRUNC); os.write(f, b'new'); os.fsync(f)")
@@ -281,7 +284,7 @@ class Cases(Rig):
         path = f"{self.work}/relay{len(self.processes)}"
         listener.bind(path)
         listener.listen()
-        self.spawn(DFS, "mount", self.top, "-f", "--takeover", "--control", path)
+        self.spawn(DFS, "mount", self.top, "-f", "--takeover", "-odefaults", "--control", path)
         request = self.enterContext(listener.accept()[0]).recv(4096)
         link.connect(f"{self.top}.sock")
         return link, request

@@ -43,7 +43,7 @@ cases! {
     without_its_holder_a_stopped_process_commits_and_does_not_unmount,
     a_process_that_is_killed_during_the_write_back_of_a_map_exits,
     the_unit_reloads_and_recovers,
-    a_recovery_reports_lost_changes_and_distrusts_cached_names,
+    a_recovery_completes_pending_changes_and_distrusts_cached_names,
     the_mount_continues_if_its_successor_fails,
     with_the_cluster_down_the_old_process_stays,
     another_user_cannot_take_over,

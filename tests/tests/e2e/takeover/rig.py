@@ -40,7 +40,7 @@ class Rig(unittest.TestCase):
     def setUp(self) -> None:
         self.work = Path(self.enterContext(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
         self.top, self.bound, self.other = (self.work / name for name in ("top", "bound", "other"))
-        self.env = {"PATH": os.environ["PATH"], "HOME": str(self.work)}
+        self.env = {"PATH": os.environ["PATH"], "HOME": str(self.work), "CAIRN_JOURNAL": str(self.work)}
         self.processes: list[subprocess.Popen[str]] = []
         for path in (self.top, self.bound, self.other):
             path.mkdir()

@@ -1,0 +1,243 @@
+//! Chooses the directory of a mount's journal, and runs `dfs mount --pending` and `--replay`.
+
+use std::env::var_os;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use cairn_client::{FileSystem, counted};
+use cairn_fuse_mount::{Journal, JournalStore, remove_if_unused};
+use cairn_protocol::config::path;
+
+use super::disk_cache::{is_in_mount, resolve};
+use crate::arguments::Global;
+use crate::cluster;
+use crate::output::quoted;
+use crate::session::{Ending, complain};
+
+/// The kernel's fixed inode number of the machine's own PID namespace.
+const INITIAL_PID_NAMESPACE: u64 = 0xefff_fffc;
+/// The `statfs` magic of tmpfs and overlayfs, whose files go with the boot or the container.
+const TRANSIENT_FILE_SYSTEMS: [u32; 2] = [0x0102_1994, 0x794c_7630];
+
+/// The value of `journal=` or `CAIRN_JOURNAL`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum JournalSetting {
+    None,
+    Directory(PathBuf),
+}
+
+impl JournalSetting {
+    pub(super) fn parse(value: &str) -> anyhow::Result<Self> {
+        let value = value
+            .strip_prefix('"')
+            .and_then(|it| it.strip_suffix('"'))
+            .unwrap_or(value);
+        match value.trim().to_lowercase().as_str() {
+            "none" => Ok(Self::None),
+            "" | "off" | "no" | "false" | "0" | "on" | "yes" | "true" | "1" | "auto"
+            | "default" | "disabled" => {
+                bail!("give a directory, or `none`")
+            }
+            _ => Ok(Self::Directory(std::path::absolute(path::resolve(
+                value.into(),
+            )?)?)),
+        }
+    }
+
+    fn or_variable(option: Option<&Self>) -> anyhow::Result<Option<Self>> {
+        let Some(value) = var_os("CAIRN_JOURNAL").filter(|it| option.is_none() && !it.is_empty())
+        else {
+            return Ok(option.cloned());
+        };
+        value
+            .to_str()
+            .context("it is not UTF-8")
+            .and_then(Self::parse)
+            .map(Some)
+            .context("CAIRN_JOURNAL")
+    }
+}
+
+fn default_directory() -> anyhow::Result<PathBuf> {
+    if rustix::process::geteuid().is_root() {
+        return Ok("/var/lib/cairn".into());
+    }
+    let variable = |name| {
+        var_os(name)
+            .map(PathBuf::from)
+            .filter(|it| it.is_absolute())
+    };
+    let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
+    Ok(state
+        .context("neither XDG_STATE_HOME nor HOME is set")?
+        .join("cairn"))
+}
+
+/// The default directory, if a journal there would outlive this process.
+fn lasting_default(mountpoint: &Path) -> anyhow::Result<PathBuf> {
+    let namespace = std::fs::metadata("/proc/self/ns/pid");
+    ensure!(
+        namespace.is_ok_and(|it| it.ino() == INITIAL_PID_NAMESPACE),
+        "this is a container"
+    );
+    let directory = outside_mounts(&default_directory()?, mountpoint)?;
+    let found = directory
+        .ancestors()
+        .find_map(|it| rustix::fs::statfs(it).ok());
+    ensure!(
+        found.is_some_and(|it| !TRANSIENT_FILE_SYSTEMS.contains(&(it.f_type as u32))),
+        "{} is not on a disk",
+        shown(&directory)
+    );
+    Ok(directory)
+}
+
+fn outside_mounts(directory: &Path, mountpoint: &Path) -> anyhow::Result<PathBuf> {
+    let directory = resolve(directory);
+    ensure!(
+        !is_in_mount(&directory, mountpoint),
+        "{} is inside a Cairn mount",
+        shown(&directory)
+    );
+    Ok(directory)
+}
+
+/// Returns a mount's directory for journals. If it `needs_one` and the default will not do, says so.
+pub(super) fn choose(
+    option: Option<&JournalSetting>,
+    mountpoint: &Path,
+    needs_one: bool,
+) -> anyhow::Result<Option<PathBuf>> {
+    Ok(match JournalSetting::or_variable(option)? {
+        Some(JournalSetting::None) => None,
+        Some(JournalSetting::Directory(it)) => Some(outside_mounts(&it, mountpoint).context("the journal must be on a local disk")?),
+        None => lasting_default(mountpoint).inspect_err(|cause| {
+            if needs_one {
+                complain(format!(
+                    "note: {cause}, so the mount has no journal and commits at each close; small files are faster with -o journal=DIR on a disk that outlives it"
+                ));
+            }
+        }).ok(),
+    })
+}
+
+fn shown(path: &Path) -> String {
+    quoted(path.as_os_str().as_encoded_bytes())
+}
+
+/// Lists the journals with uncommitted changes, and with `global` also replays them.
+pub(super) async fn list_or_replay(
+    option: Option<&JournalSetting>,
+    mountpoint: Option<&Path>,
+    global: Option<&Global>,
+) -> anyhow::Result<Ending> {
+    let parent = match JournalSetting::or_variable(option)? {
+        Some(JournalSetting::Directory(it)) => {
+            std::fs::canonicalize(&it).with_context(|| shown(&it))?
+        }
+        _ => default_directory()?,
+    };
+    let (journals, reports) = match JournalStore::open(&parent) {
+        Ok(store) => (store.journals()?, store.reports()?),
+        Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
+        Err(error) => {
+            return Err(error).with_context(|| format!("open the journals in {}", shown(&parent)));
+        }
+    };
+    let mountpoint = mountpoint
+        .map(std::path::absolute)
+        .transpose()?
+        .map(|it| resolve(&it));
+    let (mut client, mut ending, mut is_empty) = (None, Ending::Done, true);
+    for journal in journals {
+        let visited = match journal {
+            Ok(it)
+                if mountpoint
+                    .as_ref()
+                    .is_some_and(|wanted| wanted != it.mountpoint()) =>
+            {
+                continue;
+            }
+            Ok(it) => visit(&it, global, &mut client)
+                .await
+                .with_context(|| format!("journal {}", shown(&it.path()))),
+            Err(error) => Err(error.into()),
+        };
+        is_empty &= matches!(visited, Ok(false));
+        if let Err(error) = visited {
+            complain(format!("{error:#}"));
+            ending = Ending::Failed;
+        }
+    }
+    if let Some(client) = client {
+        client.close().await?;
+    }
+    if is_empty {
+        writeln!(
+            io::stdout(),
+            "no changes wait in this user's journals below {}",
+            shown(&parent)
+        )?;
+    }
+    for report in reports {
+        writeln!(
+            io::stdout(),
+            "some changes did not take effect: see {}",
+            shown(&report.join("report.txt"))
+        )?;
+    }
+    Ok(ending)
+}
+
+/// Returns whether anything was pending.
+async fn visit(
+    journal: &Journal,
+    global: Option<&Global>,
+    client: &mut Option<FileSystem>,
+) -> anyhow::Result<bool> {
+    let is_idle = journal.try_lock()?;
+    let (count, mountpoint) = (journal.pending_count()?, shown(journal.mountpoint()));
+    if count == 0 {
+        return Ok(false);
+    }
+    let changes = counted(count as u64, "change", "changes");
+    let Some(global) = global else {
+        let state = if is_idle {
+            "waiting for a replay"
+        } else {
+            "in use by a running process"
+        };
+        writeln!(
+            io::stdout(),
+            "{mountpoint}: {changes} in {}, {state}",
+            shown(&journal.path())
+        )?;
+        return Ok(true);
+    };
+    ensure!(
+        is_idle,
+        "a running process has yet to commit {changes} of {mountpoint}"
+    );
+    let client = match client {
+        Some(client) => client,
+        None => client.insert(cluster::connect(global, "dfs replay", |_| {}).await?),
+    };
+    ensure!(
+        journal.belongs_to(client.cluster_id(), client.who_am_i().await?.0.uid),
+        "it belongs to another cluster or user; use the --cluster and the credentials of the mount at {mountpoint}"
+    );
+    let replayed = cairn_fuse_mount::replay(client, journal)
+        .await
+        .context("its changes still wait")?;
+    remove_if_unused(journal)?;
+    if let Some(report) = replayed.report {
+        bail!(
+            "not all changes took effect: see {}",
+            shown(&report.join("report.txt"))
+        );
+    }
+    writeln!(io::stdout(), "{mountpoint}: replayed {changes}")?;
+    Ok(true)
+}

@@ -1,0 +1,189 @@
+//! Encodes the journal's files, and finds the pending operations in them.
+//!
+//! ```text
+//! file:    "CAIRNJL" | version: u8 | record …
+//! record:  CRC32C of the rest: u32 | length: u32 | a protobuf `Record`     (little-endian)
+//! ```
+
+use std::io;
+
+use bytes::{Buf, Bytes};
+use cairn_protocol::checksum::crc32c;
+use cairn_protocol::messages::journal::JournalStep;
+use cairn_protocol::messages::operation::Step;
+use cairn_protocol::messages::trash::DeletionOrigin;
+use prost::Message;
+use prost::encoding::message;
+
+/// The magic and the version.
+pub(super) const PREAMBLE: &[u8; 8] = b"CAIRNJL\x01";
+const HEADER_BYTES: usize = 8;
+
+/// Whose operations a journal holds.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Owner {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(crate) cluster: Vec<u8>,
+    /// The mount's user in the cluster.
+    #[prost(uint32, tag = "2")]
+    pub(crate) user: u32,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(crate) mountpoint: Vec<u8>,
+}
+
+/// Begins each segment, and follows each commit.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(super) struct Checkpoint {
+    /// The session that holds the delegations.
+    #[prost(uint64, tag = "1")]
+    pub(super) session: u64,
+    /// Entries up to this position are no longer needed.
+    #[prost(uint64, tag = "2")]
+    pub(super) committed: u64,
+    /// The position of the newest entry.
+    #[prost(uint64, tag = "3")]
+    pub(super) last: u64,
+}
+
+/// One operation.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Entry {
+    #[prost(message, required, tag = "1")]
+    pub(crate) step: Step,
+    /// Its position is 0 until the entry is in the journal.
+    #[prost(message, required, tag = "2")]
+    pub(crate) expected: JournalStep,
+    #[prost(message, optional, tag = "3")]
+    pub(crate) origin: Option<DeletionOrigin>,
+    /// A batch may end before this entry without separating a creation from its content.
+    #[prost(bool, tag = "4")]
+    pub(crate) starts_group: bool,
+    /// The step creates a file that is open, so content may follow.
+    #[prost(bool, tag = "5")]
+    pub(crate) opens: bool,
+    /// Set by the close of a new file, whose step sets the modification time.
+    #[prost(message, optional, tag = "6")]
+    pub(crate) content: Option<Content>,
+}
+
+impl Entry {
+    pub(crate) fn is_journaled(&self) -> bool {
+        self.expected.position != 0
+    }
+
+    pub(crate) fn content_bytes(&self) -> usize {
+        self.content.as_ref().map_or(0, |it| it.bytes.len())
+    }
+}
+
+/// All data of a new file.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Content {
+    #[prost(uint64, tag = "1")]
+    pub(crate) inode: u64,
+    /// A hole follows the bytes up to this size.
+    #[prost(uint64, tag = "2")]
+    pub(crate) size: u64,
+    #[prost(uint32, tag = "3")]
+    pub(crate) replication: u32,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) bytes: Bytes,
+}
+
+/// Exactly one field is set.
+#[derive(Clone, PartialEq, Message)]
+struct Record {
+    #[prost(message, optional, tag = "1")]
+    owner: Option<Owner>,
+    #[prost(message, optional, tag = "2")]
+    checkpoint: Option<Checkpoint>,
+    #[prost(message, optional, tag = "3")]
+    entry: Option<Entry>,
+}
+
+/// The field numbers of [`Record`].
+#[derive(Clone, Copy)]
+pub(super) enum Field {
+    Owner = 1,
+    Checkpoint = 2,
+    Entry = 3,
+}
+
+/// Appends one record to `buffer`.
+pub(super) fn encode(field: Field, value: &impl Message, buffer: &mut Vec<u8>) {
+    let start = buffer.len();
+    buffer.extend([0; HEADER_BYTES]);
+    message::encode(field as u32, value, buffer);
+    let record = &mut buffer[start..];
+    let length = (record.len() - HEADER_BYTES) as u32;
+    record[4..HEADER_BYTES].copy_from_slice(&length.to_le_bytes());
+    let crc = crc32c(&record[4..]);
+    record[..4].copy_from_slice(&crc.to_le_bytes());
+}
+
+/// Takes one record from `file`, unless it is cut or damaged.
+fn decode(file: &mut Bytes) -> Option<Record> {
+    let mut header = file.get(..HEADER_BYTES)?;
+    let (crc, length) = (header.get_u32_le(), header.get_u32_le());
+    let end = HEADER_BYTES.checked_add(length as usize)?;
+    file.get(4..end).filter(|rest| crc32c(rest) == crc)?;
+    let record = Record::decode(file.slice(HEADER_BYTES..end)).ok()?;
+    file.advance(end);
+    Some(record)
+}
+
+/// Returns the valid prefix of a file, and whether that is all of it.
+fn decode_file(mut file: Bytes) -> (Vec<Record>, bool) {
+    if !file.starts_with(PREAMBLE) {
+        return (Vec::new(), file.is_empty());
+    }
+    file.advance(PREAMBLE.len());
+    let records = std::iter::from_fn(|| decode(&mut file)).collect();
+    (records, file.is_empty())
+}
+
+pub(super) fn decode_owner(file: Bytes) -> io::Result<Owner> {
+    let owner = decode_file(file).0.pop().and_then(|it| it.owner);
+    owner.ok_or_else(|| io::Error::other("it is damaged, or a newer version of dfs wrote it"))
+}
+
+/// The operations of a journal that may be uncommitted.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    /// 0 if the mount held no delegations.
+    pub(crate) session: u64,
+    /// In order, without a gap.
+    pub(crate) entries: Vec<Entry>,
+    /// Intact entries behind a gap.
+    pub(crate) stranded: Vec<Entry>,
+    /// Uncommitted entries may be missing.
+    pub(crate) is_damaged: bool,
+}
+
+impl Backlog {
+    /// Decodes the segments, oldest first.
+    pub(super) fn decode(segments: impl IntoIterator<Item = Bytes>) -> Self {
+        let (mut newest, mut entries, mut ends_cleanly) = (Checkpoint::default(), Vec::new(), true);
+        for segment in segments.into_iter().filter(|it| !it.is_empty()) {
+            let records;
+            (records, ends_cleanly) = decode_file(segment);
+            for record in records {
+                newest = record.checkpoint.unwrap_or(newest);
+                entries.extend(record.entry);
+            }
+        }
+        entries.retain(|it| it.expected.position > newest.committed);
+        let count = (1..)
+            .zip(&entries)
+            .take_while(|(rank, it)| it.expected.position - newest.committed == *rank)
+            .count();
+        let stranded = entries.split_off(count);
+        let has_gap = !stranded.is_empty() || newest.committed + (count as u64) < newest.last;
+        Self {
+            session: newest.session,
+            entries,
+            stranded,
+            is_damaged: has_gap || !ends_cleanly,
+        }
+    }
+}

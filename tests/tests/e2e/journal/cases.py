@@ -1,0 +1,208 @@
+"""Real programs on a mount that is stopped, killed or short of space."""
+
+import os
+import re
+import shutil
+import signal
+import unittest
+from contextlib import contextmanager
+
+from cairn_rig import eventually, is_mounted, run, stop, unmount
+from network import NetworkRig
+from rig import DFS, Program
+
+MODES = ("-odefaults", "-ojournal=none")
+
+
+class Cases(NetworkRig):
+    @contextmanager
+    def pending_file(self, directory, fault=None):
+        """Moves DIRECTORY/file onto the mount during a fault, which lasts for the block."""
+        for _ in range(10):
+            prepare = f"d=top/{directory}; rm -rf $d; mkdir -p $d; touch $d/first; sync $d; echo data >file"
+            eventually(lambda prepare=prepare: self.shell(prepare, check=False).returncode == 0)
+            with (fault or self.outage)():
+                # A slow `mv` is not acknowledged early.
+                if self.shell(f"timeout 5 mv file top/{directory}/", check=False).returncode == 0:
+                    yield
+                    return
+        self.fail("the mount acknowledges nothing early")
+
+    def tmpfs(self, name, size):
+        self.shell(f"mkdir {name}; mount -t tmpfs -o size={size} none {name}")
+        self.addCleanup(unmount, self.work / name)
+
+    def log_index(self):
+        return max(map(int, re.findall(r'"applied_index": *(\d+)', self.dfs("status", "--json"))))
+
+    def test_a_container_stores_each_file_with_one_commit(self):
+        self.up()
+        self.dfs("admin", "settings", "session_ttl=10s")
+        del self.env["CAIRN_JOURNAL"]
+        self.shell("mkdir tree; seq 200 | split -l 1 - tree/; chmod 640 tree/*; tar cf tree.tar tree")
+        before = self.log_index()
+        job = self.shell(
+            f"unshare --pid --fork --mount-proc sh -ec '{DFS} mount top; tar xf tree.tar -C top'"
+        )
+        self.assertEqual(job.stderr.count("commits at each close"), 1)
+        self.assertLess(self.log_index() - before, 300)
+        self.mount("-oro")
+        self.shell("tar df tree.tar -C top")
+
+    def test_a_stop_during_an_outage_loses_nothing(self):
+        self.up()
+        log = self.work / "log"
+        mount = self.spawn(DFS, "mount", "-f", self.top, "-otimeout=3s", log=log)
+        eventually(lambda: is_mounted(self.top))
+        with self.pending_file("job"):
+            mount.terminate()
+            self.assertEqual(mount.wait(120), 1)
+            self.assertIn(str(self.journals), log.read_text())
+            self.assertEqual(self.attempt("mount", "--replay", "--timeout=1s").returncode, 1)
+            self.assertIn("waiting for a replay", self.dfs("mount", "--pending"))
+        self.assertIn("another cluster or user", self.attempt("mount", "--replay", "--user=4321").stderr)
+        self.assertIn("replayed", self.dfs("mount", "--replay"))
+        self.assertEqual(self.dfs("cat", "/job/file"), "data\n")
+        self.assertEqual(os.listdir(self.journals), [])
+
+        self.mount("-ojournal=none")
+        self.shell("mkdir top/plain; touch top/plain/first; echo data >file")
+        with self.outage():
+            self.shell("! timeout 3 mv file top/plain/ && test -s file")
+
+    def test_a_replay_meets_a_full_quota_and_a_mirror(self):
+        self.up()
+        self.dfs("admin", "settings", "session_ttl=6s")
+        mount = self.mount()
+        with self.pending_file("limited"):
+            stop(mount)
+        self.dfs("quota", "set", "--names=1", "/limited")
+        mount = self.mount()
+        self.assertEqual(self.dfs("cat", "/limited/file"), "data\n")
+
+        with self.pending_file("target"):
+            stop(mount)
+        self.dfs("rm", "/target/first")
+        self.dfs("mkdir", "/source")
+        self.dfs("mirror", "init", "cairn:/source", "cairn:/target")
+        replayed = self.attempt("mount", "--replay")
+        (kept,) = self.journals.glob("*.recovered/*/file.recovered-*")
+        self.assertEqual(
+            (replayed.returncode, kept.read_text(), self.dfs("ls", "/target")), (1, "data\n", "")
+        )
+        self.assertIn(str(kept), replayed.stderr)
+        self.assertIn("report.txt", self.dfs("mount", "--pending"))
+
+    def test_a_recovery_without_its_journal_fails_directories_and_no_file(self):
+        self.up()
+        self.hold()
+        mount = self.mount(self.holder_flag)
+        with self.pending_file("job"):
+            stop(mount)
+        shutil.rmtree(self.journals)
+        self.mount(self.holder_flag)
+        self.shell("echo x | dd of=top/bystander conv=fsync")
+        self.assertEqual([self.shell("sync top/job", check=False).returncode for _ in range(2)], [1, 0])
+        self.assertEqual(self.attempt("umount", self.top).returncode, 1)
+
+    def test_a_recovery_keeps_each_lock_until_its_file_is_closed(self):
+        self.up()
+        self.hold()
+        self.mount(at=self.other)
+        lock = "f = open('{0}', 'w'); fcntl.{0}(f, fcntl.LOCK_EX | fcntl.LOCK_NB)".format
+        for index, mode in enumerate((*MODES, "-owsync")):
+            mount = self.mount(self.holder_flag, mode)
+            (self.top / str(index)).mkdir()
+            holders = {}
+            for kind in ("flock", "lockf"):
+                holders[kind] = Program(self, self.top / str(index))
+                holders[kind].run(lock(kind))
+                stop(mount)
+                mount = self.mount(self.holder_flag)
+            self.mount(self.holder_flag)
+            rivals = [Program(self, it / str(index)) for it in (self.top, self.other)]
+            for kind, holder in holders.items():
+                for rival in rivals:
+                    rival.run(lock(kind), "EAGAIN")
+                stop(holder.process)
+                eventually(lambda kind=kind, rival=rivals[1]: rival.attempt(lock(kind)) == "ok")
+
+    def test_a_full_journal_disk_makes_each_close_commit(self):
+        self.up()
+        self.tmpfs("small", "128k")
+        self.refused("inside a Cairn mount", f"-ojournal={self.top}/in")
+        log, option = self.work / "log", f"-ojournal={self.work}/small"
+        mount = self.spawn(DFS, "mount", "-f", self.top, option, log=log)
+        eventually(lambda: is_mounted(self.top))
+        self.shell("mkdir tree; seq 200000 | split -l 4000 - tree/; cp -r tree top/")
+        stop(mount)
+        self.assertEqual(log.read_text().count("commits at each close"), 1)
+        self.mount("-ojournal=none")
+        self.shell("diff -r tree top/tree")
+
+    def test_a_full_cluster_lets_a_removal_pass_the_journal(self):
+        self.tmpfs("disk", "2G")
+        self.up(name="disk/cluster")
+        self.dfs("touch", "/old")
+        mount = self.mount()
+        with self.pending_file("job"):
+            mount.send_signal(signal.SIGSTOP)
+        # Less than a datanode's reserve of one chunk is left, and enough for the namenode.
+        self.shell("mount -o remount,size=$(($(df --output=used disk | tail -1) + 150 * 1024))k disk")
+        eventually(lambda: self.attempt("put", "-f", "-", "/probe", input="x" * (4 << 20)).returncode)
+        mount.send_signal(signal.SIGCONT)
+        self.assertIn("No space left", self.shell("mkdir top/later", check=False).stderr)
+        self.shell("rm top/old top/job/first; mount -o remount,size=2G disk")
+        eventually(lambda: self.shell("sync top", check=False).returncode == 0)
+        self.assertEqual(self.dfs("cat", "/job/file"), "data\n")
+        self.assertEqual(self.dfs("find", "/", "-name", "old") + self.dfs("find", "/", "-name", "first"), "")
+
+    def test_a_takeover_and_a_recovery_inherit_options(self):
+        self.up()
+        self.hold()
+        self.mount(self.holder_flag, f"-owsync,journal={self.work}/chosen")
+        stop(self.mount(self.holder_flag))
+        self.mount(self.holder_flag)
+        self.assertEqual([*self.work.glob("chosen"), *self.work.glob("cairn-journal-*")], [])
+        self.mount(self.holder_flag, "-onowsync")
+        self.assertTrue((self.work / "chosen").exists() and not self.journals.exists())
+        self.mount(self.holder_flag, "-odefaults")
+        self.assertTrue(self.journals.exists())
+
+    def test_a_logout_has_the_mount_flush_first(self):
+        self.up("--secure")
+        self.dfs("mkdir", "-m", "777", "/shared")
+        operator = self.env
+        user = {
+            name: operator[name] for name in ("PATH", "HOME", "CAIRN_CLUSTER", "CAIRN_CA", "CAIRN_JOURNAL")
+        }
+        login = self.work / f".local/state/cairn/logins/{user['CAIRN_CLUSTER']}.token"
+        login.parent.mkdir(parents=True)
+        for index, mode in enumerate(MODES):
+            login.touch(0o600)
+            login.write_text(self.dfs("token", "issue", 4321))
+            self.env = user
+            mount = self.mount(f"--token-file={login}", mode)
+            directory, closed = self.top / f"shared/{index}", self.work / f"closed{index}"
+            loop = (
+                'mkdir "$0"; while ((++n)) && echo data | dd "of=$0/$n" status=none; do echo $n >>"$1"; done'
+            )
+            writer = self.spawn("bash", "-c", loop, directory, closed)
+            eventually(lambda closed=closed: closed.exists() and closed.stat().st_size > 60)
+            self.dfs("logout")
+            self.assertIn("no changes wait", self.dfs("mount", "--pending"))
+            stop(mount, writer)
+            self.env = operator
+            paths = [f"/shared/{index}/{name}" for name in closed.read_text().split()]
+            self.assertEqual(self.dfs("cat", *paths), "data\n" * len(paths))
+
+    def test_a_replaced_directory_has_no_links(self):
+        self.up()
+        script = 'cd "$(mktemp -dp "$0")"; mkdir old new; exec 3<old; mv -T new old; stat -Lc %h /dev/fd/3'
+        for mode in (*MODES, "-owsync"):
+            self.mount(mode)
+            self.assertEqual(run("bash", "-ec", script, self.top).stdout, "0\n")
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,62 @@
+//! A closed file outlives its mount (ADR 41). Each test is a Python script in a network namespace
+//! of its own, whose loopback device it takes down to cut the network.
+
+use std::process::Command;
+
+use crate::mounted::{can_mount, has};
+use crate::program::binary;
+use crate::tools::repository;
+
+fn run(script: &str, test: &str) {
+    if !can_mount() || !["python3", "ip", "git", "rsync"].into_iter().all(has) {
+        return;
+    }
+    let modules = ["tests/rig", "tests/tests/e2e/takeover"].map(repository);
+    let status = Command::new("unshare")
+        .args(["--net", "python3", "-B"])
+        .arg(repository("tests/tests/e2e/journal").join(script))
+        .arg(format!("Cases.test_{test}"))
+        .env("DFS", binary())
+        .env(
+            "PYTHONPATH",
+            std::env::join_paths(modules).expect("no colon"),
+        )
+        .status();
+    assert!(status.expect("run Python").success());
+}
+
+macro_rules! cases {
+    ($script:literal: $($name:ident,)*) => {
+        $(#[test]
+        fn $name() {
+            run($script, stringify!($name));
+        })*
+    };
+}
+
+cases! { "cases.py":
+    a_container_stores_each_file_with_one_commit,
+    a_stop_during_an_outage_loses_nothing,
+    a_replay_meets_a_full_quota_and_a_mirror,
+    a_recovery_without_its_journal_fails_directories_and_no_file,
+    a_recovery_keeps_each_lock_until_its_file_is_closed,
+    a_full_journal_disk_makes_each_close_commit,
+    a_full_cluster_lets_a_removal_pass_the_journal,
+    a_takeover_and_a_recovery_inherit_options,
+    a_logout_has_the_mount_flush_first,
+    a_replaced_directory_has_no_links,
+}
+
+cases! { "drill.py":
+    twelve_faults_with_a_journal,
+    six_faults_without_a_journal,
+    the_drill_fails_without_the_replay,
+}
+
+mod long {
+    use super::run;
+
+    cases! { "drill.py":
+        two_hundred_faults,
+    }
+}
