@@ -17,7 +17,7 @@ from workloads import SUITES
 
 PAGE = REPOSITORY / "docs/reference/performance.md"
 # Each file of bench-results/, and the make target that writes it.
-_TARGETS = {"peers": "bench-peers", "core": "bench", "http": "bench-http"}
+_TARGETS = {"peers": "bench-peers", "core": "bench", "http": "bench-http", "modes": "bench-modes"}
 
 
 def blocks(directory: Path) -> dict[str, str]:
@@ -39,6 +39,10 @@ def blocks(directory: Path) -> dict[str, str]:
             origins.append(cairn_only.origin(path) or unknown)
         for table, rows in cairn_only.group(cairn_only.read(path), titles).items():
             found[f"cairn-{table}"] = cairn_only.table(rows) if rows else _not_measured(name)
+    found["modes"] = _not_measured("modes")
+    if (path := directory / "modes.json").exists():
+        modes = Results.read(path)
+        found["modes"] = f"{describe([modes.origin])}\n\n{comparison(modes, 'mount')}"
     found["origin"] = describe(origins)
     return found
 

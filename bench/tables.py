@@ -53,7 +53,7 @@ def comparison(results: Results, suite: str) -> str:
     for index, row in enumerate(rows):
         section = "" if index and rows[index - 1].section == row.section else f"`{row.section}`"
         lines.append([section, row.title, row.unit, *(cell(row.values.get(system)) for system in systems)])
-    if any(system not in _NOT_PEERS for system in systems):
+    if "cairn" in systems and any(system not in _NOT_PEERS for system in systems):
         header.append("× best peer")
         for line, row in zip(lines, rows, strict=True):
             line.append(ratio_cell(ratio(row)))

@@ -100,7 +100,7 @@ def rounds_of_a_mirror(run: Run, dfs: Path, tree: Path, work: Path) -> None:
         run.record(f"{change}: all traffic of that round", "B", usage.loopback_bytes)
 
     (work / "mount").mkdir()
-    execute(dfs, "mount", work / "mount")
+    execute(dfs, "mount", work / "mount", f"-ojournal={work}")
     with (work / "mount/mirrored/0/file-0").open("r+b") as file:
         os.pwrite(file.fileno(), os.urandom(4096), (tree / "0/file-0").stat().st_size // 3)
     execute(dfs, "umount", work / "mount")

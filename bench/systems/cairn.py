@@ -14,6 +14,7 @@ _S3_PORT = 9878
 
 class Cairn(System):
     suites = ("mount", "batch", "s3")
+    mount_options = "defaults"
 
     def title(self) -> str:
         return "Cairn"
@@ -22,6 +23,8 @@ class Cairn(System):
         self._cluster = Cluster(self.settings.dfs, self.directory, self.logs, _PORT)
         self._cluster.up(*THREE_OF_EACH, f"--http={_HTTP_PORT}", f"--hdfs={_HDFS_PORT}", f"--s3={_S3_PORT}")
         self.env["CAIRN_CLUSTER"] = self._cluster.address
+        # A run has its own PID namespace, in which a mount has no journal by default.
+        self.env["CAIRN_JOURNAL"] = str(self.directory)
 
     def stop(self) -> None:
         with self._cluster:
@@ -32,7 +35,7 @@ class Cairn(System):
         self.use_s3(_S3_PORT, "root", (self._cluster.state / "s3-secret").read_text().strip())
 
     def mount_command(self, path: Path) -> Command:
-        return [self.settings.dfs, "mount", "-f", path]
+        return [self.settings.dfs, "mount", "-f", path, "-o", self.mount_options]
 
     def unmount_command(self, path: Path) -> Command:
         return [self.settings.dfs, "umount", path]

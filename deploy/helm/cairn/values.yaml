@@ -72,8 +72,10 @@ csi:
   mount:
     # Empty: image.tag.
     tag: ""
-    # For `dfs mount -o`. Without wsync small files are faster, but a write-back error can reach the wrong pod.
+    # For `dfs mount -o`. Without wsync small files are faster; see docs/guide/volumes.md.
     options: [hard, wsync]
+    # A directory on each node for the journal of a mount without wsync. Empty: each close commits.
+    journalHostPath: ""
     # A mount that is killed at a memory limit breaks the open files of all pods on its node.
     resources:
       requests: {cpu: 100m, memory: 512Mi}

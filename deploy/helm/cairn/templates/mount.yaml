@@ -31,9 +31,11 @@ spec:
             - --control=/run/cairn/control.sock
             - --holder=/run/cairn/holder.sock
             - -o
-            - {{ prepend .Values.csi.mount.options "allow_other" | join "," | quote }}
+            # With `defaults`, an option that the values no longer have is not inherited.
+            - {{ prepend .Values.csi.mount.options "defaults,allow_other" | join "," | quote }}
           env:
             - {name: CAIRN_MOUNT_INSTANCE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: CAIRN_JOURNAL, value: {{ if .Values.csi.mount.journalHostPath }}/journal{{ else }}none{{ end }}}
             {{- include "cairn.operatorEnvironment" . | nindent 12 }}
           # There is no liveness probe: killing a slow mount would break open files.
           readinessProbe:
@@ -45,7 +47,13 @@ spec:
           volumeMounts:
             - {name: runtime, mountPath: /run/cairn, mountPropagation: Bidirectional}
             - {name: mount-tls, mountPath: /operator}
+            {{- if .Values.csi.mount.journalHostPath }}
+            - {name: journal, mountPath: /journal}
+            {{- end }}
       volumes:
+        {{- with .Values.csi.mount.journalHostPath }}
+        - {name: journal, hostPath: {path: {{ quote . }}, type: DirectoryOrCreate}}
+        {{- end }}
         {{- include "cairn.runtimeVolume" . | nindent 8 }}
         {{- include "cairn.certificateVolume" $this | nindent 8 }}
 {{- end }}
