@@ -5,6 +5,7 @@ mod disk_cache;
 mod helper;
 mod inherit;
 mod journal;
+mod journal_links;
 mod options;
 mod takeover;
 
@@ -30,6 +31,7 @@ use crate::output::quoted;
 use crate::session::{Ending, complain};
 
 pub(crate) use self::helper::as_helper;
+pub(super) use self::journal::check_nothing_waits;
 
 /// How often we look whether somebody has unmounted.
 const LOOK: Duration = Duration::from_millis(50);
@@ -189,10 +191,12 @@ impl Mount {
     }
 
     /// Mounts, and stays until somebody unmounts or a signal comes.
-    async fn serve(self, global: &Global, options: Options) -> anyhow::Result<Ending> {
+    async fn serve(self, global: &Global, mut options: Options) -> anyhow::Result<Ending> {
         // The kernel takes no answer for a program that was killed meanwhile: nothing goes wrong then.
         init_logs("warn,fuser::reply=off,fuser::mnt=off")?;
+        options.journal = journal::JournalSetting::or_variable(options.journal.as_ref())?;
         let config = self.config(global, &options)?;
+        let (mountpoint, journals) = (config.mountpoint.clone(), config.journal.clone());
         if let Some(before) = mounted_before(&config.source)
             .filter(|_| !is_mount(&config.mountpoint) || !self.succession.takeover)
         {
@@ -231,6 +235,9 @@ impl Mount {
         let mut mounted = spawn_blocking(move || Mounted::start(fs, config, runtime))
             .await
             .context("mount")??;
+        if let Some(directory) = &journals {
+            journal_links::record(&mountpoint, directory);
+        }
         if let Some(log) = log {
             let parent = parent_id();
             match background::detach(&log) {
@@ -280,6 +287,9 @@ impl Mount {
         let lingers =
             mounted.is_handed_over() && self.succession.instance.is_some() && !is_stopping;
         mounted.finish().await?;
+        if journals.is_some() && !is_mount(&mountpoint) {
+            journal_links::forget(&mountpoint);
+        }
         if lingers {
             signalled().await;
         }

@@ -42,14 +42,14 @@ impl Umount {
             bail!("{shown} is not a Cairn mount; list the mounts with `findmnt -t fuse.cairn`");
         }
         let waits = ours && !self.lazy && !self.force;
-        let mountpoint = self.mountpoint.clone();
+        let (mountpoint, flags) = (self.mountpoint.clone(), self.flags());
         let unmounted = spawn_blocking(move || {
             release_killed(&mountpoint)?;
             let unmounting = match waits {
                 true => Some(store(&mountpoint)?),
                 false => None,
             };
-            Ok::<_, anyhow::Error>(unmount(&self.flags(), &mountpoint)?.then_some(unmounting))
+            Ok::<_, anyhow::Error>(unmount(&flags, &mountpoint)?.then_some(unmounting))
         });
         let stored = format!(
             "still flushing the changes in {shown}; this blocks while the cluster is unreachable (see `dfs status`)"
@@ -59,6 +59,7 @@ impl Umount {
             // umount(8) has said why.
             return Ok(Ending::Failed);
         };
+        let (unmounting, is_flushed) = unmounting.unzip();
         if let Some(unmounting) = unmounting.filter(|unmounting| !unmounting.goes_on()) {
             let text = format!(
                 "{shown} is unmounted, but its process is still running: it is flushing the last \
@@ -67,6 +68,9 @@ impl Umount {
             );
             let waited = told(text, unmounting.wait()).await;
             waited.context("flush the last changes")?;
+        }
+        if is_flushed == Some(false) {
+            super::mount::check_nothing_waits(&self.mountpoint)?;
         }
         Ok(Ending::Done)
     }
@@ -78,8 +82,9 @@ impl Umount {
     }
 }
 
-/// Has everything stored that was done so far; returns what to wait for after it is unmounted.
-fn store(mountpoint: &Path) -> anyhow::Result<Unmounting> {
+/// Has everything stored that was done so far; returns what to wait for after it is unmounted,
+/// and whether the mount could be asked.
+fn store(mountpoint: &Path) -> anyhow::Result<(Unmounting, bool)> {
     let shown = mountpoint.display();
     let unmounting = Unmounting::of(mountpoint).with_context(|| format!("access {shown}"))?;
     let stored = File::open(mountpoint).and_then(|folder| folder.sync_all());
@@ -90,7 +95,7 @@ fn store(mountpoint: &Path) -> anyhow::Result<Unmounting> {
         )
     {
         // Its process is dead, or it is a user's who keeps all others out: the kernel has the rest stored when it lets go.
-        return Ok(unmounting);
+        return Ok((unmounting, false));
     }
     stored.with_context(|| {
         format!(
@@ -101,7 +106,7 @@ fn store(mountpoint: &Path) -> anyhow::Result<Unmounting> {
              what waits in the journal"
         )
     })?;
-    Ok(unmounting)
+    Ok((unmounting, true))
 }
 
 /// False if it cannot be unmounted. `-i`: umount(8) is not to call this program.

@@ -7,6 +7,11 @@ use std::io::{self, ErrorKind};
 /// The inode numbers of all open files of all visible processes, on any file system. Returns
 /// `None` unless all can be read. Blocks.
 pub(crate) fn open_inodes() -> Option<BTreeSet<u64>> {
+    // One scan misses a process that forks and exits meanwhile.
+    Some(&scan()? | &scan()?)
+}
+
+fn scan() -> Option<BTreeSet<u64>> {
     let mut inodes = BTreeSet::new();
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let descriptors = unless_gone(fs::read_dir(process.path().join("fdinfo")))?;

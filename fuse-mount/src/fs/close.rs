@@ -1,12 +1,49 @@
 //! Closes files. A successful close has committed the file's data, or written it to the journal.
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::LockSpace;
 
 use super::MountedFs;
 use crate::errno::{Errno, Outcome};
 
+/// The files whose close failed, and whose data may still be retried. The lock is held briefly.
+#[derive(Debug, Default)]
+pub(super) struct FailedCloses(Mutex<BTreeMap<InodeId, Errno>>);
+
+impl FailedCloses {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<InodeId, Errno>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl MountedFs {
+    /// Commits the files below a directory whose close failed. Call this before adding a name there:
+    /// a shell ignores that failure, and goes on to create a marker or to rename the file.
+    pub(super) async fn store_failed_closes(&self, directory: InodeId) -> Outcome<()> {
+        let failed = self.failed_closes.lock().clone();
+        for (inode, errno) in failed {
+            // A lack of space can last for days, so it affects only the file's own directory.
+            let depth = if errno == Errno::EIO { usize::MAX } else { 1 };
+            if !self.client.is_dirty(inode) || self.write_behind.is_gone(inode) {
+                self.failed_closes.lock().remove(&inode);
+            } else if self
+                .known_ancestors(inode)
+                .skip(1)
+                .take(depth)
+                .any(|it| it == directory)
+            {
+                match Box::pin(self.store(inode)).await {
+                    Ok(()) | Err(Errno::ENOENT) => self.failed_closes.lock().remove(&inode),
+                    Err(errno) => return Err(errno),
+                };
+            }
+        }
+        Ok(())
+    }
+
     /// Closes one handle. Commits what was written through memory maps.
     pub async fn release(&self, inode: InodeId) -> Outcome<()> {
         let flushed = self.flush(inode).await;
@@ -33,6 +70,12 @@ impl MountedFs {
             false => Box::pin(self.flush_as(inode, handle)).await,
         };
         let flushed = self.acknowledge_deferred(inode, flushed).await;
+        if let Err(errno) = flushed
+            && errno != Errno::EINTR
+            && self.client.is_dirty(inode)
+        {
+            self.failed_closes.lock().insert(inode, errno);
+        }
         self.keep_close_error(inode, flushed);
         self.end_locks(inode, |it, _| it == (LockSpace::Posix, owner))
             .await;

@@ -137,6 +137,7 @@ impl MountedFs {
 
     /// Creates a hard link.
     pub async fn link(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
+        self.store_failed_closes(parent).await?;
         if let Some(linked) = self.link_locally(inode, parent, name).await? {
             return Ok(linked);
         }
@@ -229,6 +230,7 @@ impl MountedFs {
             mode: new.mode & !who.umask,
             ..new.clone()
         };
+        self.store_failed_closes(new.parent).await?;
         loop {
             if new.opens {
                 self.write_behind.wait_for_group().await;

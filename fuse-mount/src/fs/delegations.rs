@@ -10,7 +10,7 @@ use cairn_client::{Error, OpenFile, Subject, Tenure};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::{ErrorCode, Failure};
 use futures::{StreamExt, stream};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::FILES_MAX;
 use super::MountedFs;
@@ -109,10 +109,11 @@ impl MountedFs {
             self.write_behind.is_exclusive(file.inode())
                 || self.write_behind.has_appends(file.inode())
         });
+        let began = Instant::now();
         let hurry = self.write_behind.flush_now();
-        let stored =
-            stream::iter(own).for_each_concurrent(FILES_MAX, |file| self.commit_for_return(file));
-        let _ = timeout(self.client.patience(), stored).await;
+        let stored = stream::iter(own)
+            .for_each_concurrent(FILES_MAX, |file| self.commit_for_return(file, began));
+        stored.await;
         drop(hurry);
         self.write_behind
             .abandon_appends(|inode| self.client.is_dirty(inode));
@@ -436,14 +437,26 @@ impl MountedFs {
         Ok(Adoption::Done)
     }
 
-    /// Commits an open file. Local appends are retried, because they cannot be committed later.
-    async fn commit_for_return(&self, file: OpenFile) {
+    /// Commits an open file. Local appends cannot be committed after the return, so it waits for
+    /// them unless the cluster is full or has revoked the delegations.
+    async fn commit_for_return(&self, file: OpenFile, began: Instant) {
+        let patience = self.client.patience();
         if !self.write_behind.has_appends(file.inode()) {
-            return file.try_commit().await;
+            let _ = timeout(patience.saturating_sub(began.elapsed()), file.try_commit()).await;
+            return;
         }
         // A handle of its own, so that the program's handle still reports any loss.
         let file = file.open_again();
-        while file.flush().await.is_err() && file.is_dirty() {
+        while let Err(error) = file.flush().await
+            && file.is_dirty()
+        {
+            let is_full = error.code() == ErrorCode::NoSpace && began.elapsed() >= patience;
+            if is_full
+                || self.was_silent()
+                || !self.client.session_may_live(self.write_behind.session())
+            {
+                return;
+            }
             sleep(PAUSE).await;
         }
         self.write_behind.appends_committed(file.inode());

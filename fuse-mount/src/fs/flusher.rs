@@ -120,6 +120,7 @@ impl MountedFs {
             cluster: self.client.cluster_id().to_vec(),
             user,
             mountpoint: mountpoint.as_os_str().as_encoded_bytes().to_vec(),
+            ..Owner::default()
         };
         self.write_behind
             .set_journal(JournalWriter::new(store.create_journal(owner)?));
@@ -188,10 +189,19 @@ impl MountedFs {
 
     async fn send_batch(&self, sender: &mut Sender, mut batch: Vec<PendingOp>) {
         let (session, mut pause) = (sender.session, PAUSE);
+        let (mut last_code, mut reported) = (None, None);
         while !batch.is_empty() {
             let (done, result) = match sender.advance(&mut batch).await {
                 Ok(progress) => progress,
                 Err(error) => {
+                    let code = error.code();
+                    // A refusal that repeats needs the operator.
+                    if last_code.replace(code) == Some(code)
+                        && !code.is_retryable()
+                        && reported.replace(code) != Some(code)
+                    {
+                        tracing::warn!(%error, "cannot commit the pending changes; retrying");
+                    }
                     self.note_stall(error);
                     sleep(pause).await;
                     pause = RETRY_PAUSE_MAX.min(2 * pause);
@@ -231,11 +241,7 @@ impl MountedFs {
                 error.code(),
                 ErrorCode::Unauthenticated | ErrorCode::NotEnoughDatanodes
             );
-        if is_definite && self.write_behind.blocker().is_none() {
-            tracing::warn!(%error, "cannot commit the pending changes; retrying");
-        } else {
-            tracing::debug!(%error, "changes not flushed yet");
-        }
+        tracing::debug!(%error, "changes not flushed yet");
         self.write_behind.set_blocker(is_definite.then(|| Blocker {
             errno: to_errno(error),
             needs_space,

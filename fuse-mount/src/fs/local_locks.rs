@@ -69,6 +69,9 @@ impl MountedFs {
                 if table.ends_write_lock(call) {
                     self.write_back_maps(inode, space, thread).await?;
                     self.flush_completely(inode).await?;
+                    // After a crash, the next holder may be another client. SQLite, for one,
+                    // commits by removing a file under the lock.
+                    self.flush_log().await?;
                 }
                 let held = self.check_locks(inode).await;
                 if held.is_ok() || is_unlock {
@@ -127,6 +130,17 @@ impl MountedFs {
     /// Ends the locks for whose owner and file handle `ends` is true.
     pub(super) async fn end_locks(&self, inode: InodeId, ends: impl Fn(Owner, u64) -> bool) {
         if self.local_locks.has_file(inode) {
+            let ends_write =
+                |it: &LockCall| it.mode == LockMode::Write && ends((it.space, it.owner), it.handle);
+            let any_in = |space| {
+                self.local_locks
+                    .with(inode, space, |it| it.locks.iter().any(ends_write))
+                    == Some(true)
+            };
+            if any_in(LockSpace::Posix) || any_in(LockSpace::Flock) {
+                // As for an unlock. The locks end even if this fails.
+                let _ = self.flush_log().await;
+            }
             // A publication in progress notes its owners before the turn is free.
             let turn = self
                 .locks

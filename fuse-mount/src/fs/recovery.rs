@@ -18,6 +18,7 @@ use crate::coherence::invalidate::Invalidation;
 use crate::config::HELD_CACHE_MAX;
 use crate::errno::{Errno, Outcome};
 use crate::inode::open_list::OpenList;
+use crate::journal::store::Journal;
 
 /// What earlier processes of this mount have left in the kernel.
 #[derive(Debug, Default)]
@@ -71,9 +72,8 @@ fn monotonic_ns() -> u64 {
 }
 
 impl MountedFs {
-    /// Prepares a new file system to continue a mount whose process has died. `has_journal` says
-    /// that its journal was found and replayed.
-    pub(crate) fn recover(&mut self, mut list: OpenList, has_journal: bool) {
+    /// Prepares a new file system to continue a mount whose process has died.
+    pub(crate) fn recover(&mut self, mut list: OpenList, replayed: &[Journal]) {
         // No process allocates a handle per nanosecond, so the clock is ahead of all earlier ones.
         let now_ns = monotonic_ns();
         self.lineage.first_handle = now_ns;
@@ -81,7 +81,8 @@ impl MountedFs {
         self.last_handle.store(now_ns, Ordering::Relaxed);
         self.directories.import(now_ns, Vec::new());
         list.note_crash();
-        if list.flags().has_loss || (list.flags().needs_journal && !has_journal) {
+        let is_missing = |id| replayed.iter().all(|it| it.id() != id);
+        if list.flags().has_loss || list.flags().needed_journal.is_some_and(is_missing) {
             tracing::error!(
                 "changes from before the crash are missing; the next fsync of each directory fails"
             );

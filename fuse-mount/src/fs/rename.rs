@@ -33,6 +33,7 @@ impl MountedFs {
         (new_parent, new_name): (InodeId, &[u8]),
         mode: RenameMode,
     ) -> Outcome<()> {
+        self.store_failed_closes(parent).await?;
         while self.can_change(parent).await? && self.can_change(new_parent).await? {
             self.store_before_rename((parent, name), (new_parent, new_name))
                 .await?;

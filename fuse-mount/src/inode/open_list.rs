@@ -3,7 +3,7 @@
 //! The file consists of 16-byte slots in native byte order. One `pwrite` changes one slot.
 //!
 //! ```text
-//! slot 0:  session: u64         | needs journal << 1 | has loss: u64
+//! slot 0:  session: u64         | needed journal << 1 | has loss: u64
 //! file:    inode: u64, 0 = free | generation << 1 | is open: u64
 //! locker:  LOCKER + handle: u64 | inode << 3 | is inherited << 2 | is visible << 1 | is open: u64
 //! orphan:  ORPHAN + session     | 2
@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU32;
 use std::os::unix::fs::FileExt;
 
 use cairn_protocol::ids::InodeId;
@@ -53,8 +54,8 @@ pub(crate) struct Locker {
 pub(crate) struct CrashFlags {
     /// A loss is unreported. Version 0.3.0 also sets this while it has pending operations.
     pub(crate) has_loss: bool,
-    /// Acknowledged operations are only in the journal.
-    pub(crate) needs_journal: bool,
+    /// The id of the journal, while acknowledged operations are only there.
+    pub(crate) needed_journal: Option<NonZeroU32>,
 }
 
 /// Only the process that serves the mount writes to it.
@@ -87,7 +88,7 @@ impl OpenList {
         let [session, flags] = [0, 1].map(|index| words.get(index).copied().unwrap_or(0));
         let flags = CrashFlags {
             has_loss: flags & 1 != 0,
-            needs_journal: flags & 2 != 0,
+            needed_journal: NonZeroU32::new((flags >> 1) as u32),
         };
         Ok(Self {
             file,
@@ -234,7 +235,8 @@ impl FlagWriter {
             write_word(
                 &self.file,
                 8,
-                u64::from(flags.needs_journal) << 1 | u64::from(flags.has_loss),
+                u64::from(flags.needed_journal.map_or(0, NonZeroU32::get)) << 1
+                    | u64::from(flags.has_loss),
             );
         }
     }

@@ -18,6 +18,8 @@ use prost::encoding::message;
 /// The magic and the version.
 pub(super) const PREAMBLE: &[u8; 8] = b"CAIRNJL\x01";
 const HEADER_BYTES: usize = 8;
+/// A fatal signal interrupts a write only at a multiple of this.
+const PAGE_BYTES: usize = 4096;
 
 /// Whose operations a journal holds.
 #[derive(Clone, PartialEq, Message)]
@@ -29,6 +31,9 @@ pub(crate) struct Owner {
     pub(crate) user: u32,
     #[prost(bytes = "vec", tag = "3")]
     pub(crate) mountpoint: Vec<u8>,
+    /// The kernel's id of the boot in which it was written.
+    #[prost(bytes = "vec", tag = "4")]
+    pub(crate) boot: Vec<u8>,
 }
 
 /// Begins each segment, and follows each commit.
@@ -132,14 +137,20 @@ fn decode(file: &mut Bytes) -> Option<Record> {
     Some(record)
 }
 
-/// Returns the valid prefix of a file, and whether that is all of it.
-fn decode_file(mut file: Bytes) -> (Vec<Record>, bool) {
+/// Returns the valid prefix of a file, and the rest.
+fn decode_file(mut file: Bytes) -> (Vec<Record>, Bytes) {
     if !file.starts_with(PREAMBLE) {
-        return (Vec::new(), file.is_empty());
+        return (Vec::new(), file);
     }
     file.advance(PREAMBLE.len());
     let records = std::iter::from_fn(|| decode(&mut file)).collect();
-    (records, file.is_empty())
+    (records, file)
+}
+
+/// Whether this is the beginning of a record that ends beyond it.
+fn is_partial(rest: &[u8]) -> bool {
+    rest.get(4..HEADER_BYTES)
+        .is_none_or(|mut it| it.get_u32_le() as usize > rest.len() - HEADER_BYTES)
 }
 
 pub(super) fn decode_owner(file: Bytes) -> io::Result<Owner> {
@@ -161,12 +172,15 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Decodes the segments, oldest first.
-    pub(super) fn decode(segments: impl IntoIterator<Item = Bytes>) -> Self {
+    /// Decodes the segments, oldest first. Unless the machine `has_rebooted`, a partial last record
+    /// can be one whose process was killed before it acknowledged the operation.
+    pub(super) fn decode(segments: impl IntoIterator<Item = Bytes>, has_rebooted: bool) -> Self {
         let (mut newest, mut entries, mut ends_cleanly) = (Checkpoint::default(), Vec::new(), true);
         for segment in segments.into_iter().filter(|it| !it.is_empty()) {
-            let records;
-            (records, ends_cleanly) = decode_file(segment);
+            let may_be_interrupted = !has_rebooted && segment.len() % PAGE_BYTES == 0;
+            let (records, rest) = decode_file(segment);
+            ends_cleanly =
+                rest.is_empty() || (may_be_interrupted && !records.is_empty() && is_partial(&rest));
             for record in records {
                 newest = record.checkpoint.unwrap_or(newest);
                 entries.extend(record.entry);

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
+use std::num::NonZeroU32;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_daemon::Clock;
+use cairn_protocol::checksum::crc32c;
 
 use super::format::{self, Backlog, Field, Owner, PREAMBLE};
 
@@ -120,7 +122,8 @@ impl JournalStore {
     }
 
     /// Creates an empty journal, and locks it.
-    pub(crate) fn create_journal(&self, owner: Owner) -> io::Result<Journal> {
+    pub(crate) fn create_journal(&self, mut owner: Owner) -> io::Result<Journal> {
+        owner.boot = boot_id();
         let name = format!("{}-{}", Clock::system().now_ns(), std::process::id());
         DirBuilder::new().mode(0o700).create(self.locate(&name))?;
         let directory = File::open(self.locate(&name))?;
@@ -153,6 +156,11 @@ impl Journal {
     /// Where it is.
     pub fn path(&self) -> PathBuf {
         self.store.show(&self.name)
+    }
+
+    /// Tells it from the other journals of its mount.
+    pub(crate) fn id(&self) -> NonZeroU32 {
+        NonZeroU32::MIN | crc32c(self.name.as_bytes())
     }
 
     /// Where its process served the cluster.
@@ -190,7 +198,10 @@ impl Journal {
             .segments()?
             .into_iter()
             .map(|it| unless_missing(fs::read(it)).map(Into::into));
-        Ok(Backlog::decode(files.collect::<io::Result<Vec<_>>>()?))
+        Ok(Backlog::decode(
+            files.collect::<io::Result<Vec<_>>>()?,
+            self.owner.boot.is_empty() || self.owner.boot != boot_id(),
+        ))
     }
 
     /// Deletes the segments, newest first, so that an interruption leaves no gap.
@@ -203,6 +214,10 @@ impl Journal {
         self.clear()?;
         unless_missing(fs::remove_dir_all(self.store.locate(&self.name)))
     }
+}
+
+fn boot_id() -> Vec<u8> {
+    fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
 fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {

@@ -55,7 +55,7 @@ proptest! {
     fn a_cut_at_any_offset_leaves_the_entries_before_it(contents in vec(vec(any::<u8>(), 0..40), 0..6)) {
         let (file, entries, ends) = segment(contents);
         for offset in 1..=file.len() {
-            let found = Backlog::decode([file[..offset].to_vec().into()]);
+            let found = Backlog::decode([file[..offset].to_vec().into()], false);
             assert_eq!(found.entries, entries[..ends[2..].partition_point(|&it| it <= offset)]);
             assert_eq!(found.is_damaged, !ends.contains(&offset));
         }
@@ -67,7 +67,7 @@ proptest! {
         for bit in 0..8 * file.len() {
             let mut damaged = file.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            let found = Backlog::decode([damaged.into()]);
+            let found = Backlog::decode([damaged.into()], false);
             assert_eq!(found.entries, entries[..ends[2..].partition_point(|&it| it <= bit / 8)]);
             assert!(found.is_damaged && found.stranded.is_empty());
         }
@@ -78,7 +78,7 @@ proptest! {
         for tail in [vec![0; garbage.len()], garbage] {
             let file = Bytes::from([&PREAMBLE[..], &tail].concat());
             assert!(format::decode_owner(file.clone()).is_err());
-            let found = Backlog::decode([file]);
+            let found = Backlog::decode([file], false);
             assert!(found.is_damaged && found.entries.is_empty());
         }
     }
@@ -149,4 +149,16 @@ fn a_recovery_name_fits_and_stays_text() {
     let long = Location::entry(2.into(), "é".repeat(127));
     let name = String::from_utf8(recovery_place(&long, 345).path).unwrap();
     assert_eq!(name, "é".repeat(120) + ".recovered-345");
+}
+
+#[test]
+fn a_write_that_a_kill_interrupted_is_no_damage() {
+    let (file, entries, _) = segment(vec![vec![1; 9], vec![2; 9000]]);
+    for has_rebooted in [false, true] {
+        let found = Backlog::decode([file[..8192].to_vec().into()], has_rebooted);
+        assert_eq!(
+            (&found.entries[..], found.is_damaged),
+            (&entries[..1], has_rebooted)
+        );
+    }
 }

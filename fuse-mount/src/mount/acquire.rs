@@ -22,6 +22,7 @@ use crate::fs::MountedFs;
 use crate::fuse::session::{self, KIND};
 use crate::fuse::{Standby, read_init};
 use crate::inode::open_list::OpenList;
+use crate::journal::store::Journal;
 use crate::link::{Kind, Link, is_socket, store};
 use crate::record::{FORMAT, Hello, Identity};
 use crate::sys;
@@ -130,7 +131,7 @@ impl Peers {
         mut fs: MountedFs,
         connection: &Connection,
         snapshot: Option<Snapshot>,
-        has_journal: bool,
+        replayed: &[Journal],
         runtime: &Handle,
     ) -> anyhow::Result<(Arc<MountedFs>, Standby)> {
         let (channel, waiters) = match snapshot {
@@ -143,10 +144,7 @@ impl Peers {
                 tracing::warn!(
                     "recovering the mount after a crash; files that were open fail with EIO"
                 );
-                fs.recover(
-                    OpenList::read(connection.open_list.try_clone()?)?,
-                    has_journal,
-                );
+                fs.recover(OpenList::read(connection.open_list.try_clone()?)?, replayed);
                 (
                     sys::clone_device(connection.device.as_fd()).context("clone /dev/fuse")?,
                     Vec::new(),

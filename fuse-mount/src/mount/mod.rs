@@ -296,7 +296,7 @@ fn serve(
                 .clone_from(&config.takeover.arguments);
             connection.identity_file = store(&connection.identity)?;
             let (fs, standby) = peers
-                .resume(fs, &connection, snapshot, !replayed.is_empty(), runtime)
+                .resume(fs, &connection, snapshot, &replayed, runtime)
                 .context(context)?;
             (fs, connection, standby)
         }

@@ -134,7 +134,7 @@ impl Request {
             && (expected.position != 0) == entry.is_journaled()
             && merge(last, &entry.step)
         {
-            *expected = entry.expected;
+            expected.position = entry.expected.position;
             return;
         }
         let mut step = entry.step.clone();

@@ -30,7 +30,12 @@ impl State {
         if let Some(flags) = &mut self.errors.flags {
             flags.set(CrashFlags {
                 has_loss: self.errors.failed.contains(&InodeId::ROOT),
-                needs_journal: self.log.journal.as_ref().is_some_and(|it| it.has_pending()),
+                needed_journal: self
+                    .log
+                    .journal
+                    .as_ref()
+                    .filter(|it| it.has_pending())
+                    .map(|it| it.journal().id()),
             });
         }
     }

@@ -294,6 +294,7 @@ impl WriteBehind {
         {
             return LocalCreate::NotLocal;
         }
+        let before = (attributes.mode, attributes.uid, attributes.gid);
         attributes.mode = set.mode.unwrap_or(attributes.mode);
         attributes.uid = set.uid.unwrap_or(attributes.uid);
         attributes.gid = set.gid.unwrap_or(attributes.gid);
@@ -305,7 +306,9 @@ impl WriteBehind {
         }
         attributes.ctime_ns = now;
         let changed = attributes.clone();
-        let receipt = state.push(entry(OperationKind::SetAttributes(set), now), Vec::new());
+        let mut entry = entry(OperationKind::SetAttributes(set), now);
+        (entry.expected.mode, entry.expected.uid, entry.expected.gid) = before;
+        let receipt = state.push(entry, Vec::new());
         state.note_step(InodeId(inode), receipt.seq);
         if let Some(directory) = state.delegated.get_mut(&InodeId(inode)) {
             directory.changes += 1;

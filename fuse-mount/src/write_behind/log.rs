@@ -211,15 +211,16 @@ impl WriteBehind {
         ))
     }
 
-    /// Unlocks the journal. Returns its path if operations wait in it, and deletes it otherwise.
+    /// Returns the journal's path if operations wait in it, and deletes it otherwise.
     pub(crate) fn close_journal(&self) -> Option<PathBuf> {
-        let mut writer = self.lock().log.journal.take()?;
+        let mut state = self.lock();
+        let writer = state.log.journal.as_mut()?;
         if writer.has_pending() {
             return Some(writer.journal().path());
         }
-        writer.end();
         // The next mount deletes what is left.
         let _ = writer.journal().remove();
+        state.log.journal = None;
         None
     }
 

@@ -1,6 +1,7 @@
 //! Completes the journal of a process that has ended. A replay can be interrupted and repeated.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -58,9 +59,14 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
         report.keep_segments(journal).context("keep a copy of it")?;
         mark_incomplete(&mut sender, &mut entries).await;
     }
+    let mut renewal = std::pin::pin!(keep_alive(client, session));
     for mut batch in batches(entries) {
         while !batch.is_empty() {
-            let done = advance(&mut sender, &mut batch, client.patience()).await?;
+            let done = tokio::select! {
+                biased;
+                never = &mut renewal => match never {},
+                done = advance(&mut sender, &mut batch, client.patience()) => done?,
+            };
             failed.extend(
                 done.iter()
                     .filter(|it| it.has_conflict)
@@ -85,6 +91,15 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
         report: has_report.then(|| report.path()),
         failed,
     })
+}
+
+/// Keeps the dead process's locks and delegations from expiring during a long replay.
+async fn keep_alive(client: &FileSystem, session: u64) -> Infallible {
+    loop {
+        // It may have ended already.
+        let _ = client.internal().renew_orphan(session).await;
+        sleep(Duration::from_millis(client.settings().session_ttl_ms / 4)).await;
+    }
 }
 
 fn batches(entries: Vec<Entry>) -> impl Iterator<Item = Vec<PendingOp>> {

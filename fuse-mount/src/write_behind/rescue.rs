@@ -52,13 +52,8 @@ impl Sender {
         refusal: &Error,
     ) -> Result<(), Error> {
         let entry = &operation.entry;
-        let removes = matches!(
-            entry.step.operation.kind,
-            Some(OperationKind::Unlink(_) | OperationKind::Rmdir(_))
-        );
-        let is_harmless = removes && refusal.code() == ErrorCode::NotFound;
         // The report comes first, so that a crash leaves no recovery name without one.
-        if !is_harmless && !std::mem::replace(&mut operation.has_conflict, true) {
+        if !std::mem::replace(&mut operation.has_conflict, true) {
             let cause = match refusal {
                 Error::Refused { failure, .. } => failure.to_string().replace("step 0: ", ""),
                 other => other.to_string(),

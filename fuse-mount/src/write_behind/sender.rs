@@ -3,7 +3,7 @@
 //! An operation in the journal is never dropped silently. The sender retries it, in another session
 //! if necessary, until the cluster either applies it or refuses it for a conflict (`rescue`).
 
-use cairn_client::{Error, FileSystem};
+use cairn_client::{Error, FileSystem, Upload};
 use cairn_protocol::ErrorCode;
 use futures::future::try_join_all;
 
@@ -50,6 +50,16 @@ pub(super) fn is_conflict(error: &Error) -> bool {
     )
 }
 
+/// Has the contents uploaded again if the refusal concerns a chunk.
+fn abandon_sealed(batch: &mut [PendingOp], refusal: &Error) {
+    if matches!(refusal.code(), ErrorCode::Sealed | ErrorCode::StaleEpoch) {
+        batch
+            .iter_mut()
+            .filter_map(|it| it.upload.take())
+            .for_each(Upload::abandon);
+    }
+}
+
 impl Sender {
     pub(crate) fn new(client: &FileSystem, session: u64, report: Option<ConflictReport>) -> Self {
         let mut names = PathNames::default();
@@ -93,17 +103,13 @@ impl Sender {
                 return Err(error);
             }
             self.window = count.div_ceil(2);
-            if matches!(code, ErrorCode::Sealed | ErrorCode::StaleEpoch) {
-                batch
-                    .iter_mut()
-                    .filter_map(|it| it.upload.take())
-                    .for_each(|it| it.abandon());
-            }
+            abandon_sealed(batch, &error);
             match &mut batch[..count] {
                 [only] if !only.entry.is_journaled() => break (1, Err(FlushError::Refused(error))),
                 [_] if !is_conflict(&error) => return Err(error),
                 [only] if self.is_late => {
-                    Box::pin(self.rescue(only, &error)).await?;
+                    let rescued = Box::pin(self.rescue(only, &error)).await;
+                    rescued.inspect_err(|error| abandon_sealed(batch, error))?;
                     break (1, Ok(()));
                 }
                 // The ordinary rules refuse after any change in the directory. The late ones are exact.

@@ -149,7 +149,7 @@ fn apply_operation(
         ));
     };
     let value = match (
-        super::check_reach(txn, &ctx.caller, &command.unproved),
+        super::check_reach(txn, &ctx.caller, &journal::unproved(txn, command)?),
         kind,
     ) {
         (Ok(()), _) => ops::apply(txn, kind, command.placement.as_ref(), ctx)?,

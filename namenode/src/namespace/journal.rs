@@ -3,10 +3,14 @@
 //! A session records the position of its last applied step, and that record outlives the session.
 //! Any session of the same owner can therefore send the journal again, and no step applies twice.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
 use cairn_protocol::ids::{InodeId, SessionId};
+use cairn_protocol::inode_handle::NamesInodes;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::journal::{JournalBatch, JournalStep};
-use cairn_protocol::messages::operation::OperationKind;
+use cairn_protocol::messages::operation::{OperationKind, SetAttributes};
 use cairn_protocol::{ErrorCode, level};
 
 use super::command::ClientCommand;
@@ -52,6 +56,46 @@ pub(super) fn keep_ended(
     store::ended_session::prune(txn, now_ms.saturating_sub(KEPT_MS), PRUNED_MAX)
 }
 
+fn find_session(txn: &Txn, id: SessionId) -> Result<Option<SessionRecord>, StoreError> {
+    match store::session::get(txn, id)?.filter(|it| !it.ended) {
+        None => store::ended_session::get(txn, id),
+        live => Ok(live),
+    }
+}
+
+/// The inodes without a handle that the caller must be able to reach. Those of steps that were
+/// applied before may have no path any more, and need none.
+pub(super) fn unproved<'c>(
+    txn: &Txn,
+    command: &'c ClientCommand,
+) -> Result<Cow<'c, [u64]>, StoreError> {
+    let journal = of(txn, command).filter(|_| !command.unproved.is_empty());
+    let (Some(journal), Some(OperationKind::WriteBehind(batch))) =
+        (journal, &command.operation.kind)
+    else {
+        return Ok(Cow::Borrowed(&command.unproved));
+    };
+    let applied =
+        1..=find_session(txn, SessionId(journal.session))?.map_or(0, |it| it.journal_position);
+    let skipped = journal
+        .steps
+        .iter()
+        .take_while(|it| applied.contains(&it.position))
+        .count();
+    let named: BTreeSet<_> = batch
+        .steps
+        .iter()
+        .skip(skipped)
+        .flat_map(|it| it.operation.named_inodes())
+        .collect();
+    Ok(command
+        .unproved
+        .iter()
+        .copied()
+        .filter(|it| named.contains(it))
+        .collect())
+}
+
 /// Returns the session whose journal `sender` replays. Seals its chunks, so that no commit that
 /// the dead process still has in flight can follow the replay.
 pub(super) fn begin_replay(
@@ -59,17 +103,18 @@ pub(super) fn begin_replay(
     ctx: &Context,
     sender: &SessionRecord,
 ) -> Result<SessionRecord, OpError> {
-    let found = match store::session::get(txn, ctx.session)?.filter(|it| !it.ended) {
-        None => store::ended_session::get(txn, ctx.session)?,
-        live => live,
-    };
-    let Some(mut session) = found.filter(|it| it.owner == sender.owner) else {
-        let message = format!(
-            "session {} is another user's, or ended more than 30 days ago",
-            ctx.session
-        );
+    let Some(mut session) = find_session(txn, ctx.session)? else {
+        let message = format!("session {} ended more than 30 days ago", ctx.session);
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     };
+    if session.owner != sender.owner {
+        // Not a conflict: the journal must stay for the right credentials.
+        let message = format!(
+            "session {} was opened by another user, or with another kind of credentials",
+            ctx.session
+        );
+        return Err(OpError::new(ErrorCode::Unauthenticated, message));
+    }
     chunks::seal_all_of(txn, ctx, ctx.session)?;
     if !session.ended && ctx.journal.as_ref().is_some_and(|it| it.retires) {
         delegation::revoke_all(txn, &mut session);
@@ -100,13 +145,29 @@ pub(super) fn check_late(
         OperationKind::SetAttributes(it) => {
             match store::inode::get(txn, InodeId(it.location.inode))? {
                 Some(found) if inode::ctime_ns(&found) > ctx.stamp.at_ns => {
-                    conflict("it has changed since")
+                    check_attributes(it, &found, expected)
                 }
                 _ => Ok(()),
             }
         }
         _ => Ok(()),
     }
+}
+
+/// Checks an inode that has changed since. A new entry or new content must not keep a `chmod` from
+/// protecting the files that follow it.
+fn check_attributes(
+    set: &SetAttributes,
+    found: &InodeRecord,
+    expected: JournalStep,
+) -> Result<(), OpError> {
+    let sets_times = set.mtime_now || set.atime_now || set.mtime_ns.or(set.atime_ns).is_some();
+    if sets_times
+        || (found.mode, found.uid, found.gid) != (expected.mode, expected.uid, expected.gid)
+    {
+        return conflict("it has changed since");
+    }
+    Ok(())
 }
 
 fn check_name(

@@ -46,6 +46,15 @@ pub struct JournalStep {
     /// The removed or replaced file had another name.
     #[prost(bool, tag = "4")]
     pub keeps_link: bool,
+    /// The mode of the inode whose attributes the step sets.
+    #[prost(uint32, tag = "5")]
+    pub mode: u32,
+    /// Its owner.
+    #[prost(uint32, tag = "6")]
+    pub uid: u32,
+    /// Its group.
+    #[prost(uint32, tag = "7")]
+    pub gid: u32,
 }
 
 #[cfg(test)]
@@ -61,6 +70,9 @@ mod tests {
             source: 3,
             target: 4,
             keeps_link: true,
+            mode: 5,
+            uid: 6,
+            gid: 7,
         }];
         let journal = Some(JournalBatch {
             session: 1,
@@ -71,7 +83,8 @@ mod tests {
         assert_eq!(
             MutateRequestExtension { journal }.encode_to_vec(),
             [
-                0x82, 0x19, 16, 8, 1, 18, 8, 8, 2, 16, 3, 24, 4, 32, 1, 24, 1, 32, 1
+                0x82, 0x19, 22, 8, 1, 18, 14, 8, 2, 16, 3, 24, 4, 32, 1, 40, 5, 48, 6, 56, 7, 24,
+                1, 32, 1
             ]
         );
     }

@@ -7,8 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cairn_client::{AttributeChange, FileSystem, WriteOptions};
-use cairn_fuse_mount::{Errno, Journal, JournalStore, NewAttributes, Requester, Thread, replay};
+use cairn_fuse_mount::{
+    Errno, Journal, JournalStore, LockCall, NewAttributes, Requester, Thread, replay,
+};
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::lock::{LockMode, LockSpace};
 use cairn_protocol::messages::operation::RenameMode;
 use cairn_tests::harness::{ClusterOptions, MiniCluster};
 use futures::FutureExt;
@@ -498,4 +501,58 @@ async fn stalled_data_holds_back_later_changes_and_recalls_but_no_read() {
         assert_eq!(other.read_file("/top/part").await.unwrap(), "data");
     });
     flushing(flusher, stalled).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_entry_does_not_undo_a_chmod_and_a_missed_removal_is_reported() {
+    let scene = Scene::new(true).await;
+    let mount = &scene.holder.mount;
+    mount
+        .set_attributes(SUPERUSER, scene.sub, mode(0o700))
+        .await
+        .unwrap();
+    mount.unlink(scene.top, b"a").await.unwrap();
+    let image = scene.crash_image();
+    scene.end_session().await;
+    scene
+        .other
+        .rename("/top/a", "/top/sub/claimed", RenameMode::Replace)
+        .await
+        .unwrap();
+    assert!(
+        image
+            .replay(&scene.other)
+            .await
+            .starts_with(r#"cannot remove "/top/a""#)
+    );
+    assert_eq!(scene.other.stat(scene.sub).await.unwrap().mode, 0o700);
+}
+
+/// As SQLite commits a transaction.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unlock_commits_what_was_done_under_the_lock() {
+    let mut scene = Scene::new(true).await;
+    let mount = scene.holder.mount.clone();
+    let inode = InodeId(mount.lookup(scene.top, b"a").await.unwrap().inode);
+    mount.open(inode).await.unwrap();
+    let lock = |mode| {
+        let call = LockCall {
+            inode,
+            handle: 1,
+            owner: 1,
+            space: LockSpace::Posix,
+            mode,
+            start: 0,
+            end: 9,
+            pid: 0,
+        };
+        Box::pin(mount.set_lock(call, Thread(0), None))
+    };
+    lock(LockMode::Write).await.unwrap();
+    mount.unlink(scene.top, b"b").await.unwrap();
+    flushing(&mut scene.flusher, lock(LockMode::Unlocked))
+        .await
+        .unwrap();
+    scene.end_session().await;
+    scene.expect(&[("a", "old a"), ("sub", "")]).await;
 }

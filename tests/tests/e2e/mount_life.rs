@@ -142,7 +142,7 @@ fn what_cannot_be_stored_is_told_and_stays_mounted() {
     }
     assert!(is_mounted(&folder));
     mounted.kill();
-    unmount().ok();
+    unmount().fails(1, "its last changes wait in");
     assert!(!is_mounted(&folder));
 }
 

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use cairn_client::{FileSystem, counted};
-use cairn_fuse_mount::{Journal, JournalStore, remove_if_unused};
+use cairn_fuse_mount::{Journal, JournalStore, is_mount, remove_if_unused};
 use cairn_protocol::config::path;
 
 use super::disk_cache::{is_in_mount, resolve};
+use super::journal_links;
 use crate::arguments::Global;
 use crate::cluster;
 use crate::output::quoted;
@@ -46,7 +47,7 @@ impl JournalSetting {
         }
     }
 
-    fn or_variable(option: Option<&Self>) -> anyhow::Result<Option<Self>> {
+    pub(super) fn or_variable(option: Option<&Self>) -> anyhow::Result<Option<Self>> {
         let Some(value) = var_os("CAIRN_JOURNAL").filter(|it| option.is_none() && !it.is_empty())
         else {
             return Ok(option.cloned());
@@ -110,9 +111,9 @@ pub(super) fn choose(
     mountpoint: &Path,
     needs_one: bool,
 ) -> anyhow::Result<Option<PathBuf>> {
-    Ok(match JournalSetting::or_variable(option)? {
+    Ok(match option {
         Some(JournalSetting::None) => None,
-        Some(JournalSetting::Directory(it)) => Some(outside_mounts(&it, mountpoint).context("the journal must be on a local disk")?),
+        Some(JournalSetting::Directory(it)) => Some(outside_mounts(it, mountpoint).context("the journal must be on a local disk")?),
         None => lasting_default(mountpoint).inspect_err(|cause| {
             if needs_one {
                 complain(format!(
@@ -127,29 +128,77 @@ fn shown(path: &Path) -> String {
     quoted(path.as_os_str().as_encoded_bytes())
 }
 
+fn absolute(path: &Path) -> io::Result<PathBuf> {
+    Ok(resolve(&std::path::absolute(path)?))
+}
+
+/// Where to look for existing journals.
+fn directory_of(
+    option: Option<&JournalSetting>,
+    mountpoint: Option<&Path>,
+) -> anyhow::Result<PathBuf> {
+    let recorded = mountpoint
+        .filter(|_| option.is_none())
+        .and_then(journal_links::find);
+    match (recorded, JournalSetting::or_variable(option)?) {
+        (Some(it), _) | (None, Some(JournalSetting::Directory(it))) => Ok(it),
+        _ => default_directory(),
+    }
+}
+
+/// Fails if a process that served this mount point has left uncommitted changes.
+pub(crate) fn check_nothing_waits(mountpoint: &Path) -> anyhow::Result<()> {
+    let mountpoint = absolute(mountpoint)?;
+    let Ok(store) =
+        directory_of(None, Some(&mountpoint)).and_then(|it| Ok(JournalStore::open(&it)?))
+    else {
+        return Ok(());
+    };
+    for journal in store
+        .journals()?
+        .iter()
+        .flatten()
+        .filter(|it| it.mountpoint() == mountpoint)
+    {
+        ensure!(
+            journal.pending_count()? == 0,
+            "{0} is unmounted, but its process had died, and its last changes wait in {1}; mount again, or run `dfs mount --replay {0}`",
+            shown(&mountpoint),
+            shown(&journal.path())
+        );
+    }
+    Ok(())
+}
+
 /// Lists the journals with uncommitted changes, and with `global` also replays them.
 pub(super) async fn list_or_replay(
     option: Option<&JournalSetting>,
     mountpoint: Option<&Path>,
     global: Option<&Global>,
 ) -> anyhow::Result<Ending> {
-    let parent = match JournalSetting::or_variable(option)? {
-        Some(JournalSetting::Directory(it)) => {
-            std::fs::canonicalize(&it).with_context(|| shown(&it))?
-        }
-        _ => default_directory()?,
-    };
+    let mountpoint = mountpoint.map(absolute).transpose()?;
+    let parent = directory_of(option, mountpoint.as_deref())?;
     let (journals, reports) = match JournalStore::open(&parent) {
         Ok(store) => (store.journals()?, store.reports()?),
-        Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
+        // A named directory without journals may be mistyped.
+        Err(error)
+            if error.kind() == ErrorKind::NotFound
+                && !matches!(option, Some(JournalSetting::Directory(_))) =>
+        {
+            Default::default()
+        }
         Err(error) => {
             return Err(error).with_context(|| format!("open the journals in {}", shown(&parent)));
         }
     };
-    let mountpoint = mountpoint
-        .map(std::path::absolute)
-        .transpose()?
-        .map(|it| resolve(&it));
+    if let Some(path) = &mountpoint {
+        let is_known = journals.iter().flatten().any(|it| it.mountpoint() == path);
+        ensure!(
+            is_known || is_mount(path) || path.exists(),
+            "{} does not exist, and has no journal",
+            shown(path)
+        );
+    }
     let (mut client, mut ending, mut is_empty) = (None, Ending::Done, true);
     for journal in journals {
         let visited = match journal {
@@ -175,11 +224,17 @@ pub(super) async fn list_or_replay(
         client.close().await?;
     }
     if is_empty {
+        let of = mountpoint
+            .map(|it| format!(" of {}", shown(&it)))
+            .unwrap_or_default();
         writeln!(
             io::stdout(),
-            "no changes wait in this user's journals below {}",
+            "no changes{of} wait in this user's journals below {}",
             shown(&parent)
         )?;
+    }
+    if global.is_some() && !reports.is_empty() {
+        ending = Ending::Failed;
     }
     for report in reports {
         writeln!(

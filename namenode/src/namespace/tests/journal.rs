@@ -1,7 +1,9 @@
 //! Who may replay a session's journal, and for how long. `cluster/mount_journal.rs` tests conflicts.
 
+use cairn_protocol::inode_handle::NamesInodes;
+use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::journal::{JournalBatch, JournalStep};
-use cairn_protocol::messages::operation::{OperationKind, Step, WriteBehind};
+use cairn_protocol::messages::operation::{OperationKind, SetAttributes, Step, WriteBehind};
 use cairn_protocol::{ErrorCode, level};
 
 use super::world::{World, mkdir, user};
@@ -12,15 +14,26 @@ use crate::namespace::invariants::check_all;
 use crate::namespace::journal::KEPT_MS;
 
 fn send(world: &mut World, session: u64, position: u64, path: &str) -> Option<ErrorCode> {
+    send_step(world, session, position, mkdir(path, 0o755))
+}
+
+fn send_step(
+    world: &mut World,
+    session: u64,
+    position: u64,
+    kind: OperationKind,
+) -> Option<ErrorCode> {
+    let unproved = Vec::from_iter(kind.named_inodes());
     let (mut journal, mut step) = (JournalBatch::default(), JournalStep::default());
     step.position = position;
     (journal.session, journal.steps) = (session, vec![step]);
     let steps = vec![Step {
-        operation: mkdir(path, 0o755).into(),
+        operation: kind.into(),
         ..Step::default()
     }];
     let command = CommandKind::Client(ClientCommand {
         journal: Some(journal.into()),
+        unproved,
         ..world.next(&user(0), OperationKind::WriteBehind(WriteBehind { steps }))
     });
     assert_eq!(command.level(), level::V0_4);
@@ -68,6 +81,23 @@ fn another_user_cannot_replay_a_journal() {
     let ended = work_and_end(&mut world, "user 5");
     assert_eq!(
         send(&mut world, ended, 2, "/a"),
-        Some(ErrorCode::InvalidArgument)
+        Some(ErrorCode::Unauthenticated)
+    );
+}
+
+#[test]
+fn an_applied_step_needs_no_path_to_its_inode() {
+    let mut world = World::new();
+    let ended = work_and_end(&mut world, "");
+    let inode = world.create(&user(0), "/gone").unwrap().attributes.inode;
+    world.unlink(&user(0), "/gone").unwrap();
+    let set = OperationKind::SetAttributes(SetAttributes {
+        location: Location::inode(inode.into()),
+        ..SetAttributes::default()
+    });
+    assert_eq!(send_step(&mut world, ended, 1, set.clone()), None);
+    assert_eq!(
+        send_step(&mut world, ended, 2, set),
+        Some(ErrorCode::NotFound)
     );
 }

@@ -70,6 +70,42 @@ class Cases(NetworkRig):
         with self.outage():
             self.shell("! timeout 3 mv file top/plain/ && test -s file")
 
+    def test_the_unmount_of_a_dead_mount_names_its_journal(self):
+        self.up()
+        first = self.mount()
+        del self.env["CAIRN_JOURNAL"]
+        mount = self.mount()
+        self.stop(first)
+        with self.pending_file("job"):
+            stop(mount)
+        unmounted = self.attempt("umount", self.top)
+        self.assertEqual(unmounted.returncode, 1)
+        self.assertIn(str(self.journals), unmounted.stderr)
+        for mistake in (self.work / "tpo", f"-ojournal={self.journals}"):
+            self.assertEqual(self.attempt("mount", "--replay", mistake).returncode, 1)
+        self.dfs("mount", "--replay", self.top)
+        self.assertEqual(self.dfs("cat", "/job/file"), "data\n")
+
+    def test_a_shell_that_ignores_close_gets_no_marker_and_loses_no_append(self):
+        cluster = self.up("--processes")
+        datanodes = "$(cat cluster/pids/datanode-*)"
+        for index, mode in enumerate(MODES):
+            self.mount(mode, "-otimeout=4s")
+            directory = f"top/{index}"
+            prepare = f"mkdir -p {directory}; cd {directory}; echo old | tee log part; sync ."
+            eventually(lambda prepare=prepare: self.shell(prepare, check=False).returncode == 0)
+            self.shell(f"kill -STOP {datanodes}")
+            try:
+                appended = self.shell(f"echo new >>{directory}/log", check=False)
+                marked = self.shell(f"cd {directory}; echo new >part; touch _SUCCESS", check=False)
+                self.attempt("--timeout=6s", "ls", f"/{index}")
+            finally:
+                self.shell(f"kill -CONT {datanodes}")
+            self.assertNotEqual(marked.returncode, 0)
+            eventually(lambda: self.shell("sync top", check=False).returncode == 0)
+            self.assertTrue(appended.returncode or self.dfs("cat", f"/{index}/log") == "old\nnew\n")
+        self.stop(cluster)
+
     def test_a_replay_meets_a_full_quota_and_a_mirror(self):
         self.up()
         self.dfs("admin", "settings", "session_ttl=6s")
