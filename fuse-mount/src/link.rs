@@ -49,7 +49,7 @@ impl Kind {
     pub(crate) const FETCH: Self = Self(8);
     /// Asks a mount for the arguments that its successor inherits.
     pub(crate) const ARGUMENTS: Self = Self(9);
-    /// Tells a mount that the token with this id is about to be revoked. The body of `DONE` is
+    /// Warns a mount that the token with this id is about to be revoked. The body of `DONE` is
     /// empty, or says why the mount cannot flush.
     pub(crate) const FLUSH: Self = Self(10);
 }

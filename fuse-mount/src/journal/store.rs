@@ -158,7 +158,7 @@ impl Journal {
         self.store.show(&self.name)
     }
 
-    /// Tells it from the other journals of its mount.
+    /// Distinguishes it from the other journals of its mount.
     pub(crate) fn id(&self) -> NonZeroU32 {
         NonZeroU32::MIN | crc32c(self.name.as_bytes())
     }
