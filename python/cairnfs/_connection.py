@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from . import _native
 from ._login import StoredLogin
+from ._shutdown import drain_native_threads, refuse_read_ahead
 
 RELOAD_SECONDS = 1
 # After this long a thread connects by itself, so that in an outage the threads' timeouts do not add up.
@@ -59,6 +60,7 @@ os.register_at_fork(before=_native.pause_lookups, after_in_parent=_native.resume
 
 
 def shared_client(options: Options) -> _native.Client:
+    refuse_read_ahead()
     key = (os.getpid(), options)
     if connection := _connections.get(key):
         return connection.client
@@ -86,6 +88,8 @@ def _start_maintenance(connection: Connection) -> None:
 
 @atexit.register
 def _end_sessions() -> None:
+    if _connections:
+        drain_native_threads()
     for key in list(_connections):
         if key[0] == os.getpid():
             _connections.pop(key).client.close()
