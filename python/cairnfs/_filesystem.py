@@ -3,35 +3,39 @@
 import errno
 import os
 import posixpath
+import re
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from glob import has_magic
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
-# fsspec imports this in the first copy, and a child that is forked meanwhile would inherit the import's lock.
-import fsspec.implementations.local  # noqa: F401
 from fsspec import AbstractFileSystem
 from fsspec.callbacks import DEFAULT_CALLBACK, Callback
 from fsspec.compression import compr
 from fsspec.core import get_compression
+from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import stringify_path
 
-from . import _native
+from . import _listing, _native
 from ._connection import Options, shared_client
+from ._listing import MISSING, Info
 from ._mapping import Mapper
-from ._reader import FileReader
-from ._writer import CompressedWriter, FileWriter
+from ._reader import CacheableReader, FileReader
+from ._transaction import Transaction
+from ._wrappers import CompressedWriter, TextWriter
+from ._writer import FileWriter
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
 T = TypeVar("T")
 StrPath = str | os.PathLike[str]
-Info = dict[str, Any]
 Offsets = int | Sequence[int | None] | None
 
-MISSING = (FileNotFoundError, NotADirectoryError)
 TIMEOUT_SECONDS_MAX = 10**8
+# Hugging Face datasets shortens cairn:///a to cairn://a. What ends in a port is meant as a host.
+SHORT_URL = re.compile(r"cairn://(?![^/]*:\d+(/|$))[^/]")
 
 
 class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
@@ -49,6 +53,7 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     protocol = "cairn"
     root_marker = "/"
+    transaction_type = Transaction
 
     def __init__(
         self,
@@ -65,6 +70,7 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
         # Libraries pass these to any file system. A misspelt option must not select another cluster.
         if unknown := options.keys() - {
             "asynchronous",
+            "client_kwargs",
             "use_listings_cache",
             "listings_expiry_time",
             "max_paths",
@@ -102,7 +108,7 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
         text = stringify_path(path)
         if not isinstance(text, str):
             raise TypeError(f"a path must be a string, not {type(text).__name__}")
-        bare = text.removeprefix("cairn://")
+        bare = text.removeprefix("cairn:/" if SHORT_URL.match(text) else "cairn://")
         if not bare.startswith("/"):
             raise ValueError(
                 f"{text!r} is not /PATH or cairn:///PATH; to name a namenode, use the option `cluster`"
@@ -112,18 +118,7 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
     # Queries
 
     def info(self, path: StrPath, **kwargs: Any) -> Info:
-        return self._follow(self._client.stat(self._strip_protocol(path), follow=False))
-
-    def _follow(self, info: Info) -> Info:
-        """Describes a symbolic link by its target. A broken link has the type `other`."""
-        if not info["islink"]:
-            return info
-        try:
-            return self._client.stat(info["name"], follow=True) | {"islink": True}
-        except OSError as error:
-            if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EACCES):
-                return info
-            raise
+        return _listing.follow(self._client, self._client.stat(self._strip_protocol(path), follow=False))
 
     def _type(self, path: StrPath, follow: bool = True) -> str | None:
         try:
@@ -156,7 +151,7 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def ls(self, path: StrPath, detail: bool = False, **kwargs: Any) -> list[Any]:
         top, *below = self._client.walk(self._strip_protocol(path), 1)
         entries = below if top["type"] == "directory" else [top]
-        return [self._follow(entry) if detail else entry["name"] for entry in entries]
+        return [_listing.follow(self._client, it) if detail else _listing.listed_path(it) for it in entries]
 
     def walk(
         self,
@@ -190,13 +185,23 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
     ) -> Any:
         """The sorted paths at and below `path`; with `detail`, a dictionary with the `info` of each."""
         _check_depth(maxdepth)
-        try:
-            entries = self._client.walk(self._strip_protocol(path), maxdepth)
-        except MISSING:
-            entries = []
-        entries.sort(key=lambda entry: entry["name"])
-        found = {it["name"]: it for it in map(self._follow, entries) if withdirs or it["type"] != "directory"}
-        return found if detail else list(found)
+        top = self._strip_protocol(path)
+        entries: Iterable[Info]
+        if pattern := kwargs.get("_pattern"):
+            parts = pattern.removeprefix(top).lstrip("/").split("/")
+            entries = _listing.candidates(self._client, top, maxdepth, parts, kwargs.get("_links", True))
+        # PyArrow follows links on a local disk. Its adapter, which pandas uses, passes no option for that.
+        elif maxdepth is None and sys._getframe(1).f_globals.get("__name__") == "pyarrow.fs":
+            entries = _listing.tree_through_links(self._client, top)
+        else:
+            entries = _listing.tree(self._client, top, maxdepth)
+        found = {it["name"]: it for it in entries if withdirs or it["type"] != "directory"}
+        return dict(sorted(found.items())) if detail else sorted(found)
+
+    def glob(self, path: StrPath, maxdepth: int | None = None, **kwargs: Any) -> Any:
+        """As in a shell, a pattern leads through linked directories, but `**` does not."""
+        # fsspec passes the options on to `find`, and matches its results.
+        return super().glob(os.fspath(path), maxdepth, _pattern=self._strip_protocol(path), **kwargs)
 
     def du(
         self,
@@ -241,13 +246,15 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def rm_file(self, path: StrPath) -> None:
         self._client.unlink(self._strip_protocol(path))
 
-    def _matches(self, paths: StrPath | Iterable[StrPath], maxdepth: int | None = None) -> list[str]:
+    def _matches(
+        self, paths: StrPath | Iterable[StrPath], maxdepth: int | None = None, links: bool = False
+    ) -> list[str]:
         """Expands patterns, in the given order. A path that exists is never taken for a pattern."""
         found: list[str] = []
         for path in [paths] if isinstance(paths, str | os.PathLike) else paths:
             name = self._strip_protocol(path)
             is_pattern = has_magic(name) and not self.lexists(name)
-            found += (is_pattern and self.glob(os.fspath(path), maxdepth)) or [name]
+            found += (is_pattern and self.glob(path, maxdepth, _links=links)) or [name]
         return list(dict.fromkeys(found))
 
     def rm(
@@ -293,22 +300,17 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
             self._transfer(self._client.rename, source, target)
 
     def copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
-        self._refuse_ambiguous(path1, path2)
+        _refuse_ambiguous(self, path1, path2)
         super().copy(path1, path2, recursive, *args, **kwargs)
 
     def get(self, rpath: Any, lpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
-        self._refuse_ambiguous(rpath, lpath)
+        _refuse_ambiguous(self, rpath, lpath)
         super().get(rpath, lpath, recursive, *args, **kwargs)
 
-    def _refuse_ambiguous(self, sources: Any, targets: Any) -> None:
-        """fsspec would expand a name that exists, and copy other files in its place."""
-        if isinstance(sources, list) and isinstance(targets, list):
-            return
-        for source in [sources] if isinstance(sources, str | os.PathLike) else sources:
-            if has_magic(os.fspath(source)) and self.lexists(source):
-                raise ValueError(
-                    f"{source} is both a name and a pattern: pass two lists of files, or use glob.escape"
-                )
+    def put(self, lpath: Any, rpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
+        lpath = list(lpath) if isinstance(lpath, Iterator) else lpath
+        _refuse_ambiguous(LocalFileSystem(), lpath, rpath)
+        super().put(lpath, rpath, recursive, *args, **kwargs)
 
     def get_mapper(self, root: str = "", *args: Any, **kwargs: Any) -> Mapper:
         return Mapper(root, self, *args, **kwargs)
@@ -344,17 +346,29 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
         **kwargs: Any,
     ) -> Any:
         """A `FileReader` or a `FileWriter`, inside a wrapper for text or compression."""
-        if mode in ("wb", "xb", "ab") and (codec := get_compression(os.fspath(path), compression)):
-            file = super().open(path, mode, **kwargs)
-            return CompressedWriter(compr[codec](file, mode="w"), file)
-        return super().open(path, mode, compression=compression, **kwargs)
+        kwargs.pop("cache_type", None)
+        # As with the built-in `open`, the letters may come in any order.
+        mode = "".join(sorted(mode, key=lambda letter: letter in "bt"))
+        if mode[:1] not in ("w", "x", "a") or mode[1:] not in ("", "t", "b"):
+            return super().open(path, mode, compression=compression, **kwargs)
+        codec = get_compression(os.fspath(path), compression)
+        text = {name: kwargs.pop(name, None) for name in ("encoding", "errors", "newline")}
+        file = super().open(path, mode[0] + "b", **kwargs)
+        try:
+            binary = CompressedWriter(compr[codec](file, mode="w"), file) if codec else file
+            return binary if "b" in mode else TextWriter(binary, file, **text)
+        except BaseException:
+            file._abandon()
+            raise
 
     def _open(
         self, path: str, mode: str = "rb", autocommit: bool = True, **kwargs: Any
-    ) -> FileReader | FileWriter:
+    ) -> FileReader | CacheableReader | FileWriter:
         path = self._strip_protocol(path)
         if mode == "rb":
-            return FileReader(self, path)
+            file = FileReader(self, path)
+            # `blockcache::` bypasses `open`, and passes this option.
+            return CacheableReader(file, kwargs.get("block_size")) if "cache_type" in kwargs else file
         if mode == "ab":
             if not autocommit:
                 raise ValueError("a transaction cannot append, because it could not undo that")
@@ -409,8 +423,10 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
         """The bytes of one file, or a dictionary by path for a list or a pattern, read as one batch."""
         _check_choice("on_error", on_error, ("raise", "return", "omit"))
         if kwargs.get("compression"):
+            path = path if isinstance(path, str | os.PathLike) else list(path)
+            _refuse_ambiguous(self, path, None)
             return super().cat(path, recursive, on_error, **kwargs)
-        names = self._matches(path)
+        names = self._matches(path, links=True)
         if recursive:
             depth = kwargs.get("maxdepth")
             names = [it for name in names for it in (self.find(name, depth) if self.isdir(name) else [name])]
@@ -452,6 +468,19 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def read_files(self, paths: Sequence[StrPath]) -> list[bytes]:
         """Reads whole files as one batch, in the given order. Paths may repeat, and are not patterns."""
         return self.cat_ranges(paths, None, None, on_error="raise")
+
+
+def _refuse_ambiguous(fs: AbstractFileSystem, sources: Any, targets: Any) -> None:
+    """fsspec would expand a name that exists in `fs`, and read other files in its place."""
+    if isinstance(sources, list) and isinstance(targets, list):
+        return
+    for source in [sources] if isinstance(sources, str | os.PathLike) else sources:
+        # This adds the working directory to a local path, and that may look like a pattern too.
+        name = fs._strip_protocol(source)
+        if has_magic(name) and fs.lexists(name):
+            raise ValueError(
+                f"{name} is both a name and a pattern: pass two lists of files, or use glob.escape"
+            )
 
 
 def _local(path: StrPath | None) -> str | None:

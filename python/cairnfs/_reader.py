@@ -6,6 +6,8 @@ import operator
 import os
 from typing import TYPE_CHECKING, Any
 
+from fsspec.spec import AbstractBufferedFile
+
 from . import _native
 
 if TYPE_CHECKING:
@@ -96,3 +98,15 @@ class FileReader(io.RawIOBase):
         if (client := self.fs._client) is not self._client:
             self._native, self._client = client.open(self.path, self._inode), client
         return self._native
+
+
+class CacheableReader(AbstractBufferedFile):  # type: ignore[misc]
+    """The kind of file into which `blockcache::` puts its cache."""
+
+    def __init__(self, file: FileReader, block_size: int | None) -> None:
+        self._file = file
+        super().__init__(file.fs, file.path, block_size=block_size, cache_type="none", size=file.size)
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        self._file.seek(start)
+        return self._file.read(end - start)

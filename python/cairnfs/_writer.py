@@ -1,15 +1,17 @@
-"""Files that are open for writing, and the decision to publish or discard them."""
+"""A file that is open for writing, and the decision to publish or discard it (ADR 43)."""
 
-import dis
-import errno
-import inspect
+import atexit
 import io
 import os
+import posixpath
 import sys
-import warnings
-from typing import IO, TYPE_CHECKING, NoReturn
+import threading
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NoReturn
 
 from . import _native
+from ._ending import Ending, ending_of_block, ending_of_caller
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
@@ -18,7 +20,7 @@ if TYPE_CHECKING:
 class FileWriter(io.RawIOBase):
     """Writes a new file, which `close` publishes in one step, or appends to a file.
 
-    An exception that leaves a `with` block discards a new file, as does garbage collection.
+    An exception that leaves a `with` block discards a new file. A file that is left open is stored.
     """
 
     def __init__(self, native: _native.Writer, path: str, mode: str, autocommit: bool = True) -> None:
@@ -28,8 +30,17 @@ class FileWriter(io.RawIOBase):
         self._position = native.start
         self._autocommit = autocommit
         self._owner = os.getpid()
+        self._thread = threading.current_thread()
         self._earlier_exception = sys.exception()
-        self._is_abandoned = False
+        self._earlier_crash = _last_crash()
+        # Unless this is empty, the file replaces nothing, and gets the first of these names that is free.
+        self._names: list[str] = []
+        self._has_ended = False
+        self._is_being_wrapped = False
+        self._is_garbage = False
+        if autocommit:
+            _autoclosing[id(self)] = self
+            native.set_autoclose([])
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(f"cannot pickle {self.path}, which is open for writing")
@@ -38,7 +49,16 @@ class FileWriter(io.RawIOBase):
         return f"<cairnfs.FileWriter {self.path!r}>"
 
     def writable(self) -> bool:
+        self._is_being_wrapped = True
         return True
+
+    def seekable(self) -> bool:
+        """The file cannot seek. But `io.TextIOWrapper` places a byte order mark correctly only if it can.
+
+        Its constructor asks right after `writable`, so the answer is yes only then.
+        """
+        answer, self._is_being_wrapped = self._is_being_wrapped, False
+        return answer
 
     def readinto(self, buffer: object, /) -> int:
         raise io.UnsupportedOperation("the file is not open for reading")
@@ -51,28 +71,38 @@ class FileWriter(io.RawIOBase):
 
     def write(self, data: "ReadableBuffer", /) -> int:
         """Writes all of `data`."""
-        if self.closed or self._native is None:
+        if self.closed:
             raise ValueError("I/O operation on closed file")
+        self._is_being_wrapped = False
         view = memoryview(data)
-        if view.nbytes and not self._is_abandoned:
-            self._check_owner()
-            self._native.write(view.cast("B") if view.c_contiguous else memoryview(view.tobytes()))
+        if view.nbytes:
+            flat = view.cast("B") if view.c_contiguous else memoryview(view.tobytes())
+            self._call(lambda native: native.write(flat))
             self._position += view.nbytes
         return view.nbytes
 
     def flush(self) -> None:
         """Makes appended bytes visible. A new file stays invisible."""
         super().flush()
-        if self.mode == "ab" and self._native and not self._is_abandoned:
-            self._check_owner()
-            self._native.flush()
+        if self.mode == "ab":
+            self._call(lambda native: native.flush())
+
+    def _call(self, operation: Callable[[_native.Writer], None]) -> None:
+        """Reports a failure once: by an exception, or for garbage by the native writer."""
+        if native := self._native:
+            try:
+                operation(native)
+            except BaseException:
+                if not self._is_garbage:
+                    native.set_autoclose(None)
+                    _autoclosing.pop(id(self), None)
+                    raise
 
     def close(self) -> None:
         if self.closed:
             return
-        if self._is_abandoned or (self.mode != "ab" and self._is_unwinding()):
-            self.discard()
-        elif self._autocommit:
+        self._end_without_block()
+        if self._autocommit:
             self._publish()
         else:
             super().close()
@@ -88,97 +118,74 @@ class FileWriter(io.RawIOBase):
     def _publish(self) -> None:
         native, self._native = self._native, None
         super().close()
-        if native:
-            self._check_owner()
-            native.close()
+        if native and not (self._is_garbage and self._autocommit):
+            native.close(self._names)
 
     def discard(self) -> None:
         """Closes the file without publishing it. Appended bytes may or may not stay."""
-        self._native = None
+        self._abandon()
         super().close()
 
+    def _abandon(self) -> None:
+        """Drops the content, but stays open for the last bytes of the wrappers."""
+        if self._native:
+            self._native.set_autoclose(None)
+            self._native = None
+
     def __exit__(self, kind: object, exception: BaseException | None, traceback: object) -> None:
-        if self._owner != os.getpid() or (self.mode != "ab" and self._is_failure(exception)):
-            self.discard()
+        self._end_block(exception)
         self.close()
 
-    def __del__(self) -> None:
-        self._dealloc_warn(self)
-        self.close()
+    def _end_block(self, exception: BaseException | None) -> None:
+        if self._owner != os.getpid():
+            self._abandon()
+        self._end(ending_of_block(exception))
 
-    def _dealloc_warn(self, source: object) -> None:
-        """The wrappers of `io` call this when they are garbage, and then `close`."""
-        if self.closed or self._is_abandoned:
+    def _end_without_block(self) -> None:
+        # Late in the shutdown, a module's globals are `None`.
+        if sys and (exception := sys.exception()) is not None and exception is not self._earlier_exception:
+            self._end(ending_of_caller(exception))
+
+    def _end(self, ending: Ending) -> None:
+        if self._has_ended or self.closed or self.mode == "ab":
             return
-        if self._owner != os.getpid():
-            self._is_abandoned = True
-        elif self.mode != "ab":
-            self._is_abandoned = True
-            # Not a ResourceWarning, which is hidden by default.
-            hint = "closing a compressor does not close the file below it"
-            warnings.warn(
-                f"{self.path} was never closed, and is discarded ({hint})", RuntimeWarning, stacklevel=3
-            )
-
-    def _check_owner(self) -> None:
-        if self._owner != os.getpid():
-            raise OSError(
-                errno.EBADF, "opened before a fork: only the parent process can write it", self.path
-            )
-
-    def _is_unwinding(self) -> bool:
-        """Whether the caller is the exit of a `with` block that failed after this file was opened.
-
-        Text wrappers, `fsspec.open`, pandas and PyArrow call a plain `close` there. A current exception
-        is not evidence enough: a `close` in an `except` clause must publish the file.
-        """
-        exception = sys.exception()
-        if exception is None or exception is self._earlier_exception:
-            return False
-        frame = inspect.currentframe()
-        while frame and dis.opname[frame.f_code.co_code[frame.f_lasti]] != "WITH_EXCEPT_START":
-            frame = frame.f_back
-        return frame is not None and self._is_failure(exception)
-
-    def _is_failure(self, exception: BaseException | None) -> bool:
-        """Warns of those exceptions that Python does not report. A signal handler may raise them too."""
-        if isinstance(exception, SystemExit | GeneratorExit) and not self.closed:
-            self._is_abandoned = True
-            cause = f"{type(exception).__name__} left its `with` block"
-            warnings.warn(f"{self.path} is discarded: {cause}", RuntimeWarning, stacklevel=3)
-        return exception is not None
-
-
-class CompressedWriter(io.RawIOBase):
-    """Closes the file after its compressor. Most compressors leave that to garbage collection."""
-
-    def __init__(self, compressor: IO[bytes], file: FileWriter) -> None:
-        self._compressor = compressor
-        self._file = file
-
-    def writable(self) -> bool:
-        return True
-
-    def tell(self) -> int:
-        return self._compressor.tell()
-
-    def write(self, data: "ReadableBuffer", /) -> int:
-        return self._compressor.write(data)
-
-    def flush(self) -> None:
-        if self._file.mode == "ab":
-            self._compressor.flush()
-            self._file.flush()
-
-    def close(self) -> None:
-        if not self.closed:
-            with self._file:
-                super().close()
-                self._compressor.close()
+        self._has_ended = True
+        if ending == "failure":
+            self._abandon()
+        elif ending == "unknown":
+            self._names = [self.path, _partial_path(self.path)]
+            if self._native and self._autocommit:
+                self._native.set_autoclose(self._names)
 
     def __del__(self) -> None:
-        self._dealloc_warn(self)
-        self.close()
+        """Leaves the file open: in a reference cycle, a wrapper's finalizer may run after this one."""
+        self._is_garbage = True
+        self._end_without_block()
 
     def _dealloc_warn(self, source: object) -> None:
-        self._file._dealloc_warn(source)
+        """The wrappers of `io` call this when they are garbage. They then `close`, and ignore errors."""
+        self._is_garbage = True
+
+
+_autoclosing: weakref.WeakValueDictionary[int, FileWriter] = weakref.WeakValueDictionary()
+
+
+def _partial_path(path: str) -> str:
+    """A name beside `path` that table readers skip. It fits in 255 bytes."""
+    directory, name = posixpath.split(path)
+    return posixpath.join(directory, f".{name[:58]}.{os.urandom(6).hex()}.partial")
+
+
+def _last_crash() -> object:
+    return getattr(sys, "last_value", None)
+
+
+@atexit.register
+def _mark_interrupted_files() -> None:
+    """A file that a crash or the end of a daemon thread leaves open must not replace another."""
+    for reference in _autoclosing.valuerefs():
+        if (file := reference()) and file._native and file.mode != "ab":
+            if file._thread.daemon and file._thread.ident in sys._current_frames():
+                file._native.set_autoclose([_partial_path(file.path)])
+            elif _last_crash() is not file._earlier_crash:
+                file._native.set_autoclose([file.path, _partial_path(file.path)])

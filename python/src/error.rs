@@ -22,7 +22,11 @@ pub(crate) fn call<T: Send>(
     path: &OsStr,
     operation: impl Future<Output = Result<T, Error>> + Send,
 ) -> PyResult<T> {
-    wait(py, operation)?.map_err(|error| exception(&error, Some(path)))
+    wait(py, operation)?.map_err(|error| {
+        // Selects the subclass now: pybind11, as in DuckDB, rejects an exception that changes its type.
+        let value = exception(&error, Some(path)).into_value(py);
+        PyErr::from_value(value.into_bound(py).into_any())
+    })
 }
 
 /// `path` is the file name, unless the error has its own. Python selects the subclass by errno.

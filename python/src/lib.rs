@@ -5,6 +5,7 @@
 //! | `client` | a connection, and operations on paths |
 //! | `settings` | finds the cluster, and reloads credentials |
 //! | `reader`, `writer`, `batch` | file contents |
+//! | `unclosed` | stores the files that a program leaves open |
 //! | `runtime` | waits without the GIL, and keeps a forked child off its parent's state |
 //! | `fork` | keeps the locks of libc and of dependencies free at a fork |
 //! | `buffer`, `error`, `info` | conversions to and from Python's types |
@@ -18,6 +19,7 @@ mod info;
 mod reader;
 mod runtime;
 mod settings;
+mod unclosed;
 mod writer;
 
 use pyo3::types::{PyModule, PyModuleMethods};
@@ -36,5 +38,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<client::Client>()?;
     module.add_class::<reader::Reader>()?;
     module.add_class::<writer::Writer>()?;
+    unclosed::register_exit_function()?;
     fork::initialize_statics(module.py())
 }

@@ -97,6 +97,17 @@ pub(crate) fn wait<T: Send>(py: Python<'_>, future: impl Future<Output = T> + Se
     }
 }
 
+/// Blocks without using the interpreter, so no signal handler runs meanwhile.
+pub(crate) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
+    let runtime = runtime()?;
+    let mut future = Box::pin(future);
+    loop {
+        if let Some(output) = poll_briefly(runtime, future.as_mut()) {
+            return Ok(output);
+        }
+    }
+}
+
 /// `Runtime::block_on` would park on a thread-local mutex, which a child inherits.
 fn poll_briefly<F: Future>(runtime: &Runtime, mut future: Pin<&mut F>) -> Option<F::Output> {
     let _context = runtime.enter();

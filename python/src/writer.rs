@@ -1,59 +1,117 @@
 //! Writes a file. After a call that fails or is interrupted, every later call fails, so a file with
-//! missing bytes is never published. Dropping the writer discards a new file.
+//! missing bytes is never published.
 
 use std::ffi::OsString;
 use std::mem;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
-use cairn_client::{Error, ErrorCode, Failure, FileSystem, Result, Subject};
+use cairn_client::protocol::checksum::Crc32c;
+use cairn_client::{Error, ErrorCode, Failure, FileChecksum, FileSystem, InodeId, Result, Subject};
 use pyo3::buffer::PyBuffer;
 use pyo3::{PyResult, Python, pyclass, pymethods};
 use tokio::sync::Mutex;
 
-use crate::buffer;
 use crate::error::call;
 use crate::runtime::ProcessBound;
+use crate::{buffer, unclosed};
 
 #[pyclass(frozen, module = "cairnfs._native")]
 pub(crate) struct Writer {
-    path: OsString,
     /// The size of the file when it was opened.
     #[pyo3(get)]
     start: u64,
-    /// A call takes the file out, and puts it back only if it succeeds.
-    file: ProcessBound<Mutex<Result<cairn_client::Writer>>>,
+    file: ProcessBound<Arc<OpenFile>>,
+}
+
+/// The part of a writer that can outlive the interpreter.
+pub(crate) struct OpenFile {
+    pub(crate) path: OsString,
+    /// Set if `unclosed` must close the file. The lock is never held across a wait.
+    autoclose: std::sync::Mutex<Option<Names>>,
+    /// A call takes the stream out, and puts it back only if it succeeds.
+    pub(crate) stream: Mutex<Result<Stream>>,
     /// Keeps the session open.
-    _fs: ProcessBound<Arc<FileSystem>>,
+    fs: Arc<FileSystem>,
+}
+
+/// The client closes a file without a name only against a checksum.
+type Stream = (cairn_client::Writer, Crc32c);
+
+/// Unless this is empty, a new file replaces nothing, and gets the first of these names that is free.
+type Names = Vec<OsString>;
+
+impl OpenFile {
+    pub(crate) fn replace_autoclose(&self, names: Option<Names>) -> Option<Names> {
+        let autoclose = self.autoclose.lock();
+        mem::replace(
+            &mut autoclose.unwrap_or_else(PoisonError::into_inner),
+            names,
+        )
+    }
+
+    pub(crate) async fn close(&self, names: &[OsString]) -> Result<()> {
+        let (writer, checksum) = take(&mut *self.stream.lock().await)?;
+        if names.is_empty() {
+            return writer.close().await.map(drop);
+        }
+        let expected = FileChecksum {
+            crc32c: checksum.value(),
+            length: writer.written(),
+        };
+        let unnamed = writer.close_unnamed(expected).await?;
+        let linked = self.link(InodeId(unnamed.inode), names).await;
+        // If this fails, the end of the session releases the inode.
+        let _ = self.fs.release(InodeId(unnamed.inode)).await;
+        linked
+    }
+
+    async fn link(&self, inode: InodeId, names: &[OsString]) -> Result<()> {
+        for name in names {
+            match self.fs.link(inode, &**name).await {
+                Err(error)
+                    if error.code() == ErrorCode::AlreadyExists && Some(name) != names.last() =>
+                {
+                    continue;
+                }
+                linked => linked?,
+            };
+            if *name != self.path {
+                let fate = format!("may be incomplete, and is stored as {}", name.display());
+                unclosed::report(&self.path, &fate);
+            }
+            break;
+        }
+        Ok(())
+    }
 }
 
 impl Writer {
     pub(crate) fn new(
         path: OsString,
-        file: cairn_client::Writer,
+        writer: cairn_client::Writer,
         fs: Arc<FileSystem>,
         start: u64,
     ) -> Self {
-        Self {
+        let file = Arc::new(OpenFile {
             path,
-            start,
-            file: ProcessBound::new(Mutex::new(Ok(file))),
-            _fs: ProcessBound::new(fs),
-        }
+            autoclose: None.into(),
+            stream: Mutex::new(Ok((writer, Crc32c::new()))),
+            fs,
+        });
+        unclosed::track(&file);
+        let file = ProcessBound::new(file);
+        Self { start, file }
     }
 
-    fn step<F>(
-        &self,
-        py: Python<'_>,
-        step: impl FnOnce(cairn_client::Writer) -> F + Send,
-    ) -> PyResult<()>
+    fn step<F>(&self, py: Python<'_>, step: impl FnOnce(Stream) -> F + Send) -> PyResult<()>
     where
-        F: Future<Output = Result<cairn_client::Writer>> + Send,
+        F: Future<Output = Result<Stream>> + Send,
     {
-        let slot = self.file.get()?;
-        call(py, &self.path, async {
-            let mut slot = slot.lock().await;
+        let file = self.file.get()?;
+        call(py, &file.path, async {
+            let mut slot = file.stream.lock().await;
             *slot = match take(&mut slot) {
-                Ok(file) => step(file).await,
+                Ok(stream) => step(stream).await,
                 failed => failed,
             };
             slot.as_ref().map(drop).map_err(Error::clone)
@@ -65,27 +123,45 @@ impl Writer {
 impl Writer {
     fn write(&self, py: Python<'_>, source: PyBuffer<u8>) -> PyResult<()> {
         let bytes = buffer::readable(&source)?;
-        self.step(py, |mut file| async move {
-            file.write(bytes).await.map(|()| file)
+        self.step(py, |(mut writer, mut checksum)| async move {
+            checksum.update(bytes);
+            writer.write(bytes).await.map(|()| (writer, checksum))
         })
     }
 
     fn flush(&self, py: Python<'_>) -> PyResult<()> {
-        self.step(
-            py,
-            |mut file| async move { file.flush().await.map(|()| file) },
-        )
+        self.step(py, |(mut writer, checksum)| async move {
+            writer.flush().await.map(|()| (writer, checksum))
+        })
     }
 
-    fn close(&self, py: Python<'_>) -> PyResult<()> {
-        let slot = self.file.get()?;
-        call(py, &self.path, async {
-            take(&mut *slot.lock().await)?.close().await.map(drop)
-        })
+    fn close(&self, py: Python<'_>, names: Names) -> PyResult<()> {
+        self.set_autoclose(None);
+        let file = self.file.get()?;
+        call(py, &file.path, file.close(&names))
+    }
+
+    /// Sets the argument with which a file that is left open is closed. `None` discards a new file.
+    fn set_autoclose(&self, names: Option<Names>) {
+        if let Ok(file) = self.file.get() {
+            file.replace_autoclose(names);
+        }
     }
 }
 
-fn take(slot: &mut Result<cairn_client::Writer>) -> Result<cairn_client::Writer> {
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if let Ok(file) = self.file.get()
+            && let Some(names) = file.replace_autoclose(None)
+        {
+            let close = || unclosed::close(file, &names);
+            // Attaching fails only in the shutdown, when no other thread needs the GIL.
+            Python::try_attach(|py| py.detach(close)).unwrap_or_else(close);
+        }
+    }
+}
+
+fn take(slot: &mut Result<Stream>) -> Result<Stream> {
     let failure = Failure::new(
         ErrorCode::ConnectionLost,
         "an earlier write was interrupted",

@@ -50,12 +50,14 @@ def test_a_bad_option_is_named(options, cause):
 
 
 def test_only_absolute_paths_and_urls_without_a_host_are_accepted(fs):
+    for url in "cairn://host:9000/a", "cairn://[::1]:9000":
+        pytest.raises(ValueError, fs._strip_protocol, url)
     rng = random.Random(4)
     for _ in range(3000):
         text = "".join(
             rng.choices(["cairn://", "cairn:", "/", "a", "é", "%20", "?", " "], k=rng.randrange(5))
         )
-        if text.startswith(("/", "cairn:///")):
+        if text.startswith(("/", "cairn://")) and text != "cairn://":
             path = fs._strip_protocol(text)
             assert path in text and fs._strip_protocol(fs.unstrip_protocol(path)) == path
         else:

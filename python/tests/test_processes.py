@@ -238,11 +238,5 @@ def test_64_threads_share_one_session(top, cluster):
         run(writing_threads, top)
 
 
-def test_a_file_that_is_open_at_exit_is_discarded(fs, path):
-    script = f"import cairnfs; file = cairnfs.CairnFileSystem().open({path!r}, 'w'); file.write('new')"
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
-    assert "never closed" in done.stderr and fs.cat(path) == DATA
-
-
 if __name__ == "__main__":
     globals()[sys.argv[1]](*sys.argv[2:])

@@ -1,10 +1,12 @@
 """A new file appears whole or not at all."""
 
 import errno
+import gc
 import gzip
 import io
 import os
 import pickle
+import zipfile
 from contextlib import ExitStack
 
 import cairnfs
@@ -51,12 +53,16 @@ def test_an_exception_leaves_the_old_file(fs, top, path, kind):
 
 
 @pytest.mark.parametrize("kind", OPENERS)
-def test_garbage_collection_discards_with_a_warning(fs, path, kind):
+def test_garbage_collection_stores_a_file_in_a_cycle(fs, top, path, cluster, kind):
     opened, data = OPENERS[kind](fs, path)
     opened.__enter__().write(data)
-    with pytest.warns(RuntimeWarning, match="never closed"):
-        del opened
-    assert fs.cat(path) == b"old"
+    cycle = [opened]
+    cycle.append(cycle)
+    del opened, cycle
+    gc.collect()
+    content = gzip.decompress(fs.cat(path)) if "gzip" in kind else fs.cat(path)
+    assert content == (LARGE if kind == "large" else b"new")
+    assert path in cluster.dfs("trash", "ls", top)
 
 
 def test_code_that_handles_an_exception_can_publish(fs, path):
@@ -116,11 +122,13 @@ def test_a_transaction_refuses_a_file_that_is_still_open(fs, path):
     assert fs.cat(path) == b"old"
 
 
-@pytest.mark.parametrize("mode", ["w", "wb"])
-def test_an_exit_discards_with_a_warning(fs, path, mode):
-    with pytest.warns(RuntimeWarning, match="SystemExit"), pytest.raises(SystemExit), fs.open(path, mode):
+def test_a_clean_exit_leaves_both_versions_of_a_large_file_with_a_long_name(fs, top):
+    path = f"{top}/{'😀' * 63}"
+    fs.pipe(path, b"old")
+    with pytest.raises(SystemExit), fs.open(path, "wb") as file:
+        file.write(LARGE)
         raise SystemExit(0)
-    assert fs.cat(path) == b"old"
+    assert fs.read_files(fs.find(top)) == [LARGE, b"old"]
 
 
 def test_a_name_with_brackets_never_stands_for_another_file(fs, top, tmp_path):
@@ -131,3 +139,39 @@ def test_a_name_with_brackets_never_stands_for_another_file(fs, top, tmp_path):
         with pytest.raises(ValueError, match="both a name and a pattern"):
             call(f"{top}/a[1]", target)
     assert dict(fs.get_mapper(top)) == {"a1": b"other", "a[1]": b"meant"}
+
+
+def test_put_never_takes_a_local_name_for_a_pattern(fs, top, tmp_path, monkeypatch):
+    for name in "a1", "a[1]":
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "f").write_text(name)
+    monkeypatch.chdir(tmp_path / "a[1]")
+    for source in "f", ["f"], tmp_path / "a[1]", f"file://{tmp_path}/a[1]/f":
+        with pytest.raises(ValueError, match="both a name and a pattern"):
+            fs.put(source, f"{top}/", recursive=True)
+    fs.put(["f"], [f"{top}/f"])
+    assert fs.cat(top, recursive=True) == {f"{top}/f": b"a[1]"}
+
+
+def test_a_failed_transaction_swallows_no_write(fs, top, path):
+    with pytest.raises(NotADirectoryError), fs.transaction:
+        fs.pipe({f"{path}/below": b"1", f"{top}/next": b"2"})
+    with pytest.raises(ValueError, match="nested"), fs.transaction:
+        fs.pipe(f"{top}/outer", b"3")
+        fs.transaction.start()
+    fs.pipe(path, b"later")
+    assert fs.cat(top, recursive=True) == {path: b"later"}
+
+
+@pytest.mark.parametrize("compression", [None, "gzip"])
+def test_a_failed_open_leaves_the_old_file(fs, path, compression):
+    pytest.raises(LookupError, fs.open, path, "w", compression=compression, encoding="unknown")
+    gc.collect()
+    assert fs.cat(path) == b"old"
+
+
+def test_a_zip_archive_is_streamed(fs, path):
+    with fs.open(path, "wb") as file, zipfile.ZipFile(file, "w") as archive:
+        assert not file.seekable()
+        archive.writestr("a", b"new")
+    assert zipfile.ZipFile(fs.open(path)).read("a") == b"new"

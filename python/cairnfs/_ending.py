@@ -1,0 +1,43 @@
+"""Whether the code that wrote a file succeeded, failed, or cannot be known to have done either (ADR 43)."""
+
+import inspect
+import traceback
+from typing import Literal
+
+Ending = Literal["success", "failure", "unknown"]
+
+
+def ending_of_block(exception: BaseException | None) -> Ending:
+    """The ending of a `with` block whose `__exit__` received `exception`."""
+    if exception is None:
+        return "success"
+    # A finished program calls `sys.exit(0)`, but so does a signal handler.
+    is_clean_exit = isinstance(exception, SystemExit) and exception.code in (None, 0)
+    return "unknown" if is_clean_exit or isinstance(exception, GeneratorExit) else "failure"
+
+
+def ending_of_caller(exception: BaseException) -> Ending:
+    """The ending of code that calls a plain `close` while it handles `exception`.
+
+    The wrappers of other libraries do that when their `with` block fails. So does a `finally` clause.
+    """
+    origin = exception.__traceback__
+    if origin is None or not origin.tb_lineno or not origin.tb_frame.f_lineno:
+        return "unknown"
+    # `except` and `finally` lie below the line that raised. A `with` exits on its first line (PEP 626).
+    if origin.tb_frame.f_lineno > origin.tb_lineno:
+        return "success"
+    for frame, _ in traceback.walk_stack(inspect.currentframe()):
+        if frame is origin.tb_frame:
+            # A generator sees its caller's exception even after it has handled it.
+            if frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR):
+                return "unknown"
+            break
+        if frame.f_code.co_name in ("__exit__", "__aexit__"):
+            # An `ExitStack` may have suppressed the exception, and a compiled wrapper has no frame.
+            if frame.f_globals.get("__name__") == "contextlib" and "closing." not in frame.f_code.co_qualname:
+                return "unknown"
+            names, rest, _, values = inspect.getargvalues(frame)
+            arguments = [*map(values.get, names), *values.get(rest or "", ())]
+            return ending_of_block(exception if any(it is exception for it in arguments) else None)
+    return ending_of_block(exception)

@@ -1,0 +1,80 @@
+"""What becomes of open files and running scans when the interpreter ends."""
+
+import gzip
+import subprocess
+import sys
+
+import cairnfs
+import pyarrow
+import pytest
+from pyarrow import parquet
+
+PROLOGUE = """
+import atexit, gzip, io, logging, sys, threading
+late = []
+atexit.register(lambda: [call() for call in late])
+import cairnfs
+fs, path = cairnfs.CairnFileSystem(), sys.argv[1]
+def daemon(work=list):
+    done = threading.Event()
+    threading.Thread(target=lambda: (work(), done.set(), threading.Event().wait()), daemon=True).start()
+    done.wait()
+"""
+LEFT_OPEN = {
+    "dropped": "fs.open(path, 'w').write('new\\n')",
+    "global": "f = fs.open(path, 'w'); print('new', file=f)",
+    "append": "f = fs.open(path, 'a'); print('new', file=f)",
+    "wrapped": "f = io.TextIOWrapper(fs.open(path, 'wb')); print('new', file=f)",
+    "in a module": "sys.f = fs.open(path, 'w'); print('new', file=sys.f)",
+    "gzip": "f = fs.open(path, 'w', compression='gzip'); print('new', file=f)",
+    "gzip.open": "f = gzip.open(fs.open(path, 'wb'), 'wb'); f.write(b'new\\n'); f.flush()",
+    "logging": "logging.basicConfig(stream=fs.open(path, 'w'), format='%(msg)s'); logging.error('new')",
+    "beside a thread": "f = fs.open(path, 'w'); print('new', file=f, flush=True); daemon()",
+    "exit handler": "f = fs.open(path, 'w'); late.append(lambda: print('new', file=f))",
+}
+
+
+def run(program, path):
+    command = [sys.executable, "-c", PROLOGUE + program, path]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("kind", LEFT_OPEN)
+def test_a_file_that_is_left_open_is_stored(fs, top, kind):
+    fs.touch(f"{top}/f")
+    done = run(LEFT_OPEN[kind], f"{top}/f")
+    assert (done.returncode, done.stderr) == (0, "")
+    [content] = fs.read_files(fs.ls(top))
+    assert (gzip.decompress(content) if "gzip" in kind else content) == b"new\n"
+
+
+@pytest.mark.parametrize("kind", LEFT_OPEN)
+def test_a_file_that_cannot_be_stored_fails_the_program(top, kind):
+    done = run(LEFT_OPEN[kind], top)
+    assert done.returncode == 1 and top in done.stderr
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "f = fs.open(path, 'w'); f.write('new'); raise KeyError",
+        "daemon(lambda: (f := fs.open(path, 'wb'), f.write(b'new')))",
+    ],
+)
+def test_an_interrupted_writer_leaves_both_versions(fs, top, program):
+    fs.pipe(f"{top}/f", b"old")
+    done = run(program, f"{top}/f")
+    partial, old = fs.find(top)
+    assert fs.read_files([partial, old]) == [b"new", b"old"] and partial in done.stderr
+
+
+@pytest.mark.parametrize(
+    "scan", ["filesystem=cairnfs.arrow()).head(3)", "filesystem=fs).to_batches().__next__()"]
+)
+def test_a_program_exits_during_a_scan(top, scan):
+    table = pyarrow.table({"a": range(100_000)})
+    for index in range(8):
+        parquet.write_table(table, f"{top}/{index}", filesystem=cairnfs.arrow(), row_group_size=5000)
+    for _ in range(2):
+        done = run(f"from pyarrow.dataset import dataset; dataset(path, {scan}", top)
+        assert (done.returncode, done.stderr) == (0, "")
