@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use cairn_accounts::Accounts;
 use cairn_client::discovery::{Cluster, DEFAULT_PORT, Source, host_name, local_namenode};
 use cairn_client::{ClusterConfig, Error, FileSystem, Timeouts, belong_to_no_cluster};
-use cairn_gateway::Accounts;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::arguments::Global;
+use crate::global::Global;
 use crate::session::{Session, complain, without_number};
 use crate::{users, waiting};
 

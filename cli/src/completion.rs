@@ -17,11 +17,9 @@ use tokio::time::timeout;
 
 use crate::arguments::{Arguments, grammar};
 use crate::cluster;
+use crate::commands::completions::VARIABLE;
 use crate::habits::is_command;
 use crate::output::is_one_word;
-
-/// Set by the script of `dfs completions`, which runs this program for each word.
-pub(crate) const VARIABLE: &str = "CAIRN_COMPLETE";
 
 /// Somebody waits at a prompt.
 const PATIENCE: Duration = Duration::from_secs(1);

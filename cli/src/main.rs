@@ -1,12 +1,12 @@
 //! `dfs`, the one binary: every role of a cluster, and the commands of its users and operators.
 //!
 //! ```text
-//! arguments   what can be typed; habits, hadoop, overview commands/   one file per command
-//! cluster waiting  where the cluster is, connecting, and saying what is waited for   roles/      namenode, datanode, `dfs up`
-//! session     what the file commands share           transfer/   engines of put and get
-//! paths uri completion   names in the cluster        crew        many operations at once
-//! mode users quantity instant output progress        what people read and type
-//! sync/       makes one tree equal to another        mirror/     repeats that between snapshots
+//! dispatch identity    run what was typed        completion habits hadoop overview   other ways to type it
+//! arguments            the grammar               commands/   one file per command
+//! roles/               namenode, datanode, `dfs up`          hdfs/   HDFS as a source of `dfs sync`
+//! cluster credentials waiting   connecting       operands    sources and targets    global   common options
+//! session progress     what file commands share  crew        many operations at once
+//! paths uri mode users quantity instant output   what people read and type
 //! ```
 //!
 //! Exit status: 0 all done, 1 something failed and was named on standard error, 2 the command line makes no sense,
@@ -19,11 +19,16 @@ mod commands;
 mod completion;
 mod credentials;
 mod crew;
+mod dispatch;
+mod global;
 mod habits;
 mod hadoop;
+mod hdfs;
+mod identity;
 mod instant;
-mod mirror;
+mod local_file;
 mod mode;
+mod operands;
 mod output;
 mod overview;
 mod paths;
@@ -33,8 +38,6 @@ mod quantity;
 mod reference;
 mod roles;
 mod session;
-mod sync;
-mod transfer;
 mod uri;
 mod users;
 mod waiting;
@@ -77,7 +80,7 @@ fn main() -> ExitCode {
             return ending(Err(anyhow::Error::new(error).context("start threads"))).into();
         }
     };
-    let result = runtime.block_on(commands::run(arguments));
+    let result = runtime.block_on(dispatch::run(arguments));
     runtime.shutdown_timeout(LEFT_BEHIND);
     ending(result).into()
 }

@@ -1,35 +1,15 @@
 //! What people read: names with everything unprintable escaped, sizes, times, modes, tables.
 
-use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::space::human_size;
 pub(crate) use cairn_protocol::space::size_with_unit;
+pub(crate) use cairn_transfer::text::{duration_short, escape};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Map, Value, json};
-
-/// A name or path as text: what is not UTF-8, control characters and backslashes are escaped.
-pub(crate) fn escape(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for char in chunk.valid().chars() {
-            // A backslash, too, or a new line could not be told from the two characters that stand for it.
-            if char.is_control() || char == '\\' {
-                text.extend(char.escape_default());
-            } else {
-                text.push(char);
-            }
-        }
-        for byte in chunk.invalid() {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    }
-    text
-}
 
 /// Whether a shell takes it for one word that says what it says.
 pub(crate) fn is_one_word(name: &[u8]) -> bool {
@@ -206,17 +186,6 @@ fn format_time(ns: u64, zone: &TimeZone, format: &str) -> String {
             .to_string(),
         // Beyond the year 9999: the number says it best.
         Err(_) => format!("@{}", ns / 1_000_000_000),
-    }
-}
-
-/// How long something was, in the two largest units.
-pub(crate) fn duration_short(seconds: u64) -> String {
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
-    match () {
-        () if seconds < 60 => format!("{seconds} s"),
-        () if minutes < 60 => format!("{minutes} min {} s", seconds % 60),
-        () if hours < 24 => format!("{hours} h {} min", minutes % 60),
-        () => format!("{days} d {} h", hours % 24),
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 
 pub(crate) use cairn_client::join;
 use cairn_protocol::ErrorCode;
+pub(crate) use cairn_transfer::paths::{base_name, ends_in_dots, is_below, parent, without_links};
 
 use crate::output::escape;
 use crate::uri;
@@ -65,52 +66,6 @@ pub(crate) fn check_local(typed: &OsStr) -> Result<(), NoPath> {
     Err(NoPath(format!(
         "{typed}: a local path is expected here, not a URI; `dfs cp` copies within the cluster"
     )))
-}
-
-/// Whether the last component is `.` or `..`, which mean something that has another name.
-pub(crate) fn ends_in_dots(path: &[u8]) -> bool {
-    let mut components = path.rsplit(|&byte| byte == b'/');
-    let last = components.find(|component| !component.is_empty());
-    matches!(last, Some(b"." | b".."))
-}
-
-/// Whether `path` is `top` or something in it.
-pub(crate) fn is_below(path: &[u8], top: &[u8]) -> bool {
-    let (Ok(path), Ok(top)) = (cairn_client::normalise(path), cairn_client::normalise(top)) else {
-        return false;
-    };
-    top == b"/"
-        || path
-            .strip_prefix(top.as_slice())
-            .is_some_and(|rest| rest.is_empty() || rest[0] == b'/')
-}
-
-/// The last component; empty for the root, and where it is `.` or `..`: a copy of `a/.` is one of what `a` holds.
-pub(crate) fn base_name(path: &[u8]) -> Vec<u8> {
-    if ends_in_dots(path) {
-        return Vec::new();
-    }
-    match cairn_client::normalise(path) {
-        Ok(normal) => normal
-            .rsplit(|&byte| byte == b'/')
-            .next()
-            .unwrap_or_default()
-            .to_vec(),
-        Err(_) => path
-            .rsplit(|&byte| byte == b'/')
-            .next()
-            .unwrap_or_default()
-            .to_vec(),
-    }
-}
-
-/// The directory that a name is in; the root's is the root.
-pub(crate) fn parent(path: &[u8]) -> Vec<u8> {
-    let normal = cairn_client::normalise(path).unwrap_or_else(|_| path.to_vec());
-    match normal.iter().rposition(|&byte| byte == b'/') {
-        None | Some(0) => b"/".to_vec(),
-        Some(slash) => normal[..slash].to_vec(),
-    }
 }
 
 /// A name in the same directory that nobody else picks: for what is renamed when it is complete.

@@ -1,12 +1,16 @@
 //! Progress of transfers: bytes, files, rate and time left on a terminal; nothing in a pipe.
 
-use std::io::{self, IsTerminal};
-use std::sync::Arc;
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use async_trait::async_trait;
+use cairn_transfer::{Change, Observer};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use serde_json::{Map, Value, json};
 
-use crate::session::watched;
+use crate::output::{escape, json_name};
+use crate::session::{ask, complain, watched};
 
 /// A transfer's progress. Cheap to clone; clones are the same bar.
 #[derive(Clone)]
@@ -72,11 +76,6 @@ impl Progress {
         self.show();
     }
 
-    /// Removes the bar for good.
-    pub(crate) fn clear(&self) {
-        self.bar.finish_and_clear();
-    }
-
     /// Runs `print` while the bar is out of the way.
     pub(crate) fn suspend<R>(&self, print: impl FnOnce() -> R) -> R {
         self.bar.suspend(print)
@@ -99,5 +98,98 @@ impl Drop for Progress {
         if Arc::strong_count(&self.counts) == 1 {
             self.bar.finish_and_clear();
         }
+    }
+}
+
+/// How changes are printed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Format {
+    Silent,
+    Text,
+    Json,
+    /// Only their paths.
+    Paths,
+}
+
+/// Prints the events of a transfer.
+pub(crate) struct Console {
+    format: Format,
+    has_bar: bool,
+    /// Exists from a run's first file to its end. Held while a line is printed.
+    bar: Mutex<Option<Progress>>,
+}
+
+impl Console {
+    pub(crate) fn new(is_quiet: bool, format: Format) -> Arc<Self> {
+        Arc::new(Self {
+            format,
+            has_bar: !is_quiet && watched(),
+            bar: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn of_input(is_quiet: bool) -> Arc<Self> {
+        let console = Self::new(is_quiet, Format::Silent);
+        *console.bar() = Some(Progress::of_input(is_quiet));
+        console
+    }
+
+    fn bar(&self) -> MutexGuard<'_, Option<Progress>> {
+        self.bar.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, update: impl FnOnce(&Progress)) {
+        if self.has_bar {
+            update(self.bar().get_or_insert_with(|| Progress::new(false)));
+        }
+    }
+
+    fn print<T>(&self, print: impl FnOnce() -> T) -> T {
+        match &*self.bar() {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+}
+
+#[async_trait]
+impl Observer for Console {
+    fn warn(&self, text: &str) {
+        self.print(|| complain(text));
+    }
+
+    fn changed(&self, change: Change, path: &[u8]) -> bool {
+        let line = match self.format {
+            Format::Silent => return true,
+            Format::Text => format!("{} {}", change.word(), escape(path)),
+            Format::Paths => escape(path),
+            Format::Json => {
+                let mut object = Map::from_iter([("action".to_owned(), json!(change.word()))]);
+                json_name(&mut object, "path", path);
+                Value::Object(object).to_string()
+            }
+        };
+        self.print(|| writeln!(io::stdout(), "{line}")).is_ok()
+    }
+
+    fn expect(&self, bytes: u64) {
+        self.update(|bar| bar.expect(bytes));
+    }
+
+    fn advance(&self, bytes: u64) {
+        self.update(|bar| bar.advance(bytes));
+    }
+
+    fn file_done(&self) {
+        self.update(Progress::file_done);
+    }
+
+    fn finished(&self) {
+        self.bar().take();
+    }
+
+    async fn confirm(&self, question: &str) -> bool {
+        self.finished();
+        ask(question).await.unwrap_or(false)
     }
 }

@@ -4,13 +4,14 @@ use std::cell::Cell;
 use std::ffi::OsStr;
 use std::fmt;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
-use std::path::Path;
 use std::process::ExitCode;
 
+use cairn_accounts::Accounts;
 use cairn_client::{Error, FileSystem};
-use cairn_gateway::Accounts;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::names::UNREGISTERED_ID;
+use cairn_transfer::text::adds_nothing;
+pub(crate) use cairn_transfer::text::{about, local_error, told, without_number};
 
 use crate::output::escape;
 use crate::paths::{self, NoPath};
@@ -249,54 +250,6 @@ pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     })
 }
 
-/// An error and its causes, without those that only say again what stands before them.
-pub(crate) fn told(error: &anyhow::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain() {
-        let cause = without_number(&cause.to_string());
-        if text.is_empty() {
-            text = cause;
-        } else if !text.ends_with(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
-}
-
-/// Without the number that the standard library adds to the kernel's errors.
-pub(crate) fn without_number(text: &str) -> String {
-    let mut text = text.to_owned();
-    while let Some(start) = text.find(" (os error ") {
-        let Some(length) = text[start..].find(')') else {
-            break;
-        };
-        text.replace_range(start..=start + length, "");
-    }
-    text
-}
-
-/// An error about a path that was handled by its inode: names the path.
-pub(crate) fn about(path: &[u8], error: &Error) -> String {
-    match error {
-        Error::Refused { failure, .. } if adds_nothing(path, &failure.message) => {
-            format!("{}: {}", escape(path), failure.code.text())
-        }
-        Error::Refused { failure, .. } => {
-            format!(
-                "{}: {} ({})",
-                escape(path),
-                failure.code.text(),
-                failure.message
-            )
-        }
-        Error::OutcomeUnknown { .. } | Error::Unreachable { .. } | Error::DataLost { .. } => {
-            let text = error.to_string();
-            let rest = text.strip_prefix(&format!("{}: ", error.subject()));
-            format!("{}: {}", escape(path), rest.unwrap_or(&text))
-        }
-    }
-}
-
 /// [`about`] whichever of several paths the cluster names as the one that is to blame; the first if it names none.
 pub(crate) fn about_any(paths: &[&[u8]], error: &Error) -> String {
     let named = paths.iter().find(|path| match error {
@@ -351,35 +304,19 @@ pub(crate) fn about_member(kind: &str, id: u64, error: &Error) -> String {
     }
 }
 
-/// Whether an answer only names the path again, or its inode.
-fn adds_nothing(path: &[u8], message: &str) -> bool {
-    let normal = cairn_client::normalise(path).unwrap_or_default();
-    let number = message.strip_prefix("inode ").unwrap_or(message);
-    number.bytes().all(|byte| byte.is_ascii_digit())
-        || message == escape(path)
-        || message == escape(&normal)
-}
-
-/// A failure of this machine's own files, worded like the cluster's.
-pub(crate) fn local_error(path: &Path, error: &io::Error) -> String {
-    use std::os::unix::ffi::OsStrExt;
-    let text = without_number(&error.to_string());
-    match path.as_os_str().as_bytes() {
-        b"" => format!("'': {text}"),
-        path => format!("{}: {text}", escape(path)),
-    }
-}
-
-/// A directory is to go where something else is.
-pub(crate) fn no_directory(path: &[u8]) -> String {
-    let way_out =
-        "cannot replace a file with a directory: remove it first, or choose another target";
-    format!("{}: Not a directory ({way_out})", escape(path))
-}
-
 /// Whether people watch: progress and colours only then.
 pub(crate) fn watched() -> bool {
     io::stderr().is_terminal()
+}
+
+/// Asks a question on standard error. Any answer but yes is no.
+pub(crate) async fn ask(question: &str) -> io::Result<bool> {
+    let _ = io::stderr().write_all(format!("dfs: {question}? ").as_bytes());
+    let answer = cairn_daemon::blocking(|| {
+        let mut line = String::new();
+        io::stdin().read_line(&mut line).map(|_| line)
+    });
+    Ok(answer.await?.trim_start().starts_with(['y', 'Y']))
 }
 
 #[cfg(test)]

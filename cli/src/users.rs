@@ -1,9 +1,9 @@
 //! Who uses this program, and as whom.
 
 use anyhow::{Context, bail};
+use cairn_accounts::Accounts;
 use cairn_client::FileSystem;
 use cairn_daemon::users::UnknownName;
-use cairn_gateway::Accounts;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::names::UNREGISTERED_ID;
 

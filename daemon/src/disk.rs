@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::{context, raw_os_error};
-pub use mounts::Mount;
+pub use mounts::{CLUSTER_ID_XATTR, Mount, MountEntry, mount_table, resolve_existing};
 pub use real::RealDisk;
 
 /// Alignment of buffers, offsets and lengths that [`Caching::Direct`] asks for.

@@ -25,11 +25,9 @@
 //! | `monitor` | the cluster's status and what is derived from it |
 //! | `request` | authentication, rate limit and audit, for all protocols |
 //! | `connections` | accepts connections, within limits |
-//! | `accounts` | user and group names; the command line uses it too |
 //! | `datanodes`, `reachability` | which datanode carries a transfer |
 //! | `metrics`, `status`, `error` | counters and small shared definitions |
 
-mod accounts;
 mod api;
 mod connections;
 mod datanodes;
@@ -46,7 +44,6 @@ mod server;
 mod status;
 mod webhdfs;
 
-pub use accounts::Accounts;
 pub use error::GatewayError;
 pub use request::hadoop_token::hadoop_credentials;
 pub use request::{GatewayOptions, Leads, Readiness};

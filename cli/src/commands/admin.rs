@@ -12,7 +12,7 @@ use cairn_protocol::level;
 use clap::{Args, Subcommand};
 
 use super::with_session;
-use crate::arguments::Global;
+use crate::global::Global;
 use crate::session::{Ending, Session};
 
 /// Upgrade, configure, pause and recover the cluster, and manage its certificates.

@@ -16,7 +16,7 @@ use cairn_protocol::messages::operation::IfExists;
 use clap::Args;
 use tokio::time::timeout;
 
-use super::{about_new, file_path};
+use crate::operands::{about_new, file_path};
 use crate::progress::Progress;
 use crate::session::{Session, Usage, local_error};
 
@@ -29,7 +29,7 @@ pub(crate) struct Append {
     quiet: bool,
     /// Local files (`-` for standard input), followed by the cluster file to append to.
     #[arg(required = true, value_name = "SOURCE")]
-    pub(super) paths: Vec<OsString>,
+    pub(crate) paths: Vec<OsString>,
 }
 
 /// When a pipe has had nothing for so long, what came before becomes part of the file.

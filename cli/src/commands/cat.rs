@@ -7,7 +7,7 @@ use cairn_daemon::blocking;
 use cairn_protocol::limits::BUFFER_BYTES;
 use clap::Args;
 
-use super::expand;
+use crate::operands::expand;
 use crate::session::Session;
 
 /// Write the contents of files to standard output.

@@ -6,7 +6,7 @@ use std::io::Write;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{JsonArray, escape, json_name};
 use crate::session::Session;
 

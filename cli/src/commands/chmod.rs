@@ -6,8 +6,8 @@ use cairn_client::AttributeChange;
 use cairn_protocol::ids::InodeId;
 use clap::Args;
 
-use super::{expand, for_each};
 use crate::mode::ModeChange;
+use crate::operands::{expand, for_each};
 use crate::output::{is_directory, kind};
 use crate::session::{Session, Usage, about};
 

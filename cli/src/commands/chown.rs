@@ -6,8 +6,8 @@ use cairn_client::AttributeChange;
 use cairn_protocol::ids::InodeId;
 use clap::Args;
 
-use super::for_each;
 use super::new_names::{Names, unknown};
+use crate::operands::for_each;
 use crate::session::{Session, about};
 
 /// Change owner and group.

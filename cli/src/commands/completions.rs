@@ -7,8 +7,10 @@ use clap::Args;
 use clap_complete::Shell;
 use clap_complete::env::Shells;
 
-use crate::completion::VARIABLE;
 use crate::session::Ending;
+
+/// Set by the script of `dfs completions`, which runs this program for each word.
+pub(crate) const VARIABLE: &str = "CAIRN_COMPLETE";
 
 /// Print a shell completion script.
 ///

@@ -6,7 +6,7 @@ use cairn_client::Place;
 use cairn_client::glob;
 use clap::Args;
 
-use super::{expand, file_path};
+use crate::operands::{expand, file_path};
 use crate::session::{Session, about_any};
 
 /// Append the sources to the target file, in order, and then remove the sources. No data is copied.

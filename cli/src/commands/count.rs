@@ -9,7 +9,7 @@ use cairn_client::{Attributes, ContentSummary, InodeKind, Quota};
 use clap::Args;
 use serde_json::Map;
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{JsonArray, escape, is_directory, json_name, size};
 use crate::session::Session;
 

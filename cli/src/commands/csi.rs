@@ -6,7 +6,7 @@ use cairn_csi::{NodeConfig, PluginConfig, start_controller, start_node};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
-use crate::arguments::Global;
+use crate::global::Global;
 use crate::session::Ending;
 use crate::{cluster, roles};
 

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::status::{print_datanodes, print_ssd_datanodes};
 use super::with_session;
-use crate::arguments::Global;
+use crate::global::Global;
 use crate::output::print_json;
 use crate::roles;
 use crate::session::{Ending, Session, about_member, complain};

@@ -7,7 +7,7 @@ use cairn_client::counted;
 use clap::Args;
 use serde_json::json;
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{Align, Table, print_json, size, size_with_unit};
 use crate::session::Session;
 

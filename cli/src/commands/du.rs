@@ -9,7 +9,7 @@ use cairn_client::{ContentSummary, InodeId, InodeKind};
 use clap::Args;
 use serde_json::Map;
 
-use super::{expand, stat_named};
+use crate::operands::{expand, stat_named};
 use crate::output::{JsonArray, escape, is_directory, json_name, size};
 use crate::session::Session;
 

@@ -12,7 +12,7 @@ use cairn_client::{Error, Place};
 use cairn_protocol::ids::InodeId;
 use clap::Args;
 
-use super::{expand, stat_named};
+use crate::operands::{expand, stat_named};
 use crate::output::{escape, is_directory};
 use crate::paths::base_name;
 use crate::session::{Session, Usage, about};

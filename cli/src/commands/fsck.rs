@@ -13,9 +13,9 @@ use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
 use super::status::{losses, stripe_counts};
-use super::without_links;
 use crate::output::{JsonArray, escape, is_directory, json_name, size_with_unit};
 use crate::paths::is_below;
+use crate::paths::without_links;
 use crate::session::{Ending, Session, complain};
 
 /// Check that all stored data is consistent and fully replicated.

@@ -7,15 +7,19 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use cairn_daemon::blocking;
+use cairn_transfer::copy::Route;
+use cairn_transfer::mounted::{Overlap, overlaps};
+use cairn_transfer::policy::{Follow, Overwrite, Policy};
 use clap::Args;
 
-use super::{Names, cat, expand};
+use super::cat;
+use super::copy;
+use super::getmerge::Getmerge;
+use crate::local_file::Target;
+use crate::operands::{Names, expand};
 use crate::output::{escape, is_directory, quoted};
-use crate::paths::{base_name, ends_in_dots, join};
+use crate::paths::{base_name, ends_in_dots, is_below, join, without_links};
 use crate::session::{Session, local_error};
-use crate::transfer::download::{DownloadOptions, download};
-use crate::transfer::local_write::Target;
-use crate::transfer::mounted::{Overlap, is_within, overlap};
 
 /// Copy files and directories from the cluster to the local disk.
 ///
@@ -98,8 +102,10 @@ impl Get {
             if session.check(given).is_none() {
                 continue;
             }
-            if let Some(Overlap::Within(inside)) = overlap(&session.fs, &local).await
-                && is_within(&inside, &source)
+            if let Some(Overlap::Within(inside)) = overlaps(&session.fs, &local).await.first()
+                && without_links(&session.fs, &source)
+                    .await
+                    .is_ok_and(|it| is_below(inside, &it))
             {
                 session.report(format!(
                     "{}: cannot be copied into itself, {}, where this cluster is mounted",
@@ -123,14 +129,33 @@ impl Get {
                 quoted(into.as_os_str().as_bytes())
             ));
         }
-        let options = DownloadOptions {
-            overwrite: self.force,
-            preserve: self.preserve,
-            links: self.recursive,
-            quiet: self.quiet,
+        let mut pairs = Vec::new();
+        for (source, target) in targets {
+            if let Target::Stream(path) = &target
+                && let Ok(found) = session.fs.stat(&source).await
+                && !is_directory(&found)
+            {
+                Getmerge::stream(session, (source, found.size), path.clone(), self.quiet).await?;
+                continue;
+            }
+            let (Target::File(path) | Target::Stream(path)) = target;
+            pairs.push([source, path.as_os_str().as_bytes().to_vec()]);
+        }
+        let policy = Policy {
+            overwrite: if self.force {
+                Overwrite::Always
+            } else {
+                Overwrite::Resume
+            },
+            overwrite_hint: " (get -f replaces it)",
+            follow: if self.recursive {
+                Follow::Never
+            } else {
+                Follow::Named
+            },
+            ..Policy::preserving(self.preserve)
         };
-        download(session, targets, options).await;
-        Ok(())
+        copy(session, Route::Get, &pairs, policy, self.quiet).await
     }
 }
 

@@ -11,7 +11,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
 use clap::Args;
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{escape, is_directory, kind};
 use crate::session::{Session, about};
 

@@ -9,7 +9,7 @@ use cairn_client::walk::{Step, Walk};
 use cairn_protocol::ErrorCode;
 use clap::Args;
 
-use super::{expand, stat_named};
+use crate::operands::{expand, stat_named};
 use crate::output::escape;
 use crate::session::Session;
 

@@ -8,23 +8,23 @@ use bytes::Bytes;
 use cairn_client::walk::searched;
 use cairn_daemon::blocking;
 use cairn_protocol::messages::common::InodeKind;
+use cairn_transfer::pieces::PIECES_BETWEEN;
 use clap::Args;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::expand;
+use crate::local_file::{Target, Unnamed};
+use crate::operands::expand;
 use crate::output::{escape, is_directory, kind};
 use crate::paths::join;
 use crate::progress::Progress;
 use crate::session::{Session, Usage, local_error, of_stdout};
-use crate::transfer::PIECES_BETWEEN;
-use crate::transfer::local_write::{Target, Unnamed};
 
 /// Concatenate cluster files into one local file.
 ///
 /// A directory contributes the files directly inside it, sorted by name. The local file is replaced
 /// only when the new one is complete. If a source cannot be read, the local file is left unchanged.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(override_usage = "dfs getmerge [OPTIONS] SOURCE... TARGET")]
 pub(crate) struct Getmerge {
     /// Add a newline after each file.
@@ -51,7 +51,29 @@ impl Getmerge {
         if session.has_failed() {
             return Ok(());
         }
-        let target = PathBuf::from(target);
+        self.merge(session, files, target.into()).await
+    }
+
+    /// Writes one file to a pipe or a device, for `dfs get`.
+    pub(super) async fn stream(
+        session: &mut Session,
+        file: (Vec<u8>, u64),
+        target: PathBuf,
+        quiet: bool,
+    ) -> anyhow::Result<()> {
+        let plain = Self {
+            quiet,
+            ..Self::default()
+        };
+        plain.merge(session, vec![file], target).await
+    }
+
+    async fn merge(
+        &self,
+        session: &mut Session,
+        files: Vec<(Vec<u8>, u64)>,
+        target: PathBuf,
+    ) -> anyhow::Result<()> {
         // What goes to standard output is on the same terminal, or in a pipe whose reader tells of itself.
         let progress = Progress::new(self.quiet || target == Path::new("-"));
         let (sender, pieces) = mpsc::channel(PIECES_BETWEEN);
@@ -142,11 +164,11 @@ fn write(path: &Path, mut pieces: mpsc::Receiver<Option<Bytes>>) -> io::Result<(
         }
         return out.flush();
     }
-    let mut file = Unnamed::create(&Target::find(path), 0o666)?;
+    let mut file = Unnamed::create(&Target::find(path))?;
     while let Some(piece) = pieces.blocking_recv() {
         match piece {
             Some(piece) => file.write(&piece)?,
-            None => return file.name(true),
+            None => return file.name(),
         }
     }
     Ok(())

@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use cairn_client::{Error, Reader};
 use clap::Args;
 
-use super::expand;
 use super::tail::{copy, end_of_lines, print_name, start_of_lines};
+use crate::operands::expand;
 use crate::quantity::Amount;
 use crate::session::Session;
 

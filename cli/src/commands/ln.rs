@@ -10,7 +10,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{IfExists, RenameMode};
 use clap::Args;
 
-use super::{about_new, file_path, is_tree};
+use crate::operands::{about_new, file_path, is_tree};
 use crate::output::{escape, is_directory};
 use crate::paths::{base_name, join, temporary_beside};
 use crate::session::{Session, about_any};
@@ -30,7 +30,7 @@ pub(crate) struct Ln {
     /// Path that the link refers to.
     target: OsString,
     /// Name of the new link, or a directory to create it in.
-    pub(super) name: OsString,
+    pub(crate) name: OsString,
 }
 
 impl Ln {

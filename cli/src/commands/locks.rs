@@ -6,7 +6,7 @@ use cairn_protocol::messages::lock::{LockHolder, LockMode, LockSpace};
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{Align, JsonArray, Table, escape, json_name};
 use crate::session::Session;
 

@@ -10,10 +10,10 @@ use cairn_identity::prove_login;
 use cairn_protocol::user_token::{UserToken, claimed_id};
 use clap::Args;
 
-use crate::arguments::Global;
 use crate::cluster;
 use crate::credentials::method::{self, LoginMethod};
 use crate::credentials::store::LoginStore;
+use crate::global::Global;
 use crate::session::{Ending, complain};
 
 /// Log in by Kerberos or OpenID Connect, and store the token for later commands.

@@ -10,7 +10,7 @@ use cairn_protocol::messages::common::{Attributes, InodeKind};
 use clap::Args;
 use serde_json::Value;
 
-use super::{expand, stat_named};
+use crate::operands::{expand, stat_named};
 use crate::output::{
     Align, JsonArray, Table, escape, is_directory, json_attributes, kind, mode_string, size,
     time_to_minute,

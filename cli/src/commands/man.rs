@@ -10,7 +10,6 @@ use clap::{Args, Command};
 use clap_mangen::Man as Page;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::arguments::grammar;
 use crate::session::{Ending, Usage, complain, local_error};
 
 /// Show a manual page, or write the pages of all commands to a directory.
@@ -29,8 +28,8 @@ pub(crate) struct Man {
 }
 
 impl Man {
-    pub(crate) fn run(self) -> anyhow::Result<Ending> {
-        let command = built();
+    pub(crate) fn run(self, mut command: Command) -> anyhow::Result<Ending> {
+        command.build();
         match &self.out {
             None => {
                 let (mut page, mut chosen) = (Vec::new(), chosen(command, &self.words)?);
@@ -99,13 +98,6 @@ fn chosen(mut command: Command, words: &[String]) -> anyhow::Result<Command> {
     Ok(titled(command, title))
 }
 
-/// All commands, with what they inherit from those above them.
-fn built() -> Command {
-    let mut command = grammar();
-    command.build();
-    command
-}
-
 /// With the name and the version that stand above and below its page.
 fn titled(command: Command, title: &'static str) -> Command {
     let version = env!("CARGO_PKG_VERSION");
@@ -135,7 +127,13 @@ fn write_pages(command: &Command, name: &str, directory: &Path) -> anyhow::Resul
 
 #[cfg(test)]
 mod tests {
-    use super::{built, chosen, write_pages};
+    use super::{chosen, write_pages};
+
+    fn built() -> clap::Command {
+        let mut command = crate::arguments::grammar();
+        command.build();
+        command
+    }
 
     #[test]
     fn one_command_has_its_page() {

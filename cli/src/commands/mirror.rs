@@ -3,20 +3,24 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use cairn_client::status::MirrorStatus;
+use cairn_client::{Caller, FileSystem};
+use cairn_transfer::location::{ClusterPath, Location};
+use cairn_transfer::mirror::round::{Mirroring, RoundOptions};
+use cairn_transfer::mirror::site::{Refusal, Site};
+use cairn_transfer::mirror::switch;
+use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::unless_interrupted;
-use crate::arguments::Global;
-use crate::mirror::round::{Mirroring, RoundOptions};
-use crate::mirror::site::{Connections, Refusal};
-use crate::mirror::switch;
+use super::{CLOSING, unless_interrupted};
+use crate::global::Global;
 use crate::output::{Align, Table, duration_short, print_json};
+use crate::progress::{Console, Format};
 use crate::quantity;
 use crate::session::{Ending, complain, told};
-use crate::sync::location::ClusterPath;
 
 /// Keep a read-only copy of a directory in a second cluster. Superuser only.
 ///
@@ -35,10 +39,10 @@ pub(crate) struct Mirror {
 #[derive(Debug, Args)]
 struct Pair {
     /// The directory that is copied.
-    #[arg(value_parser = ClusterPath::parser())]
+    #[arg(value_parser = cluster_path())]
     source: ClusterPath,
     /// Its read-only copy.
-    #[arg(value_parser = ClusterPath::parser())]
+    #[arg(value_parser = cluster_path())]
     target: ClusterPath,
 }
 
@@ -50,7 +54,7 @@ enum MirrorCommand {
     /// List the mirrors of a cluster, with the age of their last mirrored snapshot.
     Status {
         /// Only the mirrors at or below this directory.
-        #[arg(value_parser = ClusterPath::parser(), default_value = "cairn:/")]
+        #[arg(value_parser = cluster_path(), default_value = "cairn:/")]
         directory: ClusterPath,
         /// Print a JSON array of objects.
         #[arg(long)]
@@ -62,13 +66,13 @@ enum MirrorCommand {
     /// demoted directory, it undoes the demotion.
     Promote {
         /// The target.
-        #[arg(value_parser = ClusterPath::parser())]
+        #[arg(value_parser = cluster_path())]
         directory: ClusterPath,
     },
     /// Make a source read-only, after mounts have flushed their changes.
     Demote {
         /// The source.
-        #[arg(value_parser = ClusterPath::parser())]
+        #[arg(value_parser = cluster_path())]
         directory: ClusterPath,
         /// Go on if a mount does not confirm its flush. Its buffered changes may then be refused.
         #[arg(long)]
@@ -77,7 +81,7 @@ enum MirrorCommand {
     /// End the mirror on one side, and delete its snapshots there. The files stay.
     Remove {
         /// A source, or a target that is promoted or has no complete copy.
-        #[arg(value_parser = ClusterPath::parser())]
+        #[arg(value_parser = cluster_path())]
         directory: ClusterPath,
     },
 }
@@ -109,6 +113,60 @@ fn interval(text: &str) -> Result<Duration, String> {
     }
 }
 
+fn cluster_path() -> impl TypedValueParser<Value = ClusterPath> {
+    super::sync::operand().try_map(|it| match it.location {
+        Location::Cluster(path) => Ok(path),
+        _ => Err("a mirror is between clusters: write cairn:/PATH or cairn://NAME/PATH"),
+    })
+}
+
+/// Keeps the connections of a command, so that their sessions end with it.
+struct Connections<'a> {
+    global: &'a Global,
+    open: Vec<FileSystem>,
+}
+
+impl<'a> Connections<'a> {
+    fn new(global: &'a Global) -> Self {
+        Self {
+            global,
+            open: Vec::new(),
+        }
+    }
+
+    async fn connect(&mut self, path: &ClusterPath) -> Result<(FileSystem, Caller)> {
+        let connecting =
+            crate::cluster::connect_named(self.global, path.cluster.as_deref(), "dfs mirror");
+        let (fs, caller) = connecting.await.with_context(|| path.to_string())?;
+        self.open.push(fs.clone());
+        Ok((fs, caller))
+    }
+
+    async fn connect_as_superuser(&mut self, path: &ClusterPath) -> Result<FileSystem> {
+        match self.connect(path).await? {
+            (fs, caller) if caller.uid == 0 => Ok(fs),
+            _ => Err(Refusal(format!("{path}: only the superuser may manage mirrors")).into()),
+        }
+    }
+
+    async fn open(&mut self, path: &ClusterPath) -> Result<Site> {
+        Site::new(
+            self.connect_as_superuser(path).await?,
+            path,
+            Console::new(false, Format::Paths),
+        )
+        .await
+    }
+
+    async fn close(&mut self) {
+        for fs in self.open.drain(..) {
+            if let Ok(Err(error)) = timeout(CLOSING, fs.close()).await {
+                tracing::debug!(%error, "session not closed");
+            }
+        }
+    }
+}
+
 impl Mirror {
     pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
         let mut connections = Connections::new(global);
@@ -123,7 +181,15 @@ impl MirrorCommand {
         let text = match self {
             Self::Run(run) => return run.run(connections).await,
             Self::Status { directory, json } => return status(connections, &directory, json).await,
-            Self::Init(pair) => switch::init(connections, &pair.source, &pair.target).await?,
+            Self::Init(pair) => {
+                let source = connections.open(&pair.source).await?;
+                switch::init(
+                    source,
+                    connections.connect_as_superuser(&pair.target).await?,
+                    &pair.target,
+                )
+                .await?
+            }
             Self::Promote { directory } => {
                 switch::promote(connections.open(&directory).await?).await?
             }
@@ -144,17 +210,27 @@ impl Run {
             discards: self.discard,
             bandwidth: self.bwlimit,
         };
-        let mut mirroring = Mirroring::new(self.pair.source, self.pair.target, options);
+        let (mut mirroring, mut sites) = (Mirroring::new(options), None);
         loop {
             let began = Instant::now();
-            match mirroring.round(connections).await {
+            let round = async {
+                let [source, target] = match &mut sites {
+                    Some(sites) => sites,
+                    none => none.insert([
+                        connections.open(&self.pair.source).await?,
+                        connections.open(&self.pair.target).await?,
+                    ]),
+                };
+                mirroring.round(source, target).await
+            };
+            match round.await {
                 Ok(round) if self.json => writeln!(io::stdout(), "{}", round.to_json())?,
                 Ok(round) => writeln!(io::stdout(), "{round}")?,
                 Err(error) if self.every.is_none() || error.is::<Refusal>() => return Err(error),
                 Err(error) => {
                     complain(told(&error));
                     // The session may have ended, or a cluster may have been recovered.
-                    mirroring.disconnect();
+                    sites = None;
                     connections.close().await;
                 }
             }

@@ -24,7 +24,7 @@ pub(crate) struct Mkdir {
     verbose: bool,
     /// Directories to create.
     #[arg(required = true)]
-    pub(super) paths: Vec<OsString>,
+    pub(crate) paths: Vec<OsString>,
 }
 
 impl Mkdir {

@@ -25,8 +25,8 @@ use tokio::time::timeout;
 
 use self::options::Options;
 use super::ignores_hangups;
-use crate::arguments::Global;
 use crate::cluster;
+use crate::global::Global;
 use crate::output::quoted;
 use crate::session::{Ending, complain};
 

@@ -6,7 +6,7 @@ use std::io::Write;
 use cairn_protocol::messages::operation::RenameMode;
 use clap::Args;
 
-use super::{Destination, expand_guarded, is_tree, may_replace, no_slash};
+use crate::operands::{Destination, expand_guarded, is_tree, may_replace, no_slash};
 use crate::output::escape;
 use crate::paths::base_name;
 use crate::session::{Session, Usage, about_any};
@@ -61,7 +61,7 @@ impl Mv {
                 }
                 return Usage::error("--exchange and -T take one source and one target");
             };
-            let target = super::target(session, &target).await?;
+            let target = crate::operands::target(session, &target).await?;
             if !is_tree(session, source).await {
                 no_slash(session, &target)
                     .await

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 
 use super::status::print_namenodes;
 use super::with_session;
-use crate::arguments::Global;
 use crate::cluster::{self, caller};
+use crate::global::Global;
 use crate::output::print_json;
 use crate::roles;
 use crate::session::{Ending, Session, about_member, complain, without_number};

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use anyhow::bail;
 use cairn_daemon::users::{UnknownName, Users};
 
-use super::expand;
+use crate::operands::expand;
 use crate::session::{Session, Usage};
 
 /// The user and group names on a command line.

@@ -5,17 +5,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use cairn_daemon::blocking;
+use cairn_transfer::copy::Route;
+use cairn_transfer::mounted::{Overlap, mount_with, overlaps};
+use cairn_transfer::paths::resolve_prefix;
+use cairn_transfer::policy::{Follow, Overwrite, Policy};
 use clap::Args;
 
-use super::{Destination, file_path};
+use super::copy;
+use crate::operands::{Destination, file_path};
 use crate::output::{escape, quoted};
-use crate::paths::{ends_in_dots, join};
+use crate::paths::{ends_in_dots, is_below, join};
 use crate::session::{Session, Usage};
-use crate::transfer::local_remove::remove_stored;
-use crate::transfer::local_walk::Links;
-use crate::transfer::mounted::{Overlap, is_within, mount_with, overlap};
-use crate::transfer::upload::{UploadOptions, upload, upload_stdin};
 
 /// Copy local files and directories into the cluster.
 ///
@@ -64,7 +64,7 @@ pub(crate) struct Put {
     /// Local files and directories (`-` for standard input), followed by the target: an existing
     /// directory or a new name. If only one path is given, the target is your home directory.
     #[arg(required = true, value_name = "SOURCE", num_args = 1..)]
-    pub(super) paths: Vec<OsString>,
+    pub(crate) paths: Vec<OsString>,
 }
 
 impl Put {
@@ -81,18 +81,22 @@ impl Put {
         for source in sources {
             crate::paths::check_local(source)?;
         }
-        let options = UploadOptions {
-            overwrite: self.force,
-            preserve: self.preserve,
-            replication: self.replication,
-            sync: self.sync || self.remove_source,
-            links: match (self.dereference, self.recursive) {
-                (true, _) => Links::Follow,
-                (_, true) => Links::Keep,
-                _ => Links::FollowNamed,
+        let policy = Policy {
+            overwrite: if self.force {
+                Overwrite::Always
+            } else {
+                Overwrite::Resume
             },
-            quiet: self.quiet,
-            tell: self.remove_source,
+            overwrite_hint: " (put -f replaces it)",
+            follow: match (self.dereference, self.recursive) {
+                (true, _) => Follow::Always,
+                (_, true) => Follow::Never,
+                _ => Follow::Named,
+            },
+            is_durable: self.sync || self.remove_source,
+            replication: self.replication,
+            umask: session.umask,
+            ..Policy::preserving(self.preserve)
         };
         let standard_input = OsStr::new("-");
         if sources.contains(&standard_input.to_owned()) {
@@ -101,15 +105,20 @@ impl Put {
             };
             let path = file_path(session, target).await;
             if let Some(path) = session.check(path) {
-                let result = upload_stdin(session, &path, options).await;
-                session.check(result);
+                copy(
+                    session,
+                    Route::Input,
+                    &[["standard input".into(), path]],
+                    policy,
+                    self.quiet,
+                )
+                .await?;
             }
             return Ok(());
         }
         if self.remove_source {
             for source in sources {
-                let local = PathBuf::from(source);
-                if let Some(mount) = blocking(move || mount_with(&local)).await {
+                if let Some(mount) = mount_with(source.as_ref()).await {
                     bail!(
                         "{}: refusing to remove a source on a mounted cluster ({}), because it may be the target. Move it \
                          with mv, or copy it and remove it yourself",
@@ -134,16 +143,7 @@ impl Put {
             let Some(remote) = session.check(remote) else {
                 continue;
             };
-            let overlap = match local.is_dir() {
-                true => overlap(&session.fs, &local).await,
-                false => None,
-            };
-            let is_into_itself = match overlap {
-                Some(Overlap::Within(itself)) => is_within(&remote, &itself),
-                Some(Overlap::Above) => true,
-                None => false,
-            };
-            if is_into_itself {
+            if local.is_dir() && holds(session, &local, &remote).await {
                 session.report(format!(
                     "{}: this cluster is mounted there, and cannot be copied into itself, {}; unmount it, or copy the other entries separately",
                     escape(source.as_bytes()),
@@ -151,11 +151,11 @@ impl Put {
                 ));
                 continue;
             }
-            pairs.push((local, remote));
+            pairs.push([source.as_bytes().to_vec(), remote]);
         }
-        if let ([source], [(local, remote)]) = (sources, pairs.as_slice())
+        if let ([source], [[_, remote]]) = (sources, pairs.as_slice())
             && !ends_in_dots(source.as_bytes())
-            && local.is_dir()
+            && Path::new(source).is_dir()
         {
             // The same line again would put the tree into what there is of it.
             session.if_interrupted = Some(format!(
@@ -164,13 +164,24 @@ impl Put {
                 quoted(remote)
             ));
         }
-        let stored = upload(session, pairs, options).await;
-        if self.remove_source && !session.has_failed() {
-            let named = sources.iter().map(PathBuf::from).collect();
-            for left in blocking(move || remove_stored(named, stored)).await {
-                session.report(left);
-            }
-        }
-        Ok(())
+        let route = if self.remove_source && !session.has_failed() {
+            Route::Move
+        } else {
+            Route::Put
+        };
+        copy(session, route, &pairs, policy, self.quiet).await
     }
+}
+
+/// Whether a local directory has a path of the cluster in it, through a mount.
+async fn holds(session: &Session, local: &Path, remote: &[u8]) -> bool {
+    for Overlap::Within(top) | Overlap::Above(top) in overlaps(&session.fs, local).await {
+        if resolve_prefix(&session.fs, remote)
+            .await
+            .is_ok_and(|it| is_below(&it, &top))
+        {
+            return true;
+        }
+    }
+    false
 }

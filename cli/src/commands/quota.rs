@@ -7,7 +7,7 @@ use cairn_daemon::config::ByteSize;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, json};
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{Align, JsonArray, Table, escape, json_name, size};
 use crate::session::Session;
 

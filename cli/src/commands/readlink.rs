@@ -6,7 +6,7 @@ use std::io::Write;
 use cairn_protocol::messages::common::InodeKind;
 use clap::Args;
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{escape, kind};
 use crate::session::Session;
 

@@ -8,7 +8,7 @@ use cairn_client::walk::{Step, Walk};
 use cairn_protocol::ErrorCode;
 use clap::Args;
 
-use super::{confirmed, expand_guarded};
+use crate::operands::{confirmed, expand_guarded};
 use crate::output::{escape, is_directory};
 use crate::session::Session;
 

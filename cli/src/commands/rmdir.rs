@@ -7,7 +7,7 @@ use cairn_client::Error;
 use cairn_protocol::ErrorCode;
 use clap::Args;
 
-use super::expand_guarded;
+use crate::operands::expand_guarded;
 use crate::output::escape;
 use crate::paths::parent;
 use crate::session::{Session, about_any};

@@ -11,9 +11,9 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::InodeKind;
 use clap::{ArgGroup, Args};
 
-use super::for_each;
 use super::getfacl::decoded;
 use super::new_names::Names;
+use crate::operands::for_each;
 use crate::output::{escape, is_directory, kind};
 use crate::session::{Session, Usage, about};
 

@@ -8,8 +8,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use cairn_protocol::messages::operation::XattrMode;
 use clap::Args;
 
-use super::expand;
 use super::getfattr::about_xattr;
+use crate::operands::expand;
 use crate::session::{Session, Usage};
 
 /// Set or remove an extended attribute, such as user.origin.

@@ -15,7 +15,7 @@ use cairn_protocol::token::is_for_fragment;
 use clap::Args;
 use tokio::time::sleep;
 
-use super::{expand, for_each};
+use crate::operands::{expand, for_each};
 use crate::output::{escape, is_directory, kind};
 use crate::session::{Session, about, complain};
 

@@ -10,7 +10,7 @@ use cairn_protocol::snapshot::export_inode;
 use clap::Args;
 use serde_json::Value;
 
-use super::{expand, stat_named};
+use crate::operands::{expand, stat_named};
 use crate::output::{
     JsonArray, escape, json_attributes, kind, kind_name, mode_string, time_in_full, utc_to_second,
 };

@@ -11,7 +11,7 @@ use cairn_client::{Layout, LayoutAssessment, StorageClass, StoragePolicy, counte
 use cairn_daemon::config::duration;
 use clap::{Args, Subcommand};
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::escape;
 use crate::session::{Session, about, complain};
 

@@ -1,22 +1,26 @@
 //! `dfs sync`: makes a tree equal to another one.
 
-use std::io::{self, Write};
-use std::sync::Arc;
+mod filters;
 
+use std::ffi::OsString;
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::ffi::OsStrExt;
+
+use cairn_transfer::endpoint::{Endpoint, System};
+use cairn_transfer::location::Location;
+use cairn_transfer::sync::{Deletion, Options, sync};
 use clap::Args;
-use rustix::process::{Resource, getrlimit, setrlimit};
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{CLOSING, unless_interrupted};
-use crate::arguments::Global;
-use crate::quantity;
-use crate::session::{Ending, Usage, complain};
-use crate::sync::endpoint::{self, Endpoint};
-use crate::sync::exclude::{Excludes, Pattern};
-use crate::sync::location::{Destination, Location};
-use crate::sync::report::{Format, Report};
-use crate::sync::{Deletion, Options, Run};
+use self::filters::Filters;
+use super::{CLOSING, raise_open_files_limit, unless_interrupted};
+use crate::global::Global;
+use crate::hdfs::Hdfs;
+use crate::progress::{Console, Format};
+use crate::session::{Ending, Usage, complain, watched};
+use crate::{cluster, quantity, users};
 
 /// Make a target equal to a source, copying only what differs.
 ///
@@ -33,26 +37,40 @@ use crate::sync::{Deletion, Options, Run};
 #[derive(Debug, Args)]
 pub(crate) struct SyncCommand {
     /// The directory or file to copy.
-    #[arg(value_parser = Location::parser())]
-    source: Location,
+    #[arg(value_parser = operand())]
+    source: Operand,
     /// The copy. It is created if it is missing, with the directories above it.
-    #[arg(value_parser = Destination::parser())]
-    target: Destination,
+    #[arg(value_parser = operand())]
+    target: Operand,
     /// Delete what the source does not have. This comes last, and only if nothing has failed.
     #[arg(long)]
     delete: bool,
     /// Let --delete empty the target if the source is empty.
     #[arg(long)]
     allow_empty: bool,
+    /// On a terminal, do not ask before --delete removes most of the target.
+    #[arg(long)]
+    yes: bool,
     /// List the differences, and change nothing.
     #[arg(short = 'n', long)]
     dry_run: bool,
     /// Compare files by their CRC32C. With --dry-run, this verifies a copy.
     #[arg(short = 'c', long)]
     checksum: bool,
-    /// Neither copy nor delete names that match, such as `*.tmp`, `/logs` or `cache/`. May be repeated.
-    #[arg(long, value_name = "GLOB", value_parser = Pattern::parse)]
-    exclude: Vec<Pattern>,
+    /// Copy each file, even if its size and time match.
+    #[arg(short = 'I', long, conflicts_with = "checksum")]
+    ignore_times: bool,
+    #[command(flatten)]
+    filters: Filters,
+    /// Copy a local mount point without its contents, and do not delete one.
+    #[arg(short = 'x', long)]
+    one_file_system: bool,
+    /// No effect: the copy always keeps what rsync's -aHAXS keeps. -r, -H, -A, -X and -S are accepted too.
+    #[arg(short = 'a', long, short_aliases = ['r', 'H', 'A', 'X', 'S'], action = clap::ArgAction::Count)]
+    archive: u8,
+    /// List each change, as -v does. A terminal shows a progress bar in any case.
+    #[arg(short = 'P', long)]
+    progress: bool,
     /// Copy at most this many bytes per second, such as 100MiB/s.
     #[arg(long, value_name = "RATE", value_parser = rate)]
     bwlimit: Option<u64>,
@@ -65,6 +83,42 @@ pub(crate) struct SyncCommand {
     /// Print one JSON object per line: the listed changes, then the summary.
     #[arg(long)]
     json: bool,
+}
+
+/// The source or the target.
+#[derive(Clone, Debug)]
+pub(super) struct Operand {
+    pub(super) location: Location,
+    /// It was typed with a trailing slash, so it cannot be the name of a file.
+    names_directory: bool,
+}
+
+pub(super) fn operand() -> impl TypedValueParser<Value = Operand> {
+    OsStringValueParser::new().try_map(|typed: OsString| {
+        let typed = typed.as_bytes();
+        let names_directory = typed.ends_with(b"/") || typed.ends_with(b"/.");
+        Location::parse(typed).map(|location| Operand {
+            location,
+            names_directory,
+        })
+    })
+}
+
+impl Operand {
+    async fn connect(&self, global: &Global) -> anyhow::Result<Endpoint> {
+        let system = match &self.location {
+            Location::Local(_) => Ok(System::Local),
+            Location::Cluster(it) => {
+                cluster::connect_named(global, it.cluster.as_deref(), "dfs sync")
+                    .await
+                    .map(|(fs, caller)| System::Cluster(fs.as_one_deletion(), caller))
+            }
+            Location::Hdfs { authority, .. } => Hdfs::new(authority.clone(), global.timeout)
+                .await
+                .map(|it| System::Foreign(it)),
+        };
+        Endpoint::new(&self.location, system).await
+    }
 }
 
 /// rsync and DistCp take a bare number for KiB and MB, so it is refused. 0 means no limit.
@@ -84,15 +138,11 @@ impl SyncCommand {
                 "hdfs:// can only be the source; write a cluster's path as cairn:/PATH",
             );
         }
-        // Each level of a local tree keeps a directory open. With the old limit, most trees still work.
-        let mut limit = getrlimit(Resource::Nofile);
-        limit.current = limit.maximum;
-        let _ = setrlimit(Resource::Nofile, limit);
+        raise_open_files_limit();
         let connecting = async {
-            let source = Endpoint::connect(global, self.source.clone()).await?;
             anyhow::Ok((
-                source,
-                Endpoint::connect(global, self.target.location.clone()).await?,
+                self.source.connect(global).await?,
+                self.target.connect(global).await?,
             ))
         };
         let (source, target) = match unless_interrupted(connecting).await {
@@ -112,21 +162,17 @@ impl SyncCommand {
     }
 
     async fn sync(&self, source: &Endpoint, target: &Endpoint) -> anyhow::Result<Ending> {
-        if self.target.names_directory && source.is_file() {
+        if self.target.names_directory && source.is_directory() == Some(false) {
             return Usage::error(
                 "the target names a directory, but the source is not one: add the name of the copy",
             );
         }
+        let filters = self.filters.clone();
+        let excludes = cairn_daemon::blocking(move || filters.read())
+            .await
+            .map_err(Usage)?;
         for top in [source, target].into_iter().flat_map(Endpoint::spellings) {
-            let mut patterns = self.exclude.iter();
-            if let Err(cause) = patterns.try_for_each(|it| it.check_relative_to(&top)) {
-                return Usage::error(cause);
-            }
-        }
-        let roots = endpoint::open(source, target, self.dry_run).await?;
-        let excludes = Excludes(self.exclude.clone());
-        if self.delete && !self.allow_empty {
-            endpoint::check_not_empty(source, &roots, &excludes).await?;
+            excludes.check_relative_to(&top).map_err(Usage)?;
         }
         let options = Options {
             deletion: if self.delete {
@@ -136,21 +182,30 @@ impl SyncCommand {
             },
             is_dry_run: self.dry_run,
             compares_checksums: self.checksum,
-            ignores_directory_times: false,
+            ignores_times: self.ignore_times,
+            stays_on_file_system: self.one_file_system,
+            allows_empty_source: self.allow_empty,
+            confirms_deletion: !self.yes
+                && !self.allow_empty
+                && watched()
+                && io::stdin().is_terminal(),
             excludes,
             bandwidth: self.bwlimit,
+            umask: users::umask(),
+            ..Options::default()
         };
-        let format = match (self.dry_run || self.verbose, self.json) {
+        let format = match (self.dry_run || self.verbose || self.progress, self.json) {
             (false, _) => Format::Silent,
             (true, false) => Format::Text,
             (true, true) => Format::Json,
         };
-        let (from, to) = (self.source.to_string(), self.target.location.to_string());
-        let report = Arc::new(Report::new(from, to, format, self.quiet || self.dry_run));
-        let owners = Arc::new(endpoint::owners(source, target, self.dry_run));
-        Run::new(roots, options, owners, report.clone(), None)
-            .execute()
-            .await;
+        let report = sync(
+            source,
+            target,
+            options,
+            Console::new(self.quiet || self.dry_run, format),
+        )
+        .await?;
         let is_complete = report.finish();
         if self.json {
             let mut summary = report.summary_json();

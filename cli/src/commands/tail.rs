@@ -10,7 +10,8 @@ use clap::Args;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::time::sleep;
 
-use super::{cat, expand};
+use super::cat;
+use crate::operands::expand;
 use crate::output::escape;
 use crate::quantity::{self, Amount};
 use crate::session::{Session, complain};

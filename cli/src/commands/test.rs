@@ -7,7 +7,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use clap::Args;
 
-use super::slash_fits;
+use crate::operands::slash_fits;
 use crate::output::kind;
 use crate::session::{Ending, Session};
 

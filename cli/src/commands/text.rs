@@ -7,7 +7,7 @@ use clap::Args;
 use flate2::write::MultiGzDecoder;
 
 use super::cat::write;
-use super::expand;
+use crate::operands::expand;
 use crate::output::escape;
 use crate::session::Session;
 

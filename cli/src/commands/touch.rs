@@ -11,8 +11,8 @@ use cairn_protocol::messages::operation::IfExists;
 use clap::Args;
 use jiff::Zoned;
 
-use super::{about_new, expand, no_slash};
 use crate::instant::parse_file_time;
+use crate::operands::{about_new, expand, no_slash};
 use crate::output::{escape, kind};
 use crate::session::{Session, Usage};
 
@@ -50,7 +50,7 @@ pub(crate) struct Touch {
     as_hdfs: bool,
     /// Paths to update or create.
     #[arg(required = true)]
-    pub(super) paths: Vec<OsString>,
+    pub(crate) paths: Vec<OsString>,
 }
 
 /// The paths of a command that creates missing files. An argument without a pattern is a

@@ -5,8 +5,8 @@ use std::time::Duration;
 use cairn_daemon::Tasks;
 use cairn_protocol::trace::{self, OpenSpan, TraceContext};
 
-use crate::arguments::Global;
 use crate::cluster;
+use crate::global::Global;
 use crate::roles::traces::{self, Origin};
 use crate::session::Ending;
 

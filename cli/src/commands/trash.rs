@@ -13,7 +13,7 @@ use serde_json::json;
 
 use self::locate::Scope;
 use self::restore::Restore;
-use super::expand;
+use crate::operands::expand;
 use crate::output::{
     Align, JsonArray, Table, escape, is_directory, json_attributes, size, time_to_minute,
 };

@@ -8,7 +8,7 @@ use cairn_client::walk::searched;
 use cairn_protocol::messages::common::InodeKind;
 use clap::Args;
 
-use super::expand;
+use crate::operands::expand;
 use crate::output::{escape, is_directory, kind};
 use crate::paths::join;
 use crate::session::Session;

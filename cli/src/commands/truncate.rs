@@ -6,8 +6,8 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::IfExists;
 use clap::Args;
 
-use super::no_slash;
 use super::touch::expand_or_name;
+use crate::operands::no_slash;
 use crate::output::is_directory;
 use crate::quantity;
 use crate::session::Session;

@@ -12,7 +12,7 @@ use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
 use clap::Args;
 use serde_json::{Map, Value};
 
-use super::no_slash;
+use crate::operands::no_slash;
 use crate::output::{escape, is_directory, json_name, kind_name};
 use crate::session::{Session, Usage, complain};
 use names::Names;

@@ -22,7 +22,7 @@ use cairn_protocol::net;
 use serde::{Deserialize, Serialize};
 
 use super::security;
-use crate::commands::up::Up;
+use crate::roles::settings::UpSettings;
 
 /// The first datanode's port is this much above the first namenode's.
 const DATANODE_PORTS: u16 = 10;
@@ -95,7 +95,7 @@ pub(crate) struct Role {
 }
 
 /// The folder's layout, or a new one as the options say. Writes nothing.
-pub(super) async fn layout(up: &Up, folder: &Path) -> anyhow::Result<Layout> {
+pub(super) async fn layout(up: &UpSettings, folder: &Path) -> anyhow::Result<Layout> {
     let path = folder.join("up.toml");
     let mut layout = match path.exists() {
         true => known_layout(up, folder, &path).await?,
@@ -121,7 +121,7 @@ pub(super) async fn layout(up: &Up, folder: &Path) -> anyhow::Result<Layout> {
     Ok(layout)
 }
 
-async fn known_layout(up: &Up, folder: &Path, path: &Path) -> anyhow::Result<Layout> {
+async fn known_layout(up: &UpSettings, folder: &Path, path: &Path) -> anyhow::Result<Layout> {
     let known: Layout = config::load(path)?;
     let name = |index: usize| format!("namenode-{}", index + 1);
     let held = (0..known.namenodes.len()).any(|index| folder.join(name(index)).exists());
@@ -152,7 +152,7 @@ fn expect_empty(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn existing_layout(up: &Up, path: &Path) -> anyhow::Result<Layout> {
+fn existing_layout(up: &UpSettings, path: &Path) -> anyhow::Result<Layout> {
     let mut layout: Layout = config::load(path)?;
     let count = layout.namenodes.len();
     if up
@@ -204,7 +204,7 @@ fn existing_layout(up: &Up, path: &Path) -> anyhow::Result<Layout> {
     Ok(layout)
 }
 
-async fn new_layout(up: &Up) -> anyhow::Result<Layout> {
+async fn new_layout(up: &UpSettings) -> anyhow::Result<Layout> {
     let (namenodes, datanodes) = (up.namenodes.unwrap_or(1), up.datanodes.unwrap_or(3));
     let http = match up.http.unwrap_or(9870) {
         0 => String::new(),
@@ -454,10 +454,10 @@ mod tests {
     use super::{
         Layout, Sizes, TracingSettings, existing_layout, expect_empty, layout, new_layout,
     };
-    use crate::commands::up::Up;
+    use crate::roles::settings::UpSettings;
 
-    fn up(dir: &Path) -> Up {
-        Up {
+    fn up(dir: &Path) -> UpSettings {
+        UpSettings {
             hdfs: Some(0),
             hdfs_block_size_min: None,
             s3: Some(0),
@@ -616,7 +616,7 @@ mod tests {
         let text = layout.namenode_config(0, Path::new("/x"), Sizes::of_disk(0));
         let ours: NamenodeConfig = parse(&text, Path::new("n.toml")).unwrap();
         let usual = NamenodeConfig::new(PathBuf::from("/x")).cluster;
-        let help = Up::augment_args(clap::Command::new("up"));
+        let help = crate::commands::up::Up::augment_args(clap::Command::new("up"));
         let help = help.get_long_about().unwrap().to_string();
         let ours = ours.cluster;
         for (time, usual) in [

@@ -8,6 +8,7 @@ pub(crate) mod namenode;
 pub(crate) mod processes;
 mod s3_ports;
 mod security;
+pub(crate) mod settings;
 pub(crate) mod traces;
 pub(crate) mod up;
 

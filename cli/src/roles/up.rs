@@ -25,7 +25,7 @@ use super::layout::{Layout, Role, layout, write_configs};
 use super::processes::Processes;
 use super::{SHUTDOWN_TIMEOUT, datanode, namenode, s3_ports, security, traces};
 use crate::cluster::client_config;
-use crate::commands::up::Up;
+use crate::roles::settings::UpSettings;
 
 /// For all roles to find each other.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +33,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Runs the cluster until Ctrl-C, SIGTERM or a failure.
-pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
+pub(crate) async fn run(up: UpSettings) -> anyhow::Result<()> {
     init_logs("warn,audit=info,openraft=off,s3s=off")?;
     super::allow_open_files();
     let began = Instant::now();
@@ -80,7 +80,7 @@ pub(crate) async fn run(up: Up) -> anyhow::Result<()> {
 /// What is started.
 #[derive(Clone, Copy)]
 struct Cluster<'a> {
-    up: &'a Up,
+    up: &'a UpSettings,
     folder: &'a Path,
     layout: &'a Layout,
     began: Instant,
@@ -573,7 +573,7 @@ async fn wait_until_registered(fs: &FileSystem, role: &Role) -> anyhow::Result<(
 
 /// What people need to know to use it.
 fn welcome(
-    up: &Up,
+    up: &UpSettings,
     folder: &Path,
     layout: &Layout,
     took: Duration,

@@ -1,18 +1,23 @@
 //! Calls for Cairn's own crates, behind the feature `internal`. They may change in any release.
 
 use bytes::Bytes;
-use cairn_protocol::Method;
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::journal::JournalBatch;
 use cairn_protocol::messages::lock::{LockMode, SetLock};
-use cairn_protocol::messages::operation::{CloseSession, CommitExtent, OperationKind, Step};
+use cairn_protocol::messages::operation::{
+    CloseSession, CommitExtent, OperationKind, Precondition, RemoveTree, Rmdir, Step, Unlink,
+};
 use cairn_protocol::messages::session::{KeepAliveReply, KeepAliveRequest};
 use cairn_protocol::messages::trash::DeletionOrigin;
+use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::future::try_join_all;
 
 use super::FileSystem;
-use crate::error::{Result, Subject};
+use super::copy::StagedCopy;
+use crate::error::{Error, Result, Subject};
 use crate::open_file::OpenFile;
+use crate::path::Place;
 use crate::session::{Fence, MutationOptions};
 use crate::write::packet::{PACKET_BYTES, Packet};
 use crate::write::shared_chunk::Placed;
@@ -56,6 +61,60 @@ impl Internal<'_> {
     /// returns true, the file counts as clean, and the caller must commit the content.
     pub fn hand_over(self, file: &OpenFile, accept: impl FnOnce(Bytes, u64) -> bool) -> bool {
         file.hand_over(accept)
+    }
+
+    /// Leaves it to the caller to link or release a copy.
+    pub fn detach(self, mut copy: StagedCopy) -> Attributes {
+        copy.mark_linked();
+        copy.attributes().clone()
+    }
+
+    /// Removes an empty directory or a name of anything else, or with `is_tree` all below it too.
+    ///
+    /// # Errors
+    /// `PreconditionFailed` if the name leads to another inode than `listed`, or to a file with
+    /// another size or modification time. `NotSupported` for a tree, unless the caller is root.
+    pub async fn remove_listed(
+        self,
+        place: &Place,
+        listed: &Attributes,
+        is_tree: bool,
+    ) -> Result<()> {
+        let (location, subject) = place.resolve()?;
+        let is_directory = listed.kind() == InodeKind::Directory;
+        let mut unchanged = Precondition {
+            location: location.clone(),
+            inode: Some(listed.inode),
+            version: (!is_directory).then_some(listed.version),
+            ..Precondition::default()
+        };
+        let removal = match is_directory {
+            true if is_tree => OperationKind::RemoveTree(RemoveTree { location }),
+            true => OperationKind::Rmdir(Rmdir { location }),
+            false => OperationKind::Unlink(Unlink { location }),
+        };
+        loop {
+            match self
+                .0
+                .transaction(vec![unchanged.clone()], vec![removal.clone()])
+                .await
+            {
+                Err(error) if error.code() == ErrorCode::PreconditionFailed => {}
+                result => return result.map(drop).map_err(|error| error.about(subject)),
+            }
+            // The removal of another name of the file changes its version too.
+            let now = self.0.stat_link(place).await?;
+            let content = |it: &Attributes| (it.inode, it.size, it.mtime_ns);
+            if content(&now) != content(listed)
+                || unchanged.version.replace(now.version) == Some(now.version)
+            {
+                let failure = Failure::new(
+                    ErrorCode::PreconditionFailed,
+                    "it has changed since it was listed, and was not removed",
+                );
+                return Err(Error::Refused { subject, failure });
+            }
+        }
     }
 
     /// Appends content to shared chunks. Cancel-safe.

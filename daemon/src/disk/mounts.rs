@@ -19,11 +19,11 @@ pub(super) fn mount_of(path: &Path) -> Mount {
         return Mount::default();
     };
     let fstab = std::fs::read("/etc/fstab").unwrap_or_default();
-    locate(&resolve(path), &mounted, &fstab)
+    locate(&resolve_existing(path), &mounted, &fstab)
 }
 
 /// Follows the symbolic links in the part of the path that exists.
-fn resolve(path: &Path) -> PathBuf {
+pub fn resolve_existing(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolved = path.ancestors().find_map(|ancestor| {
         let rest = path.strip_prefix(ancestor).ok()?;
@@ -45,28 +45,60 @@ fn locate(path: &Path, mounted: &[u8], fstab: &[u8]) -> Mount {
     Mount { current, awaited }
 }
 
+/// A mount of a cluster answers this extended attribute with the cluster's id, and does not list it.
+pub const CLUSTER_ID_XATTR: &str = "system.cairn.cluster";
+
 /// A line of proc_pid_mountinfo(5).
-struct Entry<'a> {
-    device: &'a [u8],
+#[derive(Debug)]
+pub struct MountEntry {
+    /// Major and minor number, as `0:51`.
+    pub device: Vec<u8>,
     /// The directory of the file system that is mounted.
-    root: PathBuf,
-    point: PathBuf,
+    pub root: PathBuf,
+    /// Where it is mounted.
+    pub point: PathBuf,
+    /// The type of the file system.
+    pub kind: Vec<u8>,
+    /// Its device file or address.
+    pub source: Vec<u8>,
+}
+
+impl MountEntry {
+    /// Reads a whole table.
+    pub fn parse(table: &[u8]) -> Vec<Self> {
+        let path = |field| PathBuf::from(OsString::from_vec(unescape(field)));
+        let entries = table.split(|byte| *byte == b'\n').filter_map(|line| {
+            let mut fields = line.split(|byte| *byte == b' ').skip(2);
+            let (device, root, point) = (
+                fields.next()?.to_vec(),
+                path(fields.next()?),
+                path(fields.next()?),
+            );
+            let mut rest = fields.skip_while(|field| *field != b"-").skip(1);
+            let [kind, source] =
+                [rest.next(), rest.next()].map(|it| it.unwrap_or_default().to_vec());
+            Some(Self {
+                device,
+                root,
+                point,
+                kind,
+                source,
+            })
+        });
+        entries.collect()
+    }
+}
+
+/// The mounts of this process; none without `/proc`. Blocks.
+pub fn mount_table() -> Vec<MountEntry> {
+    MountEntry::parse(&std::fs::read("/proc/self/mountinfo").unwrap_or_default())
 }
 
 /// The mount points in a mountinfo table. It leaves out a directory that is bound onto itself, as systemd does with
 /// `ReadWritePaths=` whether or not a disk is mounted there.
 fn mounted_points(table: &[u8]) -> Vec<PathBuf> {
-    let path = |field| PathBuf::from(OsString::from_vec(unescape(field)));
-    let entries = table.split(|byte| *byte == b'\n').filter_map(|line| {
-        let mut fields = line.split(|byte| *byte == b' ').skip(2);
-        Some(Entry {
-            device: fields.next()?,
-            root: path(fields.next()?),
-            point: path(fields.next()?),
-        })
-    });
-    let entries: Vec<Entry> = entries.collect();
-    let is_shown_by = |entry: &Entry, outer: &Entry| {
+    let entries = MountEntry::parse(table);
+    let is_shown_by = |entry: &MountEntry, outer: &MountEntry| {
         let below = entry.point.strip_prefix(&outer.point);
         outer.device == entry.device
             && outer.point != entry.point

@@ -6,6 +6,7 @@
 //! every permission check, so the mount caches which inodes have none.
 
 use cairn_client::AttributeChange;
+use cairn_daemon::disk::CLUSTER_ID_XATTR;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::ids::InodeId;
@@ -53,6 +54,9 @@ impl MountedFs {
 
     /// Returns the value of an attribute.
     pub async fn get_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<Vec<u8>> {
+        if name == CLUSTER_ID_XATTR.as_bytes() {
+            return Ok(self.client.cluster_id().to_vec());
+        }
         if self.write_behind.is_bare(inode) {
             return Err(Errno::ENODATA);
         }

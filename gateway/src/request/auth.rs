@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
+use cairn_accounts::{Accounts, refused};
 use cairn_client::Error;
 use cairn_daemon::config::{GatewayAuth, GatewaySettings};
 use cairn_protocol::ErrorCode;
@@ -18,7 +19,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Rejection;
 use super::hadoop_token::parse_token;
-use crate::accounts::{Accounts, refused};
 use crate::request::{Params, Shared};
 
 /// Whose a token is, is asked again after this long.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cairn_accounts::Accounts;
 use cairn_client::{ClusterConfig, Error, FileSystem};
 use cairn_daemon::audit::AuditLog;
 use cairn_daemon::cache::ExpiringCache;
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use super::auth::Tokens;
 use super::rates::Rates;
 use super::{Rejection, Who};
-use crate::accounts::Accounts;
 use crate::datanodes::Datanodes;
 use crate::metrics::Metrics;
 

@@ -21,6 +21,52 @@ struct Crate {
 
 const CRATES: &[Crate] = &[
     Crate {
+        folder: "cli",
+        parent: "",
+        layers: &[
+            &["dispatch", "reference"],
+            &["completion", "hadoop", "identity", "overview"],
+            &["habits"],
+            &["arguments"],
+            &["commands"],
+            &["hdfs", "roles"],
+            &["cluster", "operands"],
+            &["credentials", "global", "progress", "waiting"],
+            &["session"],
+            &["paths"],
+            &["instant", "uri"],
+            &[
+                "authority",
+                "crew",
+                "local_file",
+                "mode",
+                "output",
+                "quantity",
+                "users",
+            ],
+        ],
+        facade: ("Session", "session"),
+    },
+    Crate {
+        folder: "transfer",
+        parent: "",
+        layers: &[
+            &["copy", "mirror", "sync"],
+            &["overlap"],
+            &["endpoint"],
+            &["engine"],
+            &["cluster", "local", "owners"],
+            &["policy", "report", "staging"],
+            &["losses", "tree"],
+            &[
+                "delta", "exclude", "location", "mounted", "observer", "pieces", "xattrs",
+            ],
+            &["paths"],
+            &["text"],
+        ],
+        facade: ("Run", "engine"),
+    },
+    Crate {
         folder: "client",
         parent: "",
         layers: &[
@@ -78,7 +124,7 @@ const CRATES: &[Crate] = &[
             &["hadoop"],
             &["monitor"],
             &["request"],
-            &["accounts", "connections", "datanodes"],
+            &["connections", "datanodes"],
             &["error", "metrics", "reachability", "status"],
         ],
         facade: ("Gateway", "server"),
@@ -185,7 +231,10 @@ fn sources(directory: &Path, prefix: &str) -> Vec<Source> {
         let entry = entry.expect("an entry");
         let name = entry.file_name().into_string().expect("a name");
         let path = format!("{prefix}{name}");
-        if name == "tests" || name == "tests.rs" || path == "lib.rs" || path == "mod.rs" {
+        if name == "tests"
+            || name == "tests.rs"
+            || ["lib.rs", "main.rs", "mod.rs"].contains(&path.as_str())
+        {
             continue;
         }
         if entry.path().is_dir() {

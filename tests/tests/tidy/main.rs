@@ -14,12 +14,17 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("daemon", &[]),
     ("identity", &["daemon"]),
     ("client", &["protocol"]),
+    ("accounts", &["client", "daemon", "protocol"]),
+    ("transfer", &["accounts", "client", "daemon", "protocol"]),
     ("namenode", &["protocol", "daemon", "identity"]),
     ("datanode", &["protocol", "daemon"]),
     ("fuse-mount", &["client", "daemon", "protocol"]),
-    ("gateway", &["client", "daemon", "identity", "protocol"]),
+    (
+        "gateway",
+        &["accounts", "client", "daemon", "identity", "protocol"],
+    ),
     ("csi", &["client", "daemon", "fuse-mount"]),
-    ("python", &["client"]),
+    ("python", &["client", "transfer"]),
     ("cli", ALL),
     ("tests", ALL),
     (
@@ -37,6 +42,8 @@ const ALL: &[&str] = &[
     "datanode",
     "fuse-mount",
     "csi",
+    "accounts",
+    "transfer",
     "gateway",
 ];
 

@@ -5,12 +5,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf, absolute};
 
 use cairn_daemon::config::duration;
-use clap::FromArgMatches;
+use clap::{Args, Command, FromArgMatches};
 
 use super::Mount;
 use super::journal::JournalSetting;
 use super::options::{self, Options};
-use crate::arguments::{Arguments, Command, Global, grammar};
+use crate::global::{Global, with_resolved_paths};
 use crate::session::complain;
 
 impl Mount {
@@ -144,15 +144,13 @@ fn decode(line: &[u8]) -> Option<(Global, Mount, Options)> {
         .strip_suffix(b"\0")?
         .split(|&it| it == 0)
         .map(OsStr::from_bytes);
-    let matches = grammar().try_get_matches_from(words).ok()?;
-    let Arguments {
-        global,
-        command: Command::Mount(mount),
-        ..
-    } = Arguments::from_arg_matches(&matches).ok()?
-    else {
-        return None;
-    };
+    let grammar = Global::augment_args(Command::new("dfs").disable_help_flag(true));
+    let grammar = grammar.subcommand(Mount::augment_args(Command::new("mount")));
+    let matches = with_resolved_paths(grammar)
+        .try_get_matches_from(words)
+        .ok()?;
+    let global = Global::from_arg_matches(&matches).ok()?;
+    let mount = Mount::from_arg_matches(matches.subcommand_matches("mount")?).ok()?;
     let options = options::parse(&mount.options, true).ok()?;
     Some((global, mount, options))
 }

@@ -12,8 +12,8 @@ use cairn_protocol::config::path;
 
 use super::disk_cache::{is_in_mount, resolve};
 use super::journal_links;
-use crate::arguments::Global;
 use crate::cluster;
+use crate::global::Global;
 use crate::output::quoted;
 use crate::session::{Ending, complain};
 

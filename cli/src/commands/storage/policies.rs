@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::Map;
 
 use super::status::{describe, policy_json};
-use crate::commands::expand;
+use crate::operands::expand;
 use crate::output::{JsonArray, escape, is_directory, json_name, size_with_unit};
 use crate::session::{Session, complain};
 

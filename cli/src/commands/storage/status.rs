@@ -11,7 +11,7 @@ use clap::Args;
 use serde_json::{Map, json};
 use tokio::time::{Instant, sleep};
 
-use crate::commands::expand;
+use crate::operands::expand;
 use crate::output::{Align, JsonArray, Table, escape, json_name};
 use crate::session::{Session, complain};
 

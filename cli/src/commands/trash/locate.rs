@@ -6,11 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use cairn_client::{TrashFilter, TrashPage, glob, normalise};
+use cairn_transfer::mounted::{Overlap, overlaps};
 use globset::GlobMatcher;
 
 use crate::paths::{base_name, join, parent};
 use crate::session::Session;
-use crate::transfer::mounted::{Overlap, overlap};
 
 /// Most symbolic links that are followed in one path.
 const LINKS_MAX: usize = 40;
@@ -113,9 +113,9 @@ pub(super) async fn through_mount(session: &Session, typed: &OsStr) -> Option<Ve
     let local = std::path::absolute(typed).ok()?;
     // From the top, because the rest may be deleted, or hold links that only the cluster resolves.
     for above in Vec::from_iter(local.ancestors()).into_iter().rev() {
-        if let Some(Overlap::Within(path)) = overlap(&session.fs, above).await {
+        if let Some(Overlap::Within(path)) = overlaps(&session.fs, above).await.first() {
             let rest = local.strip_prefix(above).ok()?.as_os_str().as_bytes();
-            return normalise(&join(&path, rest)).ok();
+            return normalise(&join(path, rest)).ok();
         }
     }
     None

@@ -12,7 +12,7 @@ use clap::Args;
 
 use super::Conditions;
 use super::locate::{self, Scope};
-use crate::commands::target;
+use crate::operands::target;
 use crate::output::escape;
 use crate::paths::parent;
 use crate::session::{self, Session};

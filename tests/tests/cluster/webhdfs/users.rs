@@ -1,7 +1,7 @@
 //! Users and groups that have no account on the gateway's machine.
 
+use cairn_accounts::Accounts;
 use cairn_client::{AttributeChange, FileSystem};
-use cairn_gateway::Accounts;
 use cairn_protocol::names::UNREGISTERED_ID;
 use cairn_protocol::{ErrorCode, level};
 use cairn_tests::harness::{ClusterOptions, MiniCluster};

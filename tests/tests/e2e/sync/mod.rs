@@ -22,6 +22,9 @@ enum Needs {
     Root,
     /// The case tests a mount, or changes files in ways that no command offers.
     Mount,
+    Rsync,
+    /// A disk that ignores case.
+    ExFat,
 }
 
 fn can_isolate() -> bool {
@@ -34,8 +37,18 @@ fn run(class: &str, case: &str, needs: Needs) {
     if (needs == Needs::Mount && !can_mount()) || !["python3", "cc", "curl"].into_iter().all(has) {
         return;
     }
+    let tools: &[_] = match needs {
+        Needs::Rsync => &["rsync"],
+        Needs::ExFat => &["mkfs.exfat", "mount.exfat-fuse"],
+        _ => &[],
+    };
+    if !tools.iter().all(|it| has(it)) {
+        return;
+    }
     let is_isolated = can_isolate();
-    if needs != Needs::Nothing && !requires(is_isolated, "root, namespaces and ip") {
+    if !matches!(needs, Needs::Nothing | Needs::Rsync)
+        && !requires(is_isolated, "root, namespaces and ip")
+    {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
@@ -89,6 +102,49 @@ cases! {
 cases! {
     "sync_cases.Sync", Mount:
     overlapping_trees_are_refused_by_identity,
+}
+
+cases! {
+    "policy_cases.Policies", Nothing:
+    each_command_keeps_and_replaces_what_its_policy_says,
+    put_follows_links_as_asked_and_reads_a_file_to_its_end,
+}
+
+cases! {
+    "rsync_cases.Rsync", Rsync:
+    patterns_copy_and_protect_what_they_do_in_rsync,
+}
+
+cases! {
+    "rsync_cases.Rsync", Nothing:
+    a_list_is_read_rightly_or_refused,
+    a_terminal_is_asked_before_most_is_deleted,
+}
+
+cases! {
+    "rsync_cases.Rsync", Root:
+    one_file_system_neither_copies_nor_deletes_a_mount,
+}
+
+cases! {
+    "identity_cases.Identity", Mount:
+    trees_overlap_through_bind_mounts_and_other_interfaces,
+    names_of_a_table_pass_through_a_disk,
+}
+
+cases! {
+    "identity_cases.Identity", ExFat:
+    a_disk_that_ignores_case_loses_no_file,
+}
+
+cases! {
+    "identity_cases.Identity", Nothing:
+    what_changes_after_the_listing_is_copied_and_not_deleted,
+}
+
+cases! {
+    "identity_cases.Identity", Root:
+    a_refused_attribute_stops_neither_a_copy_nor_a_deletion,
 }
 
 cases! {

@@ -1,0 +1,93 @@
+//! Copies one name that is not a directory, for the policies that do not list the target.
+
+use std::io;
+
+use anyhow::{Result, anyhow, bail};
+use cairn_client::{Error, InodeKind};
+
+use super::metadata::Wanted;
+use super::walk::{Item, Visit};
+use super::{copy, entry};
+use crate::pieces::SMALL_BYTES;
+use crate::policy::Overwrite;
+use crate::report::{Verbatim, in_source};
+use crate::text::escape;
+
+pub(super) async fn copy(visit: &Visit, item: &mut Item) -> Result<()> {
+    let (run, policy, target) = (&visit.run, &visit.run.policy, visit.writable().await?);
+    if !matches!(item.source.kind(), InodeKind::File | InodeKind::Symlink) {
+        return in_source(Err(anyhow!("neither a file nor a directory, skipped")));
+    }
+    // For a small file, an attempt costs less than a lookup before each one.
+    let looks_first = match policy.overwrite {
+        Overwrite::Ask => true,
+        Overwrite::Always => !run.owners.has_local_target(),
+        _ => item.source.attributes.size > SMALL_BYTES,
+    };
+    if looks_first && !visit.is_new {
+        item.existing = target.stat(&item.name).await?;
+    }
+    let mut wanted = Wanted::read(visit, item.source.clone()).await?;
+    if let Some(existing) = item.existing.as_ref().filter(|_| policy.replaces()) {
+        let [from, to] =
+            [true, false].map(|is_source| escape(&run.report.name(is_source, &item.path)));
+        if policy.overwrite == Overwrite::Ask
+            && !run
+                .report
+                .observer()
+                .confirm(&format!("replace {to}"))
+                .await
+        {
+            return Ok(());
+        }
+        if [item.source.kind(), existing.kind()] == [InodeKind::File; 2] {
+            if run.options.shares_data && existing.id() == item.source.id() {
+                bail!(Verbatim(format!("{from} and {to} are the same file")));
+            }
+            wanted.take_over(visit, existing).await?;
+        }
+    }
+    if item.existing.is_some() && !policy.replaces() {
+        resume(visit, item, &mut wanted).await?;
+    } else if let Err(error) = copy::replace(visit, item, &mut wanted).await {
+        // A directory that is read-only or full by now may have the file too.
+        let is_answer = error
+            .downcast_ref()
+            .is_none_or(|it| matches!(it, Error::Refused { .. }));
+        if is_answer && !policy.replaces() {
+            item.existing = target.stat(&item.name).await.ok().flatten();
+        }
+        if policy.replaces() || item.existing.is_none() {
+            return Err(error);
+        }
+        wanted = Wanted::read(visit, item.source.clone()).await?;
+        resume(visit, item, &mut wanted).await?;
+    }
+    run.report.lose(&item.path, wanted.losses);
+    Ok(())
+}
+
+/// Accepts what an interrupted run has copied. A name that the user gave may be a lock file, which
+/// only one command may create.
+async fn resume(visit: &Visit, item: &Item, wanted: &mut Wanted) -> Result<()> {
+    let (policy, target) = (&visit.run.policy, visit.writable().await?);
+    let is_file = item.source.kind() == InodeKind::File;
+    if let Some(existing) = &item.existing
+        && policy.overwrite == Overwrite::Resume
+        && !item.path.is_empty()
+        && Box::pin(entry::has_contents(visit, target, item, existing)).await?
+    {
+        if is_file && policy.is_durable {
+            target.sync_file(existing).await?;
+        }
+        return wanted.correct(visit, existing).await;
+    }
+    let hint = match is_file && !item.existing.as_ref().is_some_and(|it| it.is_directory()) {
+        true => policy.overwrite_hint,
+        false => "",
+    };
+    bail!(io::Error::new(
+        io::ErrorKind::AlreadyExists,
+        format!("File exists{hint}")
+    ))
+}

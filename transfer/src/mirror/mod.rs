@@ -1,0 +1,16 @@
+//! Mirrors a directory to another cluster, from snapshot to snapshot (ADR 38).
+//!
+//! All state is in the two clusters: a record for each side, and snapshots whose names both sides
+//! share. Every command may be killed at any point and run again.
+//!
+//! ```text
+//!          demote                         run, as the target
+//! source ---------> demoting -> demoted --------------------> target <--- init
+//!    ^                             | promote                    | promote
+//!    +-----------------------------+--------------- promoting <-+
+//! ```
+
+mod copy;
+pub mod round;
+pub mod site;
+pub mod switch;
