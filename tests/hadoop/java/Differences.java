@@ -56,7 +56,7 @@ final class Differences {
       new Difference("TruncateResponse.result .*|LocatedBlocks.isLastBlockComplete .*", "\\[false]", "\\[true]"),
       new Difference("LocatedBlocks.fileLength .*", "\\[0]", "\\[700]"),
       // Clients read none of these.
-      new Difference("XAttr.value of listXAttrs.*|LocatedBlock.offset of (getAdditionalDatanode|updateBlock).*", ".*", ".*"),
+      new Difference("LocatedBlock.offset of (getAdditionalDatanode|updateBlock).*", ".*", ".*"),
       // A block's location is a gateway. Only the datanode report describes disks.
       new Difference("Datanode(ID.infoPort|Info.(capacity|remaining|lastUpdate)) of (?!getDatanode).*", ".*", "\\[(unset|0)]"),
       // HDFS repeats a file on every page, and counts the live entries for a snapshot.

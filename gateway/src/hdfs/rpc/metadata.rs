@@ -205,14 +205,6 @@ pub(super) async fn get_xattrs(call: &mut Call, request: XattrsRequest) -> Resul
     })
 }
 
-pub(super) async fn list_xattrs(call: &mut Call, request: PathRequest) -> Result<XattrsReply> {
-    let path = &*call.path(&request.path).await?;
-    let names = call.user.list_xattrs(path).await?;
-    Ok(XattrsReply {
-        xattrs: names.iter().filter_map(|name| xattr(name, None)).collect(),
-    })
-}
-
 /// The name and the value of the request's one attribute.
 fn one_xattr(call: &mut Call, xattrs: &[Xattr]) -> Result<(Vec<u8>, Vec<u8>)> {
     let [xattr] = xattrs else {

@@ -93,7 +93,8 @@ methods! {
     "removeDefaultAcl" Change metadata::remove_default_acl,
     "removeAcl" Change metadata::remove_acl,
     "getXAttrs" Query metadata::get_xattrs,
-    "listXAttrs" Query metadata::list_xattrs,
+    // As in HDFS, this is `getXAttrs` without names: it needs read permission and sends the values.
+    "listXAttrs" Query metadata::get_xattrs,
     "setXAttr" Change metadata::set_xattr,
     "removeXAttr" Change metadata::remove_xattr,
     "getServerDefaults" Query cluster::server_defaults,
