@@ -1,6 +1,8 @@
 //! A directory in HDFS, as a source. Hadoop's XML files and environment variables configure it.
 
 mod rpc;
+mod settings;
+mod variables;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +18,7 @@ use cairn_transfer::tree::{
 };
 use cairn_transfer::xattrs::{ACCESS_LIST, DEFAULT_LIST};
 use futures::{StreamExt, TryStreamExt, stream};
+use hadoop_native::config::Configuration;
 use hdfs_native::acl::{AclEntryScope, AclEntryType};
 use hdfs_native::{Client, ClientBuilder};
 
@@ -23,12 +26,17 @@ use self::rpc::{
     ClosedReply, FileStatus, ListingReply, ListingRequest, NameNodes, PathRequest, StatusReply,
     XattrsReply, first_line,
 };
+use self::settings::NO_DIRECTORY;
 
 /// The higher bits of a permission are flags.
 const MODE_BITS: u32 = 0o1777;
 /// Hadoop 2 marks an ACL in the permission, and Hadoop 3 in the flags.
 const ACL_PERMISSION_BIT: u32 = 1 << 12;
 const ACL_FLAG: u32 = 1;
+
+/// Below this path HDFS serves ciphertext, and shows a file's key only as the attribute.
+const RAW_PREFIX: &str = "/.reserved/raw/";
+const ENCRYPTION_XATTR: &[u8] = b"security.raw.hdfs.crypto.file.encryption.info";
 
 /// The prefix under which each namespace of extended attributes is stored, by its number.
 const NAMESPACES: [&str; 5] = ["user.", "trusted.", "security.", "system.", "security.raw."];
@@ -49,10 +57,13 @@ struct Names {
 impl Hdfs {
     /// Sends nothing yet.
     pub(super) async fn new(authority: String, timeout: Duration) -> Result<Arc<Self>> {
-        let name_nodes =
-            cairn_daemon::blocking(move || NameNodes::new(&authority, timeout)).await?;
+        let settings = cairn_daemon::blocking(settings::load).await?;
+        let config = Configuration::new(Some(NO_DIRECTORY.to_owned()), Some(settings.clone()))?;
+        let name_nodes = NameNodes::new(&authority, config, timeout)?;
         let client = ClientBuilder::new()
             .with_url(name_nodes.url())
+            .with_config_dir(NO_DIRECTORY)
+            .with_config(settings)
             .build_async();
         Ok(Arc::new(Self {
             client: client.await.map_err(first_line)?,
@@ -251,6 +262,19 @@ struct HdfsDirectory {
 }
 
 impl HdfsDirectory {
+    async fn is_encrypted(&self, file: &Entry) -> Result<bool> {
+        let path = self.path(&file.name)?;
+        if path.starts_with(RAW_PREFIX) {
+            return Ok(self.xattrs(file).await?.contains_key(ENCRYPTION_XATTR));
+        }
+        let reply: StatusReply = self
+            .hdfs
+            .name_nodes
+            .call("getFileLinkInfo", &PathRequest { path })
+            .await?;
+        Ok(existing(reply.status)?.encryption_info.is_some())
+    }
+
     fn path(&self, name: &[u8]) -> Result<String> {
         let name = std::str::from_utf8(name)
             .ok()
@@ -316,6 +340,10 @@ impl Directory for HdfsDirectory {
     }
 
     async fn read(&self, file: &Entry, offset: u64) -> Result<Pieces> {
+        ensure!(
+            !self.is_encrypted(file).await?,
+            "it is in an HDFS encryption zone, and `dfs` cannot decrypt it: copy the zone with `hadoop distcp -update -skipcrccheck`, or leave it out with --exclude"
+        );
         let reader = self
             .hdfs
             .client

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use hadoop_native::HadoopError;
 use hadoop_native::config::Configuration;
 use hadoop_native::rpc::{RpcCallError, RpcConnection, RpcConnectionSettings};
@@ -83,6 +83,8 @@ pub(super) struct FileStatus {
     pub(super) block_size: u64,
     #[prost(uint64, tag = "13")]
     pub(super) file_id: u64,
+    #[prost(bytes = "vec", optional, tag = "15")]
+    pub(super) encryption_info: Option<Vec<u8>>,
     #[prost(uint32, tag = "18")]
     pub(super) flags: u32,
 }
@@ -137,10 +139,8 @@ struct State {
 }
 
 impl NameNodes {
-    /// `authority` is an address, or a name service of Hadoop's configuration. Blocks.
-    pub(super) fn new(authority: &str, timeout: Duration) -> Result<Self> {
-        let config = Configuration::new(None, None)
-            .map_err(|error| anyhow!("Hadoop's configuration: {error}"))?;
+    /// `authority` is an address, or a name service of Hadoop's configuration.
+    pub(super) fn new(authority: &str, config: Configuration, timeout: Duration) -> Result<Self> {
         let ids = config.get(&format!("dfs.ha.namenodes.{authority}"));
         let address = |id: &str| {
             config.get(&format!(
@@ -154,6 +154,12 @@ impl NameNodes {
             .filter_map(address)
             .map(str::to_owned)
             .collect();
+        let mut used = addresses.iter().map(String::as_str).chain(ids);
+        if let Some(value) = used.find(|it| it.contains("${")) {
+            bail!(
+                "Hadoop's configuration of {authority}: `{value}` has an undefined or cyclic variable"
+            );
+        }
         let service = (!addresses.is_empty()).then(|| authority.to_owned());
         if service.is_none() {
             let (host, port) = cairn_protocol::config::address::split(authority)?;

@@ -2,6 +2,7 @@
 
 mod client;
 mod monitoring;
+mod source;
 mod writers;
 
 use std::io::Write;
@@ -216,4 +217,18 @@ fn without_security_a_principal_acts_as_its_first_component() {
     let created =
         call_as("eve@CAIRN.TEST", &rpc[0], 3, "create", create("/eve/f")).expect("create");
     assert_eq!(created.field(1).text(5), "eve@CAIRN.TEST");
+}
+
+#[test]
+fn a_list_of_xattrs_has_the_values_for_those_who_may_read() {
+    let work = tempdir().expect("a directory");
+    let (cluster, rpc) = up(&work, "1");
+    cluster.run(["mkdir", "-m", "755", "/d"]).ok();
+    cluster
+        .run(["setfattr", "-n", "user.colour", "-v", "green", "/d"])
+        .ok();
+    let list = || call_as("nobody", &rpc[0], 1, "listXAttrs", path("/d"));
+    assert_eq!(list().expect("a list").field(1).text(3), "green");
+    cluster.run(["chmod", "711", "/d"]).ok();
+    assert!(list().is_err_and(|it| it.contains("AccessControlException")));
 }
