@@ -41,7 +41,8 @@ enum TrashCommand {
     /// Without options this undoes the last deletion of PATH or, if PATH is a directory that still
     /// exists, the last deletion below it. --since and --deleted-by undo every matching deletion.
     /// Journals, lock files and other files that a program wrote and removed in its normal work stay
-    /// away unless you name them. Existing files are never overwritten. The exit status is 1 if
+    /// away unless you name them. Existing files are never overwritten, so replaced versions are
+    /// listed and stay in the trash. The exit status is 1 if
     /// anything is missing, and the same command continues an incomplete restore.
     Restore(Restore),
     /// Delete the entries at and below paths for good.

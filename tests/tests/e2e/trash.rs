@@ -82,6 +82,22 @@ fn removing_everything_is_undone_by_one_command() {
 }
 
 #[test]
+fn a_restore_names_the_replaced_versions_that_it_leaves() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    cluster.run(["touch", "/a", "/b"]).ok();
+    cluster.run_with(["put", "-f", "-", "/a"], b"new").ok();
+    cluster.run(["rm", "/b"]).ok();
+    let restored = cluster.run(["trash", "restore", "/"]);
+    assert_eq!(restored.out, b"1 entry restored\n");
+    assert!(restored.err.contains("/a: replaced"), "{}", restored.err);
+    let id = restored.err.split_whitespace().last().unwrap();
+    cluster
+        .run(["trash", "restore", "--id", id, "--to", "/old", "/a"])
+        .ok();
+}
+
+#[test]
 fn a_tree_that_a_mount_removed_comes_back_on_that_mount() {
     if !can_mount() {
         return;

@@ -13,16 +13,19 @@ use clap::Args;
 use super::Conditions;
 use super::locate::{self, Scope};
 use crate::operands::target;
-use crate::output::escape;
+use crate::output::{escape, time_to_minute};
 use crate::paths::parent;
 use crate::session::{self, Session};
+
+/// Most replaced versions that are named without `--verbose`.
+const REPLACED_NAMED_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(super) struct Restore {
     /// Restore PATH under this new name.
     #[arg(long, value_name = "NEW_PATH")]
     to: Option<OsString>,
-    /// Print each path that is restored.
+    /// Print each path that is restored, and each replaced version that is not.
     #[arg(short = 'v', long)]
     verbose: bool,
     /// Print what would be restored, and what is missing or in the way. Change nothing.
@@ -127,6 +130,21 @@ impl Restore {
                 "left in the trash as temporary files or other deletions: {} (see `dfs trash ls -R`, --since and --id)",
                 entries(report.left)
             ));
+        }
+        if !report.replaced.is_empty() {
+            session::complain(format!(
+                "left in the trash as replaced versions: {} (-v lists all; restore one with `--id ID --to NEW_PATH PATH`)",
+                entries(report.replaced.len())
+            ));
+        }
+        let limit = if self.verbose {
+            usize::MAX
+        } else {
+            REPLACED_NAMED_MAX
+        };
+        for entry in report.replaced.iter().take(limit) {
+            let (path, time) = (escape(&entry.path), time_to_minute(entry.deleted_ns));
+            session::complain(format!("{path}: replaced {time}, ID {}", entry.id));
         }
         for error in report.errors {
             let hint = match error.code() {

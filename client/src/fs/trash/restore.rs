@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
-use cairn_protocol::messages::trash::Fate;
+use cairn_protocol::messages::trash::{Fate, TrashEntry};
 use cairn_protocol::{ErrorCode, Failure};
 use futures::future::join_all;
 
@@ -53,6 +53,9 @@ pub struct TrashRestoreReport {
     pub already_restored: usize,
     /// How many entries below the path stay in the trash, as temporary files or other deletions.
     pub left: usize,
+    /// If the path is a directory that still exists, the replaced versions below it, newest first.
+    /// They stay in the trash, and `left` does not count them.
+    pub replaced: Vec<TrashEntry>,
     /// What is missing, and why. The contents of a directory that failed are not tried, and neither
     /// is anything else once the cluster does not answer.
     pub errors: Vec<Error>,
@@ -155,6 +158,11 @@ impl FileSystem {
             selected: selection.records.iter().map(|it| it.inode()).collect(),
             report: TrashRestoreReport {
                 left: selection.left_count,
+                replaced: selection
+                    .replaced
+                    .iter()
+                    .map(|it| it.entry.clone())
+                    .collect(),
                 errors: gaps(&selection, path, history.expired_ns),
                 ..TrashRestoreReport::default()
             },

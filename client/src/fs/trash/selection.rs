@@ -70,6 +70,8 @@ pub(super) struct Selection<'a> {
     pub(super) superseded: Vec<&'a Record>,
     /// How many other deleted names match the request and stay in the trash.
     pub(super) left_count: usize,
+    /// The replaced versions that match the request and stay in the trash, newest first.
+    pub(super) replaced: Vec<&'a Record>,
 }
 
 /// The last record of a name, if one command removed it together with `file`.
@@ -424,6 +426,15 @@ impl<'a, 'r> Selector<'a, 'r> {
                 .count(),
             ..Selection::default()
         };
+        if self.request.is_directory {
+            let left = (0..self.records.len())
+                .rev()
+                .filter(|&it| is_kept(it) && self.matches(it) && !chosen.contains(&it));
+            selection.replaced = left
+                .map(|it| self.records[it])
+                .filter(|it| it.entry.is_replaced)
+                .collect();
+        }
         for index in chosen {
             let record = self.records[index];
             let is_superseded = newest[&key(record)] != index && !record.is_directory();
