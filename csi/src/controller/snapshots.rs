@@ -147,7 +147,12 @@ impl Controller {
         if self.snapshot(&owner, name.as_str()).await?.is_some() {
             return Ok(Some(owner));
         }
-        found(self.fs.skipping_trash().unlink(path).await)?;
+        let fs = self.fs.skipping_trash();
+        found(
+            fs.internal()
+                .remove_listed(&path.into(), &link, false)
+                .await,
+        )?;
         Ok(None)
     }
 }

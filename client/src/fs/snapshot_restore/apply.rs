@@ -273,12 +273,20 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Returns whether the name is gone.
+    /// Returns whether the name is gone. What has changed since the plan stays, as a failure.
     async fn delete(&mut self, name: &Name) -> Result<bool> {
-        let place = self
-            .place(name)
-            .ok_or_else(|| Error::unexpected(&Subject::Path(name.path.clone())))?;
-        let removed = found(self.fs.remove_tree(place).await);
+        let (Some(place), Some(listed)) = (self.place(name), &name.existing) else {
+            return Err(Error::unexpected(&Subject::Path(name.path.clone())));
+        };
+        let removed = found(
+            match self.fs.internal().remove_listed(&place, listed, true).await {
+                // The precondition held, but only root may remove a tree in a transaction.
+                Err(error) if error.code() == ErrorCode::NotSupported => {
+                    self.fs.remove_tree(place).await.map(drop)
+                }
+                result => result,
+            },
+        );
         let removed = self.log.check(&name.path, removed)?;
         if matches!(removed, Some(Some(_))) {
             self.log.add(&name.path, Deleted);

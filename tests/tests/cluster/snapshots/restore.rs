@@ -306,3 +306,21 @@ async fn a_database_is_never_restored_beside_a_journal_of_another_time() {
         assert!(restore(&fs, below, DELETE).await.failures.is_empty());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_changes_after_the_plan_is_not_deleted() {
+    let (_cluster, fs) = start(ClusterOptions::default()).await;
+    put(&fs, "/d/a/b/c/file", 1, 10).await;
+    fs.create_snapshot("/d", "s").await.unwrap();
+    fs.remove_tree("/d/a").await.unwrap();
+    put(&fs, "/d/extra", 2, 10).await;
+    let mut restore = Box::pin(fs.restore_snapshot("/d/.snapshot/s", b"/d", DELETE));
+    // The restore advances only when it is polled, and deletes last.
+    while fs.stat("/d/a").await.is_err() {
+        assert!(futures::FutureExt::now_or_never(&mut restore).is_none());
+    }
+    fs.write_at("/d/extra", 10, content(3, 10)).await.unwrap();
+    let report = restore.await.unwrap();
+    assert_eq!(report.failures[0].code(), ErrorCode::PreconditionFailed);
+    assert_eq!(fs.stat("/d/extra").await.unwrap().size, 20);
+}
