@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::global::Global;
-use crate::session::{Session, complain, without_number};
+use crate::session::{Session, Usage, complain, without_number};
 use crate::{users, waiting};
 
 /// For one attempt to reach one namenode.
@@ -33,7 +33,21 @@ const STARTING_HARD: Duration = Duration::from_secs(120);
 
 /// The cluster that the options, the environment or a file name.
 pub(crate) fn find(global: &Global) -> anyhow::Result<Cluster> {
-    Ok(global.overrides().find()?)
+    let Some(name) = global.cluster_name() else {
+        return Ok(global.overrides().find()?);
+    };
+    let credentials = [
+        &global.ca,
+        &global.token_file,
+        &global.certificate,
+        &global.key,
+    ];
+    if credentials.into_iter().any(Option::is_some) {
+        return Usage::error(format!(
+            "cairn://{name} takes its CA and credentials from clusters/{name}.toml, not from options"
+        ));
+    }
+    Ok(Cluster::named(name)?)
 }
 
 /// Looks for a namenode that accepts connections, to explain a failure better than a timeout does.
@@ -300,7 +314,7 @@ pub(crate) async fn session(global: &Global, purpose: &str) -> anyhow::Result<Se
     let fs = connect_with(config).await?;
     let default_fs = global.default_fs.iter().map(Into::into);
     let words: Vec<_> = std::env::args_os().chain(default_fs).collect();
-    let addresses = crate::uri::own_addresses(&fs, &words).await;
+    let addresses = crate::uri::own_addresses(&fs, global.cluster_name(), &words).await;
     if let Some(uri) = &global.default_fs {
         let path = crate::uri::path(uri.as_bytes(), &addresses);
         if path.map_err(|cause| anyhow!("-fs {cause}"))?.is_none() {
@@ -332,6 +346,10 @@ pub(crate) async fn session(global: &Global, purpose: &str) -> anyhow::Result<Se
         users::umask(),
     );
     session.addresses = addresses;
+    session.required_name = global
+        .cluster_name()
+        .filter(|_| global.is_selected_by_path)
+        .map(str::to_owned);
     session.claimed_user = claimed_user;
     session.is_authenticated = is_proved;
     Ok(session)

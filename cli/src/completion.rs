@@ -117,7 +117,11 @@ fn names(typed: &OsStr) -> Vec<CompletionCandidate> {
 
 async fn find(typed: &[u8]) -> anyhow::Result<Vec<OsString>> {
     let arguments = Arguments::try_parse_from(["dfs", "ls"])?;
-    let session = cluster::session(&arguments.global.or_variables()?, "dfs completions").await?;
+    let global = arguments
+        .global
+        .or_variables()?
+        .for_paths(&[OsStr::from_bytes(typed)])?;
+    let session = cluster::session(&global, "dfs completions").await?;
     let slash = typed.iter().rposition(|&byte| byte == b'/');
     let (directory, begun) = typed.split_at(slash.map_or(0, |slash| slash + 1));
     let place = match directory {

@@ -1,16 +1,18 @@
 //! Runs the command that was typed.
 
+use std::ffi::OsStr;
+
 use crate::arguments::{Arguments, Command, grammar};
 use crate::commands::with_session;
 use crate::identity;
 use crate::session::{self, Ending, Session};
 
 /// Does what was typed.
-pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<Ending> {
+pub(crate) async fn run(arguments: Arguments, cluster_paths: &[&OsStr]) -> anyhow::Result<Ending> {
     let Arguments {
         global, command, ..
     } = arguments;
-    let mut global = global.or_variables()?;
+    let mut global = global.or_variables()?.for_paths(cluster_paths)?;
     if matches!(&command, Command::Token(token) if token.revokes_by_user()) {
         global.user = None;
     }

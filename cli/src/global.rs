@@ -1,7 +1,8 @@
 //! The options that every command has, and their environment variables.
 
 use std::any::TypeId;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,15 +11,16 @@ use cairn_protocol::config;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{ArgAction, Args};
 
-use crate::quantity;
 use crate::session::Usage;
+use crate::{quantity, uri};
 
 /// Options of every command that talks to a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Global {
     /// Namenode addresses; one reachable namenode is enough. Defaults to `namenodes` in
     /// ~/.config/cairn/cluster.toml or /etc/cairn/cluster.toml, then to 127.0.0.1:9000, where
-    /// `dfs up` listens. [env: CAIRN_CLUSTER]
+    /// `dfs up` listens. `cairn://NAME` takes the addresses and the credentials from
+    /// clusters/NAME.toml in those directories. [env: CAIRN_CLUSTER]
     #[arg(
         long,
         global = true,
@@ -64,6 +66,9 @@ pub(crate) struct Global {
     /// `--token-file` was typed for this very command.
     #[arg(skip)]
     pub(crate) is_token_typed: bool,
+    /// The operands have selected a cluster other than the configured one.
+    #[arg(skip)]
+    pub(crate) is_selected_by_path: bool,
 }
 
 impl Global {
@@ -76,6 +81,14 @@ impl Global {
     pub(crate) fn or(self, variable: impl Fn(&str) -> Option<OsString>) -> anyhow::Result<Self> {
         let user = variable("CAIRN_USER").map(|user| user.to_string_lossy().into_owned());
         let all = self.overrides().or_variables(variable);
+        if name_in(&all.namenodes).is_some() {
+            // The credentials in the environment belong to another cluster.
+            return Ok(Self {
+                cluster: all.namenodes,
+                user: self.user.or(user),
+                ..self
+            });
+        }
         match (&all.certificate, &all.key) {
             (Some(_), None) => Usage::error("--certificate needs --key (or CAIRN_KEY)"),
             (None, Some(_)) if !all.token_only => {
@@ -94,6 +107,32 @@ impl Global {
         }
     }
 
+    /// The options for the cluster that holds all of `paths`.
+    pub(crate) fn for_paths(self, paths: &[&OsStr]) -> anyhow::Result<Self> {
+        let names = paths.iter().map(|it| uri::cluster_name(it.as_bytes()));
+        let Some(name) = names.flatten().find(|&it| Some(it) != self.cluster_name()) else {
+            return Ok(self);
+        };
+        for path in paths {
+            uri::check_cluster(path.as_bytes(), name).map_err(Usage)?;
+        }
+        Ok(Self {
+            cluster: vec![uri::of_cluster(name)],
+            ca: None,
+            token_file: None,
+            certificate: None,
+            key: None,
+            is_token_typed: false,
+            is_selected_by_path: true,
+            ..self
+        })
+    }
+
+    /// The name of the cluster, if it is given as `cairn://NAME`.
+    pub(crate) fn cluster_name(&self) -> Option<&str> {
+        name_in(&self.cluster)
+    }
+
     /// What these options say about the cluster.
     pub(crate) fn overrides(&self) -> Overrides {
         Overrides {
@@ -105,6 +144,14 @@ impl Global {
             token_only: self.is_token_typed,
         }
     }
+}
+
+/// The name in a lone `cairn://NAME` or `cairn://NAME/`.
+fn name_in(addresses: &[String]) -> Option<&str> {
+    let [only] = addresses else { return None };
+    let only = only.trim().trim_end_matches('/');
+    uri::cluster_name(only.as_bytes())
+        .filter(|name| only.eq_ignore_ascii_case(&uri::of_cluster(name)))
 }
 
 /// Makes every `PathBuf` argument follow the rules for paths in settings. Shells do not expand

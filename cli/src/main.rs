@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! dispatch identity    run what was typed        completion habits hadoop overview   other ways to type it
+//! cluster_paths        the operands that select a cluster
 //! arguments            the grammar               commands/   one file per command
 //! roles/               namenode, datanode, `dfs up`          hdfs/   HDFS as a source of `dfs sync`
 //! cluster credentials waiting   connecting       operands    sources and targets    global   common options
@@ -15,6 +16,7 @@
 mod arguments;
 mod authority;
 mod cluster;
+mod cluster_paths;
 mod commands;
 mod completion;
 mod credentials;
@@ -80,7 +82,7 @@ fn main() -> ExitCode {
             return ending(Err(anyhow::Error::new(error).context("start threads"))).into();
         }
     };
-    let result = runtime.block_on(dispatch::run(arguments));
+    let result = runtime.block_on(dispatch::run(arguments, &cluster_paths::of(&matches)));
     runtime.shutdown_timeout(LEFT_BEHIND);
     ending(result).into()
 }

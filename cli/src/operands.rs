@@ -104,15 +104,6 @@ pub(crate) async fn confirmed(session: &mut Session, verb: &str, path: &[u8]) ->
     session::ask(&format!("{verb} {}", escape(path))).await
 }
 
-/// Whether a name that is about to be given may be: it is free, or whoever is asked agrees that what has it is replaced.
-pub(crate) async fn may_replace(session: &mut Session, path: &[u8]) -> io::Result<bool> {
-    match session.fs.stat_link(path).await {
-        Ok(_) => confirmed(session, "replace", path).await,
-        // What else is wrong shows when it is done.
-        Err(_) => Ok(true),
-    }
-}
-
 /// Reports what ends in `.` or `..`: people who remove or move that rarely mean the directory that it is.
 fn refuse_dots(session: &mut Session, typed: &OsStr, verb: &str) -> bool {
     let dots = ends_in_dots(typed.as_bytes());

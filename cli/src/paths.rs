@@ -13,7 +13,7 @@ use crate::uri;
 
 /// Why something that was typed is no path.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct NoPath(String);
+pub(crate) struct NoPath(pub(crate) String);
 
 impl fmt::Display for NoPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

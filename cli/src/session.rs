@@ -111,6 +111,8 @@ pub(crate) struct Session {
     pub(crate) fs: FileSystem,
     /// The addresses by which a URI may name the cluster.
     pub(crate) addresses: Vec<String>,
+    /// The name that every path must carry, because a plain path means another cluster.
+    pub(crate) required_name: Option<String>,
     /// Standard output.
     pub(crate) out: Out,
     /// Where relative paths begin: `/user/<name>`.
@@ -138,6 +140,7 @@ impl Session {
         let out = Out(BufWriter::with_capacity(64 << 10, io::stdout()));
         Self {
             addresses: fs.namenodes(),
+            required_name: None,
             fs,
             out,
             home,
@@ -155,6 +158,9 @@ impl Session {
 
     /// The path that `typed` means.
     pub(crate) fn path(&self, typed: &OsStr) -> Result<Vec<u8>, NoPath> {
+        if let Some(name) = &self.required_name {
+            crate::uri::check_cluster(typed.as_encoded_bytes(), name).map_err(NoPath)?;
+        }
         let path = paths::absolute(&self.home, &self.addresses, typed)?;
         if paths::is_relative(typed) {
             self.homely.set(true);

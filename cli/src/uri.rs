@@ -1,4 +1,4 @@
-//! Hadoop URIs as cluster paths. As in Hadoop, the path is literal: `%20` is not a space.
+//! `cairn:` and Hadoop URIs as cluster paths. As in Hadoop, the path is literal: `%20` is not a space.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -15,10 +15,13 @@ const NAMESERVICE: &str = "cairn";
 /// How long a namenode has to report its ports.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 
-const OWN_SCHEMES: [&str; 3] = ["hdfs", "webhdfs", "swebhdfs"];
+const OWN_SCHEMES: [&str; 4] = ["cairn", "hdfs", "webhdfs", "swebhdfs"];
 
 /// Other schemes that are recognised before a single slash too. Any other `a:/b` is a path.
 const OTHER_SCHEMES: [&str; 7] = ["file", "viewfs", "har", "s3", "s3a", "gs", "abfs"];
+
+const ONE_CLUSTER: &str =
+    "all paths of a command must name the same cluster (`dfs sync` copies between two)";
 
 fn is_among(scheme: &[u8], schemes: &[&str]) -> bool {
     schemes
@@ -44,9 +47,37 @@ pub(crate) fn has_own_scheme(typed: &[u8]) -> bool {
     split(typed).is_some_and(|(scheme, _)| is_among(scheme, &OWN_SCHEMES))
 }
 
+/// The name in `cairn://NAME/PATH`.
+pub(crate) fn cluster_name(typed: &[u8]) -> Option<&str> {
+    let (_, rest) = split(typed).filter(|(scheme, _)| is_among(scheme, &["cairn"]))?;
+    let name = rest
+        .strip_prefix(b"//")?
+        .split(|&byte| byte == b'/')
+        .next()?;
+    str::from_utf8(name).ok().filter(|it| !it.is_empty())
+}
+
+/// The URI of a named cluster, without a path.
+pub(crate) fn of_cluster(name: &str) -> String {
+    format!("cairn://{name}")
+}
+
+/// Refuses a path that does not begin with `cairn://NAME`.
+pub(crate) fn check_cluster(typed: &[u8], name: &str) -> Result<(), String> {
+    if cluster_name(typed) == Some(name) {
+        return Ok(());
+    }
+    let (typed, name) = (escape(typed), name.escape_debug());
+    Err(format!("{typed} is not in cairn://{name}: {ONE_CLUSTER}"))
+}
+
 /// The addresses by which a URI may name this cluster. The namenodes are asked for their other
 /// ports only if a URI among the `words` of the command line needs that.
-pub(crate) async fn own_addresses(fs: &FileSystem, words: &[OsString]) -> Vec<String> {
+pub(crate) async fn own_addresses(
+    fs: &FileSystem,
+    name: Option<&str>,
+    words: &[OsString],
+) -> Vec<String> {
     let has_unknown_uri = |addresses: &[String]| {
         words.iter().map(|word| word.as_bytes()).any(|word| {
             // The value of an option may be attached to it.
@@ -60,6 +91,7 @@ pub(crate) async fn own_addresses(fs: &FileSystem, words: &[OsString]) -> Vec<St
         })
     };
     let mut addresses = fs.namenodes();
+    addresses.extend(name.map(of_cluster));
     if has_unknown_uri(&addresses) {
         addresses.extend(fs.gateway_addresses(PORTS_TIMEOUT).await);
     }
@@ -115,6 +147,10 @@ fn default_port(scheme: &[u8]) -> u16 {
 
 /// Host and port must both match: another cluster, or an HDFS, may run on the same host.
 fn check_authority(scheme: &[u8], authority: &str, namenodes: &[String]) -> Result<(), String> {
+    if is_among(scheme, &["cairn"]) {
+        let is_own = namenodes.contains(&of_cluster(authority));
+        return is_own.then_some(()).ok_or_else(|| ONE_CLUSTER.to_owned());
+    }
     let (host, port) =
         address::split(authority).map_err(|error| escape(error.to_string().as_bytes()))?;
     let (wanted, port) = (canonical(host), port.unwrap_or(default_port(scheme)));

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use cairn_client::walk::{Found, Step, Walk};
-use cairn_client::{Error, Place};
+use cairn_client::{Error, ErrorCode, Place};
 use cairn_protocol::ids::InodeId;
 use clap::Args;
 
@@ -17,6 +17,7 @@ use crate::output::{escape, is_directory};
 use crate::paths::base_name;
 use crate::session::{Session, Usage, about};
 use condition::Facts;
+pub(crate) use expression::is_path;
 use expression::{Action, Search};
 
 /// Search directory trees for paths that match all conditions.
@@ -33,7 +34,8 @@ use expression::{Action, Search};
 /// Actions: -print is the default. -print0 prints each path unescaped, followed by a NUL. -exec
 /// COMMAND {} `;` runs a local command once for each path, and -exec COMMAND {} + runs it with many
 /// paths at once. -delete removes files and empty directories, processing a directory's contents
-/// before the directory. -prune skips the contents of a matching directory.
+/// before the directory. -prune skips the contents of a matching directory. Before -exec or
+/// -delete, a file is tested again; if it changes after that, -delete keeps it and reports an error.
 ///
 /// Options that apply to the whole search: -maxdepth N, -mindepth N and -depth (process a
 /// directory's contents before the directory).
@@ -84,7 +86,7 @@ impl Find {
             };
             let mut walk = Walk::from(&session.fs, &path, attributes).depth_max(search.depth_max);
             loop {
-                let found = match walk.next().await {
+                let mut found = match walk.next().await {
                     Ok(Some(Step::Enter(found))) if search.is_later(&found) => continue,
                     Ok(Some(Step::Enter(found))) => found,
                     Ok(Some(Step::Leave(found))) if deletes => emptied(session, found).await,
@@ -96,7 +98,20 @@ impl Find {
                         continue;
                     }
                 };
-                for action in search.actions(&found, &facts) {
+                let mut actions = search.actions(&found, &facts);
+                // The listing may be old. A directory is not tested again, because deleting its
+                // contents has changed its times.
+                if !is_directory(&found.attributes)
+                    && actions
+                        .iter()
+                        .any(|it| matches!(it, Action::Delete | Action::Run(_)))
+                {
+                    if !refresh(session, &mut found, walk.holder()).await {
+                        continue;
+                    }
+                    actions = search.actions(&found, &facts);
+                }
+                for action in actions {
                     act(session, &search, action, &found, &mut walk, &mut gathered).await?;
                 }
             }
@@ -119,6 +134,29 @@ async fn emptied(session: &Session, mut found: Found) -> Found {
     found
 }
 
+/// Addresses a name through its directory, so that a link in that directory's place cannot divert it.
+fn place(found: &Found, holder: Option<InodeId>) -> Place {
+    match holder {
+        Some(holder) => Place::Entry(holder, base_name(&found.path)),
+        None => Place::Path(found.path.clone()),
+    }
+}
+
+/// Reads a file's attributes again. Returns whether a file still has the name.
+async fn refresh(session: &mut Session, found: &mut Found, holder: Option<InodeId>) -> bool {
+    match session.fs.stat_link(place(found, holder)).await {
+        Ok(now) => {
+            found.attributes = now;
+            !is_directory(&found.attributes)
+        }
+        Err(error) if error.code() == ErrorCode::NotFound => false,
+        Err(error) => {
+            session.report(about(&found.path, &error));
+            false
+        }
+    }
+}
+
 async fn act(
     session: &mut Session,
     search: &Search,
@@ -127,15 +165,16 @@ async fn act(
     walk: &mut Walk,
     gathered: &mut [Vec<Vec<u8>>],
 ) -> anyhow::Result<()> {
+    let path = search.qualified(&found.path);
     match action {
-        Action::Print => writeln!(session.out, "{}", escape(&found.path))?,
+        Action::Print => writeln!(session.out, "{}", escape(&path))?,
         Action::Print0 => {
-            session.out.write_all(&found.path)?;
+            session.out.write_all(&path)?;
             session.out.write_all(b"\0")?;
         }
         Action::Run(index) => {
             let (run, gathered) = (&search.runs[index], &mut gathered[index]);
-            gathered.push(found.path.clone());
+            gathered.push(path);
             if run.is_enough(gathered) {
                 run.run(session, std::mem::take(gathered)).await?;
             }
@@ -150,24 +189,22 @@ async fn act(
     Ok(())
 }
 
-/// Removes what was found from the directory that it was found in: a link that takes a directory's place leads nowhere else.
+/// Removes what was found, unless it has changed since it was tested.
 async fn delete(session: &Session, found: &Found, holder: Option<InodeId>) -> Result<(), String> {
     let normal = cairn_client::normalise(&found.path);
     let is_home = normal.is_ok_and(|normal| Ok(normal) == cairn_client::normalise(&session.home));
-    let place = match holder {
-        Some(holder) => Place::Entry(holder, base_name(&found.path)),
-        // Where somebody is, with nothing said or a dot, stays, as in find(1).
-        None if is_home => return Ok(()),
-        None => Place::Path(found.path.clone()),
-    };
-    let removed = if is_directory(&found.attributes) {
-        session.fs.rmdir(place).await
-    } else {
-        session.fs.unlink(place).await
-    };
-    removed.map(|_| ()).map_err(|error| match error {
+    // The home directory stays, as `.` does in find(1).
+    if is_home && holder.is_none() {
+        return Ok(());
+    }
+    let place = place(found, holder);
+    let removed = session
+        .fs
+        .internal()
+        .remove_listed(&place, &found.attributes, false);
+    removed.await.map_err(|error| match error {
         // Its directory was asked about, by a number that means nothing to people.
-        Error::Refused { failure, .. } => {
+        Error::Refused { failure, .. } if failure.code != ErrorCode::PreconditionFailed => {
             format!("{}: {}", escape(&found.path), failure.code.text())
         }
         other => about(&found.path, &other),

@@ -18,7 +18,7 @@ use crate::session::{Session, about_any};
 /// Create a hard link, or a symbolic link with -s.
 #[derive(Debug, Args)]
 pub(crate) struct Ln {
-    /// Create a symbolic link that contains TARGET exactly as given, or the path in an hdfs:// URI.
+    /// Create a symbolic link that contains TARGET exactly as given, or the path in a URI of its cluster.
     #[arg(short = 's', long)]
     symbolic: bool,
     /// Atomically replace an existing file or link of that name.

@@ -3,10 +3,12 @@
 use std::ffi::OsString;
 use std::io::Write;
 
-use cairn_protocol::messages::operation::RenameMode;
+use cairn_client::{Attributes, FileSystem, normalise};
+use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::operation::{OperationKind, Precondition, Rename, RenameMode};
 use clap::Args;
 
-use crate::operands::{Destination, expand_guarded, is_tree, may_replace, no_slash};
+use crate::operands::{Destination, confirmed, expand_guarded, is_tree, no_slash};
 use crate::output::escape;
 use crate::paths::base_name;
 use crate::session::{Session, Usage, about_any};
@@ -92,10 +94,27 @@ impl Mv {
         target: &[u8],
         mode: RenameMode,
     ) -> anyhow::Result<()> {
-        if self.interactive && !self.exchange && !may_replace(session, target).await? {
-            return Ok(());
-        }
-        match session.fs.rename(source, target, mode).await {
+        let renamed = if !self.interactive || self.exchange {
+            session.fs.rename(source, target, mode).await.map(drop)
+        } else if let Ok(examined) = session.fs.stat_link(target).await {
+            if !confirmed(session, "replace", target).await? {
+                return Ok(());
+            }
+            replace(
+                &session.fs,
+                normalise(source)?,
+                normalise(target)?,
+                &examined,
+            )
+            .await
+        } else {
+            session
+                .fs
+                .rename(source, target, RenameMode::NoReplace)
+                .await
+                .map(drop)
+        };
+        match renamed {
             // Nothing happens between two names of one file: rename(2) has it so, and it is nothing that anybody wants.
             Ok(_) if !self.exchange && are_same(session, source, target).await => {
                 let (source, target) = (escape(source), escape(target));
@@ -111,6 +130,29 @@ impl Mv {
         }
         Ok(())
     }
+}
+
+/// Renames over `target`, unless that has changed since it was examined.
+async fn replace(
+    fs: &FileSystem,
+    source: Vec<u8>,
+    target: Vec<u8>,
+    examined: &Attributes,
+) -> cairn_client::Result<()> {
+    let unchanged = Precondition {
+        location: Location::path(target.clone()),
+        inode: Some(examined.inode),
+        version: Some(examined.version),
+        ..Precondition::default()
+    };
+    let rename = OperationKind::Rename(Rename {
+        source: Location::path(source),
+        target: Location::path(target),
+        mode: RenameMode::Replace.into(),
+    });
+    fs.transaction(vec![unchanged], vec![rename])
+        .await
+        .map(drop)
 }
 
 /// Whether both names are there and mean one file.

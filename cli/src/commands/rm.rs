@@ -5,6 +5,7 @@ use std::io::Write;
 
 use anyhow::bail;
 use cairn_client::walk::{Step, Walk};
+use cairn_client::{Attributes, Place};
 use cairn_protocol::ErrorCode;
 use clap::Args;
 
@@ -74,13 +75,17 @@ impl Rm {
             };
             for path in paths {
                 let asks = self.interactive || (self.safely && is_large(session, &path).await);
+                let examined = match asks {
+                    true => session.fs.stat_link(&path).await.ok(),
+                    false => None,
+                };
                 if asks && !confirmed(session, "remove", &path).await? {
                     if self.safely {
                         session.report(format!("{}: not removed", escape(&path)));
                     }
                     continue;
                 }
-                match self.remove(session, &path).await {
+                match self.remove(session, &path, examined).await {
                     Ok(true) if self.verbose => {
                         writeln!(session.out, "removed {}", escape(&path))?;
                     }
@@ -92,8 +97,13 @@ impl Rm {
         Ok(())
     }
 
-    /// Whether there was anything to remove.
-    async fn remove(&self, session: &Session, path: &[u8]) -> anyhow::Result<bool> {
+    /// Whether there was anything to remove. `examined` is what had the name before a prompt.
+    async fn remove(
+        &self,
+        session: &Session,
+        path: &[u8],
+        examined: Option<Attributes>,
+    ) -> anyhow::Result<bool> {
         if cairn_client::normalise(path).is_ok_and(|normal| normal == b"/") {
             bail!("/: the root cannot be removed");
         }
@@ -102,13 +112,22 @@ impl Rm {
         } else {
             session.fs.clone()
         };
-        let removed = if self.recursive {
-            fs.remove_tree(path).await
-        } else {
-            fs.unlink(path).await
+        let place = Place::from(path);
+        let removed = match examined {
+            Some(it) if self.recursive || !is_directory(&it) => {
+                match fs.internal().remove_listed(&place, &it, true).await {
+                    // The precondition held, but only root may remove a tree in a transaction.
+                    Err(error) if error.code() == ErrorCode::NotSupported => {
+                        fs.remove_tree(place).await.map(drop)
+                    }
+                    result => result,
+                }
+            }
+            _ if self.recursive => fs.remove_tree(place).await.map(drop),
+            _ => fs.unlink(place).await.map(drop),
         };
         match removed {
-            Ok(_) => Ok(true),
+            Ok(()) => Ok(true),
             Err(error) if self.force && error.code() == ErrorCode::NotFound => Ok(false),
             Err(error) if error.code() == ErrorCode::IsADirectory && !self.recursive => {
                 bail!(

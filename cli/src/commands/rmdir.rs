@@ -2,6 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
 
 use cairn_client::Error;
 use cairn_protocol::ErrorCode;
@@ -11,6 +12,7 @@ use crate::operands::expand_guarded;
 use crate::output::escape;
 use crate::paths::parent;
 use crate::session::{Session, about_any};
+use crate::uri::is_uri;
 
 /// Remove empty directories.
 #[derive(Debug, Args)]
@@ -36,7 +38,11 @@ impl Rmdir {
             let paths = expand_guarded(session, typed, "remove").await;
             let paths = session.check(paths.map_err(|error| format!("{error:#}")));
             for path in paths.unwrap_or_default() {
-                let levels = if self.parents { levels(typed) } else { 1 };
+                let levels = match self.parents {
+                    true if is_uri(typed.as_bytes()) => levels(OsStr::from_bytes(&path)),
+                    true => levels(typed),
+                    false => 1,
+                };
                 self.remove(session, path, levels).await?;
             }
         }

@@ -25,7 +25,13 @@ const CRATES: &[Crate] = &[
         parent: "",
         layers: &[
             &["dispatch", "reference"],
-            &["completion", "hadoop", "identity", "overview"],
+            &[
+                "cluster_paths",
+                "completion",
+                "hadoop",
+                "identity",
+                "overview",
+            ],
             &["habits"],
             &["arguments"],
             &["commands"],

@@ -1,6 +1,6 @@
 //! The words of `dfs find` as an expression: conditions, what joins them, and what is to be done.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::iter::Peekable;
 use std::os::unix::ffi::OsStrExt;
 
@@ -11,9 +11,15 @@ use cairn_daemon::users::Users;
 use super::condition::{Condition, Facts};
 use super::exec::Run;
 use crate::output::is_directory;
+use crate::uri;
 
 /// Brackets in brackets, at most.
 const NESTING_MAX: usize = 100;
+
+/// Whether a word can be one of the paths that come before the expression.
+pub(crate) fn is_path(word: &OsStr) -> bool {
+    !(word.as_bytes().starts_with(b"-") || word == "!" || word == "(")
+}
 
 /// What was typed.
 #[derive(Debug)]
@@ -85,10 +91,8 @@ impl Search {
 
     pub(super) fn parse(words: Vec<OsString>, users: Users) -> anyhow::Result<Self> {
         let mut words = words.into_iter().peekable();
-        let is_path =
-            |word: &OsString| !(word.as_bytes().starts_with(b"-") || word == "!" || word == "(");
         let mut paths = Vec::new();
-        while let Some(path) = words.next_if(is_path) {
+        while let Some(path) = words.next_if(|word| is_path(word)) {
             paths.push(path);
         }
         if paths.is_empty() {
@@ -121,6 +125,19 @@ impl Search {
             Expression::And(vec![expression, Expression::Act(Action::Print)])
         };
         Ok(search)
+    }
+
+    /// A path as it is printed or passed to a command, which must not take it for one of another cluster.
+    pub(super) fn qualified(&self, path: &[u8]) -> Vec<u8> {
+        let name = self
+            .paths
+            .first()
+            .and_then(|it| uri::cluster_name(it.as_bytes()));
+        [
+            name.map(uri::of_cluster).unwrap_or_default().as_bytes(),
+            path,
+        ]
+        .concat()
     }
 
     /// Whether a directory is judged when what it holds is through.
@@ -233,6 +250,13 @@ impl<I: Iterator<Item = OsString>> Parser<I> {
                 self.search.newer.push(value);
                 let index = self.search.newer.len() - 1;
                 Ok(Expression::Condition(Condition::Newer(index)))
+            }
+            "-path" | "-wholename" if uri::has_own_scheme(value.as_bytes()) => {
+                let cluster = String::from_utf8(self.search.qualified(b""))?;
+                let Ok(Some(pattern)) = uri::path(value.as_bytes(), &[cluster]) else {
+                    bail!("{name} {}: write the pattern as /PATH", value.display())
+                };
+                Condition::parse(&name, pattern, &self.users).map(Expression::Condition)
             }
             "-maxdepth" | "-mindepth" => {
                 let Some(depth) = value.to_str().and_then(|text| text.parse().ok()) else {

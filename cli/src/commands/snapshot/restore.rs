@@ -57,6 +57,9 @@ impl Restore {
         let original = match self.path.as_deref().map(OsStrExt::as_bytes) {
             None => directory.clone(),
             Some(b"") => return Usage::error("the path to restore is empty"),
+            Some(path) if crate::uri::is_uri(path) => {
+                normalise(&session.path(OsStrExt::from_bytes(path))?)?
+            }
             Some(path) if path.starts_with(b"/") => normalise(path)?,
             Some(path) => normalise(&join(&directory, path))?,
         };

@@ -110,6 +110,7 @@ impl Scope {
 
 /// The cluster's path for a local one that leads into a mount of this cluster.
 pub(super) async fn through_mount(session: &Session, typed: &OsStr) -> Option<Vec<u8>> {
+    crate::paths::check_local(typed).ok()?;
     let local = std::path::absolute(typed).ok()?;
     // From the top, because the rest may be deleted, or hold links that only the cluster resolves.
     for above in Vec::from_iter(local.ancestors()).into_iter().rev() {
