@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use cairn_accounts::Accounts;
-use cairn_client::discovery::{Cluster, DEFAULT_PORT, Source, host_name, local_namenode};
-use cairn_client::{ClusterConfig, Error, FileSystem, Timeouts, belong_to_no_cluster};
+use cairn_client::discovery::{Cluster, DEFAULT_PORT, Source, local_namenode};
+use cairn_client::{ClusterConfig, Error, FileSystem, belong_to_no_cluster};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net;
+use cairn_roles::client_config;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -381,27 +382,6 @@ fn is_name(user: &str) -> bool {
 
 pub(crate) async fn caller(global: &Global) -> anyhow::Result<Caller> {
     users::local_caller(global.user.as_deref()).await
-}
-
-/// Settings of a client in this process.
-pub(crate) fn client_config(
-    namenodes: Vec<String>,
-    caller: Caller,
-    purpose: &str,
-    patience: Duration,
-) -> ClusterConfig {
-    let host = host_name();
-    let client_name = format!("{purpose} {}@{host}", std::process::id());
-    let timeouts = Timeouts {
-        patience,
-        ..Timeouts::default()
-    };
-    ClusterConfig {
-        client_name,
-        host,
-        timeouts,
-        ..ClusterConfig::new(namenodes, caller)
-    }
 }
 
 #[cfg(test)]

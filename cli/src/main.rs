@@ -4,7 +4,7 @@
 //! dispatch identity    run what was typed        completion habits hadoop overview   other ways to type it
 //! cluster_paths        the operands that select a cluster
 //! arguments            the grammar               commands/   one file per command
-//! roles/               namenode, datanode, `dfs up`          hdfs/   HDFS as a source of `dfs sync`
+//! hdfs/                HDFS as a source of `dfs sync`
 //! cluster credentials waiting   connecting       operands    sources and targets    global   common options
 //! session progress     what file commands share  crew        many operations at once
 //! paths uri mode users quantity instant output   what people read and type
@@ -14,7 +14,6 @@
 //! 130 interrupted, 141 nobody reads standard output any more.
 
 mod arguments;
-mod authority;
 mod cluster;
 mod cluster_paths;
 mod commands;
@@ -38,7 +37,6 @@ mod progress;
 mod quantity;
 #[cfg(test)]
 mod reference;
-mod roles;
 mod session;
 mod uri;
 mod users;

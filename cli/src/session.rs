@@ -10,6 +10,7 @@ use cairn_accounts::Accounts;
 use cairn_client::{Error, FileSystem};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::names::UNREGISTERED_ID;
+pub(crate) use cairn_roles::Usage;
 use cairn_transfer::text::adds_nothing;
 pub(crate) use cairn_transfer::text::{about, local_error, told, without_number};
 
@@ -63,25 +64,6 @@ impl From<Ending> for ExitCode {
         ending.number().into()
     }
 }
-
-/// Arguments that the grammar accepts and that still make no sense together.
-#[derive(Debug)]
-pub(crate) struct Usage(pub(crate) String);
-
-impl Usage {
-    /// As an error that ends the command.
-    pub(crate) fn error<T>(message: impl Into<String>) -> anyhow::Result<T> {
-        Err(anyhow::Error::new(Self(message.into())))
-    }
-}
-
-impl fmt::Display for Usage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; see --help", self.0)
-    }
-}
-
-impl std::error::Error for Usage {}
 
 /// Standard output, whose errors say that it is meant.
 pub(crate) struct Out(BufWriter<Stdout>);

@@ -6,9 +6,9 @@ use cairn_csi::{NodeConfig, PluginConfig, start_controller, start_node};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
+use crate::cluster;
 use crate::global::Global;
 use crate::session::Ending;
-use crate::{cluster, roles};
 
 /// Run the CSI driver, which provides volumes to Kubernetes.
 #[derive(Debug, Args)]
@@ -110,7 +110,7 @@ fn driver_name(text: &str) -> Result<String, &'static str> {
 
 impl Csi {
     pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
-        roles::serve(false, async |tasks| match self.role {
+        cairn_roles::serve(false, async |tasks| match self.role {
             Role::Controller { plugin, volumes } => {
                 let fs = cluster::connect(global, "dfs csi", |_| ()).await?;
                 start_controller(tasks, &plugin.into(), fs, volumes)

@@ -15,7 +15,6 @@ use super::status::{print_datanodes, print_ssd_datanodes};
 use super::with_session;
 use crate::global::Global;
 use crate::output::print_json;
-use crate::roles;
 use crate::session::{Ending, Session, about_member, complain};
 
 /// Run a datanode, or list and manage the cluster's datanodes.
@@ -30,7 +29,7 @@ pub(crate) struct Datanode {
     #[command(subcommand)]
     command: Option<DatanodeCommand>,
     #[command(flatten)]
-    role: roles::datanode::DatanodeRole,
+    role: cairn_roles::datanode::DatanodeRole,
 }
 
 #[derive(Debug, Subcommand)]
@@ -90,7 +89,9 @@ fn datanode_number(text: &str) -> Result<u64, String> {
 impl Datanode {
     pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
         match self.command {
-            None => roles::datanode::run(self.role).await.map(|()| Ending::Done),
+            None => cairn_roles::datanode::run(self.role)
+                .await
+                .map(|()| Ending::Done),
             Some(command) => {
                 with_session(global, "dfs datanode", async |session| {
                     command.run(session).await?;

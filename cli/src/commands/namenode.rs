@@ -22,7 +22,6 @@ use super::with_session;
 use crate::cluster::{self, caller};
 use crate::global::Global;
 use crate::output::print_json;
-use crate::roles;
 use crate::session::{Ending, Session, about_member, complain, without_number};
 
 /// For a look at the address of a new namenode.
@@ -40,7 +39,7 @@ pub(crate) struct Namenode {
     #[command(subcommand)]
     command: Option<NamenodeCommand>,
     #[command(flatten)]
-    role: roles::namenode::NamenodeRole,
+    role: cairn_roles::namenode::NamenodeRole,
 }
 
 #[derive(Debug, Subcommand)]
@@ -96,7 +95,9 @@ fn namenode_number(text: &str) -> Result<u64, String> {
 impl Namenode {
     pub(crate) async fn run(self, global: &Global) -> anyhow::Result<Ending> {
         match self.command {
-            None => roles::namenode::run(self.role).await.map(|()| Ending::Done),
+            None => cairn_roles::namenode::run(self.role)
+                .await
+                .map(|()| Ending::Done),
             // There is no cluster to connect to yet.
             Some(NamenodeCommand::Found { address }) => found(global, address).await,
             Some(NamenodeCommand::Recover(recover)) => recover.run().await,

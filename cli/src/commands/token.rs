@@ -12,10 +12,10 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::object::S3Key;
 use cairn_protocol::messages::user_token::TokenInfo;
 use cairn_protocol::names::UNREGISTERED_ID;
+use cairn_roles::authority::write_key;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::authority::write_key;
 use crate::output::{Align, Table, print_json};
 use crate::session::{Session, complain};
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use cairn_daemon::Tasks;
 use cairn_protocol::trace::{self, OpenSpan, TraceContext};
+use cairn_roles::traces::{self, Origin};
 
 use crate::cluster;
 use crate::global::Global;
-use crate::roles::traces::{self, Origin};
 use crate::session::Ending;
 
 /// For the collector to take it. A command ends no later because of one that is away.

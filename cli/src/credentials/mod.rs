@@ -12,13 +12,12 @@ use cairn_client::discovery::Cluster;
 use cairn_client::{ClusterConfig, Tls};
 use cairn_daemon::{Clock, blocking};
 use cairn_protocol::user_token::claimed_id;
+use cairn_roles::RELOAD_INTERVAL;
 use tokio::time::sleep;
 
 use self::store::{LoginStore, Schedule};
 use crate::session::{complain, told};
 
-/// How often certificate files are read.
-pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// Timers stop while a machine is suspended, so the date is checked this often.
 const CHECK_INTERVAL_MS: u64 = 5000;
 /// The longest pause after a failed renewal.

@@ -10,11 +10,11 @@ use anyhow::{Context, anyhow};
 use cairn_client::discovery::Cluster;
 use cairn_protocol::messages::login::LoginGrant;
 use cairn_protocol::user_token::UserToken;
+use cairn_roles::authority::write_key;
 use serde::{Deserialize, Serialize};
 
 use super::method::LoginMethod;
 use super::{RETRY_MS, now_ms};
-use crate::authority::write_key;
 
 /// When a token is renewed, by this machine's clock.
 #[derive(Clone, Copy, Deserialize, Serialize)]

@@ -25,8 +25,8 @@ const GROUPS: [(&str, &str, &str); 8] = [
     ("Namenode", "dfs_namenode", "namenode/src/metrics.rs"),
     ("Datanode", "dfs_datanode", "datanode/src/metrics.rs"),
     ("HTTP", "dfs_ROLE", "gateway/src/metrics.rs"),
-    ("Certificates", "dfs_ROLE", "cli/src/roles/expiry.rs"),
-    ("Tracing", "dfs_ROLE", "cli/src/roles/traces/mod.rs"),
+    ("Certificates", "dfs_ROLE", "roles/src/expiry.rs"),
+    ("Tracing", "dfs_ROLE", "roles/src/traces/mod.rs"),
 ];
 
 const INTRODUCTION: &str = "\

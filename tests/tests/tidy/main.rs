@@ -25,6 +25,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("csi", &["client", "daemon", "fuse-mount"]),
     ("python", &["client", "transfer"]),
+    (
+        "roles",
+        &[
+            "protocol", "client", "daemon", "namenode", "datanode", "gateway",
+        ],
+    ),
     ("cli", ALL),
     ("tests", ALL),
     (
@@ -45,6 +51,7 @@ const ALL: &[&str] = &[
     "accounts",
     "transfer",
     "gateway",
+    "roles",
 ];
 
 fn root() -> PathBuf {

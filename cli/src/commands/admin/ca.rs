@@ -7,9 +7,9 @@ use anyhow::{Context, bail};
 use cairn_daemon::Clock;
 use cairn_daemon::authority::describe;
 use cairn_protocol::net::Role;
+use cairn_roles::authority::{self, Request};
 use clap::Subcommand;
 
-use crate::authority::{self, Request};
 use crate::session::Ending;
 
 #[derive(Debug, Subcommand)]

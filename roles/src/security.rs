@@ -60,7 +60,7 @@ pub(super) fn keep_fresh(
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return anyhow::Ok(()),
-                () = sleep(crate::credentials::RELOAD_INTERVAL) => {}
+                () = sleep(crate::RELOAD_INTERVAL) => {}
             }
         }
     });

@@ -31,19 +31,15 @@ struct Counts {
 }
 
 /// Who sends them.
-pub(crate) struct Origin<'a> {
+pub struct Origin<'a> {
     /// `cairn-namenode`, `cairn-datanode` or `cairn-client`.
-    pub(crate) service: &'static str,
+    pub service: &'static str,
     /// Where others reach it, if they do.
-    pub(crate) instance: &'a str,
+    pub instance: &'a str,
 }
 
 /// Begins to record spans, if the settings say so and nobody has begun in this process.
-pub(crate) fn start(
-    settings: &TracingSettings,
-    origin: Origin<'_>,
-    tasks: &Tasks,
-) -> anyhow::Result<()> {
+pub fn start(settings: &TracingSettings, origin: Origin<'_>, tasks: &Tasks) -> anyhow::Result<()> {
     let Some(collector) = settings.collector().context("traces")? else {
         return Ok(());
     };

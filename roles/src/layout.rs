@@ -22,7 +22,7 @@ use cairn_protocol::net;
 use serde::{Deserialize, Serialize};
 
 use super::security;
-use crate::roles::settings::UpSettings;
+use crate::settings::UpSettings;
 
 /// The first datanode's port is this much above the first namenode's.
 const DATANODE_PORTS: u16 = 10;
@@ -454,7 +454,7 @@ mod tests {
     use super::{
         Layout, Sizes, TracingSettings, existing_layout, expect_empty, layout, new_layout,
     };
-    use crate::roles::settings::UpSettings;
+    use crate::settings::UpSettings;
 
     fn up(dir: &Path) -> UpSettings {
         UpSettings {
@@ -616,7 +616,7 @@ mod tests {
         let text = layout.namenode_config(0, Path::new("/x"), Sizes::of_disk(0));
         let ours: NamenodeConfig = parse(&text, Path::new("n.toml")).unwrap();
         let usual = NamenodeConfig::new(PathBuf::from("/x")).cluster;
-        let help = crate::commands::up::Up::augment_args(clap::Command::new("up"));
+        let help = UpSettings::augment_args(clap::Command::new("up"));
         let help = help.get_long_about().unwrap().to_string();
         let ours = ours.cluster;
         for (time, usual) in [

@@ -4,8 +4,18 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+/// Start a complete cluster on this machine, with its data in one directory.
+///
+/// The cluster listens only on 127.0.0.1. Other shells can use it without configuration:
+/// `dfs ls /`. Ctrl-C stops it, and the same command restarts it with all its files.
+///
+/// Its timeouts suit a laptop and are shorter than the daemons' defaults. A datanode that sends no
+/// heartbeat for 10 s (30 s by default) is declared dead, and its chunks are re-replicated. A client
+/// that is unresponsive for 15 s (30 s by default) loses its locks. Removed files keep their space
+/// for 24 hours, in the trash; space returns 5 s (30 s by default) after a purge.
+/// Each node's configuration is in DIR/config.
 #[derive(Debug, Args)]
-pub(crate) struct UpSettings {
+pub struct UpSettings {
     /// Directory for the cluster's data; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
@@ -41,7 +51,7 @@ pub(crate) struct UpSettings {
     pub(crate) hdfs: Option<u16>,
     /// Smallest block size that a Hadoop client may give a file. 0 allows any size. Applies to this
     /// run only. [default: 1 MiB]
-    #[arg(long, value_name = "SIZE", value_parser = crate::quantity::size)]
+    #[arg(long, value_name = "SIZE")]
     pub(crate) hdfs_block_size_min: Option<u64>,
     /// S3 port of the first namenode. Further namenodes use the following ports. 0 disables it.
     /// Applies to this run only. [default: 9878, or --port plus 78; a free port if that is taken]

@@ -13,11 +13,11 @@ use cairn_protocol::config;
 use clap::Args;
 
 use super::{cluster_of_gateway, expiry, listen_for_http, security, serve, traces};
-use crate::session::Usage;
+use crate::Usage;
 
 /// How to run a namenode.
 #[derive(Debug, Args)]
-pub(crate) struct NamenodeRole {
+pub struct NamenodeRole {
     /// Settings file. docs/reference/configuration.md lists the keys and their defaults.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -77,7 +77,7 @@ impl NamenodeRole {
 }
 
 /// Runs it until it is told to stop.
-pub(crate) async fn run(role: NamenodeRole) -> anyhow::Result<()> {
+pub async fn run(role: NamenodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
         settings.preflight()?;
@@ -91,9 +91,10 @@ pub(crate) async fn run(role: NamenodeRole) -> anyhow::Result<()> {
                     .context("`security.kerberos.superusers`")?;
             }
             if let Some(principal) = kerberos.missing_http_principal() {
-                crate::session::complain(format_args!(
-                    "note: the keytab has no key for {principal}, which SPNEGO needs"
-                ));
+                writeln!(
+                    std::io::stderr(),
+                    "dfs: note: the keytab has no key for {principal}, which SPNEGO needs"
+                )?;
             }
         }
         writeln!(std::io::stdout(), "the settings are valid")?;
@@ -194,11 +195,6 @@ mod tests {
     #[test]
     fn a_directory_is_enough_and_something_is_needed() {
         assert!(role("x --dir /b").settings().is_ok());
-        assert!(
-            role("x")
-                .settings()
-                .unwrap_err()
-                .is::<crate::session::Usage>()
-        );
+        assert!(role("x").settings().unwrap_err().is::<crate::Usage>());
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn authority_files(directory: &Path) -> (PathBuf, PathBuf) {
 }
 
 /// A new authority in `directory`, which is made if need be. One that is there is left alone: what it issued would be worthless.
-pub(crate) fn init(directory: &Path, name: &str, days: u32) -> anyhow::Result<PathBuf> {
+pub fn init(directory: &Path, name: &str, days: u32) -> anyhow::Result<PathBuf> {
     let (certificate, key) = authority_files(directory);
     for path in [&certificate, &key] {
         if path.exists() {
@@ -38,28 +38,30 @@ pub(crate) fn init(directory: &Path, name: &str, days: u32) -> anyhow::Result<Pa
 }
 
 /// Whether `directory` holds a usable authority.
-pub(crate) fn exists(directory: &Path) -> bool {
+pub fn exists(directory: &Path) -> bool {
     load(directory).is_ok()
 }
 
 /// Copies the authority's certificate and revocation list, but not its key, to `out`.
-pub(crate) fn copy_certificate(authority: &Path, out: &Path) -> anyhow::Result<()> {
+pub fn copy_certificate(authority: &Path, out: &Path) -> anyhow::Result<()> {
     let (_, text) = load(authority)?;
     write(&authority_files(out).0, &text, 0o644)
 }
 
 /// What a new certificate shall say.
-pub(crate) struct Request<'a> {
+pub struct Request<'a> {
     /// Whom it is about, and how its files are called.
-    pub(crate) name: &'a str,
-    pub(crate) roles: &'a [Role],
+    pub name: &'a str,
+    /// What its holder may act as.
+    pub roles: &'a [Role],
     /// Host names and addresses.
-    pub(crate) hosts: &'a [String],
-    pub(crate) days: u32,
+    pub hosts: &'a [String],
+    /// How long it is valid.
+    pub days: u32,
 }
 
 /// A certificate and its key, as `NAME.pem` and `NAME.key` in `out`; those that are there are replaced: a renewal.
-pub(crate) fn issue(
+pub fn issue(
     authority: &Path,
     out: &Path,
     request: &Request<'_>,
@@ -85,7 +87,7 @@ pub(crate) fn issue(
 }
 
 /// Puts certificates on the list in the CA's file, which is what all nodes have. Its path.
-pub(crate) fn revoke(authority: &Path, certificates: &[PathBuf]) -> anyhow::Result<PathBuf> {
+pub fn revoke(authority: &Path, certificates: &[PathBuf]) -> anyhow::Result<PathBuf> {
     let (loaded, mut text) = load(authority)?;
     for path in certificates {
         let read = config::text::read(path);
@@ -116,7 +118,7 @@ fn load(directory: &Path) -> anyhow::Result<(Authority, String)> {
 }
 
 /// A secret, for its owner alone.
-pub(crate) fn write_key(path: &Path, text: &(impl AsRef<[u8]> + ?Sized)) -> anyhow::Result<()> {
+pub fn write_key(path: &Path, text: &(impl AsRef<[u8]> + ?Sized)) -> anyhow::Result<()> {
     write(path, text, 0o600)
 }
 

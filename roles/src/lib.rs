@@ -1,21 +1,24 @@
 //! The roles of a cluster as processes: a namenode, a datanode, and all of them together for a laptop.
 
-pub(crate) mod datanode;
+pub mod authority;
+pub mod datanode;
 mod expiry;
 mod hdfs_ports;
 mod layout;
-pub(crate) mod namenode;
-pub(crate) mod processes;
+pub mod namenode;
+mod processes;
 mod s3_ports;
 mod security;
-pub(crate) mod settings;
-pub(crate) mod traces;
-pub(crate) mod up;
+pub mod settings;
+pub mod traces;
+pub mod up;
+mod usage;
 
 use std::time::Duration;
 
 use anyhow::Context;
-use cairn_client::ClusterConfig;
+use cairn_client::discovery::host_name;
+use cairn_client::{ClusterConfig, Timeouts};
 use cairn_daemon::Tasks;
 use cairn_daemon::telemetry::init_logs;
 use cairn_gateway::HttpListener;
@@ -23,7 +26,10 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net::Tls;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use crate::cluster::client_config;
+pub use self::usage::Usage;
+
+/// How often certificate files are read.
+pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// For requests to end and components to stop. What is cut off loses nothing acknowledged.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,6 +44,27 @@ async fn listen_for_http(address: &str) -> anyhow::Result<Option<HttpListener>> 
     }
     let listening = HttpListener::on(address).await;
     listening.map(Some).context("HTTP gateway")
+}
+
+/// Settings of a client in this process.
+pub fn client_config(
+    namenodes: Vec<String>,
+    caller: Caller,
+    purpose: &str,
+    patience: Duration,
+) -> ClusterConfig {
+    let host = host_name();
+    let client_name = format!("{purpose} {}@{host}", std::process::id());
+    let timeouts = Timeouts {
+        patience,
+        ..Timeouts::default()
+    };
+    ClusterConfig {
+        client_name,
+        host,
+        timeouts,
+        ..ClusterConfig::new(namenodes, caller)
+    }
 }
 
 /// How a daemon's gateway reaches the cluster: it shows what the daemon shows.
@@ -59,7 +86,7 @@ fn allow_open_files() {
 }
 
 /// Runs one role until a signal or a failure ends it.
-pub(crate) async fn serve(
+pub async fn serve(
     follow_stdin: bool,
     start: impl AsyncFnOnce(&Tasks) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {

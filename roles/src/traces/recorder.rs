@@ -107,8 +107,8 @@ mod tests {
     use opentelemetry_sdk::Resource;
 
     use super::SpanRecorder;
-    use crate::roles::traces::Counts;
-    use crate::roles::traces::sender::{QUEUE_SPANS, Sender};
+    use crate::traces::Counts;
+    use crate::traces::sender::{QUEUE_SPANS, Sender};
 
     fn recorder(one_in: u32) -> (SpanRecorder, Sender, Counts) {
         let settings = TracingSettings {

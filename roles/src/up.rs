@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 use super::layout::{Layout, Role, layout, write_configs};
 use super::processes::Processes;
 use super::{SHUTDOWN_TIMEOUT, datanode, namenode, s3_ports, security, traces};
-use crate::cluster::client_config;
-use crate::roles::settings::UpSettings;
+use crate::client_config;
+use crate::settings::UpSettings;
 
 /// For all roles to find each other.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +33,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Runs the cluster until Ctrl-C, SIGTERM or a failure.
-pub(crate) async fn run(up: UpSettings) -> anyhow::Result<()> {
+pub async fn run(up: UpSettings) -> anyhow::Result<()> {
     init_logs("warn,audit=info,openraft=off,s3s=off")?;
     super::allow_open_files();
     let began = Instant::now();

@@ -15,11 +15,11 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::{cluster_of_gateway, expiry, listen_for_http, security, serve, traces};
-use crate::session::Usage;
+use crate::Usage;
 
 /// How to run a datanode.
 #[derive(Debug, Args)]
-pub(crate) struct DatanodeRole {
+pub struct DatanodeRole {
     /// Settings file. docs/reference/configuration.md lists the keys and their defaults.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -96,7 +96,7 @@ impl DatanodeRole {
 }
 
 /// Runs it until it is told to stop.
-pub(crate) async fn run(role: DatanodeRole) -> anyhow::Result<()> {
+pub async fn run(role: DatanodeRole) -> anyhow::Result<()> {
     let settings = role.settings()?;
     if role.check {
         settings.preflight()?;
@@ -206,7 +206,7 @@ mod tests {
             role("x --volume /d")
                 .settings()
                 .unwrap_err()
-                .is::<crate::session::Usage>()
+                .is::<crate::Usage>()
         );
         let error = role("x --namenodes a --volume /d").settings().unwrap_err();
         assert!(format!("{error:#}").contains("not host:port"), "{error:#}");
