@@ -220,6 +220,8 @@ methods! {
 
     /// `OkToStopRequest` → `StopAssessment`.
     OkToStop = 400;
+    /// `FindLostFilesRequest` → `FindLostFilesReply`.
+    FindLostFiles = 401;
 }
 
 /// A method of either enum.

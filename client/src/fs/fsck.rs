@@ -8,6 +8,7 @@ use cairn_protocol::messages::admin::{
     FileProblem, FsckFilesReply, FsckFilesRequest, FsckReply, FsckRequest,
 };
 use cairn_protocol::messages::leased_files::{LeasedFilesPage, ListLeasedFilesRequest};
+use cairn_protocol::method::AnyMethod;
 use prost::Message;
 
 use super::FileSystem;
@@ -76,9 +77,9 @@ impl FileSystem {
     }
 
     /// A slow page would be as slow again, so one attempt gets the whole timeout.
-    async fn ask_for_page<R: Message + Default>(
+    pub(super) async fn ask_for_page<R: Message + Default>(
         &self,
-        method: Method,
+        method: impl Into<AnyMethod>,
         request: &impl Message,
     ) -> Result<R> {
         let timeout = self.core().config.timeouts.patience;

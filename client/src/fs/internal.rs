@@ -5,11 +5,13 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::journal::JournalBatch;
 use cairn_protocol::messages::lock::{LockMode, SetLock};
+use cairn_protocol::messages::lost_files::{FindLostFilesReply, FindLostFilesRequest};
 use cairn_protocol::messages::operation::{
     CloseSession, CommitExtent, OperationKind, Precondition, RemoveTree, Rmdir, Step, Unlink,
 };
 use cairn_protocol::messages::session::{KeepAliveReply, KeepAliveRequest};
 use cairn_protocol::messages::trash::DeletionOrigin;
+use cairn_protocol::method::MethodExtension;
 use cairn_protocol::{ErrorCode, Failure, Method};
 use futures::future::try_join_all;
 
@@ -115,6 +117,25 @@ impl Internal<'_> {
                 return Err(Error::Refused { subject, failure });
             }
         }
+    }
+
+    /// Checks whether files can be read, from `offset` in the first one on. Fails with
+    /// `NotSupported` if the leader is older than version 0.4.0.
+    pub async fn find_lost_files(
+        self,
+        files: &[&Attributes],
+        offset: u64,
+    ) -> Result<FindLostFilesReply> {
+        let mut request = FindLostFilesRequest::default();
+        (request.caller, request.offset) = (self.0.asker(), offset);
+        (request.inodes, request.handles) =
+            files.iter().map(|it| (it.inode, it.handle.clone())).unzip();
+        // The namenode verifies only as many handles as there are distinct inodes.
+        request.handles.sort_unstable();
+        request.handles.dedup();
+        self.0
+            .ask_for_page(MethodExtension::FindLostFiles, &request)
+            .await
     }
 
     /// Appends content to shared chunks. Cancel-safe.

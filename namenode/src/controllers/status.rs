@@ -122,6 +122,22 @@ pub(super) fn order_fragment(
     })
 }
 
+/// True only if fsck would find no lost or unavailable data. The tracker lags behind the datanodes,
+/// so a late datanode or a failed replica is enough for doubt.
+pub(super) fn is_all_readable(leader: &Leader) -> bool {
+    leader.chunks.with(|inventory, registry| {
+        let count = |health| inventory.tracker.total(Tally::Health(health)).chunks;
+        let now = Instant::now();
+        let mut holders = registry
+            .iter()
+            .filter(|it| !it.is_dead() && it.record().replica_count > 0);
+        count(Health::Unavailable) + count(Health::Lossy) == 0
+            && !inventory.agenda.is_scanning()
+            && !registry.has_events()
+            && holders.all(|it| it.is_confirmed(now) && it.evidence().faults().is_empty())
+    })
+}
+
 pub(super) fn fsck_evidence(leader: &Leader) -> Evidence {
     leader.chunks.with(|inventory, registry| {
         let mut evidence = Evidence {

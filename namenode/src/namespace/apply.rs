@@ -125,9 +125,14 @@ fn apply_client(
         return Ok(outcome);
     }
     let enforcement = Enforcement::of(command.operation.kind.as_ref(), session);
-    let outcome = attempt(txn, (stamp, Writes::Versioned), enforcement, |txn| {
-        apply_operation(txn, command, &ctx)
-    })?;
+    let run = |txn: &mut Txn| apply_operation(txn, command, &ctx);
+    let mut outcome = attempt(txn, (stamp, Writes::Versioned), enforcement, run)?;
+    // Only a refused command pays for the search among the mirrors.
+    if outcome.code == ErrorCode::QuotaExceeded as u32
+        && let Some(relaxed) = Enforcement::of_mirror_writer(txn, &command.operation, session)?
+    {
+        outcome = attempt(txn, (stamp, Writes::Versioned), relaxed, run)?;
+    }
     let goes_on = outcome.code == ErrorCode::Delegated as u32;
     let closed = outcome.code == 0 && retry::ends_session(command);
     if !goes_on && !closed {

@@ -64,7 +64,7 @@ pub(super) fn covering(read: &impl Read, node: &Node) -> Result<Option<Mirror>, 
 }
 
 /// A directory itself, or the directories that have a name of a file.
-fn directories_of(
+pub(super) fn directories_of(
     read: &impl Read,
     id: InodeId,
     record: &InodeRecord,

@@ -131,6 +131,11 @@ pub(super) fn set_atime(inode: &mut InodeRecord, time_ns: u64) {
     inode.atime_delta_ns = delta(time_ns, inode.mtime_ns);
 }
 
+/// Sets the time of creation; the other times stay.
+pub(super) fn set_btime(inode: &mut InodeRecord, time_ns: u64) {
+    inode.btime_delta_ns = delta(time_ns, inode.mtime_ns);
+}
+
 /// The time of a change. It does not go back: what a client did by itself may be told after what others did meanwhile.
 pub(super) fn now(inode: &InodeRecord, stamp: Stamp) -> u64 {
     stamp.at_ns.max(ctime_ns(inode))

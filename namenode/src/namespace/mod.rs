@@ -46,6 +46,7 @@ mod lease;
 mod links;
 pub mod locks;
 mod object;
+mod object_state;
 mod ops;
 mod pass;
 mod path;
@@ -77,6 +78,7 @@ pub use internal::recount::recount;
 pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub(crate) use quota::tree_entering_quota;
 pub use reach::check_reach;
+pub(crate) use read::mirrors;
 pub(crate) use read::storage::{StoragePage, effective_policy, storage_page};
 pub use read::{
     Interest, Onlooker, PurgeGain, bucket_settings, check_remove_tree, find_name, list_trash,

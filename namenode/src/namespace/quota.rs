@@ -6,6 +6,7 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, InodeKind};
+use cairn_protocol::messages::mirror::MirrorState;
 use cairn_protocol::messages::operation::{Operation, OperationKind, Rename, RenameMode};
 use cairn_protocol::messages::quota::{Allowance, NAME_QUOTA, Quota, SPACE_QUOTA, Totals};
 use cairn_protocol::{ErrorCode, level};
@@ -36,9 +37,32 @@ pub(super) enum Enforcement {
     Commit(u64),
     /// Its client has already acknowledged it, and holds delegations in this session.
     Overdraft(u64),
+    /// A mirror's round holds an old and a new tree for a while, so it may use twice the limit.
+    Round,
+    /// A promotion must not fail, and a directory that a round moves may be about to shrink.
+    Unlimited,
 }
 
 impl Enforcement {
+    /// From level 15, the rule for a session that is the writer of a mirror.
+    pub(super) fn of_mirror_writer(
+        txn: &Txn,
+        operation: &Operation,
+        session: u64,
+    ) -> Result<Option<Self>, StoreError> {
+        if txn.cluster().feature_level < level::V0_4 || txn.cluster().fence_count == 0 {
+            return Ok(None);
+        }
+        let written = store::mirror::all(txn)?
+            .into_iter()
+            .find(|it| it.writer == session);
+        Ok(written.map(|it| match it.state() {
+            MirrorState::Promoting => Self::Unlimited,
+            _ if matches!(operation.kind, Some(OperationKind::Rename(_))) => Self::Unlimited,
+            _ => Self::Round,
+        }))
+    }
+
     /// Whether the command was acknowledged under a delegation of this directory.
     pub(super) fn holds(self, txn: &Txn, directory: InodeId) -> Result<bool, StoreError> {
         let (Self::Commit(session) | Self::Overdraft(session)) = self else {
@@ -226,7 +250,11 @@ pub(super) fn check_unnamed(
         let contents = usage::of_contents(file);
         if contents.space > before && !enforcement.holds(txn, InodeId(file.parent))? {
             for id in limited(txn, InodeId(file.parent))? {
-                let mut totals = store::usage::get(txn, id)?;
+                let mut totals = match enforcement {
+                    // The file may be about to replace a larger one.
+                    Enforcement::Round => Totals::default(),
+                    _ => store::usage::get(txn, id)?,
+                };
                 totals += contents;
                 check(txn, id, totals, &contents, enforcement)?;
             }
@@ -235,14 +263,20 @@ pub(super) fn check_unnamed(
     Ok(())
 }
 
+/// Fails if a directory is beyond a limit.
+pub(super) fn check_totals(read: &impl Read, id: InodeId) -> Result<(), OpError> {
+    let totals = store::usage::get(read, id)?;
+    check(read, id, totals, &totals, Enforcement::Strict)
+}
+
 fn check(
-    txn: &Txn,
+    read: &impl Read,
     id: InodeId,
     totals: Totals,
     growth: &Totals,
     enforcement: Enforcement,
 ) -> Result<(), OpError> {
-    let record = store::quota::get(txn, id)?.unwrap_or_default();
+    let record = store::quota::get(read, id)?.unwrap_or_default();
     let limits = [
         (
             NAME_QUOTA,
@@ -265,11 +299,13 @@ fn check(
         let overdraft = match enforcement {
             Enforcement::Strict | Enforcement::Clone | Enforcement::Commit(_) => 0,
             Enforcement::Overdraft(_) => overdraft,
+            Enforcement::Round => limit.unwrap_or(0),
+            Enforcement::Unlimited => u64::MAX,
         };
         if let Some(limit) =
             limit.filter(|limit| growth > 0 && used > limit.saturating_add(overdraft))
         {
-            let directory = describe(txn, id, &record.path)?;
+            let directory = describe(read, id, &record.path)?;
             let message =
                 format!("{which} of {directory} is {limit} {unit}, and this needs {used}");
             return Err(OpError::new(ErrorCode::QuotaExceeded, message));

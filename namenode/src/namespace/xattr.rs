@@ -8,6 +8,7 @@
 //! system.posix_acl_default
 //! system.s3.cors,             from level 13, the owner of a directory writes; only `bucket_settings` reads
 //! system.s3.policy
+//! system.cairn.object         from level 15, the superuser: see `object_state`
 //! ```
 
 use cairn_protocol::messages::bucket::{CORS_XATTR, POLICY_XATTR};

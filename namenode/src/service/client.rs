@@ -267,6 +267,7 @@ impl NamenodeService {
         self.complete(&mut value)?;
         if let Some(value) = &mut value {
             handles.mint(&mut value.kind);
+            self.footprints.note_reply(request.session, &mut value.kind);
             self.report_synced(may_be_synced, value);
         }
         Ok(Reply::new(&MutateReply {
@@ -438,6 +439,7 @@ impl NamenodeService {
             | QueryResult::Names(_) => {}
         }
         handles.mint(&mut result);
+        self.footprints.note_reply(request.session, &mut result);
         Ok(Reply::new(&QueryReply {
             applied_index,
             changed_index,

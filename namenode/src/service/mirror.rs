@@ -1,5 +1,7 @@
 //! Serves the records of mirrors, and the flush that precedes a demotion.
 
+use cairn_daemon::blocking;
+use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::mirror::{
     FlushMountsReply, FlushMountsRequest, GetMirrorReply, GetMirrorRequest, SetMirrorRequest,
@@ -10,6 +12,7 @@ use cairn_protocol::{ErrorCode, level};
 use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::namespace::command::CommandKind;
+use crate::namespace::mirrors::is_any_below;
 use crate::namespace::require_level;
 use crate::store::{Read, mirror, session};
 
@@ -55,7 +58,12 @@ impl NamenodeService {
         let FlushMountsRequest { caller, directory } = request.decode()?;
         self.require_superuser(principal, caller, ACTION).await?;
         self.require_writable_mirrors()?;
-        let unconfirmed = self.controllers.flush_mounts(directory.into()).await?;
+        let mut unconfirmed = Vec::new();
+        for session in self.controllers.flush_mounts(directory.into()).await? {
+            if self.may_have_used(session, directory.into()).await? {
+                unconfirmed.push(session);
+            }
+        }
         let store = self.group.state().store();
         let mut names = Vec::new();
         for &id in unconfirmed.iter().take(NAMED_MOUNTS_MAX) {
@@ -64,6 +72,19 @@ impl NamenodeService {
         }
         let sessions = unconfirmed.into_iter().map(|it| it.0).collect();
         Ok(Reply::new(&FlushMountsReply { sessions, names }))
+    }
+
+    /// The directory itself does not count: it is never delegated, so a change in it is not buffered.
+    async fn may_have_used(
+        &self,
+        session: SessionId,
+        directory: InodeId,
+    ) -> Result<bool, RpcError> {
+        let Some(inodes) = self.footprints.of(self.group.require_leader()?, session.0) else {
+            return Ok(true);
+        };
+        let store = self.group.state().store();
+        blocking(move || is_any_below(&store.snapshot(), inodes, directory).map_err(internal)).await
     }
 
     fn require_writable_mirrors(&self) -> Result<(), RpcError> {

@@ -13,6 +13,7 @@ mod datanode;
 mod datanode_state;
 mod feed;
 mod find_name;
+mod footprints;
 mod grants;
 mod hadoop_tokens;
 mod handles;
@@ -21,6 +22,7 @@ mod leases;
 mod limit;
 mod locks;
 mod login;
+mod lost_files;
 mod maintenance;
 mod mirror;
 mod names;
@@ -144,6 +146,7 @@ pub(crate) struct NamenodeService {
     sharing: sharing::Sharing,
     /// Taken before the lock of the feed, and never held across an await.
     subscriptions: Mutex<subscriptions::Router>,
+    footprints: footprints::Footprints,
     name_service: NameService,
     logins: login::Logins,
     waiting_changes: slow::Waiting,
@@ -183,6 +186,7 @@ impl NamenodeService {
             recalls: recall::Recalls::new(),
             sharing: sharing::Sharing::new(),
             subscriptions: Mutex::new(router),
+            footprints: footprints::Footprints::default(),
             name_service: NameService::default(),
             logins: login::Logins::default(),
             waiting_changes: slow::Waiting::default(),
@@ -222,6 +226,9 @@ impl NamenodeService {
             AnyMethod::Base(method) => self.answer(peer, &principal, method, request).await,
             AnyMethod::Extension(MethodExtension::OkToStop) => {
                 Box::pin(self.ok_to_stop(&principal, request)).await
+            }
+            AnyMethod::Extension(MethodExtension::FindLostFiles) => {
+                Box::pin(self.find_lost_files(&principal, request)).await
             }
             _ => Err(unknown_method(&request)),
         };
@@ -389,6 +396,7 @@ impl Service for NamenodeService {
         ]
         .into_iter()
         .any(|heavy| u16::from(heavy) == method)
+            || method == MethodExtension::FindLostFiles as u16
     }
 }
 

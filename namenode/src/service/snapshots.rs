@@ -1,5 +1,6 @@
 //! What the leader does before and after it proposes a change of snapshots.
 
+use cairn_daemon::blocking;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::query::{QueryKind, QueryResult, Stat};
@@ -7,9 +8,10 @@ use cairn_protocol::messages::snapshot::{ChangeSnapshots, FlushedRequest, Snapsh
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
 
+use super::client::op_error;
 use super::principal::Principal;
 use super::{NamenodeService, internal};
-use crate::namespace::{self, require_level};
+use crate::namespace::{self, mirrors, require_level};
 use crate::store::{Read, mirror};
 
 impl NamenodeService {
@@ -41,7 +43,16 @@ impl NamenodeService {
             {
                 // No mount can have changes for the target of a mirror.
                 let mirror = mirror::get(&store.snapshot(), it.inode.into()).map_err(internal)?;
-                if mirror.is_some_and(|it| it.state().is_copy()) {
+                if let Some(mirror) = mirror.filter(|it| it.state().is_copy()) {
+                    let prefix = mirror.snapshot_prefix();
+                    let ends_round = matches!(&change.action, Some(SnapshotAction::Create(name)) if name.starts_with(prefix.as_bytes()));
+                    if ends_round && cluster.feature_level >= level::V0_4 {
+                        blocking(move || {
+                            mirrors::check_quotas(&store.snapshot(), it.inode.into())
+                                .map_err(op_error)
+                        })
+                        .await?;
+                    }
                     return Ok(());
                 }
                 self.controllers

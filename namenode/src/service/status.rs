@@ -15,7 +15,8 @@ use prost::Message;
 use super::principal::Principal;
 use super::{NamenodeService, grants, internal, status_frame};
 use crate::consensus::group::MemberStatus;
-use crate::store::{Read, mirror};
+use crate::namespace::mirrors;
+use crate::store::Read;
 
 /// Most datanodes of a page, with and without their volumes.
 const FULL_PAGE: usize = 200;
@@ -67,7 +68,7 @@ impl NamenodeService {
         let (controllers, store) = (self.controllers.clone(), self.group.state().store());
         blocking(move || {
             if is_full && start == 0 {
-                page.mirrors = mirror::all(&store.snapshot()).map_err(internal)?;
+                page.mirrors = mirrors::with_current_paths(&store.snapshot()).map_err(internal)?;
             }
             if is_full && start == 0 && !page.status.local {
                 page.background = Some(controllers.background_status()?);

@@ -338,6 +338,16 @@ impl Controllers {
         Ok(status::fsck_evidence(&*self.leader()?))
     }
 
+    /// The evidence for a search for lost files; `None` if there are none. Fails until the
+    /// datanodes have had time to register.
+    pub(crate) fn evidence_of_loss(&self) -> Result<Option<Evidence>, RpcError> {
+        let leader = self.leader()?;
+        leader
+            .datanodes
+            .with(|it| it.await_registrations(&BTreeSet::new(), true))?;
+        Ok((!status::is_all_readable(&leader)).then(|| status::fsck_evidence(&leader)))
+    }
+
     /// The space that backups hold, and the space that is left for files.
     pub fn space_report(&self) -> Result<SpaceReply, RpcError> {
         status::space_report(&*self.leader()?).map_err(internal)

@@ -1,12 +1,12 @@
 //! Sets an extended attribute.
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{OutcomeValue, SetXattr, XattrMode};
+use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::xattr::{COUNT_MAX, INODE_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::namespace::{delegation, inode, path, xattr};
+use crate::namespace::{delegation, inode, object_state, path, xattr};
 use crate::store::records::{Delegation, InodeRecord};
 use crate::store::{self, Txn};
 
@@ -17,6 +17,13 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetXattr, ctx: &Context) -> Result<Outc
         OpError::new(ErrorCode::InvalidArgument, message)
     })?;
     let mut node = path::resolve(txn, &ctx.caller, &cmd.location, cmd.follow)?;
+    if ctx.stamp.level >= level::V0_4 && object_state::is_named(&ctx.caller, &cmd.name) {
+        delegation::check(txn, &ctx.caller, &node)?;
+        object_state::set(&mut node.inode, &cmd.value, &cmd.location)?;
+        inode::touch(&mut node.inode, ctx.stamp);
+        store::inode::put(txn, node.id, &node.inode);
+        return Ok(inode::answer(&node));
+    }
     xattr::check_write(ctx, &cmd.location, &node.inode, &cmd.name)?;
     delegation::check(txn, &ctx.caller, &node)?;
     let acl = xattr::acl(&node.inode, &cmd.name);

@@ -17,6 +17,7 @@ mod key_order;
 mod list;
 mod list_tree;
 mod lock;
+pub(crate) mod mirrors;
 mod paths;
 mod purge_gain;
 mod remove_tree;

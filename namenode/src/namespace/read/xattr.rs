@@ -4,7 +4,7 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::query::{GetXattr, ListXattrs, XattrNames, XattrValue};
 
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, path, xattr};
+use crate::namespace::{delegation, object_state, path, xattr};
 use crate::store::{self, Read};
 
 /// Fails with `NoAttribute` if there is none of this name that the caller may see.
@@ -14,6 +14,11 @@ pub(super) fn get(
     query: &GetXattr,
 ) -> Result<XattrValue, OpError> {
     let node = path::resolve(read, caller, &query.location, query.follow)?;
+    if object_state::is_named(caller, &query.name) {
+        delegation::check(read, caller, &node)?;
+        let value = object_state::get(read, &node)?;
+        return Ok(XattrValue { value });
+    }
     xattr::check_read(caller, &query.location, &node.inode, &query.name)?;
     delegation::check(read, caller, &node)?;
     let value = match xattr::acl(&node.inode, &query.name) {

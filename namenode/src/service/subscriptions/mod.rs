@@ -19,6 +19,7 @@ use super::NamenodeService;
 use super::feed::{WAIT_MAX, fit};
 use super::principal::Principal;
 use crate::namespace::Interest;
+use crate::store::session;
 
 impl NamenodeService {
     pub(super) fn router(&self) -> MutexGuard<'_, Router> {
@@ -45,10 +46,17 @@ impl NamenodeService {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
-                _ = sweeps.tick() => self.router().expire(Instant::now()),
+                _ = sweeps.tick() => self.sweep_subscribers(),
                 Ok(()) = applied.changed() => drop(self.current_router()),
             }
         }
+    }
+
+    fn sweep_subscribers(&self) {
+        self.router().expire(Instant::now());
+        let store = self.group.state().store();
+        self.footprints
+            .sweep(|id| !matches!(session::get(&store.snapshot(), id.into()), Ok(Some(_))));
     }
 
     pub(super) async fn subscribe(
@@ -75,6 +83,13 @@ impl NamenodeService {
         let Some(Poll { id, missed, woken }) = poll else {
             return unknown();
         };
+        if request.without_session != 0
+            && let Ok(term) = self.group.require_leader()
+            && let Ok(true) = self.check_session(principal, request.without_session)
+            && let Some(all) = self.router().masks(id)
+        {
+            self.footprints.note_poll(term, &request, all);
+        }
         if request.wait_ms > 0
             && let Some(woken) = woken
         {

@@ -211,6 +211,10 @@ impl Router {
             .is_some_and(|it| it.confirmed <= after_index)
     }
 
+    pub(super) fn masks(&self, id: u64) -> Option<&BTreeMap<u64, u64>> {
+        self.subscriptions.get(&id).map(|it| &it.masks)
+    }
+
     /// Starts or continues a subscription. Returns `None` if it is unknown.
     pub(super) fn poll(
         &mut self,
