@@ -1,5 +1,7 @@
 //! What a copy keeps, and what it does with an existing name. The commands differ only in this.
 
+use crate::tree::Entry;
+
 /// What to do if the target has the name of a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overwrite {
@@ -53,6 +55,9 @@ pub struct Policy {
     pub follow: Follow,
     /// Keep modes, ACLs and times, and owners as far as the caller may.
     pub keeps_attributes: bool,
+    /// As if the contents were written with open(2): a new name gets the widest mode, and a replaced
+    /// local file keeps its permissions too.
+    pub copies_only_contents: bool,
     /// Which extended attributes are kept.
     pub xattrs: XattrScope,
     /// A file is on disk before it gets its name.
@@ -83,6 +88,15 @@ impl Policy {
                 XattrScope::None
             },
             ..Self::default()
+        }
+    }
+
+    /// The mode from which that of a new copy derives, unless it keeps its attributes.
+    pub(crate) fn mode_of(&self, source: &Entry) -> u32 {
+        match self.copies_only_contents {
+            true if source.is_directory() => 0o777,
+            true => 0o666,
+            false => source.attributes.mode,
         }
     }
 

@@ -53,6 +53,8 @@ pub struct Report {
     observer: Arc<dyn Observer>,
     lists_changes: bool,
     totals: Arc<Totals>,
+    /// If present, an exceeded quota sets it and is no failure.
+    over_quota: Option<Arc<AtomicBool>>,
 }
 
 #[derive(Default)]
@@ -78,6 +80,7 @@ impl Report {
             observer,
             lists_changes,
             totals: Arc::default(),
+            over_quota: None,
         }
     }
 
@@ -85,6 +88,14 @@ impl Report {
     pub(crate) fn about(&self, tops: [Vec<u8>; 2]) -> Self {
         Self {
             tops,
+            ..self.clone()
+        }
+    }
+
+    /// The same report for a pass that is repeated if a quota refuses a name, which sets the flag.
+    pub(crate) fn noting_quotas(&self, flag: Arc<AtomicBool>) -> Self {
+        Self {
+            over_quota: Some(flag),
             ..self.clone()
         }
     }
@@ -152,6 +163,12 @@ impl Report {
             Ok(value) => return Some(value),
             Err(error) => error,
         };
+        if let Some(flag) = &self.over_quota
+            && error.downcast_ref().map(Error::code) == Some(ErrorCode::QuotaExceeded)
+        {
+            flag.store(true, Ordering::Relaxed);
+            return None;
+        }
         let name = self.name(error.is::<InSource>(), path);
         let (text, is_fatal) = match error.downcast_ref::<Error>() {
             Some(error) => (about(&name, error), is_fatal(error)),

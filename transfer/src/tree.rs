@@ -52,6 +52,8 @@ pub struct Entry {
     pub time_unit_ns: u32,
     /// `name` is a symbolic link that leads to it.
     pub is_followed: bool,
+    /// Some of its data cannot be read. Only a checked listing sets this.
+    pub is_lost: bool,
     /// Removes a staged file when the last clone is dropped.
     pub guard: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -167,6 +169,11 @@ pub trait Directory: Send + Sync {
             .await
     }
 
+    /// Whether the file system knows that some of the contents cannot be read.
+    async fn is_lost(&self, _file: &Entry) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Whether the name still leads to this version of the file.
     async fn is_unchanged(&self, file: &Entry) -> Result<bool> {
         let now = self.stat(&file.name).await?;
@@ -228,6 +235,11 @@ pub(crate) trait Target: Directory {
     /// Whether HDFS clients see this block size in a file, or it does not matter.
     fn has_block_size(&self, _file: &Entry, _block_size: u64) -> bool {
         true
+    }
+
+    /// A listing that sets [`Entry::is_lost`].
+    async fn list_checked(&self) -> Result<Listing> {
+        Ok(self.list())
     }
 
     async fn open_target(&self, directory: &Entry) -> Result<Arc<dyn Target>>;

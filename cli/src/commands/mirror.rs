@@ -7,9 +7,11 @@ use anyhow::{Context, Result};
 use cairn_client::status::MirrorStatus;
 use cairn_client::{Caller, FileSystem};
 use cairn_transfer::location::{ClusterPath, Location};
+use cairn_transfer::mirror::damage::Damage;
 use cairn_transfer::mirror::round::{Mirroring, RoundOptions};
 use cairn_transfer::mirror::site::{Refusal, Site};
 use cairn_transfer::mirror::switch;
+use cairn_transfer::text::escape;
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -68,6 +70,9 @@ enum MirrorCommand {
         /// The target.
         #[arg(value_parser = cluster_path())]
         directory: ClusterPath,
+        /// Complete a planned switch although files of the target are lost.
+        #[arg(long)]
+        force: bool,
     },
     /// Make a source read-only, after mounts have flushed their changes.
     Demote {
@@ -190,8 +195,8 @@ impl MirrorCommand {
                 )
                 .await?
             }
-            Self::Promote { directory } => {
-                switch::promote(connections.open(&directory).await?).await?
+            Self::Promote { directory, force } => {
+                switch::promote(connections.open(&directory).await?, force).await?
             }
             Self::Demote { directory, force } => {
                 switch::demote(connections.open(&directory).await?, force).await?
@@ -256,17 +261,36 @@ async fn status(
         !report.mirrors.is_empty() || top.path == b"/",
         "no mirror is at or below {top}"
     );
+    let mut damages = Vec::new();
+    for mirror in &report.mirrors {
+        let found = Damage::find(&fs, mirror.directory.into()).await;
+        let warn = |error: &anyhow::Error| {
+            complain(format!(
+                "{}: not checked for lost files: {}",
+                escape(&mirror.path),
+                told(error)
+            ))
+        };
+        damages.push(found.inspect_err(warn).ok());
+    }
+    let checked = report.mirrors.iter().zip(damages);
     let (out, now_ms) = (&mut io::stdout(), report.status.time_ms);
     if json {
-        let all = report
-            .mirrors
-            .iter()
-            .map(|it| MirrorStatus::new(it, now_ms));
+        let all = checked.map(|(mirror, damage)| {
+            let mut status = json!(MirrorStatus::new(mirror, now_ms));
+            status["lost_files"] = json!(damage.map(|it| it.count));
+            status
+        });
         print_json(out, &json!(all.collect::<Vec<_>>()))?;
     } else if report.mirrors.is_empty() {
         writeln!(out, "No mirrors.")?;
     } else {
         print(out, "", &report.mirrors, now_ms)?;
+        for (mirror, damage) in checked {
+            if let Some(damage) = damage.filter(|it| it.count > 0) {
+                writeln!(out, "In {}, {damage}.", escape(&mirror.path))?;
+            }
+        }
     }
     Ok(())
 }

@@ -100,6 +100,12 @@ fn a_cluster_of_0_3_0_is_upgraded_downgraded_and_upgraded_under_load() {
     upgrade("53da619b", level::MIRRORS);
 }
 
+#[test]
+#[ignore = "needs the released program: make test-upgrade"]
+fn a_cluster_of_0_3_0_mirrors_s3_metadata_after_the_upgrade() {
+    super::sync::upgrade_a_mirror();
+}
+
 /// The new program inherits `wsync`, and starts a journal only once that is turned off.
 fn take_over_old_mount(nodes: &mut Nodes) {
     let (path, journals) = (nodes.path("mount"), nodes.path("journals"));

@@ -1,5 +1,6 @@
 //! A directory in a cluster, as a source or a target.
 
+pub(crate) mod lost;
 mod stage;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{Link, OperationKind, OutcomeKind, Rename};
 use cairn_protocol::snapshot::is_read_only;
 use futures::{StreamExt, TryStreamExt, stream};
+use tokio::sync::OnceCell;
 
 use crate::delta::{Delta, extents_of, gapless_length};
 use crate::paths::found;
@@ -37,6 +39,8 @@ pub(crate) struct ClusterDirectory {
     attributes: Attributes,
     /// Names are relative to this path, or without one to the inode.
     path: Option<Vec<u8>>,
+    /// Asked once for a whole tree.
+    is_all_readable: Arc<OnceCell<bool>>,
 }
 
 impl ClusterDirectory {
@@ -46,6 +50,7 @@ impl ClusterDirectory {
             caller: Arc::new(caller.clone()),
             attributes,
             path: None,
+            is_all_readable: Arc::default(),
         })
     }
 
@@ -95,6 +100,7 @@ impl ClusterDirectory {
             caller: self.caller.clone(),
             attributes: directory.attributes.clone(),
             path: self.path_of(&directory.name),
+            is_all_readable: self.is_all_readable.clone(),
         }))
     }
 
@@ -215,6 +221,10 @@ impl Directory for ClusterDirectory {
         Ok(self.fs.checksum(inode(file)).await?)
     }
 
+    async fn is_lost(&self, file: &Entry) -> Result<bool> {
+        lost::is_lost(&self.fs, &file.attributes).await
+    }
+
     async fn is_unchanged(&self, file: &Entry) -> Result<bool> {
         if is_read_only(file.attributes.inode) {
             return Ok(true);
@@ -240,6 +250,14 @@ impl Target for ClusterDirectory {
             0 => self.is_default_block_size(block_size),
             own => block_size == 0 || block_size == own,
         }
+    }
+
+    async fn list_checked(&self) -> Result<Listing> {
+        let ask = || lost::is_all_readable(&self.fs);
+        Ok(match self.is_all_readable.get_or_try_init(ask).await? {
+            true => self.list(),
+            false => lost::mark(&self.fs, self.list()),
+        })
     }
 
     async fn open_target(&self, directory: &Entry) -> Result<Arc<dyn Target>> {
@@ -288,6 +306,9 @@ impl Target for ClusterDirectory {
     /// Cuts a partial copy at its first hole, and returns its length. The size alone proves nothing:
     /// a write may have been committed after an earlier one was refused.
     async fn trim_partial(&self, part: &Entry) -> Result<u64> {
+        if self.is_lost(part).await? {
+            return Ok(0);
+        }
         let length = gapless_length(&extents_of(&self.fs, part.attributes.inode).await?);
         self.fs.truncate(inode(part), length).await?;
         Ok(length)

@@ -17,6 +17,7 @@ use tokio::sync::OnceCell;
 use super::copy::metered;
 use super::walk::{Item, Visit};
 use crate::cluster;
+use crate::cluster::lost::is_lost;
 use crate::delta::{Delta, extents_of};
 use crate::pieces::Piece;
 use crate::pieces::SMALL_BYTES;
@@ -75,9 +76,10 @@ impl BasePair {
         live_inode(self.target.inode) == live.inode
     }
 
-    /// Whether both are the inodes of this pair, and neither has changed.
+    /// Whether both are the inodes of this pair, and neither has changed or is known to be lost.
     pub(super) fn is_untouched(&self, source: &Entry, existing: &Entry) -> bool {
         self.is_of(source)
+            && !existing.is_lost
             && self.has_target(existing.id())
             && (self.source.version, self.target.version)
                 == (source.attributes.version, existing.attributes.version)
@@ -92,7 +94,7 @@ pub(crate) struct Base {
     /// `None` if every directory is to be compared.
     changed_in_target: Option<BTreeSet<u64>>,
     /// The source is the target's own snapshot.
-    is_rollback: bool,
+    pub(super) is_rollback: bool,
     /// For each inode in the source's changed directories, that of its copy. It is read for the
     /// first inode that has moved.
     copies: OnceCell<HashMap<u64, u64>>,
@@ -121,6 +123,22 @@ impl Base {
             source,
             target,
         })
+    }
+
+    /// Keeps these directories of the target from being skipped.
+    pub(crate) fn revisit(&mut self, directories: &BTreeSet<u64>) {
+        if let Some(changed) = &mut self.changed_in_target {
+            changed.extend(directories);
+        }
+    }
+
+    /// Whether anything may have changed in or below a directory or its copy, by their live numbers.
+    pub(crate) fn has_changes(&self, source: u64, target: u64) -> bool {
+        self.changed_in_source.contains(&source)
+            || self
+                .changed_in_target
+                .as_ref()
+                .is_none_or(|it| it.contains(&target))
     }
 
     pub(super) fn skips_directories(&self) -> bool {
@@ -201,7 +219,22 @@ impl Base {
     pub(super) async fn has_contents(&self, item: &Item, existing: &Entry) -> Result<Option<bool>> {
         let (new, live) = (&item.source.attributes, &existing.attributes);
         if self.is_rollback {
-            return Ok(Some(have_same_extents(&self.target.fs, new, live).await?));
+            let fs = &self.target.fs;
+            // The unfinished round may have copied a lost file again.
+            let is_mended = async {
+                anyhow::Ok(
+                    item.source.has_time_of(existing)
+                        && !item
+                            .base
+                            .as_ref()
+                            .is_some_and(|it| it.has_target(existing.id()))
+                        && is_lost(fs, new).await?
+                        && !is_lost(fs, live).await?,
+                )
+            };
+            return Ok(Some(
+                have_same_extents(fs, new, live).await? || is_mended.await?,
+            ));
         }
         Ok(
             match item.base.as_ref().filter(|it| it.has_target(existing.id())) {
@@ -216,7 +249,7 @@ impl Base {
     }
 
     /// Stages a clone of the target's old version, with the ranges that have changed in the source.
-    /// `None` if the two versions share nothing.
+    /// `None` if the two versions share nothing, or the old one is lost.
     pub(super) async fn patch(
         &self,
         visit: &Visit,
@@ -229,7 +262,9 @@ impl Base {
             return Ok(None);
         }
         let delta = in_source(delta(&self.source.fs, &pair.source, new).await)?;
-        if delta.shared_bytes == 0 {
+        if delta.shared_bytes == 0
+            || (!self.is_rollback && is_lost(&self.target.fs, &pair.target).await?)
+        {
             return Ok(None);
         }
         let length: u64 = delta.data.iter().map(|it| it.end - it.start).sum();

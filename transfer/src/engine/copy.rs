@@ -9,9 +9,9 @@ use cairn_client::{AttributeChange, InodeKind};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::{Instant, sleep_until};
 
-use super::Run;
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
+use super::{Run, objects};
 use crate::paths::partial_name;
 use crate::pieces::Piece;
 use crate::pieces::SMALL_BYTES;
@@ -81,10 +81,10 @@ pub(super) fn metered(run: &Run, pieces: Pieces, length: Option<u64>) -> Pieces 
 
 /// The block size that a copy is to have; 0 for any.
 pub(super) fn block_size(run: &Run, source: &Entry) -> u64 {
-    if run.policy.is_exact() {
-        source.attributes.block_size
-    } else {
-        0
+    match source.attributes.block_size {
+        _ if !run.policy.is_exact() => 0,
+        0 => run.sides.as_ref().map_or(0, |it| it.default_block_size),
+        own => own,
     }
 }
 
@@ -102,7 +102,7 @@ fn staging(visit: &Visit, item: &Item, wanted: &Wanted) -> Staging {
         block_size: block_size(run, &wanted.source),
         // It is private until it has its owner and its ACL.
         mode: wanted.change.mode.map_or(
-            wanted.source.attributes.mode & 0o777 & !policy.umask,
+            policy.mode_of(&wanted.source) & 0o777 & !policy.umask,
             |_| 0o600,
         ),
         replication: wanted.replication,
@@ -117,6 +117,12 @@ pub(super) async fn replace(visit: &Visit, item: &Item, wanted: &mut Wanted) -> 
     let staging = staging(visit, item, wanted);
     if source.kind() != InodeKind::File {
         return Box::pin(copy_node(visit, item, &staging, wanted)).await;
+    }
+    if item.existing.as_ref().is_some_and(|it| it.is_lost) {
+        ensure!(
+            !in_source(visit.source.is_lost(source).await)?,
+            "its data is lost, and so is the source's: restore or delete the source"
+        );
     }
     run.report.observer().expect(source.attributes.size);
     let shared = match (&run.base, &item.base) {
@@ -174,6 +180,7 @@ async fn copy_small(
     run.report.transfer(size);
     let target = visit.writable().await?;
     if wanted.xattrs.is_empty()
+        && wanted.object.as_ref().is_none_or(|it| it.record.is_empty())
         && let Some(copy) = target
             .create_small(&item.name, &content, staging, &wanted.change)
             .await?
@@ -283,6 +290,7 @@ async fn stage_large(visit: &Visit, source: &Entry, staging: &Staging) -> Result
 async fn publish(visit: &Visit, item: &Item, staged: Entry, wanted: &mut Wanted) -> Result<Entry> {
     let (target, replaces) = (visit.writable().await?, visit.replaces(item));
     let published = async {
+        objects::carry(visit, wanted, &staged).await?;
         let inherited = wanted.current_xattrs(visit, &staged).await?;
         let change = wanted.prepare(visit, &staged, &inherited).await?;
         match target

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
-use super::{Run, spelling};
+use super::{Run, objects, spelling};
 use crate::losses::Loss;
 use crate::observer::Change;
 use crate::report::in_source;
@@ -95,7 +95,7 @@ impl Visit {
             0o1777 & !policy.umask
         };
         match target
-            .make_directory(&item.name, item.source.attributes.mode & shared | FILLING)
+            .make_directory(&item.name, policy.mode_of(&item.source) & shared | FILLING)
             .await
         {
             Err(error) if is_taken(&error) => match target.follow(&item.name).await? {
@@ -118,12 +118,14 @@ impl Visit {
             true => wanted.differs_from(own, &current),
             false => !wanted.matches(own, &current),
         };
-        if !run.options.is_dry_run && (differs || self.modified.initialized()) {
+        if !run.options.is_dry_run
+            && (differs || self.modified.initialized() || wanted.corrects_access_time(self, own))
+        {
             wanted.apply(self, own, &current).await?;
         } else {
             wanted.losses.retain(Loss::is_failure);
         }
-        let lent = FILLING & !wanted.source.attributes.mode;
+        let lent = FILLING & !run.policy.mode_of(&wanted.source);
         if self.is_new && !run.policy.keeps_attributes && lent != 0 {
             let mode = Some(own.attributes.mode & !lent);
             target
@@ -136,7 +138,8 @@ impl Visit {
                 )
                 .await?;
         }
-        if differs && !self.is_new {
+        // This comes last, because any other change makes an implicit directory explicit.
+        if (objects::carry(self, &wanted, own).await? || differs) && !self.is_new {
             run.report.change(Change::Update, &self.path);
         }
         run.report.lose(&self.path, wanted.losses);

@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use super::base::BasePair;
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
-use super::{Run, copy, delete, spelling};
+use super::{Run, copy, delete, objects, spelling};
 use crate::losses::Loss;
 use crate::observer::Change;
 use crate::pieces::Piece;
@@ -22,7 +22,7 @@ pub(super) fn needs_no_request(run: &Run, item: &Item) -> bool {
     let (source, Some(existing)) = (&item.source, &item.existing) else {
         return false;
     };
-    if source.is_linked() || existing.is_linked() {
+    if source.is_linked() || existing.is_linked() || existing.is_lost || objects::backfills(run) {
         return false;
     }
     if run.base.is_some() {
@@ -101,6 +101,9 @@ async fn sync_inode(visit: &Visit, item: &Item) -> Result<Option<Entry>> {
         && base.is_untouched(&item.source, existing)
         && run.links.claim(existing, &item.source)
     {
+        if objects::backfills(run) && objects::backfill(visit, &item.source, existing).await? {
+            run.report.change(Change::Update, &item.path);
+        }
         return Ok(Some(existing.clone()));
     }
     let mut wanted = Wanted::read(visit, item.source.clone()).await?;
@@ -128,14 +131,16 @@ async fn sync_inode(visit: &Visit, item: &Item) -> Result<Option<Entry>> {
 async fn update(visit: &Visit, item: &Item, existing: &Entry, wanted: &mut Wanted) -> Result<()> {
     let run = &visit.run;
     let current = wanted.current_xattrs(visit, existing).await?;
-    if wanted.matches(existing, &current) {
+    let differs = !wanted.matches(existing, &current);
+    if !differs {
         wanted.losses.retain(Loss::is_failure);
-        return Ok(());
     }
-    if !run.options.is_dry_run {
+    if !run.options.is_dry_run && (differs || wanted.corrects_access_time(visit, existing)) {
         wanted.apply(visit, existing, &current).await?;
     }
-    run.report.change(Change::Update, &item.path);
+    if objects::carry(visit, wanted, existing).await? || differs {
+        run.report.change(Change::Update, &item.path);
+    }
     Ok(())
 }
 
@@ -155,7 +160,7 @@ pub(super) async fn has_contents(
             .as_ref()
             .is_some_and(|base| base.skips_directories())
         && !is_base_copy(item.base.as_ref(), source, existing.id());
-    if a.kind != b.kind || may_be_shared {
+    if a.kind != b.kind || may_be_shared || existing.is_lost {
         return Ok(false);
     }
     match source.kind() {
@@ -201,6 +206,9 @@ async fn have_same_bytes(
     source: &Entry,
     existing: &Entry,
 ) -> Result<bool> {
+    if target.is_lost(existing).await? || in_source(visit.source.is_lost(source).await)? {
+        return Ok(false);
+    }
     let _turn = visit.run.limits.large_files.acquire().await?;
     let mut a = in_source(visit.source.read(source, 0).await)?;
     let mut b = target.read(existing, 0).await?;

@@ -1,7 +1,7 @@
 //! Keeps track of hard links, so that two names share a file in the target exactly if they do in
 //! the source. A file is forgotten once all its names have been seen.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::tree::{Entry, FileId, LinkOrigin};
@@ -21,13 +21,13 @@ type SharedGroup = Arc<tokio::sync::Mutex<LinkGroup>>;
 
 #[derive(Debug, Default)]
 pub(super) struct HardLinks {
-    groups: Mutex<HashMap<FileId, SharedGroup>>,
+    groups: Mutex<BTreeMap<FileId, SharedGroup>>,
     /// For each target file with several names that is kept, its source.
     claims: Mutex<HashMap<FileId, FileId>>,
 }
 
 impl HardLinks {
-    fn groups(&self) -> MutexGuard<'_, HashMap<FileId, SharedGroup>> {
+    fn groups(&self) -> MutexGuard<'_, BTreeMap<FileId, SharedGroup>> {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -3,7 +3,9 @@
 use anyhow::{Result, anyhow};
 use cairn_client::{AttributeChange, Attributes, ErrorCode, InodeKind};
 use cairn_protocol::acl::{self, Tag};
+use cairn_protocol::messages::object_state::ObjectState;
 
+use super::objects;
 use super::walk::Visit;
 use crate::losses::{Attribute, Loss};
 use crate::owners::{IdKind, Mapping, NAMES_XATTR, Owners};
@@ -30,6 +32,8 @@ pub(super) struct Wanted {
     pub(super) change: AttributeChange,
     pub(super) xattrs: Xattrs,
     pub(super) replication: u32,
+    /// Only a mirror carries it.
+    pub(super) object: Option<ObjectState>,
     /// What the copy lacks.
     pub(super) losses: Vec<Loss>,
     /// See [`NAMES_XATTR`].
@@ -46,6 +50,7 @@ impl Wanted {
             false => Xattrs::new(),
         };
         let mut wanted = Self {
+            object: objects::of_source(&visit.run, &source).await?,
             source,
             replication: policy.replication,
             ..Self::default()
@@ -142,7 +147,7 @@ impl Wanted {
             (_, false) => 0o1707,
         };
         self.change.mode = Some(old.mode & bits);
-        if keeps_group && old.has_acl {
+        if keeps_group && (old.has_acl || run.owners.has_local_target()) {
             let acls = self.current_xattrs(visit, replaced).await?;
             self.xattrs.extend(acls);
         }
@@ -223,6 +228,11 @@ impl Wanted {
     pub(super) fn matches(&self, entry: &Entry, xattrs: &Xattrs) -> bool {
         !self.differs_from(entry, xattrs)
             && (self.change.mtime_ns.is_none() || entry.has_time_of(&self.source))
+    }
+
+    /// A mirror carries an access time that alone differs, but does not count that as a change.
+    pub(super) fn corrects_access_time(&self, visit: &Visit, entry: &Entry) -> bool {
+        visit.run.sides.is_some() && self.source.attributes.atime_ns != entry.attributes.atime_ns
     }
 
     fn owner_change(&self, entry: &Entry) -> AttributeChange {

@@ -6,6 +6,7 @@
 //! copy       the contents of a file        metadata   owners, modes, times and extended attributes
 //! delete     names that the source lacks   links      hard links
 //! spelling   disks that ignore case        base       what a mirror knows from its last snapshots
+//! objects    what a mirror carries for S3
 //! ```
 //!
 //! A run keeps no state of its own, so the next one continues where it was interrupted.
@@ -17,6 +18,7 @@ mod directory;
 mod entry;
 mod links;
 mod metadata;
+pub(crate) mod objects;
 mod overwrite;
 mod spelling;
 mod walk;
@@ -30,6 +32,7 @@ use self::base::Base;
 use self::copy::Throttle;
 use self::delete::PendingDeletions;
 use self::links::HardLinks;
+use self::objects::Sides;
 use crate::exclude::Excludes;
 use crate::owners::Owners;
 use crate::policy::{Overwrite, Policy};
@@ -134,6 +137,8 @@ pub(crate) struct Run {
     owners: Arc<Owners>,
     report: Report,
     limits: Arc<Limits>,
+    /// Only a mirror has them.
+    sides: Option<Sides>,
     base: Option<Base>,
     links: HardLinks,
     pending: Mutex<PendingDeletions>,
@@ -151,12 +156,14 @@ impl Run {
         options: Options,
         owners: Arc<Owners>,
         report: Report,
-        base: Option<Base>,
+        mirror: Option<(Sides, Option<Base>)>,
     ) -> Arc<Self> {
         let policy = Policy::exact();
         let limits = Limits::new(&policy, options.bandwidth);
+        let (sides, base) = mirror.unzip();
         Arc::new(Self {
-            base,
+            sides,
+            base: base.flatten(),
             ..Self::with_policy(roots, options.into(), owners, report, (policy, limits))
         })
     }
@@ -175,6 +182,7 @@ impl Run {
             owners,
             report,
             limits,
+            sides: None,
             base: None,
             links: HardLinks::default(),
             pending: Mutex::default(),

@@ -21,7 +21,7 @@ pub(super) async fn copy(visit: &Visit, item: &mut Item) -> Result<()> {
     // For a small file, an attempt costs less than a lookup before each one.
     let looks_first = match policy.overwrite {
         Overwrite::Ask => true,
-        Overwrite::Always => !run.owners.has_local_target(),
+        Overwrite::Always => policy.copies_only_contents || !run.owners.has_local_target(),
         _ => item.source.attributes.size > SMALL_BYTES,
     };
     if looks_first && !visit.is_new {
@@ -75,12 +75,21 @@ async fn resume(visit: &Visit, item: &Item, wanted: &mut Wanted) -> Result<()> {
     if let Some(existing) = &item.existing
         && policy.overwrite == Overwrite::Resume
         && !item.path.is_empty()
-        && Box::pin(entry::has_contents(visit, target, item, existing)).await?
     {
-        if is_file && policy.is_durable {
-            target.sync_file(existing).await?;
+        if target.is_lost(existing).await? {
+            // Another file stays, because its datanodes may return.
+            if is_file
+                && in_source(visit.source.checksum(&item.source).await)?
+                    == target.checksum(existing).await?
+            {
+                return Box::pin(copy::replace(visit, item, wanted)).await.map(drop);
+            }
+        } else if Box::pin(entry::has_contents(visit, target, item, existing)).await? {
+            if is_file && policy.is_durable {
+                target.sync_file(existing).await?;
+            }
+            return wanted.correct(visit, existing).await;
         }
-        return wanted.correct(visit, existing).await;
     }
     let hint = match is_file && !item.existing.as_ref().is_some_and(|it| it.is_directory()) {
         true => policy.overwrite_hint,

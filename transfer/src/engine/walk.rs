@@ -77,6 +77,9 @@ pub(super) async fn from_roots(run: &Arc<Run>) {
         };
         if let Some(target) = visit.target.as_ref().filter(|_| run.policy.is_exact()) {
             item.existing = target.stat(&item.name).await?;
+            if let Some(existing) = &mut item.existing {
+                existing.is_lost = target.is_lost(existing).await?;
+            }
             // The user may be allowed to write the directory, but not to list it.
             let _ = visit.find_leftovers_of(&item.name).await;
         }
@@ -183,7 +186,11 @@ impl Visit {
         let targets = async {
             match &self.target {
                 Some(target) if !self.is_new && run.policy.is_exact() => {
-                    Cursor::new(target.list()).await
+                    // A snapshot shares its chunks with the live tree, and cannot mend it.
+                    match run.base.as_ref().is_some_and(|it| it.is_rollback) {
+                        true => Cursor::new(target.list()).await,
+                        false => Cursor::new(target.list_checked().await?).await,
+                    }
                 }
                 _ => Ok(Cursor::empty()),
             }

@@ -211,6 +211,7 @@ pub(crate) fn describe_at(base: impl AsFd, name: &[u8], is_followed: bool) -> io
         _ => 0,
     };
     Ok(Entry {
+        is_lost: false,
         name: name.to_vec(),
         attributes: Attributes {
             inode: status.stx_ino,

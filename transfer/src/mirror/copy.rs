@@ -1,13 +1,17 @@
 //! Runs the engine of `dfs sync` from a snapshot to the live tree of a mirror's side.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Result, ensure};
-use cairn_client::{Caller, SnapshotInfo};
+use anyhow::{Context, Result, ensure};
+use cairn_client::{Caller, ErrorCode, SnapshotInfo};
+use cairn_protocol::level;
 
-use super::site::Site;
+use super::moves::{Moves, Trees};
+use super::site::{Site, has_objects};
 use crate::cluster::ClusterDirectory;
 use crate::engine::base::{Base, BaseSide};
+use crate::engine::objects::{Side, Sides};
 use crate::engine::{Deletion, Options, Roots, Run};
 use crate::owners::Owners;
 use crate::report::Report;
@@ -39,13 +43,16 @@ impl<'a> Transfer<'a> {
         bandwidth: Option<u64>,
     ) -> Result<Report> {
         let report = self.report(false);
-        let options = || Options {
+        let over_quota = Arc::new(AtomicBool::new(false));
+        self.attempt(
+            is_thorough,
             bandwidth,
-            ..Options::default()
-        };
-        let run = self.pass(options(), !is_thorough, &report).await?;
-        if !report.has_failed() && run.may_have_split_links().await? {
-            self.pass(options(), false, &report).await?;
+            &report.noting_quotas(over_quota.clone()),
+        )
+        .await?;
+        // By now everything that frees space is done.
+        if over_quota.load(Ordering::Relaxed) && !report.has_failed() {
+            self.attempt(is_thorough, bandwidth, &report).await?;
         }
         ensure!(
             report.finish(),
@@ -63,7 +70,8 @@ impl<'a> Transfer<'a> {
             ignores_directory_times: true,
             ..Options::default()
         };
-        self.pass(options, false, &report).await?;
+        self.pass(options, self.read_base(false).await?, &report)
+            .await?;
         ensure!(
             report.finish(),
             "{} could not be compared, because of the errors above",
@@ -86,23 +94,102 @@ impl<'a> Transfer<'a> {
         )
     }
 
-    async fn pass(&self, mut options: Options, skips: bool, report: &Report) -> Result<Arc<Run>> {
-        let (source, target, superuser) = (self.source, self.target, Caller::default());
+    async fn attempt(
+        &self,
+        is_thorough: bool,
+        bandwidth: Option<u64>,
+        report: &Report,
+    ) -> Result<()> {
+        let options = || Options {
+            bandwidth,
+            ..Options::default()
+        };
+        let skips = !is_thorough && !self.backfills();
+        let mut base = self.read_base(skips).await?;
+        if self.move_directories(base.as_ref(), report).await? {
+            base = self.read_base(skips).await?;
+        }
+        if let Some(base) = base.as_mut().filter(|_| skips && !self.is_rollback()) {
+            base.revisit(&self.target.damage().await?.directories);
+        }
+        let run = self.pass(options(), base, report).await?;
+        if !report.has_failed() && run.may_have_split_links().await? {
+            self.pass(options(), self.read_base(false).await?, report)
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn is_rollback(&self) -> bool {
+        std::ptr::eq(self.source, self.target)
+    }
+
+    fn backfills(&self) -> bool {
+        has_objects(self.snapshot) && self.base.is_some_and(|[it, _]| !has_objects(it))
+    }
+
+    async fn read_base(&self, skips: bool) -> Result<Option<Base>> {
+        let Some([old, copy]) = self.base else {
+            return Ok(None);
+        };
         let side = |site: &Site, snapshot: &SnapshotInfo| BaseSide {
             fs: site.fs.clone(),
             snapshot: snapshot.clone(),
         };
-        let base = match self.base {
-            Some([old, copy]) => Some(
-                Base::new(
-                    side(source, old),
-                    side(target, copy),
-                    self.snapshot.id,
-                    skips,
-                )
-                .await?,
-            ),
-            None => None,
+        Base::new(
+            side(self.source, old),
+            side(self.target, copy),
+            self.snapshot.id,
+            skips,
+        )
+        .await
+        .map(Some)
+    }
+
+    /// Returns whether it has changed the target.
+    async fn move_directories(&self, base: Option<&Base>, report: &Report) -> Result<bool> {
+        let (Some(base), Some(snapshots), target) = (base, self.base, self.target) else {
+            return Ok(false);
+        };
+        let top = target.check(target.fs.stat(target.directory).await)?;
+        let trees = Trees {
+            clusters: [&self.source.fs, &target.fs],
+            old: snapshots.map(|it| &it.root),
+            new: [&self.snapshot.root, &top],
+        };
+        let found = Moves::find(trees, base).await;
+        let Some(moves) =
+            found.with_context(|| format!("{}: find the moved directories", target.path))?
+        else {
+            return Ok(false);
+        };
+        match moves.apply(&target.fs, report).await {
+            Err(error) if error.code() == ErrorCode::QuotaExceeded && !target.has_level(level::V0_4) => target.observer.warn(&format!(
+                "{}: moved directories are made anew, without their quotas and other settings: {error}", target.path
+            )),
+            moved => target.check(moved)?,
+        }
+        Ok(true)
+    }
+
+    async fn pass(
+        &self,
+        mut options: Options,
+        base: Option<Base>,
+        report: &Report,
+    ) -> Result<Arc<Run>> {
+        let (source, target, superuser) = (self.source, self.target, Caller::default());
+        let side = |site: &Site| Side {
+            fs: site.fs.clone(),
+            top: site.path.path.clone(),
+        };
+        let sides = Sides {
+            source: side(source),
+            target: side(target),
+            carries_objects: has_objects(self.snapshot)
+                || (self.is_rollback() && target.has_level(level::V0_4)),
+            backfills: self.backfills(),
+            default_block_size: source.fs.settings().chunk_size,
         };
         let top = target.check(target.fs.stat(target.directory).await)?;
         let roots = Roots {
@@ -112,7 +199,13 @@ impl<'a> Transfer<'a> {
         };
         (options.deletion, options.compares_checksums) = (Deletion::AtOnce, true);
         let owners = Owners::between(&source.fs, &target.fs, superuser, options.is_dry_run);
-        let run = Run::new(roots, options, Arc::new(owners), report.clone(), base);
+        let run = Run::new(
+            roots,
+            options,
+            Arc::new(owners),
+            report.clone(),
+            Some((sides, base)),
+        );
         run.execute().await;
         Ok(run)
     }

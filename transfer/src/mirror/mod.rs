@@ -11,6 +11,8 @@
 //! ```
 
 mod copy;
+pub mod damage;
+mod moves;
 pub mod round;
 pub mod site;
 pub mod switch;

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cairn_client::{Mirror, MirrorState, SnapshotInfo};
+use cairn_protocol::level;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::copy::Transfer;
-use super::site::{Site, refuse, snapshot_name, time_text};
+use super::site::{Site, WITH_OBJECTS, refuse, snapshot_name, time_text};
 use crate::report::Report;
 
 /// For what the next round would do anyway.
@@ -68,6 +69,8 @@ impl Mirroring {
 
     /// Brings the target up to date. After an error, the next round needs new connections.
     pub async fn round(&mut self, source: &Site, target: &Site) -> Result<Round> {
+        source.check_path().await?;
+        target.check_path().await?;
         let (source_record, mut record) = (source.record().await?, target.record().await?);
         check_direction((source, &source_record), (target, &record))?;
         if self
@@ -75,6 +78,16 @@ impl Mirroring {
             .is_some_and(|writers| !writers.contains(&record.writer))
         {
             return taken_over(target);
+        }
+        let older = [source, target]
+            .into_iter()
+            .find(|it| !it.has_level(level::V0_4));
+        if let Some(older) = older.filter(|_| self.takeover.is_none())
+            && source.seems_to_hold_objects().await
+        {
+            target.observer.warn(&format!(
+        "the cluster of {} is below feature level {}, so the copy lacks S3's user metadata, ETags, checksums, implicit directories, bucket policies and CORS rules", older.path, level::V0_4
+    ));
         }
         let session = target.writer_session().await?;
         self.takeover = Some([record.writer, session]);
@@ -95,6 +108,7 @@ impl Mirroring {
             record,
             snapshots,
             options: self.options,
+            carries_objects: older.is_none(),
         };
         let result = plan.execute().await;
         if result.is_err()
@@ -156,6 +170,7 @@ struct Plan<'a> {
     /// The mirror's snapshots of the source and of the target, oldest first.
     snapshots: [Vec<SnapshotInfo>; 2],
     options: RoundOptions,
+    carries_objects: bool,
 }
 
 impl Plan<'_> {
@@ -173,7 +188,12 @@ impl Plan<'_> {
             .delete_snapshots(at_source.iter().filter(|it| Some(&it.name) != base_name))
             .await?;
         let time_ms = source.now_ms().await?;
-        let name = snapshot_name(&self.record, time_ms);
+        let suffix = if self.carries_objects {
+            WITH_OBJECTS
+        } else {
+            ""
+        };
+        let name = snapshot_name(&self.record, time_ms) + suffix;
         source.take_snapshot(&name).await?;
         let taken = source.snapshots(&self.record).await?;
         let snapshot = taken.iter().find(|it| it.name == name.as_bytes());
@@ -262,6 +282,13 @@ impl Plan<'_> {
                 target.path
             ))
             .await?;
+        }
+        let damage = self.source.damage().await?;
+        if damage.count > 0 {
+            target.observer.warn(&format!(
+                "in {}, {damage}: copy them back from {}, which keeps its own",
+                self.source.path, target.path
+            ));
         }
         // It took these as the source, and no round completed them. A promotion must not use them.
         let base_id = transfer.base.map_or(0, |[_, own]| own.id);

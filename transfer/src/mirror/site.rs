@@ -3,18 +3,25 @@
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use cairn_client::{ErrorCode, FileSystem, InodeId, InodeKind, Mirror, SnapshotInfo};
+use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::object::ListTree;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
+use super::damage::Damage;
 use crate::location::ClusterPath;
 use crate::observer::Observer;
-use crate::text::about;
+use crate::paths::found;
+use crate::text::{about, escape};
 
 /// A round changes a record at most three times.
 const UPDATE_ATTEMPTS: u32 = 8;
+/// Ends the name of a snapshot whose round has carried the state of S3 objects.
+pub(super) const WITH_OBJECTS: &str = "-v2";
+const SAMPLED_KEYS: u32 = 2000;
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
 
 /// A failure that only the operator can end, so that trying again is of no use.
@@ -69,6 +76,40 @@ impl Site {
 
     pub(super) fn check<T>(&self, result: cairn_client::Result<T>) -> Result<T> {
         at(&self.path, result)
+    }
+
+    pub(super) fn has_level(&self, level: u32) -> bool {
+        self.fs.feature_level() >= level
+    }
+
+    pub(super) async fn damage(&self) -> Result<Damage> {
+        let found = Damage::find(&self.fs, self.directory).await;
+        found.with_context(|| format!("{}: look for lost files", self.path))
+    }
+
+    /// Whether one of its first files was written through S3.
+    pub(super) async fn seems_to_hold_objects(&self) -> bool {
+        let first = ListTree {
+            bucket: Location::inode(self.directory),
+            limit: SAMPLED_KEYS,
+            ..ListTree::default()
+        };
+        let entries = self.fs.list_tree(first).await.unwrap_or_default();
+        entries.iter().any(|it| !it.record.is_empty())
+    }
+
+    /// Refuses to go on with a directory that is no longer the one that the operator named.
+    pub(super) async fn check_path(&self) -> Result<()> {
+        let now = self.check(found(self.fs.stat(&self.path.path).await))?;
+        if now.is_some_and(|it| it.inode == self.directory.0) {
+            return Ok(());
+        }
+        let moved = self.check(self.fs.find_path(self.directory).await)?;
+        refuse(format!(
+            "{} is no longer the mirror's directory, which is now {}: move it back, or name that path",
+            self.path,
+            escape(&moved)
+        ))
     }
 
     pub(super) async fn find_record(&self) -> Result<Option<Mirror>> {
@@ -173,6 +214,10 @@ pub(super) fn snapshot_name(record: &Mirror, time_ms: u64) -> String {
         time_text(time_ms),
         rand::random::<u32>()
     )
+}
+
+pub(super) fn has_objects(snapshot: &SnapshotInfo) -> bool {
+    snapshot.name.ends_with(WITH_OBJECTS.as_bytes())
 }
 
 /// The time in the name of a snapshot.

@@ -1,13 +1,14 @@
 //! Creates and ends a mirror, and changes which side is writable. Each returns what to tell the operator.
 
 use std::collections::BTreeSet;
+use std::fmt::Write;
 
 use anyhow::{Result, ensure};
 use cairn_client::{ErrorCode, FileSystem, InodeId, InodeKind, Mirror, MirrorState, counted};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::copy::Transfer;
-use super::site::{Site, at, refuse, time_in};
+use super::site::{Site, at, has_objects, refuse, time_in};
 use crate::location::ClusterPath;
 use crate::paths::is_below;
 use crate::text::{duration_short, escape};
@@ -89,8 +90,8 @@ async fn create(site: &Site, mut record: Mirror, peer: &Site) -> Result<Mirror> 
     site.store(record).await
 }
 
-/// Makes a side writable.
-pub async fn promote(site: Site) -> Result<String> {
+/// Makes a side writable. Unless `is_forced`, a planned switch stops at lost files.
+pub async fn promote(site: Site, is_forced: bool) -> Result<String> {
     let (path, mut record) = (&site.path, site.record().await?);
     if record.state() == MirrorState::Source {
         return Ok(format!("{path} is writable already."));
@@ -110,6 +111,14 @@ pub async fn promote(site: Site) -> Result<String> {
             "{path} has no complete copy yet: `dfs mirror remove {path}` makes the partial one writable"
         ));
     }
+    if record.is_final && record.state() == MirrorState::Target && !is_forced {
+        let damage = site.damage().await?;
+        if damage.count > 0 {
+            return refuse(format!(
+                "in {path}, {damage}: `dfs mirror run` copies them again. If the source is gone, promote with --force"
+            ));
+        }
+    }
     let writer = site.writer_session().await?;
     let take_over = |record: &mut Mirror| {
         record.writer = writer;
@@ -124,17 +133,25 @@ pub async fn promote(site: Site) -> Result<String> {
     Transfer::rollback(&site, last).execute(false, None).await?;
     site.delete_snapshots(older).await?;
     let time_ms = time_in(&last.name).unwrap_or(last.created_ms);
+    let damage = site.damage().await?;
     let caveat = match record.is_final && record.data_time_ms == time_ms {
+        true if damage.count > 0 || !has_objects(last) => "The source was demoted by then.",
         true => {
             "The source was demoted by then, so nothing is missing unless it was promoted again."
         }
         false => "Later changes of the source are missing, and its writers are not stopped.",
     };
-    let text = format!(
+    let mut text = format!(
         "{path} is writable, with the source's contents of {} UTC ({} ago). {caveat}",
         jiff::Timestamp::from_millisecond(time_ms.cast_signed())?.strftime("%Y-%m-%d %H:%M:%S"),
         duration_short(site.now_ms().await?.saturating_sub(time_ms) / 1000),
     );
+    if damage.count > 0 {
+        write!(text, " In this copy, {damage}.")?;
+    }
+    if !has_objects(last) {
+        text.push_str(" The last round carried no S3 metadata, which needs feature level 15.");
+    }
     (record.data_time_ms, record.promoted_ms) = (time_ms, site.now_ms().await?);
     make_source(&mut record);
     site.store(record).await?;
@@ -170,7 +187,7 @@ async fn advance(site: &Site, from: MirrorState, to: MirrorState) -> Result<()> 
     site.update(record, |it| it.set_state(to)).await.map(drop)
 }
 
-/// Each mount must confirm one of the attempts.
+/// Each mount that may have used the directory must confirm one of the attempts.
 async fn flush_mounts(site: &Site, is_forced: bool) -> Result<()> {
     let mut reply = site.check(site.fs.flush_mounts(site.directory).await)?;
     let mut unconfirmed = BTreeSet::from_iter(reply.sessions.iter().copied());

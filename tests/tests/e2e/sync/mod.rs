@@ -64,6 +64,14 @@ fn run(class: &str, case: &str, needs: Needs) {
     assert!(status.expect("run Python").success());
 }
 
+pub(crate) fn upgrade_a_mirror() {
+    run(
+        "bucket_cases.Buckets",
+        "a_mirror_of_0_3_0_gets_its_metadata_after_the_upgrade",
+        Needs::Nothing,
+    );
+}
+
 macro_rules! cases {
     ($class:literal, $needs:ident: $($name:ident,)*) => {
         $(#[test]
@@ -178,6 +186,34 @@ cases! {
     a_restored_source_has_not_diverged,
     erasure_coding_between_or_during_rounds_changes_nothing,
     a_deleted_base_costs_a_comparison,
+}
+
+cases! {
+    "lost_cases.Lost", Nothing:
+    a_round_copies_lost_files_again,
+    a_round_copies_a_lost_stripe_again,
+    a_planned_switch_stops_at_lost_files,
+    the_way_back_keeps_the_good_copy_of_a_lost_file,
+    sync_and_put_copy_a_users_lost_files_again,
+}
+
+cases! {
+    "move_cases.Moves", Nothing:
+    directories_keep_their_inodes_through_any_moves,
+    settings_follow_a_rename_and_its_rollback,
+    a_round_succeeds_if_its_result_fits_the_quotas,
+    a_moved_side_ends_the_rounds_and_shows_its_new_path,
+}
+
+cases! {
+    "move_cases.Moves", Mount:
+    only_mounts_that_used_the_directory_stop_a_demotion,
+}
+
+cases! {
+    "bucket_cases.Buckets", Nothing:
+    a_bucket_looks_the_same_after_a_switch,
+    rules_that_a_rename_has_ended_are_not_carried,
 }
 
 cases! {

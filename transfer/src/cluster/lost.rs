@@ -1,0 +1,104 @@
+//! Finds lost files: those with bytes that no live replica or fragment can supply.
+//!
+//! The namenode keeps their sizes and checksums, so no comparison notices them.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use cairn_client::{Attributes, ErrorCode, FileSystem, InodeId, InodeKind};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use crate::tree::{Entry, Listing};
+
+const FILES_PER_REQUEST: usize = 1000;
+
+/// Whether the cluster has no lost file at all. The cost does not depend on its files or chunks.
+pub(crate) async fn is_all_readable(fs: &FileSystem) -> Result<bool> {
+    match fs.internal().find_lost_files(&[], 0).await {
+        Err(error) if error.code() == ErrorCode::NotSupported => {
+            let counts = fs.status_summary().await?.counts;
+            Ok(counts.chunks_unavailable + counts.chunks_lossy == 0)
+        }
+        reply => Ok(reply?.is_all_readable),
+    }
+}
+
+pub(crate) async fn is_lost(fs: &FileSystem, file: &Attributes) -> Result<bool> {
+    Ok(!among(fs, vec![file]).await?.is_empty())
+}
+
+/// Sets [`Entry::is_lost`] in a listing.
+pub(crate) fn mark(fs: &FileSystem, listing: Listing) -> Listing {
+    let fs = fs.clone();
+    let pages = listing
+        .try_chunks(FILES_PER_REQUEST)
+        .map_err(|error| error.1);
+    let pages = pages.and_then(move |page| mark_page(fs.clone(), page));
+    pages
+        .map_ok(|page| stream::iter(page).map(Ok))
+        .try_flatten()
+        .boxed()
+}
+
+async fn mark_page(fs: FileSystem, mut page: Vec<Entry>) -> Result<Vec<Entry>> {
+    let files = page.iter().map(|it| &it.attributes).collect();
+    let lost = among(&fs, files).await?;
+    for entry in &mut page {
+        entry.is_lost = lost.contains(&entry.attributes.inode);
+    }
+    Ok(page)
+}
+
+async fn among(fs: &FileSystem, mut files: Vec<&Attributes>) -> Result<BTreeSet<u64>> {
+    files.retain(|it| it.kind() == InodeKind::File && it.size > 0);
+    let (mut lost, mut rest, mut offset) = (BTreeSet::new(), &files[..], 0);
+    while !rest.is_empty() {
+        let page = match fs.internal().find_lost_files(rest, offset).await {
+            Err(error) if error.code() == ErrorCode::NotSupported => {
+                return Box::pin(in_older_cluster(fs, &files)).await;
+            }
+            Ok(page) if page.is_all_readable => break,
+            page => page?,
+        };
+        ensure!(
+            page.finished > 0 || page.offset > offset,
+            "the search for lost files makes no progress"
+        );
+        (rest, offset) = (
+            rest.get(page.finished as usize..).unwrap_or_default(),
+            page.offset,
+        );
+        lost.extend(page.lost);
+    }
+    Ok(lost)
+}
+
+/// Before version 0.4.0 only the superuser can ask. Others have to read the files.
+async fn in_older_cluster(fs: &FileSystem, files: &[&Attributes]) -> Result<BTreeSet<u64>> {
+    use ErrorCode::{NotPermitted, NotSupported, PermissionDenied};
+    let mut lost = BTreeSet::new();
+    if is_all_readable(fs).await? {
+        return Ok(lost);
+    }
+    let inodes = Vec::from_iter(files.iter().map(|it| InodeId(it.inode)));
+    match fs.fsck_files(&inodes).await {
+        Err(error) if matches!(error.code(), NotPermitted | NotSupported | PermissionDenied) => {
+            for inode in inodes {
+                let mut stream = fs.open(inode).await?.stream(0);
+                while let Some(read) = stream.next().await.transpose() {
+                    if read.is_err() {
+                        lost.insert(inode.0);
+                        break;
+                    }
+                }
+            }
+        }
+        found => lost.extend(
+            found?
+                .iter()
+                .filter(|it| it.problem.severe)
+                .map(|it| it.inode),
+        ),
+    }
+    Ok(lost)
+}
