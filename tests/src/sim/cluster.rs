@@ -158,26 +158,32 @@ impl Cluster {
         };
         let spare = usize::from(cluster.options.spare);
         for index in 0..cluster.options.namenodes + spare {
-            cluster.add_namenode(index);
+            cluster.add_namenode("", index);
         }
         for index in 0..cluster.options.datanodes {
-            cluster.add_datanode(index);
+            cluster.add_datanode("", index);
         }
         Ok(cluster)
     }
 
-    fn addresses(&self) -> Vec<String> {
+    /// Adds the machines of another cluster behind the first one's. Their names start with `site`.
+    pub(crate) fn add_site(&mut self, site: &str) {
+        (0..self.options.namenodes).for_each(|index| self.add_namenode(site, index));
+        (0..self.options.datanodes).for_each(|index| self.add_datanode(site, index));
+    }
+
+    pub(crate) fn addresses(&self, site: &str) -> Vec<String> {
         (0..self.options.namenodes)
-            .map(|index| format!("namenode-{index}:9000"))
+            .map(|index| format!("{site}namenode-{index}:9000"))
             .collect()
     }
 
-    fn add_namenode(&mut self, index: usize) {
-        let name = format!("namenode-{index}");
+    fn add_namenode(&mut self, site: &str, index: usize) {
+        let name = format!("{site}namenode-{index}");
         let mut config = NamenodeConfig::new(PathBuf::from("/namenode"));
         config.listen = "0.0.0.0:9000".to_owned();
         config.advertise = Some(format!("{name}:9000"));
-        config.namenodes = self.addresses();
+        config.namenodes = self.addresses(site);
         config.http = String::new();
         config.cache = ByteSize::mib(8);
         config.reserve = ByteSize::mib(64);
@@ -213,10 +219,10 @@ impl Cluster {
             .host(name, move || machine.clone().run(controllers.clone()));
     }
 
-    fn add_datanode(&mut self, index: usize) {
-        let name = format!("datanode-{index}");
+    fn add_datanode(&mut self, site: &str, index: usize) {
+        let name = format!("{site}datanode-{index}");
         let config = DatanodeConfig {
-            namenodes: self.addresses(),
+            namenodes: self.addresses(site),
             listen: "0.0.0.0:9866".to_owned(),
             advertise: format!("{name}:9866"),
             volumes: vec![PathBuf::from("/volume-0"), PathBuf::from("/volume-1")],
@@ -260,7 +266,7 @@ impl Cluster {
 
     /// How a client finds this cluster.
     pub(crate) fn client_config(&mut self, name: &str) -> ClusterConfig {
-        let mut config = ClusterConfig::new(self.addresses(), Caller::default());
+        let mut config = ClusterConfig::new(self.addresses(""), Caller::default());
         config.client_name = name.to_owned();
         config.seed = Some(self.rng.next_u64());
         config.write_window_bytes = self.options.write_window;

@@ -10,6 +10,7 @@ mod holders;
 mod leaders;
 mod lease;
 mod liar;
+mod mirror;
 mod outages;
 mod racks;
 mod readers;
@@ -166,6 +167,7 @@ const SCENARIOS: &[Scenario] = &[
         conversion::interrupt(stage, Victim::Power)
     }),
     plain("fragments-are-rebuilt", conversion::rebuild),
+    plain("mirror", mirror::rounds_and_promotion),
     Scenario {
         name: "rack-returns",
         options: stories::three_racks,
