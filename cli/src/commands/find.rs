@@ -32,8 +32,9 @@ use expression::{Action, Search};
 /// protect them from the shell.
 ///
 /// Actions: -print is the default. -print0 prints each path unescaped, followed by a NUL. -exec
-/// COMMAND {} `;` runs a local command once for each path, and -exec COMMAND {} + runs it with many
-/// paths at once. -delete removes files and empty directories, processing a directory's contents
+/// COMMAND {} `;` runs a local command once for each path, and is false if that fails. -exec COMMAND
+/// {} + runs it with many paths at once.
+/// -delete removes files and empty directories, processing a directory's contents
 /// before the directory. -prune skips the contents of a matching directory. Before -exec or
 /// -delete, a file is tested again; if it changes after that, -delete keeps it and reports an error.
 ///
@@ -73,7 +74,8 @@ impl Find {
             let path = session.path(typed)?;
             newer_than.push(session.fs.stat(&path).await?.mtime_ns);
         }
-        let facts = Facts {
+        let mut facts = Facts {
+            failed_runs: Vec::new(),
             now_ns: cairn_daemon::Clock::system().now_ns(),
             newer_than,
         };
@@ -111,9 +113,17 @@ impl Find {
                     }
                     actions = search.actions(&found, &facts);
                 }
-                for action in actions {
-                    act(session, &search, action, &found, &mut walk, &mut gathered).await?;
+                let mut done = 0;
+                while let Some(&action) = actions.get(done) {
+                    let holds =
+                        act(session, &search, action, &found, &mut walk, &mut gathered).await?;
+                    if let (false, Action::Run(index)) = (holds, action) {
+                        facts.failed_runs.push(index);
+                        actions = search.actions(&found, &facts);
+                    }
+                    done += 1;
                 }
+                facts.failed_runs.clear();
             }
         }
         for (run, gathered) in search.runs.iter().zip(gathered) {
@@ -164,7 +174,7 @@ async fn act(
     found: &Found,
     walk: &mut Walk,
     gathered: &mut [Vec<Vec<u8>>],
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let path = search.qualified(&found.path);
     match action {
         Action::Print => writeln!(session.out, "{}", escape(&path))?,
@@ -176,7 +186,7 @@ async fn act(
             let (run, gathered) = (&search.runs[index], &mut gathered[index]);
             gathered.push(path);
             if run.is_enough(gathered) {
-                run.run(session, std::mem::take(gathered)).await?;
+                return run.run(session, std::mem::take(gathered)).await;
             }
         }
         Action::Prune if !search.depth_first => walk.prune(found),
@@ -186,7 +196,7 @@ async fn act(
             session.check(deleted);
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Removes what was found, unless it has changed since it was tested.

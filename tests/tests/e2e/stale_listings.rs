@@ -36,6 +36,9 @@ fn find_deletes_only_what_still_matches() {
         assert_eq!(run("find /d -name b").text(), left, "{change}");
     }
     run("find /d -name a -exec dfs put -f - {} ; -delete").fails(1, "has changed");
+    let guarded = run("find /d/a -exec false ; -delete -o -print");
+    assert_eq!(guarded.out, b"/d/a\n");
+    run("test -e /d/a").ok();
     run("test -e /d/a").ok();
 }
 

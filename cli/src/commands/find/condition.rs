@@ -21,6 +21,8 @@ const DAY_NS: u64 = 86_400_000_000_000;
 /// What conditions are judged by, beside what was found.
 #[derive(Debug)]
 pub(super) struct Facts {
+    /// The commands that have failed for the current path.
+    pub(super) failed_runs: Vec<usize>,
     pub(super) now_ns: u64,
     /// When the files of -newer were changed.
     pub(super) newer_than: Vec<u64>,

@@ -71,24 +71,24 @@ impl Run {
         words
     }
 
-    /// Runs it and waits. That it failed is said; the search goes on.
+    /// Runs it and waits. False if it has failed for a single path. The search goes on.
     pub(super) async fn run(
         &self,
         session: &mut Session,
         paths: Vec<Vec<u8>>,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<bool> {
         session.out.flush()?;
         let words = self.words_for(&paths);
         let Some((program, arguments)) = words.split_first() else {
-            return Ok(());
+            return Ok(true);
         };
         let status = Command::new(program).args(arguments).status().await;
         match status {
-            Ok(status) if status.success() => {}
+            Ok(status) if status.success() => return Ok(true),
             // The command has said why.
             Ok(_) => session.fail(),
             Err(error) => session.report(local_error(Path::new(program), &error)),
         }
-        Ok(())
+        Ok(self.together)
     }
 }

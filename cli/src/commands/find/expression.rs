@@ -45,7 +45,7 @@ enum Expression {
     Act(Action),
 }
 
-/// What is done with what was found. All of them are true.
+/// What is done with what was found. Only a command that has failed is false.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Print,
@@ -67,7 +67,7 @@ impl Expression {
             Self::Condition(condition) => condition.holds(found, facts),
             Self::Act(action) => {
                 actions.push(*action);
-                true
+                !matches!(action, Action::Run(index) if facts.failed_runs.contains(index))
             }
         }
     }

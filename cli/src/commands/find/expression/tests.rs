@@ -37,6 +37,7 @@ fn found(path: &str, size: u64, age_days: u64) -> Found {
 
 fn actions(line: &str, found: &Found) -> Vec<Action> {
     let facts = Facts {
+        failed_runs: Vec::new(),
         now_ns: 1000 * DAY + 5,
         newer_than: vec![999 * DAY],
     };
