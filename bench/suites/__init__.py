@@ -58,6 +58,11 @@ SUITES = {
         Number("--many", 1_000_000, "files of the memory test; 0 skips it", least=0),
         _ROUNDS,
     ],
+    "trees": [
+        _LARGE_FILE,
+        Number("--files", 1_000_000, "files of the larger trees; 0 skips the growth", least=0),
+        Number("--rounds", 5, _ROUNDS.meaning),
+    ],
 }
 
 
@@ -80,7 +85,8 @@ def parser(suite: str, settings: Settings) -> argparse.ArgumentParser:
         sections = ("large", "small", "peer")
         add("--sections", nargs="+", choices=sections, default=sections, help="default: all")
         add("--weed", type=Path, default=settings.tools / "seaweedfs/env/bin/weed", help="SeaweedFS")
-    if suite == "snapshots":
+    if suite in ("snapshots", "trees"):
         add("--baseline", type=Path, help="an earlier dfs; without it, rates are not measured")
+    if suite == "snapshots":
         add("--directory", type=Path, help="where the clusters keep their data (default: $TMPDIR)")
     return result

@@ -24,6 +24,7 @@ NOTHING_TRANSFERRED = 9
 @dataclass
 class Usage:
     seconds: float
+    cpu_seconds: float
     peak_mib: float
     loopback_bytes: int
     output: str
@@ -41,13 +42,14 @@ def execute(*command: object, status: int = 0) -> Usage:
         _, ending, usage = os.wait4(process.pid, 0)
     if os.waitstatus_to_exitcode(ending) != status:
         raise processes.Failed(f"{command} failed")
-    return Usage(time.perf_counter() - began, usage.ru_maxrss / 1024, loopback_bytes() - sent, output)
+    seconds, cpu_seconds = time.perf_counter() - began, usage.ru_utime + usage.ru_stime
+    return Usage(seconds, cpu_seconds, usage.ru_maxrss / 1024, loopback_bytes() - sent, output)
 
 
-def make_tree(top: Path, files: int, size: int) -> Path:
+def make_tree(top: Path, files: int, size: int, directory_files: int = DIRECTORY_FILES) -> Path:
     for index in range(files):
-        directory = top / str(index // DIRECTORY_FILES)
-        if index % DIRECTORY_FILES == 0:
+        directory = top / str(index // directory_files)
+        if index % directory_files == 0:
             directory.mkdir(parents=True)
         with (directory / f"file-{index}").open("wb") as file:
             for offset in range(0, size, MIB):
