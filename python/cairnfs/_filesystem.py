@@ -305,12 +305,31 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     def get(self, rpath: Any, lpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
         _refuse_ambiguous(self, rpath, lpath)
-        super().get(rpath, lpath, recursive, *args, **kwargs)
+        if not recursive or args or not self._copy_tree(rpath, lpath, kwargs, is_upload=False):
+            super().get(rpath, lpath, recursive, *args, **kwargs)
 
     def put(self, lpath: Any, rpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
         lpath = list(lpath) if isinstance(lpath, Iterator) else lpath
         _refuse_ambiguous(LocalFileSystem(), lpath, rpath)
-        super().put(lpath, rpath, recursive, *args, **kwargs)
+        if not recursive or args or not self._copy_tree(lpath, rpath, kwargs, is_upload=True):
+            super().put(lpath, rpath, recursive, *args, **kwargs)
+
+    def _copy_tree(self, source: Any, target: Any, options: dict[str, Any], is_upload: bool) -> bool:
+        """Copies one whole directory in parallel. False if the call needs fsspec's loop over files."""
+        has_options = any(it is not None and it is not DEFAULT_CALLBACK for it in options.values())
+        are_paths = all(isinstance(it, str | os.PathLike) for it in (source, target))
+        if has_options or not are_paths or (is_upload and self._intrans):
+            return False
+        origin, destination = (LocalFileSystem(), self) if is_upload else (self, LocalFileSystem())
+        top, copy = origin._strip_protocol(source), destination._strip_protocol(target)
+        if not origin.isdir(top):
+            return False
+        is_into = os.fspath(target).endswith("/") or destination.isdir(copy)
+        if is_into and not os.fspath(source).endswith("/") and not top.endswith("/.."):
+            copy = posixpath.join(copy, posixpath.basename(top))
+        destination.makedirs(copy, exist_ok=True)
+        self._client.copy_tree((top, copy), is_upload, 0o777 & ~_masked(0o777) if is_upload else 0)
+        return True
 
     def get_mapper(self, root: str = "", *args: Any, **kwargs: Any) -> Mapper:
         return Mapper(root, self, *args, **kwargs)

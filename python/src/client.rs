@@ -123,6 +123,16 @@ impl Client {
         .map(drop)
     }
 
+    fn copy_tree(
+        &self,
+        py: Python<'_>,
+        paths: [OsString; 2],
+        is_upload: bool,
+        umask: u32,
+    ) -> PyResult<()> {
+        crate::trees::copy_tree(py, self.fs.get()?, paths, is_upload, umask)
+    }
+
     fn copy_file(&self, py: Python<'_>, source: OsString, target: OsString) -> PyResult<()> {
         let options = CopyOptions {
             replace: true,

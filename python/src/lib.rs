@@ -5,6 +5,7 @@
 //! | `client` | a connection, and operations on paths |
 //! | `settings` | finds the cluster, and reloads credentials |
 //! | `reader`, `writer`, `batch` | file contents |
+//! | `trees` | recursive `put` and `get` |
 //! | `unclosed` | stores the files that a program leaves open |
 //! | `runtime` | waits without the GIL, and keeps a forked child off its parent's state |
 //! | `fork` | keeps the locks of libc and of dependencies free at a fork |
@@ -19,6 +20,7 @@ mod info;
 mod reader;
 mod runtime;
 mod settings;
+mod trees;
 mod unclosed;
 mod writer;
 

@@ -10,6 +10,8 @@ use cairn_client::{FileSystem, InodeId};
 use cairn_daemon::blocking;
 use cairn_daemon::disk::{CLUSTER_ID_XATTR, MountEntry, mount_table, resolve_existing};
 
+use crate::paths::{is_below, resolve_prefix};
+
 /// How often a mount of version 0.3.0 is compared with a cluster, whose root may be changing.
 const COMPARISONS: u32 = 3;
 
@@ -147,6 +149,29 @@ pub async fn overlaps(cluster: &FileSystem, local: &Path) -> Vec<Overlap> {
         }
     }
     found
+}
+
+/// Whether a local directory has a path of the cluster in it, through a mount.
+pub async fn holds(fs: &FileSystem, local: &Path, remote: &[u8]) -> bool {
+    for Overlap::Within(top) | Overlap::Above(top) in overlaps(fs, local).await {
+        if resolve_prefix(fs, remote)
+            .await
+            .is_ok_and(|it| is_below(&it, &top))
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Whether a local path lies in a directory of the cluster, through a mount.
+pub async fn lies_in(fs: &FileSystem, local: &Path, remote: &[u8]) -> bool {
+    match overlaps(fs, local).await.first() {
+        Some(Overlap::Within(path)) => resolve_prefix(fs, remote)
+            .await
+            .is_ok_and(|it| is_below(path, &it)),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use cairn_daemon::blocking;
 use cairn_transfer::copy::Route;
-use cairn_transfer::mounted::{Overlap, overlaps};
+use cairn_transfer::mounted::lies_in;
 use cairn_transfer::policy::{Follow, Overwrite, Policy};
 use clap::Args;
 
@@ -18,7 +18,7 @@ use super::getmerge::Getmerge;
 use crate::local_file::Target;
 use crate::operands::{Names, expand};
 use crate::output::{escape, is_directory, quoted};
-use crate::paths::{base_name, ends_in_dots, is_below, join, without_links};
+use crate::paths::{base_name, ends_in_dots, join};
 use crate::session::{Session, local_error};
 
 /// Copy files and directories from the cluster to the local disk.
@@ -102,11 +102,7 @@ impl Get {
             if session.check(given).is_none() {
                 continue;
             }
-            if let Some(Overlap::Within(inside)) = overlaps(&session.fs, &local).await.first()
-                && without_links(&session.fs, &source)
-                    .await
-                    .is_ok_and(|it| is_below(inside, &it))
-            {
+            if lies_in(&session.fs, &local, &source).await {
                 session.report(format!(
                     "{}: cannot be copied into itself, {}, where this cluster is mounted",
                     escape(&source),

@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use cairn_transfer::copy::Route;
-use cairn_transfer::mounted::{Overlap, mount_with, overlaps};
-use cairn_transfer::paths::resolve_prefix;
+use cairn_transfer::mounted::{holds, mount_with};
 use cairn_transfer::policy::{Follow, Overwrite, Policy};
 use clap::Args;
 
 use super::copy;
 use crate::operands::{Destination, file_path};
 use crate::output::{escape, quoted};
-use crate::paths::{ends_in_dots, is_below, join};
+use crate::paths::{ends_in_dots, join};
 use crate::session::{Session, Usage};
 
 /// Copy local files and directories into the cluster.
@@ -143,7 +142,7 @@ impl Put {
             let Some(remote) = session.check(remote) else {
                 continue;
             };
-            if local.is_dir() && holds(session, &local, &remote).await {
+            if local.is_dir() && holds(&session.fs, &local, &remote).await {
                 session.report(format!(
                     "{}: this cluster is mounted there, and cannot be copied into itself, {}; unmount it, or copy the other entries separately",
                     escape(source.as_bytes()),
@@ -171,17 +170,4 @@ impl Put {
         };
         copy(session, route, &pairs, policy, self.quiet).await
     }
-}
-
-/// Whether a local directory has a path of the cluster in it, through a mount.
-async fn holds(session: &Session, local: &Path, remote: &[u8]) -> bool {
-    for Overlap::Within(top) | Overlap::Above(top) in overlaps(&session.fs, local).await {
-        if resolve_prefix(&session.fs, remote)
-            .await
-            .is_ok_and(|it| is_below(&it, &top))
-        {
-            return true;
-        }
-    }
-    false
 }

@@ -16,10 +16,11 @@ use rustix::fs::{
     mknodat, removexattr, renameat, renameat_with, setxattr, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
+use tokio::sync::mpsc;
 
 use super::{KINDS, LocalDirectory, describe, if_exists, open, path_of};
 use crate::paths::partial_name;
-use crate::pieces::Piece;
+use crate::pieces::{PIECES_BETWEEN, Piece};
 use crate::staging::new_staging_name;
 use crate::text::without_number;
 use crate::tree::{CHANGED, Entry, ITSELF, LinkOrigin, Pieces, Staging, Target, existing, refusal};
@@ -120,19 +121,26 @@ impl LocalDirectory {
     }
 }
 
+/// One thread writes while the next pieces are read.
 async fn write(mut file: File, mut pieces: Pieces, is_durable: bool) -> Result<()> {
-    let mut next = pieces.try_next().await?;
-    while let Some(piece) = next {
-        let written = blocking(move || {
+    let (sender, mut receiver) = mpsc::channel(PIECES_BETWEEN);
+    let written = blocking(move || {
+        while let Some(piece) = receiver.blocking_recv() {
             match piece {
                 Piece::Bytes(bytes) => file.write_all(&bytes)?,
                 Piece::Hole(length) => append_hole(&mut file, length)?,
             }
-            Ok(file)
-        });
-        (file, next) = tokio::try_join!(written, pieces.try_next())?;
-    }
-    Ok(blocking(move || flush(&file, is_durable)).await?)
+        }
+        flush(&file, is_durable)
+    });
+    let read = async move {
+        while let Some(piece) = pieces.try_next().await?
+            && sender.send(piece).await.is_ok()
+        {}
+        anyhow::Ok(())
+    };
+    let (written, read) = tokio::join!(written, read);
+    read.and(written.map_err(Into::into))
 }
 
 /// Extends a file whose position is at its end. Blocks.

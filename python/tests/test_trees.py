@@ -1,0 +1,41 @@
+"""Recursive `put` and `get`, which the engine of `dfs` carries out."""
+
+import errno
+
+import pytest
+
+
+@pytest.fixture
+def source(tmp_path):
+    (tmp_path / "s/d").mkdir(0o700, parents=True)
+    (tmp_path / "s/d/f").write_text("new")
+    (tmp_path / "s/link").symlink_to("d")
+    return tmp_path / "s"
+
+
+def test_a_tree_keeps_its_contents_and_a_replaced_file_its_mode(fs, top, source, tmp_path, monkeypatch):
+    for name in ("put_file", "get_file"):
+        monkeypatch.setattr(type(fs), name, None)
+    fs.put(source, f"{top}/a/b", recursive=True)
+    assert fs.cat(fs.find(top)) == {f"{top}/a/b/{name}/f": b"new" for name in ("d", "link")}
+    assert fs.info(f"{top}/a/b/d")["mode"] == fs.info(f"{top}/a")["mode"]
+    (tmp_path / "b/d").mkdir(parents=True)
+    (tmp_path / "b/d/f").touch(0o600)
+    fs.get(f"{top}/a/b", tmp_path, recursive=True)
+    assert [it.read_text() for it in tmp_path.glob("b/*/*")] == ["new", "new"]
+    assert (tmp_path / "b/d/f").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize(("target", "number"), [("nowhere", errno.ENOENT), (".", errno.ELOOP)])
+def test_a_name_that_cannot_be_copied_raises_after_the_others(fs, top, source, target, number):
+    (source / "bad").symlink_to(target)
+    with pytest.raises(OSError, match="s/bad") as raised:
+        fs.put(f"{source}/", top, recursive=True)
+    assert (raised.value.errno, fs.cat(f"{top}/d/f")) == (number, b"new")
+
+
+def test_a_failed_transaction_stores_no_file_of_a_tree(fs, top, source):
+    with pytest.raises(KeyError), fs.transaction:
+        fs.put(str(source), top, recursive=True)
+        raise KeyError
+    assert fs.find(top) == []
