@@ -109,6 +109,10 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if not isinstance(text, str):
             raise TypeError(f"a path must be a string, not {type(text).__name__}")
         bare = text.removeprefix("cairn:/" if SHORT_URL.match(text) else "cairn://")
+        if SHORT_URL.match(text) and _is_cluster_name(bare.split("/")[1]):
+            raise ValueError(
+                f"{text!r} names a cluster for dfs: write cairn:///PATH, with the option `cluster`"
+            )
         if not bare.startswith("/"):
             raise ValueError(
                 f"{text!r} is not /PATH or cairn:///PATH; to name a namenode, use the option `cluster`"
@@ -500,6 +504,11 @@ def _refuse_ambiguous(fs: AbstractFileSystem, sources: Any, targets: Any) -> Non
             raise ValueError(
                 f"{name} is both a name and a pattern: pass two lists of files, or use glob.escape"
             )
+
+
+def _is_cluster_name(name: str) -> bool:
+    own = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    return any(os.path.exists(f"{top}/cairn/clusters/{name}.toml") for top in (own, "/etc"))
 
 
 def _local(path: StrPath | None) -> str | None:

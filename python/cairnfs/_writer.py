@@ -41,6 +41,8 @@ class FileWriter(io.RawIOBase):
         if autocommit:
             _autoclosing[id(self)] = self
             native.set_autoclose([])
+        if mode != "ab":
+            native.set_if_unwinding([path, _partial_path(path)])
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(f"cannot pickle {self.path}, which is open for writing")
@@ -118,7 +120,10 @@ class FileWriter(io.RawIOBase):
     def _publish(self) -> None:
         native, self._native = self._native, None
         super().close()
-        if native and not (self._is_garbage and self._autocommit):
+        if self._is_garbage and self._autocommit:
+            # It is freed after the finalizers, during which a pending exception is hidden.
+            self._unclosed = native
+        elif native:
             native.close(self._names)
 
     def discard(self) -> None:

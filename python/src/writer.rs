@@ -3,12 +3,12 @@
 
 use std::ffi::OsString;
 use std::mem;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 
 use cairn_client::protocol::checksum::Crc32c;
 use cairn_client::{Error, ErrorCode, Failure, FileChecksum, FileSystem, InodeId, Result, Subject};
 use pyo3::buffer::PyBuffer;
-use pyo3::{PyResult, Python, pyclass, pymethods};
+use pyo3::{PyErr, PyResult, Python, pyclass, pymethods};
 use tokio::sync::Mutex;
 
 use crate::error::call;
@@ -21,6 +21,8 @@ pub(crate) struct Writer {
     #[pyo3(get)]
     start: u64,
     file: ProcessBound<Arc<OpenFile>>,
+    /// The names for a file that an exception drops on its way up the stack.
+    if_unwinding: OnceLock<Names>,
 }
 
 /// The part of a writer that can outlive the interpreter.
@@ -100,7 +102,11 @@ impl Writer {
         });
         unclosed::track(&file);
         let file = ProcessBound::new(file);
-        Self { start, file }
+        Self {
+            start,
+            file,
+            if_unwinding: OnceLock::new(),
+        }
     }
 
     fn step<F>(&self, py: Python<'_>, step: impl FnOnce(Stream) -> F + Send) -> PyResult<()>
@@ -141,6 +147,10 @@ impl Writer {
         call(py, &file.path, file.close(&names))
     }
 
+    fn set_if_unwinding(&self, names: Names) {
+        self.if_unwinding.get_or_init(|| names);
+    }
+
     /// Sets the argument with which a file that is left open is closed. `None` discards a new file.
     fn set_autoclose(&self, names: Option<Names>) {
         if let Ok(file) = self.file.get() {
@@ -154,7 +164,13 @@ impl Drop for Writer {
         if let Ok(file) = self.file.get()
             && let Some(names) = file.replace_autoclose(None)
         {
-            let close = || unclosed::close(file, &names);
+            let is_unwinding = Python::try_attach(PyErr::occurred) == Some(true);
+            let names = self
+                .if_unwinding
+                .get()
+                .filter(|_| is_unwinding)
+                .unwrap_or(&names);
+            let close = || unclosed::close(file, names);
             // Attaching fails only in the shutdown, when no other thread needs the GIL.
             Python::try_attach(|py| py.detach(close)).unwrap_or_else(close);
         }

@@ -58,6 +58,8 @@ def test_a_file_that_cannot_be_stored_fails_the_program(top, kind):
     "program",
     [
         "f = fs.open(path, 'w'); f.write('new'); raise KeyError",
+        "fs.open(path, 'w').writelines(['new', 1])",
+        "fs.open(path, 'wb').writelines([b'new', 1])",
         "daemon(lambda: (f := fs.open(path, 'wb'), f.write(b'new')))",
     ],
 )

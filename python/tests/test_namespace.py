@@ -112,3 +112,11 @@ def test_umask_auto_mkdir_and_touch(fs, top):
     before = fs.modified(path)
     fs.touch(path, truncate=False)
     assert fs.modified(path) > before and fs.cat(path) == b"x"
+
+
+def test_the_name_of_a_cluster_is_not_taken_for_a_directory(fs, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    (tmp_path / "cairn/clusters").mkdir(parents=True)
+    (tmp_path / "cairn/clusters/east.toml").touch()
+    with pytest.raises(ValueError, match="names a cluster"):
+        fs.rm("cairn://east/data")

@@ -29,7 +29,7 @@ struct Rule {
     regex: Option<Regex>,
     /// It ends in `/***`, and so is matched against a directory with a slash after it.
     covers_directory: bool,
-    /// A second reading, which a value of `--exclude` has besides that of rsync.
+    /// A value of `--exclude` also matches as a shell's glob does.
     glob: Option<GlobMatcher>,
 }
 
@@ -70,7 +70,7 @@ impl Rule {
     }
 
     /// `{a,b}` is also `a` or `b`, `{a}/` is `a/`, `/**/` is `/`, and a backslash always escapes.
-    fn second_reading(&self) -> Option<GlobMatcher> {
+    fn as_shell_glob(&self) -> Option<GlobMatcher> {
         let text = str::from_utf8(&self.text).ok()?;
         let differs =
             [",", "}/", "/**/", "\\"].iter().any(|it| text.contains(it)) || text.starts_with("**/");
@@ -174,7 +174,7 @@ impl Excludes {
         }
         self.push(typed, excludes)?;
         if let Some(rule) = self.0.last_mut().filter(|it| it.excludes) {
-            rule.glob = rule.second_reading();
+            rule.glob = rule.as_shell_glob();
         }
         Ok(())
     }

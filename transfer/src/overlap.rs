@@ -31,7 +31,12 @@ pub(crate) async fn exists(
     options: &Options,
 ) -> Result<bool> {
     let known = source.cluster().or(target.cluster());
-    let sources = regions(source, known, options).await?;
+    let mut sources = regions(source, known, options).await?;
+    if options.stays_on_file_system
+        && let Some(own) = sources.first().map(|it| it.system.clone())
+    {
+        sources.retain(|it| it.system == own);
+    }
     for region in regions(target, known, options).await? {
         let meets = |path: &Path| path.starts_with(&region.path) || region.path.starts_with(path);
         if sources
@@ -66,7 +71,7 @@ fn contains(outer: &Path, inner: &Path) -> bool {
     })
 }
 
-/// Leaves out snapshots, which no change can reach, and the mounts that the run does not enter.
+/// Leaves out snapshots, which no change can reach, and excluded mounts.
 async fn regions(
     tree: &Endpoint,
     known: Option<&FileSystem>,
@@ -84,8 +89,7 @@ async fn regions(
         System::Local => {
             let is_skipped = |path: &Path| {
                 let path = path.as_os_str().as_bytes();
-                !path.is_empty()
-                    && (options.stays_on_file_system || options.excludes.contains(path, true))
+                !path.is_empty() && options.excludes.contains(path, true)
             };
             for mut view in views(&local(&tree.path)).await {
                 if view.below.ancestors().any(is_skipped)

@@ -46,6 +46,8 @@ pub struct Entry {
     pub attributes: Attributes,
     /// 0 unless it is local.
     pub device: u64,
+    /// The id of its local mount, which distinguishes bind mounts too; 0 before Linux 5.8.
+    pub mount: u64,
     /// False only if it has neither extended attributes nor an ACL.
     pub may_have_xattrs: bool,
     /// The precision of its times, in nanoseconds.

@@ -62,7 +62,7 @@ pub(crate) struct SyncCommand {
     ignore_times: bool,
     #[command(flatten)]
     filters: Filters,
-    /// Copy a local mount point without its contents, and do not delete one.
+    /// Copy a local mount point without its contents, and delete nothing in one.
     #[arg(short = 'x', long)]
     one_file_system: bool,
     /// No effect: the copy always keeps what rsync's -aHAXS keeps. -r, -H, -A, -X and -S are accepted too.

@@ -138,6 +138,16 @@ impl Internal<'_> {
             .await
     }
 
+    /// Whether a directory has a quota, allows snapshots or skips the trash.
+    pub async fn has_settings(self, directory: InodeId) -> Result<bool> {
+        match self.0.list_snapshots(directory).await {
+            Err(error) if error.code() == ErrorCode::PreconditionFailed => {}
+            listed => return listed.map(|_| true),
+        }
+        let settings = self.0.directory_settings(directory).await?;
+        Ok(settings.is_some_and(|it| it.quota.is_some() || it.is_trash_exempt))
+    }
+
     /// Appends content to shared chunks. Cancel-safe.
     pub async fn upload(self, content: &Bytes, replication: u32) -> Result<Upload> {
         let (chunks, subject) = (self.0.context.shared_chunks(), Subject::Cluster);

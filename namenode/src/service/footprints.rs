@@ -72,7 +72,7 @@ impl Footprints {
     pub(super) fn note_reply(&self, session: u64, reply: &mut impl TellsInodes) {
         let mut table = self.table();
         if table.by_session.contains_key(&session) {
-            // A longer range has reserved numbers, which a mount uses in directories that it has seen.
+            // Only reserved inodes come in longer ranges. The directories that get them are noted already.
             reply.visit_handles(&mut |inodes, _| {
                 table.add(session, InodeGroup::of(inodes.start, 0))
             });

@@ -23,7 +23,7 @@ impl Visit {
     pub(super) fn subdirectory(self: Arc<Self>, mut item: Item) -> BoxFuture<'static, Result<()>> {
         async move {
             let (run, id) = (&self.run, item.source.id());
-            if run.options.shares_data && run.target_top.get() == Some(&id) {
+            if run.options.shares_data && run.target_top.get().map(Entry::id) == Some(id) {
                 return in_source(Err(anyhow!("cannot be copied into itself")));
             }
             if item.source.is_followed && self.ancestors.contains(&id) {
@@ -35,11 +35,10 @@ impl Visit {
             };
             // An unreadable source replaces nothing.
             let source = in_source(self.source.open(&item.source).await)?;
-            let listing =
-                match run.is_beyond_mount(&item.source, run.source_top.get().map(Entry::id)) {
-                    true => None,
-                    false => Some(in_source(Cursor::new(source.list()).await)?),
-                };
+            let listing = match run.is_beyond_mount(&item.source, run.source_top.get()) {
+                true => None,
+                false => Some(in_source(Cursor::new(source.list()).await)?),
+            };
             let base = match &run.base {
                 Some(base) => base.counterpart(&item.source, item.base.clone()).await?,
                 None => None,

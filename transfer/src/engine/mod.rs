@@ -26,6 +26,7 @@ mod walk;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::Semaphore;
 
 use self::base::Base;
@@ -37,7 +38,7 @@ use crate::exclude::Excludes;
 use crate::owners::Owners;
 use crate::policy::{Overwrite, Policy};
 use crate::report::Report;
-use crate::tree::{Directory, Entry, FileId, Target};
+use crate::tree::{Directory, Entry, Target};
 
 /// Names that are compared or copied at once.
 const ENTRIES_AT_ONCE: usize = 64;
@@ -45,6 +46,8 @@ const ENTRIES_AT_ONCE: usize = 64;
 const EXACT_ENTRIES_AT_ONCE: usize = 256;
 /// Directories that are compared at once, besides those above them.
 const DIRECTORIES_AT_ONCE: usize = 32;
+/// Each of them keeps one descriptor open for every level of a local tree.
+const DESCRIPTORS_PER_BRANCH: u64 = 128;
 /// Bytes of small files in memory.
 const SMALL_BYTES_AT_ONCE: usize = 32 << 20;
 /// Larger files at once: enough to keep disks and pipelines busy.
@@ -79,7 +82,7 @@ pub struct Options {
     pub ignores_times: bool,
     /// Directories that differ only in their time count as equal.
     pub ignores_directory_times: bool,
-    /// A mount point in the source counts as empty, and one in the target is not deleted.
+    /// A mount point in the source counts as empty, and nothing is deleted in one in the target.
     pub stays_on_file_system: bool,
     /// Names that it neither copies nor deletes.
     pub excludes: Excludes,
@@ -113,6 +116,8 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub(crate) fn new(policy: &Policy, bandwidth: Option<u64>) -> Arc<Self> {
+        let branches =
+            getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / DESCRIPTORS_PER_BRANCH;
         let (entries, directories) = match policy.overwrite {
             // Questions come one at a time, in the order of the names.
             Overwrite::Ask => (1, 0),
@@ -122,7 +127,7 @@ impl Limits {
         Arc::new(Self {
             throttle: Throttle::new(bandwidth),
             entries: Arc::new(Semaphore::new(entries)),
-            directories: Arc::new(Semaphore::new(directories)),
+            directories: Arc::new(Semaphore::new(directories.min(branches as usize))),
             small_bytes: Semaphore::new(SMALL_BYTES_AT_ONCE),
             large_files: Semaphore::new(LARGE_AT_ONCE),
         })
@@ -146,7 +151,7 @@ pub(crate) struct Run {
     kept: AtomicU64,
     /// The highest directory of each tree.
     source_top: OnceLock<Entry>,
-    target_top: OnceLock<FileId>,
+    target_top: OnceLock<Entry>,
 }
 
 impl Run {
@@ -194,11 +199,13 @@ impl Run {
 
     /// Whether an entry of the target must not be deleted.
     fn protects(&self, path: &[u8], entry: &Entry) -> bool {
+        let top = self.target_top.get();
         self.options.excludes.contains(path, entry.is_directory())
-            || self.is_beyond_mount(entry, self.target_top.get().copied())
+            || self.is_beyond_mount(entry, top)
+            || (self.options.stays_on_file_system && top.is_some_and(|it| it.mount != entry.mount))
     }
 
-    fn is_beyond_mount(&self, entry: &Entry, top: Option<FileId>) -> bool {
+    fn is_beyond_mount(&self, entry: &Entry, top: Option<&Entry>) -> bool {
         self.options.stays_on_file_system
             && entry.is_directory()
             && top.is_some_and(|top| top.device != entry.device)

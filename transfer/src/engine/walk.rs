@@ -101,7 +101,7 @@ impl Visit {
         own: Option<Entry>,
     ) -> Self {
         if let Some(own) = &own {
-            run.target_top.get_or_init(|| own.id());
+            run.target_top.get_or_init(|| own.clone());
         }
         Self {
             is_new: target.is_none(),

@@ -190,7 +190,12 @@ fn describe(name: &[u8], file: &File) -> io::Result<Entry> {
 pub(crate) fn describe_at(base: impl AsFd, name: &[u8], is_followed: bool) -> io::Result<Entry> {
     let mut flags = AtFlags::EMPTY_PATH;
     flags.set(AtFlags::SYMLINK_NOFOLLOW, !is_followed);
-    let status = statx(base, name, flags, StatxFlags::BASIC_STATS)?;
+    let status = statx(
+        base,
+        name,
+        flags,
+        StatxFlags::BASIC_STATS | StatxFlags::MNT_ID,
+    )?;
     let time = |it: StatxTimestamp| {
         file_time::encode_clamped(i128::from(it.tv_sec) * 1_000_000_000 + i128::from(it.tv_nsec))
     };
@@ -212,6 +217,7 @@ pub(crate) fn describe_at(base: impl AsFd, name: &[u8], is_followed: bool) -> io
     };
     Ok(Entry {
         is_lost: false,
+        mount: status.stx_mnt_id,
         name: name.to_vec(),
         attributes: Attributes {
             inode: status.stx_ino,

@@ -91,7 +91,10 @@ impl Moves {
                 Some(it) if it.kind() != InodeKind::Directory => {
                     fs.internal().remove_listed(&place(&to), &it, false).await?
                 }
-                Some(it) if from.is_none() && !claimed.contains(&it.inode) => {
+                Some(it)
+                    if !claimed.contains(&it.inode)
+                        && stays(fs, it.inode, self.copies.get(&inode).copied()).await? =>
+                {
                     self.copies.insert(inode, it.inode);
                     continue;
                 }
@@ -144,6 +147,16 @@ impl Trees<'_> {
             .filter_map(|(name, it)| Some([it, copies.remove(&name)?]))
             .collect())
     }
+}
+
+/// Whether a directory whose source was replaced becomes the copy of the new one. It does if that
+/// has no copy yet, or if a rename would drop the only settings of the two.
+async fn stays(fs: &FileSystem, directory: u64, copy: Option<u64>) -> cairn_client::Result<bool> {
+    let has_settings = |inode| fs.internal().has_settings(InodeId(inode));
+    Ok(match copy {
+        Some(copy) => has_settings(directory).await? && !has_settings(copy).await?,
+        None => true,
+    })
 }
 
 fn place((parent, name): &Position) -> Place {

@@ -87,3 +87,8 @@ class Rsync(Case):
         self.assertEqual(
             set(describe(WORK / "t")), {".", "mounted", "gone", "gone/mounted", "gone/mounted/file"}
         )
+        write(WORK / "s/gone/mounted/new", b"")
+        dfs(*self.command, "-x")
+        self.assertEqual(sorted(os.listdir("t/gone/mounted")), ["file", "new"])
+        run("mount", "--bind", "s/gone", "t/mounted")
+        refused("overlap", *self.command, "-x")
