@@ -1,10 +1,12 @@
 """Whether the code that wrote a file succeeded, failed, or cannot be known to have done either (ADR 43)."""
 
 import inspect
+import sys
 import traceback
 from typing import Literal
 
 Ending = Literal["success", "failure", "unknown"]
+WRAPPER_PACKAGES = {"cairnfs", "fsspec", "pandas", "pyarrow", *sys.stdlib_module_names}
 
 
 def ending_of_block(exception: BaseException | None) -> Ending:
@@ -39,5 +41,9 @@ def ending_of_caller(exception: BaseException) -> Ending:
                 return "unknown"
             names, rest, _, values = inspect.getargvalues(frame)
             arguments = [*map(values.get, names), *values.get(rest or "", ())]
-            return ending_of_block(exception if any(it is exception for it in arguments) else None)
+            if not any(it is exception for it in arguments):
+                return "success"
+            # Another `__exit__` may be closing its own finished log, and suppress the exception.
+            package = frame.f_globals.get("__name__", "").partition(".")[0]
+            return ending_of_block(exception) if package in WRAPPER_PACKAGES else "unknown"
     return ending_of_block(exception)

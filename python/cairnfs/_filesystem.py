@@ -305,6 +305,9 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     def copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
         _refuse_ambiguous(self, path1, path2)
+        if len(args) < 2 and kwargs.get("on_error") is None:
+            # In a recursive copy, fsspec would ignore every missing file or directory.
+            kwargs["on_error"] = "raise"
         super().copy(path1, path2, recursive, *args, **kwargs)
 
     def get(self, rpath: Any, lpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
@@ -496,6 +499,8 @@ class CairnFileSystem(AbstractFileSystem):  # type: ignore[misc]
 def _refuse_ambiguous(fs: AbstractFileSystem, sources: Any, targets: Any) -> None:
     """fsspec would expand a name that exists in `fs`, and read other files in its place."""
     if isinstance(sources, list) and isinstance(targets, list):
+        if len(sources) != len(targets):
+            raise ValueError(f"{len(sources)} sources, but {len(targets)} targets")
         return
     for source in [sources] if isinstance(sources, str | os.PathLike) else sources:
         # This adds the working directory to a local path, and that may look like a pattern too.

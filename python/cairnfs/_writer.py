@@ -2,6 +2,7 @@
 
 import atexit
 import io
+import itertools
 import os
 import posixpath
 import sys
@@ -29,6 +30,7 @@ class FileWriter(io.RawIOBase):
         self._native: _native.Writer | None = native
         self._position = native.start
         self._autocommit = autocommit
+        self._serial = next(_serials)
         self._owner = os.getpid()
         self._thread = threading.current_thread()
         self._earlier_exception = sys.exception()
@@ -125,6 +127,18 @@ class FileWriter(io.RawIOBase):
             self._unclosed = native
         elif native:
             native.close(self._names)
+            if not sys:
+                return
+            _autoclosing.pop(id(self), None)
+            # A traceback may keep a failed attempt open, which must not replace its retry later.
+            for file in _open_files():
+                if file.path == self.path and file._serial < self._serial:
+                    file._keep_beside()
+
+    def _keep_beside(self) -> None:
+        """If the file is left open, it replaces nothing."""
+        if self._native:
+            self._native.set_autoclose([self.path, _partial_path(self.path)])
 
     def discard(self) -> None:
         """Closes the file without publishing it. Appended bytes may or may not stay."""
@@ -149,7 +163,9 @@ class FileWriter(io.RawIOBase):
     def _end_without_block(self) -> None:
         # Late in the shutdown, a module's globals are `None`.
         if sys and (exception := sys.exception()) is not None and exception is not self._earlier_exception:
-            self._end(ending_of_caller(exception))
+            ending = ending_of_caller(exception)
+            # The garbage collector may run inside the exit of an unrelated block.
+            self._end("unknown" if self._is_garbage and ending == "failure" else ending)
 
     def _end(self, ending: Ending) -> None:
         if self._has_ended or self.closed or self.mode == "ab":
@@ -172,6 +188,7 @@ class FileWriter(io.RawIOBase):
         self._is_garbage = True
 
 
+_serials = itertools.count()
 _autoclosing: weakref.WeakValueDictionary[int, FileWriter] = weakref.WeakValueDictionary()
 
 
@@ -188,9 +205,22 @@ def _last_crash() -> object:
 @atexit.register
 def _mark_interrupted_files() -> None:
     """A file that a crash or the end of a daemon thread leaves open must not replace another."""
-    for reference in _autoclosing.valuerefs():
-        if (file := reference()) and file._native and file.mode != "ab":
-            if file._thread.daemon and file._thread.ident in sys._current_frames():
-                file._native.set_autoclose([_partial_path(file.path)])
-            elif _last_crash() is not file._earlier_crash:
-                file._native.set_autoclose([file.path, _partial_path(file.path)])
+    for file in _open_files():
+        if file._native and file._thread.daemon and file._thread.ident in sys._current_frames():
+            file._native.set_autoclose([_partial_path(file.path)])
+        elif _last_crash() is not file._earlier_crash:
+            file._keep_beside()
+
+
+def _open_files() -> list[FileWriter]:
+    return [file for it in _autoclosing.valuerefs() if (file := it()) and file.mode != "ab"]
+
+
+def _mark_files_of_thread(crash: threading.ExceptHookArgs) -> None:
+    for file in _open_files():
+        if file._thread is crash.thread:
+            file._keep_beside()
+    _earlier_hook(crash)
+
+
+_earlier_hook, threading.excepthook = threading.excepthook, _mark_files_of_thread

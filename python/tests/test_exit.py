@@ -58,6 +58,10 @@ def test_a_file_that_cannot_be_stored_fails_the_program(top, kind):
     "program",
     [
         "f = fs.open(path, 'w'); f.write('new'); raise KeyError",
+        "f = fs.open(path, 'w'); f.write('new'); fs.pipe(path, b'old')",
+        "threading.Thread(target=lambda: (f := fs.open(path, 'w'), f.write('new'), 1 / 0)).start()",
+        "class Job:\n __enter__ = list\n def __exit__(*_): f.close(); return True\n"
+        "f = fs.open(path, 'w'); f.write('new')\nwith Job(): 1 / 0",
         "fs.open(path, 'w').writelines(['new', 1])",
         "fs.open(path, 'wb').writelines([b'new', 1])",
         "daemon(lambda: (f := fs.open(path, 'wb'), f.write(b'new')))",

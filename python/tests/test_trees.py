@@ -39,3 +39,10 @@ def test_a_failed_transaction_stores_no_file_of_a_tree(fs, top, source):
         fs.put(str(source), top, recursive=True)
         raise KeyError
     assert fs.find(top) == []
+
+
+def test_a_copy_omits_no_source_silently(fs, top):
+    with pytest.raises(FileNotFoundError):
+        fs.cp([f"{top}/missing"], [f"{top}/a"], recursive=True)
+    with pytest.raises(ValueError, match="2 sources"):
+        fs.cp([top, top], [f"{top}/a"])

@@ -25,6 +25,7 @@ pub(crate) enum Attribute<'a> {
     Acl,
     DefaultAcl,
     Mode,
+    ObjectMetadata,
     Time,
     Xattr(&'a [u8]),
 }
@@ -48,6 +49,7 @@ impl Loss {
             Attribute::Ownership => ("ownership", String::new()),
             Attribute::Acl => ("ACL", String::new()),
             Attribute::DefaultAcl => ("default ACL", String::new()),
+            Attribute::ObjectMetadata => ("S3 metadata", String::new()),
             Attribute::Mode => ("mode", String::new()),
             Attribute::Time => ("modification time", String::new()),
             Attribute::Xattr(name) => ("extended attribute", format!(" {}", escape(name))),

@@ -171,6 +171,11 @@ pub trait Directory: Send + Sync {
             .await
     }
 
+    /// What S3 shows of a file beyond its attributes, if the caller can read that.
+    async fn object_state(&self, _file: &Entry) -> Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
+
     /// Whether the file system knows that some of the contents cannot be read.
     async fn is_lost(&self, _file: &Entry) -> Result<bool> {
         Ok(false)
@@ -237,6 +242,11 @@ pub(crate) trait Target: Directory {
     /// Whether HDFS clients see this block size in a file, or it does not matter.
     fn has_block_size(&self, _file: &Entry, _block_size: u64) -> bool {
         true
+    }
+
+    /// The time by the clock that stamps its files, in nanoseconds since 1970.
+    async fn now_ns(&self) -> Result<u64> {
+        Ok(cairn_daemon::Clock::system().now_ns())
     }
 
     /// A listing that sets [`Entry::is_lost`].

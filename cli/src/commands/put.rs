@@ -116,6 +116,14 @@ impl Put {
             return Ok(());
         }
         if self.remove_source {
+            if self.force
+                && sources.len() > 1
+                && sources.iter().any(|it| ends_in_dots(it.as_bytes()))
+            {
+                return Usage::error(
+                    "with -f and --remove-source, DIR/. must be the only source: the others could overwrite its files",
+                );
+            }
             for source in sources {
                 if let Some(mount) = mount_with(source.as_ref()).await {
                     bail!(

@@ -5,7 +5,7 @@ mod stage;
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cairn_client::{
@@ -13,6 +13,7 @@ use cairn_client::{
     IfExists, InodeId, InodeKind, Place, RenameMode, Subject, WriteOptions, XattrMode, join,
 };
 use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::object_state::OBJECT_STATE_XATTR;
 use cairn_protocol::messages::operation::{Link, OperationKind, OutcomeKind, Rename};
 use cairn_protocol::snapshot::is_read_only;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -221,6 +222,17 @@ impl Directory for ClusterDirectory {
         Ok(self.fs.checksum(inode(file)).await?)
     }
 
+    async fn object_state(&self, file: &Entry) -> Result<Option<Vec<u8>>> {
+        match self
+            .fs
+            .get_xattr(inode(file), OBJECT_STATE_XATTR, false)
+            .await
+        {
+            Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
+            state => Ok(Some(state?)),
+        }
+    }
+
     async fn is_lost(&self, file: &Entry) -> Result<bool> {
         lost::is_lost(&self.fs, &file.attributes).await
     }
@@ -250,6 +262,10 @@ impl Target for ClusterDirectory {
             0 => self.is_default_block_size(block_size),
             own => block_size == 0 || block_size == own,
         }
+    }
+
+    async fn now_ns(&self) -> Result<u64> {
+        Ok((self.fs.status_summary().await?.time_ms + 1) * 1_000_000)
     }
 
     async fn list_checked(&self) -> Result<Listing> {
@@ -315,6 +331,15 @@ impl Target for ClusterDirectory {
     }
 
     async fn stage_clone(&self, staging: &Staging, source: &Entry) -> Result<Entry> {
+        let ask = || lost::is_all_readable(&self.fs);
+        if source.attributes.allocated > 0
+            && !*self.is_all_readable.get_or_try_init(ask).await?
+            && self.is_lost(source).await?
+        {
+            return in_source(Err(anyhow!(
+                "its data is lost or unavailable, and was not copied"
+            )));
+        }
         let options = CopyOptions {
             mode: Some(staging.mode),
             replication: staging.replication,
@@ -476,6 +501,7 @@ impl Target for ClusterDirectory {
             }
             Err(
                 code @ (ErrorCode::NameTooLong
+                | ErrorCode::NotSupported
                 | ErrorCode::InvalidArgument
                 | ErrorCode::NotPermitted
                 | ErrorCode::PermissionDenied),

@@ -291,6 +291,7 @@ async fn publish(visit: &Visit, item: &Item, staged: Entry, wanted: &mut Wanted)
     let (target, replaces) = (visit.writable().await?, visit.replaces(item));
     let published = async {
         objects::carry(visit, wanted, &staged).await?;
+        objects::keep_headers(visit, wanted, &staged).await?;
         let inherited = wanted.current_xattrs(visit, &staged).await?;
         let change = wanted.prepare(visit, &staged, &inherited).await?;
         match target

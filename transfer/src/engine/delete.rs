@@ -10,7 +10,7 @@ use std::sync::{Arc, PoisonError};
 use anyhow::{Result, bail, ensure};
 use cairn_client::{AttributeChange, InodeKind};
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
+use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::directory::unlock;
@@ -173,8 +173,84 @@ async fn remove_contents(
     Ok(is_empty)
 }
 
+/// The target's time now, if the run deletes last.
+pub(super) async fn target_time(run: &Run) -> Result<u64> {
+    match &run.roots.target {
+        Some(target) if run.options.deletion == Deletion::Last => target.now_ns().await,
+        _ => Ok(0),
+    }
+}
+
+/// Whether a name or a file's contents have changed in a directory since the run began.
+async fn has_changes_below(visit: &Visit, top: &Entry, start_ns: u64) -> Result<bool> {
+    if !top.is_directory() {
+        return Ok(false);
+    }
+    let parent: Arc<dyn Directory> = existing(visit.target.clone())?;
+    let mut walk = Descent::new(
+        &visit.run,
+        &visit.path,
+        parent,
+        stream::iter([Ok(top.clone())]).boxed(),
+    );
+    while let Some(entry) = walk.next().await? {
+        let it = &entry.attributes;
+        // This run changes a file's ctime too, if it removes another of its names.
+        let changed_ns = if entry.is_directory() {
+            it.ctime_ns
+        } else {
+            it.ctime_ns.min(it.mtime_ns)
+        };
+        // A wrong clock may have left a time in the future.
+        if changed_ns > start_ns && changed_ns <= target_time(&visit.run).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A directory's path, the directory, and the entries that are still to come.
+type Level<'a> = (Vec<u8>, Arc<dyn Directory>, BoxStream<'a, Result<Entry>>);
+
+/// Yields all that a deletion of some entries would remove.
+struct Descent<'a>(&'a Run, Vec<Level<'a>>);
+
+impl<'a> Descent<'a> {
+    fn new(
+        run: &'a Run,
+        path: &[u8],
+        parent: Arc<dyn Directory>,
+        entries: BoxStream<'a, Result<Entry>>,
+    ) -> Self {
+        Self(run, vec![(path.to_vec(), parent, entries)])
+    }
+
+    async fn next(&mut self) -> Result<Option<Entry>> {
+        let Self(run, stack) = self;
+        while let Some((path, directory, entries)) = stack.last_mut() {
+            let Some(entry) = entries.try_next().await? else {
+                stack.pop();
+                continue;
+            };
+            let path = below(path, &entry.name);
+            if run.protects(&path, &entry) {
+                continue;
+            }
+            // The removal opens up a directory that its owner cannot list.
+            if entry.is_directory()
+                && (run.owners.is_root() || entry.attributes.mode & 0o500 == 0o500)
+            {
+                let directory = directory.open(&entry).await?;
+                stack.push((path, directory.clone(), directory.list()));
+            }
+            return Ok(Some(entry));
+        }
+        Ok(None)
+    }
+}
+
 /// Carries out the deletions that were left for the end, unless anything has failed.
-pub(super) async fn pending(run: &Arc<Run>) {
+pub(super) async fn pending(run: &Arc<Run>, start_ns: u64) {
     let pending = std::mem::take(&mut *run.pending.lock().unwrap_or_else(PoisonError::into_inner));
     if pending.is_empty() {
         return;
@@ -194,7 +270,8 @@ pub(super) async fn pending(run: &Arc<Run>) {
         return;
     }
     let in_directory = |(path, names): (Vec<u8>, _)| async move {
-        run.report.check(&path, pending_in(run, &path, names).await);
+        run.report
+            .check(&path, pending_in(run, &path, names, start_ns).await);
     };
     stream::iter(pending)
         .for_each_concurrent(DIRECTORIES_AT_ONCE, in_directory)
@@ -208,21 +285,9 @@ async fn confirm(run: &Arc<Run>, pending: &PendingDeletions) -> Result<()> {
         let target: Arc<dyn Directory> = existing(reopen(run, path).await?.target.clone())?;
         let found = stream::iter(0..names.len()).then(|index| target.stat(&names[index].0));
         let found = found.try_filter_map(|it| std::future::ready(Ok(it)));
-        let mut stack = vec![(path.clone(), target.clone(), found.boxed())];
-        while count <= kept
-            && let Some((path, directory, entries)) = stack.last_mut()
-        {
-            let Some(entry) = entries.try_next().await? else {
-                stack.pop();
-                continue;
-            };
-            let path = below(path, &entry.name);
-            let goes = !run.protects(&path, &entry);
-            count += u64::from(goes);
-            if goes && entry.is_directory() {
-                let directory = directory.open(&entry).await?;
-                stack.push((path, directory.clone(), directory.list()));
-            }
+        let mut walk = Descent::new(run, path, target.clone(), found.boxed());
+        while count <= kept && walk.next().await?.is_some() {
+            count += 1;
         }
     }
     let question = format!(
@@ -256,7 +321,12 @@ async fn reopen(run: &Arc<Run>, path: &[u8]) -> Result<Arc<Visit>> {
 
 /// Lists both sides again, because much time may have passed. A lookup would not do: on a disk that
 /// ignores case, it finds other spellings too.
-async fn pending_in(run: &Arc<Run>, path: &[u8], mut names: Vec<Listed>) -> Result<()> {
+async fn pending_in(
+    run: &Arc<Run>,
+    path: &[u8],
+    mut names: Vec<Listed>,
+    start_ns: u64,
+) -> Result<()> {
     let visit = &reopen(run, path).await?;
     let mut sources = in_source(Cursor::new(visit.source.list()).await)?;
     let mut targets = Cursor::new(existing(visit.target.as_deref())?.list()).await?;
@@ -271,7 +341,7 @@ async fn pending_in(run: &Arc<Run>, path: &[u8], mut names: Vec<Listed>) -> Resu
             deletions.push(async move {
                 run.report.check(
                     &below(path, &name),
-                    pending_name(visit, source, entry, stamp).await,
+                    pending_name(visit, source, entry, stamp, start_ns).await,
                 );
             });
         }
@@ -288,11 +358,14 @@ async fn pending_name(
     source: Option<Entry>,
     entry: Entry,
     listed: Stamp,
+    start_ns: u64,
 ) -> Result<()> {
     let name = entry.name.as_slice();
     match source {
         None if visit.run.protects(&below(&visit.path, name), &entry) => Ok(()),
-        _ if entry.stamp() != listed => bail!(CHANGED),
+        _ if entry.stamp() != listed || has_changes_below(visit, &entry, start_ns).await? => {
+            bail!(CHANGED)
+        }
         None => extraneous(visit, &entry).await.map(drop),
         Some(source) if entry.is_directory() && !source.is_directory() => {
             // An unreadable source deletes nothing.

@@ -196,8 +196,10 @@ pub(super) async fn has_contents(
     let (sum, existing_sum) = tokio::try_join!(sum, target.checksum(existing))?;
     drop(turn);
     // A file whose pages end in their own CRC32C keeps its checksum when a page is rewritten.
+    // Before a source is removed, its copy is read in any case.
+    let trusts_sum = has_time && !run.options.records_sources;
     Ok(sum == existing_sum
-        && (has_time || have_same_bytes(visit, target, source, existing).await?))
+        && (trusts_sum || have_same_bytes(visit, target, source, existing).await?))
 }
 
 async fn have_same_bytes(

@@ -213,8 +213,11 @@ impl Run {
 
     /// Failures go to the report.
     pub(crate) async fn execute(self: &Arc<Self>) {
+        let Some(start_ns) = self.report.check(b"", delete::target_time(self).await) else {
+            return;
+        };
         walk::from_roots(self).await;
-        delete::pending(self).await;
+        delete::pending(self, start_ns).await;
     }
 
     /// Whether a directory that was skipped may hold another name of a file that was replaced.

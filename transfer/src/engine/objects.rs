@@ -1,5 +1,5 @@
 //! Carries what S3 shows beyond attributes: object records, implicit directories, and the policy
-//! and CORS rules of buckets. Only a mirror does, because the superuser alone can read them.
+//! and CORS rules of buckets. Only the superuser can read them.
 
 use anyhow::Result;
 use cairn_client::{Attributes, ErrorCode, FileSystem, InodeId, InodeKind, XattrMode, join};
@@ -11,6 +11,7 @@ use prost::Message;
 use super::Run;
 use super::metadata::Wanted;
 use super::walk::Visit;
+use crate::losses::{Attribute, Loss};
 use crate::report::in_source;
 use crate::text::escape;
 use crate::tree::Entry;
@@ -115,6 +116,31 @@ pub(super) async fn carry(visit: &Visit, wanted: &Wanted, copy: &Entry) -> Resul
         }
         _ => Ok(false),
     }
+}
+
+/// Outside a mirror, only a file with S3 headers gets its record, without which they do not apply.
+pub(super) async fn keep_headers(visit: &Visit, wanted: &mut Wanted, copy: &Entry) -> Result<()> {
+    let run = &visit.run;
+    if run.sides.is_some()
+        || run.owners.has_local_target()
+        || !wanted.xattrs.contains_key(&b"user.s3.headers"[..])
+    {
+        return Ok(());
+    }
+    let target = visit.writable().await?;
+    let state = in_source(visit.source.object_state(&wanted.source).await)?;
+    if state.is_none()
+        || target
+            .set_xattr(copy, OBJECT_STATE_XATTR.as_bytes(), state.as_deref())
+            .await?
+            .is_some()
+    {
+        let cause = "only root preserves it, between clusters at feature level 15";
+        wanted
+            .losses
+            .push(Loss::warning(Attribute::ObjectMetadata, cause));
+    }
+    Ok(())
 }
 
 impl Sides {

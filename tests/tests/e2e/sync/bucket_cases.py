@@ -66,6 +66,12 @@ class Buckets(Case):
         self.assertIn("nothing is missing", dfs("mirror", "promote", pair[1]))
         self.assertEqual(changes(summary("mirror", "run", *reversed(pair))), {})
         self.assertEqual([view(a, "west"), view(b, "east")], [expected] * 2)
+        dfs("sync", pair[1], a.url("/buckets/synced"))
+        a.dfs("cp", "-a", "/buckets/synced", "/buckets/copied")
+        self.assertIn("x-amz-meta-key: 1234", s3(a, "copied/a/c", "-I"))
+        a.dfs("chmod", "777", "/buckets")
+        done = attempt("--user=1234", "sync", pair[1], a.url("/buckets/users"))
+        self.assertIn("S3 metadata not preserved", done.stderr)
 
     def test_rules_that_a_rename_has_ended_are_not_carried(self):
         a, b = self.clusters()

@@ -65,15 +65,18 @@ class Identity(Case):
         for name in "bcdefgh":
             write(WORK / "s" / name, os.urandom(8 * MIB))
             os.utime(WORK / "s" / name, (1, 1))
-        write(Stored(self.a, "/t/a"), b"old")
+        for name in ("a", "0/deep/file", "1/deep/file"):
+            write(Stored(self.a, "/t") / name, b"old")
         process, is_stopped = until_step(25, signal.SIGSTOP, "sync", "--delete", "file:s", self.a.url("/t"))
         self.assertTrue(is_stopped)
         opened = {it.resolve() for it in Path(f"/proc/{process.pid}/fd").iterdir()}
         waiting = max(it for it in (WORK / "s").iterdir() if it.stat().st_atime == 1 and it not in opened)
         waiting.write_text("changed")
-        write(Stored(self.a, "/t/a"), b"fresh")
+        fresh = ["/t/a", "/t/0/deep/file", "/t/1/deep/new"]
+        for path in fresh:
+            write(Stored(self.a, path), b"fresh")
         self.assertIn("changed since it was listed", resume(process).stderr)
-        self.assertEqual(self.a.dfs("cat", "/t/a", f"/t/{waiting.name}"), "freshchanged")
+        self.assertEqual(self.a.dfs("cat", *fresh, f"/t/{waiting.name}"), "fresh" * 3 + "changed")
 
     def test_names_of_a_table_pass_through_a_disk(self):
         b = Cluster("b")

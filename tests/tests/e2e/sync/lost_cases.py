@@ -6,7 +6,7 @@ import os
 from cairn_rig import eventually
 from pair import Pair
 from rig import WORK, Cluster, attempt, changes, dfs, refused, summary
-from trees import MIB, write
+from trees import MIB, patch, write
 
 
 def lose(cluster, path):
@@ -78,6 +78,15 @@ class Lost(Pair):
         lose(a, "/data")
         refused("so is the source's", *self.command())
 
+    def test_a_source_stays_if_its_copy_has_damage_that_no_reader_has_met(self):
+        a, local = Cluster("a"), WORK / "tree"
+        write(local / "file", os.urandom(2 * MIB))
+        a.dfs("put", "-p", "--sync", local, "/")
+        for replica in a.directory.glob("datanode-*/**/*.data"):
+            patch(replica, 9999, b"damage")
+        attempt("--timeout=2s", "put", "-p", "--remove-source", local, "/", env=a.env)
+        self.assertTrue((local / "file").exists() or a.dfs("cat", "/tree/file"))
+
     def test_sync_and_put_copy_a_users_lost_files_again(self):
         a, local = Cluster("a", "--secure"), WORK / "tree"
         token = a.dfs("token", "issue", "ann").split()[0]
@@ -96,6 +105,7 @@ class Lost(Pair):
         for command in [*syncs, ["put", "-r", local, "/to"]]:
             dfs(*command, env=user())
         lose(a, "/to")
+        refused("lost", "cp", "/to/one", "/to/two", env=user())
         for command in syncs:
             for flags in (["--dry-run"], []):
                 self.assertEqual(changes(summary(*command, *flags, env=user(), check=False)), {"replaced": 1})

@@ -194,6 +194,7 @@ cases! {
     a_round_copies_a_lost_stripe_again,
     a_planned_switch_stops_at_lost_files,
     the_way_back_keeps_the_good_copy_of_a_lost_file,
+    a_source_stays_if_its_copy_has_damage_that_no_reader_has_met,
     sync_and_put_copy_a_users_lost_files_again,
 }
 
