@@ -1,6 +1,7 @@
 """A file that is open for writing, and the decision to publish or discard it (ADR 43)."""
 
 import atexit
+import gc
 import io
 import itertools
 import os
@@ -165,7 +166,7 @@ class FileWriter(io.RawIOBase):
         if sys and (exception := sys.exception()) is not None and exception is not self._earlier_exception:
             ending = ending_of_caller(exception)
             # The garbage collector may run inside the exit of an unrelated block.
-            self._end("unknown" if self._is_garbage and ending == "failure" else ending)
+            self._end("unknown" if _collector.is_running and ending == "failure" else ending)
 
     def _end(self, ending: Ending) -> None:
         if self._has_ended or self.closed or self.mode == "ab":
@@ -188,6 +189,21 @@ class FileWriter(io.RawIOBase):
         self._is_garbage = True
 
 
+class _Collector:
+    """Knows whether the collector of reference cycles runs in this thread."""
+
+    thread: int | None = None
+
+    def __call__(self, phase: str, info: object, identify: Callable[[], int] = threading.get_ident) -> None:
+        self.thread = identify() if phase == "start" else None
+
+    @property
+    def is_running(self) -> bool:
+        return self.thread == threading.get_ident()
+
+
+_collector = _Collector()
+gc.callbacks.append(_collector)
 _serials = itertools.count()
 _autoclosing: weakref.WeakValueDictionary[int, FileWriter] = weakref.WeakValueDictionary()
 
