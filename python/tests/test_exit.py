@@ -58,12 +58,16 @@ def test_a_file_that_cannot_be_stored_fails_the_program(top, kind):
     "program",
     [
         "f = fs.open(path, 'w'); f.write('new'); raise KeyError",
-        "import gc, contextlib; gc.disable(); f = fs.open(path, 'wb'); f.write(b'new'); f.own = f; del f\n"
-        "gc.close = gc.collect\nwith contextlib.closing(gc): 1 / 0",
+        (
+            "import gc, contextlib; gc.disable(); f = fs.open(path, 'wb'); f.write(b'new'); f.own = f; del f\n"
+            "gc.close = gc.collect\nwith contextlib.closing(gc): 1 / 0"
+        ),
         "f = fs.open(path, 'w'); f.write('new'); fs.pipe(path, b'old')",
         "threading.Thread(target=lambda: (f := fs.open(path, 'w'), f.write('new'), 1 / 0)).start()",
-        "class Job:\n __enter__ = list\n def __exit__(*_): f.close(); return True\n"
-        "f = fs.open(path, 'w'); f.write('new')\nwith Job(): 1 / 0",
+        (
+            "class Job:\n __enter__ = list\n def __exit__(*_): f.close(); return True\n"
+            "f = fs.open(path, 'w'); f.write('new')\nwith Job(): 1 / 0"
+        ),
         "fs.open(path, 'w').writelines(['new', 1])",
         "fs.open(path, 'wb').writelines([b'new', 1])",
         "daemon(lambda: (f := fs.open(path, 'wb'), f.write(b'new')))",
