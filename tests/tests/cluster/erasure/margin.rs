@@ -167,6 +167,7 @@ async fn replaced_replicas_make_lost_data_readable_again_even_during_a_pause() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_returns_damaged_displaces_no_good_one() {
     for_both("rs-2-1", uneven_hosts(), async |mut archive| {
+        let before = archive.cluster.chunks().await.unwrap();
         archive.lose(0).await;
         let (id, path) = archive.cluster.data_files(0).unwrap().pop_first().unwrap();
         let good = std::fs::read(&path).unwrap();
@@ -175,6 +176,20 @@ async fn a_replica_that_returns_damaged_displaces_no_good_one() {
         std::fs::write(&path, bad).unwrap();
         archive.start_datanode(0).await;
         // No client reads and no scrub runs, so only the check before a removal can find it.
+        // The scheduler can be idle between that check and the new copy that spreads the data again.
+        let returned = archive.cluster.datanode_id(0).unwrap().0;
+        archive
+            .until(async || {
+                let chunks = archive.cluster.chunks().await?;
+                let mut replicas = chunks.values().flat_map(|it| &it.replicas);
+                ensure!(
+                    replicas
+                        .any(|it| it.datanode == returned && !before[&id].replicas.contains(it)),
+                    "{chunks:?}"
+                );
+                Ok(())
+            })
+            .await;
         archive.settle().await;
         let files = (0..5).filter_map(|it| archive.cluster.data_files(it).unwrap().remove(&id));
         let contents = Vec::from_iter(files.map(|it| std::fs::read(it).unwrap()));
