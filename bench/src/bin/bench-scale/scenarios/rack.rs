@@ -1,5 +1,6 @@
 //! A rack is checked with `ok-to-stop`, lost and rebuilt in full, and then returns intact.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::movement::{check_placement, job, measure, wait_idle};
 use crate::cluster::{Cluster, POLL_INTERVAL};
-use crate::layout::RACK_DATANODES;
+use crate::layout::{RACK_DATANODES, REPLICATION};
 use crate::replicas::Replicas;
 use crate::report::{Goal, Report};
 
@@ -104,6 +105,15 @@ async fn ok_to_stop(
         .datanodes
         .iter()
         .filter(|it| racks.contains(&crate::layout::rack(it.id)));
+    // The leader may have placed a chunk of an earlier scenario in exactly these racks.
+    let mut new_replicas = BTreeMap::<u64, u32>::new();
+    for datanode in stopping.clone() {
+        let replicas = datanode.replicas();
+        for chunk in replicas.changed_chunks() {
+            *new_replicas.entry(chunk).or_default() += u32::from(replicas.get(chunk).is_some());
+        }
+    }
+    let is_safe = racks.len() == 1 || new_replicas.values().all(|it| *it < REPLICATION);
     let (mut request, mut link) = (OkToStopRequest::default(), cluster.link());
     request.datanodes = stopping.clone().map(|it| it.id).collect();
     link.timeout = cluster.options.timeout();
@@ -113,8 +123,8 @@ async fn ok_to_stop(
         .await?
         .decode()?;
     ensure!(
-        answer.risks.is_empty(),
-        "{name} may not stop: {:?}",
+        answer.risks.is_empty() == is_safe,
+        "the datanodes' replicas contradict the leader's risks for {name}: {:?}",
         answer.risks
     );
     report.add(
