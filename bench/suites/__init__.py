@@ -36,7 +36,7 @@ _PORT = Number("--port", 9400, "the first of 200 free ports", variable="PORT")
 GOALS = ("disks", "hadoop", "distant", "synced", "sharing", "modes")
 SUITES = {
     "compare": [Number("--rounds", 3, "further runs of the rows that are behind", least=0)],
-    "core": [Number("--files", 5_000_000, "files of the large namespace; 0 skips it", 0, "FILES")],
+    "core": [Number("--files", 1_000_000, "files of the large namespace; 0 skips it", 0, "FILES")],
     "erasure": [
         Number("--mib", 1024, "MiB in all large files together", least=16),
         Number("--files", 4096, "small files", least=256),
@@ -48,7 +48,7 @@ SUITES = {
     "movement": [Number("--mib", 1536, "MiB of data, before replication", least=128)],
     "python": [_LARGE_FILE, Number("--files", 2048, "small files"), Number("--rounds", 5, _ROUNDS.meaning)],
     "recovery": [
-        Number("--files", 5_000_000, "files in the namespace", variable="FILES"),
+        Number("--files", 1_000_000, "files in the namespace", variable="FILES"),
         Number("--mib", 2048, "size of the stream", variable="MIB"),
     ],
     "snapshots": [
@@ -60,7 +60,7 @@ SUITES = {
     "sync": [
         _LARGE_FILE,
         Number("--files", 100_000, "files of the unchanged tree", least=5),
-        Number("--many", 1_000_000, "files of the memory test; 0 skips it", least=0),
+        Number("--many", 0, "files of a memory test, like that of `trees`; 0 skips it", least=0),
         _ROUNDS,
     ],
     "tenants": [
