@@ -74,9 +74,8 @@ def figures(results: Results) -> str:
         rows = [
             {first: it.title, "Unit": it.unit, **it.values} for it in results.rows if it.section == section
         ]
-        columns = list(
-            dict.fromkeys(name for row in rows for name in row if row[name] != "" and name != "Goal")
-        )
+        filled = (name for row in rows for name in row if row[name] not in ("", "-"))
+        columns = [name for name in dict.fromkeys(filled) if name != "Goal"]
         lines = [[_exact(row.get(name)) for name in columns] for row in rows]
         tables.append(markdown(columns, lines, text_columns=1))
     return "\n\n".join(tables)
