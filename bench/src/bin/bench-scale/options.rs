@@ -52,7 +52,7 @@ pub struct Options {
     #[arg(long, default_value_t = 4, value_parser = value_parser!(u64).range(1..=60))]
     copy_seconds: u64,
     /// Seconds after which a start or a scenario fails. The rack gets ten times as long.
-    #[arg(long, default_value_t = 300, value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 180, value_parser = value_parser!(u64).range(1..))]
     timeout: u64,
 }
 
