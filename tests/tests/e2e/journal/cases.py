@@ -1,5 +1,6 @@
 """Real programs on a mount that is stopped, killed or short of space."""
 
+import itertools
 import os
 import re
 import shutil
@@ -176,22 +177,47 @@ class Cases(NetworkRig):
         self.mount("-ojournal=none")
         self.shell("diff -r tree top/tree")
 
-    def test_a_full_cluster_lets_a_removal_pass_the_journal(self):
+    @contextmanager
+    def full_cluster(self, session_ttl):
+        """Fills the cluster while /job/file is in the journal. The mount is stopped during the block."""
         self.tmpfs("disk", "2G")
         self.up(name="disk/cluster")
+        self.dfs("admin", "settings", f"session_ttl={session_ttl}")
         self.dfs("touch", "/old")
         mount = self.mount()
         with self.pending_file("job"):
             mount.send_signal(signal.SIGSTOP)
         # Less than a datanode's reserve of one chunk is left, and enough for the namenode.
         self.shell("mount -o remount,size=$(($(df --output=used disk | tail -1) + 150 * 1024))k disk")
-        eventually(lambda: self.attempt("put", "-f", "-", "/probe", input="x" * (4 << 20)).returncode)
+        # A replaced probe would go to the trash, and the next write would wait for its purge.
+        probes = (f"/probe{number}" for number in itertools.count())
+        eventually(lambda: self.attempt("put", "-", next(probes), input="x" * (4 << 20)).returncode)
+        yield
         mount.send_signal(signal.SIGCONT)
         self.assertIn("No space left", self.shell("mkdir top/later", check=False).stderr)
-        self.shell("rm top/old top/job/first; mount -o remount,size=2G disk")
+
+    def add_space_and_check_files(self):
+        self.shell("mount -o remount,size=2G disk")
         eventually(lambda: self.shell("sync top", check=False).returncode == 0)
         self.assertEqual(self.dfs("cat", "/job/file"), "data\n")
         self.assertEqual(self.dfs("find", "/", "-name", "old") + self.dfs("find", "/", "-name", "first"), "")
+
+    def test_a_full_cluster_lets_a_removal_pass_the_journal(self):
+        with self.full_cluster(session_ttl="1h"):
+            pass
+        self.shell("rm top/old top/job/first")
+        self.add_space_and_check_files()
+
+    def test_a_journal_outlasts_revoked_delegations_on_a_full_cluster(self):
+        with self.full_cluster(session_ttl="15s"):
+            # This waits until the leader has revoked the delegation.
+            self.assertEqual(self.dfs("find", "/job", "-type", "f"), "/job/first\n")
+        # Neither the mount's state of the directory nor the cluster's is complete.
+        eventually(lambda: "No space left" in self.shell("ls top/job", check=False).stderr)
+        self.shell("rm top/old")
+        self.dfs("rm", "/job/first")
+        self.add_space_and_check_files()
+        eventually(lambda: self.shell("ls top/job").stdout == "file\n")
 
     def test_a_takeover_and_a_recovery_inherit_options(self):
         self.up()

@@ -44,6 +44,7 @@ cases! { "cases.py":
     a_recovery_keeps_each_lock_until_its_file_is_closed,
     a_full_journal_disk_makes_each_close_commit,
     a_full_cluster_lets_a_removal_pass_the_journal,
+    a_journal_outlasts_revoked_delegations_on_a_full_cluster,
     a_takeover_and_a_recovery_inherit_options,
     a_logout_has_the_mount_flush_first,
     a_replaced_directory_has_no_links,
