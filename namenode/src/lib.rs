@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! consensus/    the Raft library, our log, snapshots, group commit
-//! store/        tables in RocksDB, one file per key kind
+//! store/        tables in RocksDB, one per key kind
 //! namespace/    operations: a pure function of (state, command); queries
 //! controllers/  the leader's loops: liveness, placement, sealing, replication, reclaim
 //! service/      what the process answers: authorise, stamp, translate, call

@@ -199,11 +199,11 @@ fn copy_files(disk: &dyn Disk, source: &Path, target: &Path) -> anyhow::Result<(
 fn succeed(txn: &mut Txn, (index, now_ns): (u64, u64), begin: BeginRecovery) -> anyhow::Result<()> {
     let level = level::BACKUP;
     let mut commands = vec![CommandKind::RaiseLevel(RaiseLevel { level })];
-    store::session::scan(txn, SessionId(0), &mut |id, _| {
+    store::SESSIONS.scan(txn, SessionId(0), &mut |id, _| {
         commands.push(CommandKind::ExpireSession(ExpireSession { session: id.0 }));
         Ok(true)
     })?;
-    store::chunk::scan(txn, ChunkId(0), &mut |id, record| {
+    store::CHUNKS.scan(txn, ChunkId(0), &mut |id, record| {
         if record.state() != ChunkState::Sealed {
             let (chunk, epoch) = (id.0, record.epoch);
             commands.push(CommandKind::SealOpenChunk(SealOpenChunk { chunk, epoch }));
@@ -211,7 +211,7 @@ fn succeed(txn: &mut Txn, (index, now_ns): (u64, u64), begin: BeginRecovery) -> 
         Ok(true)
     })?;
     // A token may have been revoked after the backup.
-    store::user_token::scan(txn, 0, &mut |id, _| {
+    store::USER_TOKENS.scan(txn, 0, &mut |id, _| {
         let revoke = ChangeUserToken { id, lifetime_ms: 0 };
         commands.push(CommandKind::ChangeUserToken(revoke));
         Ok(true)

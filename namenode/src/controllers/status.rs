@@ -21,7 +21,7 @@ use super::term::settings;
 use crate::fsck::Evidence;
 use crate::redundancy::Standing;
 use crate::store::records::{ChunkRecord, ClusterRecord, ReplicaRecord};
-use crate::store::{Read, StoreError, chunk, datanode, dead_map, detached, orphan};
+use crate::store::{CHUNKS, DATANODES, DEAD_MAPS, DETACHED, ORPHANS, Read, StoreError};
 
 /// The rank of failed replicas, after all others.
 const FAILED: u8 = 4;
@@ -89,7 +89,7 @@ pub(super) fn order_fragment(
             leader.datanodes.with(|registry| rank(registry, it))
         })
     };
-    let parent = chunk::get(reader, record.parent.unwrap_or_default().into())?;
+    let parent = CHUNKS.get(reader, record.parent.unwrap_or_default().into())?;
     let parent = parent.unwrap_or_default();
     let stripe = parent.stripe.unwrap_or_default();
     let mut ranked = Vec::from_iter(record.replicas.iter().map(|it| (rank(it), it.datanode)));
@@ -101,14 +101,14 @@ pub(super) fn order_fragment(
     while ranked.len() < count
         && let Some(other) = others.next()
     {
-        let replicas = chunk::get(reader, other)?.unwrap_or_default().replicas;
+        let replicas = CHUNKS.get(reader, other)?.unwrap_or_default().replicas;
         let decoder = replicas
             .iter()
             .find(|it| rank(it) != AWAY && ranked.iter().all(|known| known.1 != it.datanode));
         ranked.extend(decoder.map(|it| (DECODER, it.datanode)));
     }
     if replication > stripe.code.width() {
-        datanode::scan(reader, DatanodeId(0), &mut |id, _| {
+        DATANODES.scan(reader, DatanodeId(0), &mut |id, _| {
             ranked.extend(ranked.iter().all(|it| it.1 != id.0).then_some((AWAY, id.0)));
             Ok(ranked.len() < replication)
         })?;
@@ -179,7 +179,7 @@ pub(super) fn datanode_page(
     with_volumes: bool,
 ) -> Result<Vec<DatanodeStatus>, StoreError> {
     let (chunk_size, mut page) = (settings(reader)?.chunk_size, Vec::new());
-    datanode::scan(reader, start, &mut |id, record| {
+    DATANODES.scan(reader, start, &mut |id, record| {
         if page.len() == limit {
             return Ok(false);
         }
@@ -365,8 +365,8 @@ fn sweeping(reader: &impl Read) -> Result<u64, StoreError> {
         count += 1;
         Ok(count < SWEEPING_MAX)
     };
-    orphan::scan(reader, InodeId(0), &mut |_, _| one_more())?;
-    detached::scan(reader, InodeId(0), &mut |_| one_more())?;
-    dead_map::scan(reader, MapId(0), &mut |_, _| one_more())?;
+    ORPHANS.scan(reader, InodeId(0), &mut |_, _| one_more())?;
+    DETACHED.scan(reader, InodeId(0), &mut |_, _| one_more())?;
+    DEAD_MAPS.scan(reader, MapId(0), &mut |_, _| one_more())?;
     Ok(count)
 }

@@ -57,7 +57,7 @@ use crate::removal::Removed;
 use crate::service::principal::Principal;
 use crate::service::{ClusterCell, NamenodeService, Parts};
 use crate::store::records::{ChunkRecord, ChunkState};
-use crate::store::{Read, StoreOptions, chunk, datanode, session};
+use crate::store::{CHUNKS, DATANODES, Read, SESSIONS, StoreOptions};
 
 const LENGTH: u64 = 1000;
 const CLUSTER: [u8; 16] = [7; 16];
@@ -508,7 +508,7 @@ impl World {
 
     fn record(&self, id: u64) -> Option<ChunkRecord> {
         let store = self.group.state().store();
-        chunk::get(&store.snapshot(), ChunkId(id)).unwrap()
+        CHUNKS.get(&store.snapshot(), ChunkId(id)).unwrap()
     }
 
     fn holders(&self, id: u64) -> Vec<u64> {
@@ -1351,7 +1351,7 @@ async fn a_status_that_cannot_be_read_is_none_without_datanodes() {
     );
     let store = world.controllers.store();
     let mut txn = store.begin();
-    txn.put(datanode::encode(DatanodeId(1)), vec![0xff]);
+    txn.put(DATANODES.encode(DatanodeId(1)), vec![0xff]);
     txn.commit(store.applied().unwrap().unwrap()).unwrap();
     let answer = service
         .status(&Principal::Believed, request())
@@ -1390,7 +1390,8 @@ async fn a_session_whose_client_never_heard_of_it_expires() {
                 .keep_alive(SessionId(world.session), Default::default());
             let store = world.controllers.store();
             let snapshot = store.snapshot();
-            session::get(&snapshot, SessionId(vanished))
+            SESSIONS
+                .get(&snapshot, SessionId(vanished))
                 .unwrap()
                 .is_none()
         })

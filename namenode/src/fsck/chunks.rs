@@ -12,7 +12,7 @@ use super::budget::Budget;
 use super::names::{self, FileName};
 use super::{Evidence, PASS_REPLICAS, loss, replica_problem, stripes};
 use crate::store::records::ChunkRecord;
-use crate::store::{Read, StoreError, chunk, chunk_use, stripe};
+use crate::store::{CHUNKS, Read, StoreError, chunk_use, stripe};
 
 /// Files of one chunk that are named.
 const FILES_MAX: u64 = 1_000;
@@ -76,7 +76,7 @@ pub(super) fn page(
         budget: Budget::new(limit),
         reply: FsckReply::default(),
     };
-    chunk::scan(read, ChunkId(position.chunk), &mut |id, record| {
+    CHUNKS.scan(read, ChunkId(position.chunk), &mut |id, record| {
         if id.0 != page.position.chunk {
             page.position = Position::at(id.0);
         }

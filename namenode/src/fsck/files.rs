@@ -8,7 +8,7 @@ use super::budget::Budget;
 use super::{Evidence, LIMIT_DEFAULT, loss, replica_problem, stripes, violation};
 use crate::namespace::invariants::check_file_record;
 use crate::store::records::ExtentRecord;
-use crate::store::{Read, SnapshotReader, StoreError, chunk, extent, inode, stripe};
+use crate::store::{CHUNKS, Read, SnapshotReader, StoreError, extent, inode, stripe};
 
 /// One page, which starts at `offset` in the first file.
 pub(crate) fn files_page(
@@ -90,7 +90,7 @@ impl<R: Read> Page<'_, R> {
 
     fn check_chunk(&mut self, file: InodeId, extent: &ExtentRecord) -> Result<(), StoreError> {
         let id = ChunkId(extent.chunk);
-        let Some(record) = chunk::get(self.read, id)? else {
+        let Some(record) = CHUNKS.get(self.read, id)? else {
             let problem = FsckProblem {
                 kind: "I3".to_owned(),
                 message: format!("chunk {id} does not exist"),

@@ -5,7 +5,7 @@ use cairn_protocol::messages::leased_files::{LeasedFile, LeasedFilesPage};
 
 use super::budget::Budget;
 use super::names::{self, FileName};
-use crate::store::{Read, StoreError, inode, lease};
+use crate::store::{LEASES, Read, StoreError, inode};
 
 const PAGE_FILES: usize = 1_000;
 
@@ -15,7 +15,7 @@ pub(crate) fn leased_files_page(
     after: u64,
 ) -> Result<LeasedFilesPage, StoreError> {
     let (mut page, mut budget) = (LeasedFilesPage::default(), Budget::new(PAGE_FILES));
-    lease::scan(read, InodeId(after.saturating_add(1)), &mut |id, lease| {
+    LEASES.scan(read, InodeId(after.saturating_add(1)), &mut |id, lease| {
         if let Some(path) = live_path(read, id)? {
             budget.problem(path.len());
             let mut file = LeasedFile::default();

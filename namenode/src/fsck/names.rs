@@ -9,7 +9,7 @@ use crate::namespace::owner_of_map;
 use crate::store::chunk_use::UseOwner;
 use crate::store::records::InodeRecord;
 use crate::store::{
-    KeyKind, Read, SnapshotReader, StoreError, dirent, extent, history, inode, link, map_owner,
+    KeyKind, MAP_OWNERS, Read, SnapshotReader, StoreError, dirent, extent, history, inode, link,
     snapshot, trash,
 };
 
@@ -42,7 +42,7 @@ pub(super) fn files_of(
         match *owner {
             UseOwner::Inode(file) => files.push(file),
             UseOwner::Map(map) => {
-                files.extend(map_owner::get(read, map)?.map(|it| InodeId(it.inode)))
+                files.extend(MAP_OWNERS.get(read, map)?.map(|it| InodeId(it.inode)))
             }
             UseOwner::Kept(number) => {
                 let Some(kept) = history::get(read, number)? else {

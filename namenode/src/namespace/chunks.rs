@@ -20,7 +20,7 @@ use super::context::{Context, Stamp};
 use super::error::OpError;
 use super::inode::REPLICATION_MAX;
 use crate::store::chunk_use::ChunkUse;
-use crate::store::overcounted_chunk::Doubt;
+use crate::store::records::Doubt;
 use crate::store::records::{ChunkRecord, ChunkState, ReplicaRecord};
 use crate::store::{self, Read, StoreError, Txn};
 
@@ -34,7 +34,7 @@ const HAND_ON_FRACTION: u64 = 64;
 
 /// The chunk, which must exist.
 pub(super) fn load(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, OpError> {
-    store::chunk::get(read, id)?.ok_or_else(|| {
+    store::CHUNKS.get(read, id)?.ok_or_else(|| {
         let message = format!("chunk {id} does not exist (any more)");
         OpError::new(ErrorCode::NotFound, message)
     })
@@ -42,7 +42,8 @@ pub(super) fn load(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, OpError
 
 /// The chunk of a use; without it the state contradicts itself (I3).
 pub(super) fn load_used(read: &impl Read, id: ChunkId) -> Result<ChunkRecord, StoreError> {
-    store::chunk::get(read, id)?
+    store::CHUNKS
+        .get(read, id)?
         .ok_or_else(|| StoreError::Inconsistent(format!("chunk {id} is used and does not exist")))
 }
 
@@ -121,7 +122,7 @@ pub(super) fn share_use(
     store::chunk_use::put(txn, id, added);
     chunk.shared = true;
     chunk.longest_use = chunk.longest_use.max(added.length);
-    store::chunk::put(txn, id, &chunk);
+    store::CHUNKS.put(txn, id, &chunk);
     Ok(())
 }
 
@@ -166,7 +167,7 @@ pub(super) fn release(
     }
     // Without sharing, what one use lets go is nobody's.
     remove_live(txn, stamp, id, &mut chunk, gone.end - gone.start)?;
-    store::chunk::put(txn, id, &chunk);
+    store::CHUNKS.put(txn, id, &chunk);
     Ok(())
 }
 
@@ -186,7 +187,7 @@ fn is_used(
 /// live until the leader has counted (ADR 17).
 pub(super) fn doubt(txn: &mut Txn, stamp: Stamp, id: ChunkId) {
     let Stamp { index, time_ns, .. } = stamp;
-    store::overcounted_chunk::put(txn, id, Doubt { index, time_ns });
+    store::OVERCOUNTED_CHUNKS.put(txn, id, &Doubt { index, time_ns });
 }
 
 fn add_live(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord, bytes: u64) {
@@ -194,7 +195,7 @@ fn add_live(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord, bytes: u64) {
         return;
     }
     if chunk.live_bytes == 0 && chunk.state() == ChunkState::Sealed {
-        store::dead_chunk::delete(txn, id);
+        store::DEAD_CHUNKS.delete(txn, id);
         txn.touched_chunk(id);
     }
     chunk.live_bytes += bytes;
@@ -239,7 +240,7 @@ pub(super) fn remove_live(
 /// A sealed chunk has no live bytes: its grace begins.
 fn settle(txn: &mut Txn, stamp: Stamp, id: ChunkId, chunk: &mut ChunkRecord) {
     chunk.settled_ns = chunk.settled_ns.max(stamp.time_ns);
-    store::dead_chunk::put(txn, id);
+    store::DEAD_CHUNKS.put(txn, id, &());
 }
 
 /// The committed bytes of an open chunk now reach at least to `end`. The caller stores the chunk.
@@ -289,8 +290,8 @@ pub(super) fn lower_replication(
 
 fn set_replication(txn: &mut Txn, id: ChunkId, chunk: &mut ChunkRecord, replication: u32) {
     if chunk.state() == ChunkState::Idle {
-        store::idle_chunk::delete(txn, chunk.replication, id);
-        store::idle_chunk::put(txn, replication, id);
+        store::IDLE_CHUNKS.delete(txn, chunk.replication, id);
+        store::IDLE_CHUNKS.put(txn, replication, id);
     }
     chunk.replication = replication;
     txn.touched_chunk(id);
@@ -304,8 +305,8 @@ pub(super) fn seal(txn: &mut Txn, stamp: Stamp, id: ChunkId, chunk: &mut ChunkRe
     }
     match chunk.state() {
         ChunkState::Sealed => return,
-        ChunkState::Open => store::open_chunk::delete(txn, chunk.writer.into(), id),
-        ChunkState::Idle => store::idle_chunk::delete(txn, chunk.replication, id),
+        ChunkState::Open => store::OPEN_CHUNKS.delete(txn, chunk.writer.into(), id),
+        ChunkState::Idle => store::IDLE_CHUNKS.delete(txn, chunk.replication, id),
     }
     chunk.set_state(ChunkState::Sealed);
     chunk.writer = 0;
@@ -316,7 +317,7 @@ pub(super) fn seal(txn: &mut Txn, stamp: Stamp, id: ChunkId, chunk: &mut ChunkRe
         settle(txn, stamp, id, chunk);
     }
     txn.touched_chunk(id);
-    store::chunk::put(txn, id, chunk);
+    store::CHUNKS.put(txn, id, chunk);
 }
 
 /// Seals what a session writes to, at its end: at most [`OPEN_CHUNKS_MAX`] chunks.
@@ -330,7 +331,7 @@ pub(super) fn seal_all_of(txn: &mut Txn, ctx: &Context, session: SessionId) -> R
 
 fn open_chunks(read: &impl Read, session: SessionId) -> Result<Vec<ChunkId>, StoreError> {
     let mut chunks = Vec::new();
-    store::open_chunk::scan(read, session, ChunkId(0), &mut |id| {
+    store::OPEN_CHUNKS.scan(read, session, ChunkId(0), &mut |id| {
         chunks.push(id);
         Ok(true)
     })?;
@@ -350,24 +351,24 @@ pub(super) fn take_back(
     if room < HAND_ON_BYTES_MIN || room < chunk.capacity / HAND_ON_FRACTION {
         return seal(txn, stamp, id, chunk);
     }
-    store::open_chunk::delete(txn, chunk.writer.into(), id);
+    store::OPEN_CHUNKS.delete(txn, chunk.writer.into(), id);
     chunk.set_state(ChunkState::Idle);
     chunk.writer = 0;
     // Some bytes below may never have been committed; they never will be, for commits begin at the epoch's start.
     chunk.epoch_start = length;
-    store::idle_chunk::put(txn, chunk.replication, id);
-    store::chunk::put(txn, id, chunk);
+    store::IDLE_CHUNKS.put(txn, chunk.replication, id);
+    store::CHUNKS.put(txn, id, chunk);
     txn.touched_chunk(id);
 }
 
 /// Hands an idle chunk on to its next writer.
 pub(super) fn hand_on(txn: &mut Txn, session: SessionId, id: ChunkId, chunk: &mut ChunkRecord) {
-    store::idle_chunk::delete(txn, chunk.replication, id);
+    store::IDLE_CHUNKS.delete(txn, chunk.replication, id);
     chunk.set_state(ChunkState::Open);
     chunk.epoch += 1;
     chunk.writer = session.0;
-    store::open_chunk::put(txn, session, id);
-    store::chunk::put(txn, id, chunk);
+    store::OPEN_CHUNKS.put(txn, session, id);
+    store::CHUNKS.put(txn, id, chunk);
     txn.touched_chunk(id);
 }
 
@@ -408,8 +409,8 @@ pub(super) fn create(
     let cluster = txn.cluster_mut();
     cluster.next_chunk = id.0 + 1;
     cluster.chunk_count += 1;
-    store::open_chunk::put(txn, new.session, id);
-    store::chunk::put(txn, id, &chunk);
+    store::OPEN_CHUNKS.put(txn, new.session, id);
+    store::CHUNKS.put(txn, id, &chunk);
     txn.touched_chunk(id);
     Ok((id, chunk))
 }
@@ -417,7 +418,7 @@ pub(super) fn create(
 fn place(txn: &mut Txn, id: ChunkId, new: &NewChunk<'_>) -> Result<Vec<ReplicaRecord>, OpError> {
     let mut replicas: Vec<ReplicaRecord> = Vec::with_capacity(new.datanodes.len());
     for &datanode in new.datanodes.iter().take(REPLICATION_MAX as usize) {
-        let known = store::datanode::get(txn, datanode.into())?.is_some();
+        let known = store::DATANODES.get(txn, datanode.into())?.is_some();
         if !known || replicas.iter().any(|replica| replica.datanode == datanode) {
             continue;
         }
@@ -469,7 +470,7 @@ pub(super) fn add_replica_row(
     datanode: DatanodeId,
     chunk: ChunkId,
 ) -> Result<(), StoreError> {
-    store::replica::put(txn, datanode, chunk);
+    store::REPLICAS.put(txn, datanode, chunk);
     count_replicas(txn, datanode, |count| count + 1)
 }
 
@@ -479,7 +480,7 @@ pub(super) fn remove_replica_row(
     datanode: DatanodeId,
     chunk: ChunkId,
 ) -> Result<(), StoreError> {
-    store::replica::delete(txn, datanode, chunk);
+    store::REPLICAS.delete(txn, datanode, chunk);
     count_replicas(txn, datanode, |count| count.saturating_sub(1))
 }
 
@@ -488,9 +489,9 @@ fn count_replicas(
     datanode: DatanodeId,
     change: impl Fn(u64) -> u64,
 ) -> Result<(), StoreError> {
-    if let Some(mut record) = store::datanode::get(txn, datanode)? {
+    if let Some(mut record) = store::DATANODES.get(txn, datanode)? {
         record.replica_count = change(record.replica_count);
-        store::datanode::put(txn, datanode, &record);
+        store::DATANODES.put(txn, datanode, &record);
     }
     Ok(())
 }
@@ -514,7 +515,7 @@ pub(super) fn grant(
 ) -> Result<ChunkGrant, OpError> {
     let mut targets = Vec::with_capacity(chunk.replicas.len());
     for replica in &chunk.replicas {
-        let Some(record) = store::datanode::get(read, replica.datanode.into())? else {
+        let Some(record) = store::DATANODES.get(read, replica.datanode.into())? else {
             let message = format!("chunk {id} has a replica on a forgotten datanode");
             return Err(StoreError::Inconsistent(message).into());
         };

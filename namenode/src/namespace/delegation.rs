@@ -29,7 +29,7 @@ pub(super) fn stands(read: &impl Read, delegation: Delegation) -> Result<bool, S
     if delegation.session == 0 {
         return Ok(false);
     }
-    let session = store::session::get(read, SessionId(delegation.session))?;
+    let session = store::SESSIONS.get(read, SessionId(delegation.session))?;
     Ok(session.is_some_and(|it| !it.ended && it.delegation_round == delegation.round))
 }
 
@@ -60,7 +60,7 @@ pub(super) fn check_late_bytes(
     if written_ms == 0 || !is_by_others || inode::changed_ms(file) <= written_ms {
         return Ok(());
     }
-    let session = store::session::get(read, ctx.session)?;
+    let session = store::SESSIONS.get(read, ctx.session)?;
     if session.is_none_or(|session| session.silenced_ms <= written_ms) {
         return Ok(());
     }

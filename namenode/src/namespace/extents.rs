@@ -127,7 +127,9 @@ pub(super) fn add_committed(
     synced: bool,
 ) -> Result<bool, StoreError> {
     let chunk_id = chunk_of(added);
-    let mut chunk = store::chunk::get(txn, chunk_id)?.ok_or_else(|| gone(chunk_id))?;
+    let mut chunk = store::CHUNKS
+        .get(txn, chunk_id)?
+        .ok_or_else(|| gone(chunk_id))?;
     let fresh = added.offset_in_chunk >= chunk.length;
     let before = if fresh {
         ending_at(txn, inode, added.offset_in_file)?
@@ -156,9 +158,9 @@ pub(super) fn add_committed(
     chunks::raise_replication(txn, chunk_id, &mut chunk, inode.replication);
     if inode.replication < chunk.replication {
         // It asked for more when its bytes were sent, and nobody may do so any more.
-        store::generous_chunk::put(txn, chunk_id, stamp.time_ns);
+        store::GENEROUS_CHUNKS.put(txn, chunk_id, &stamp.time_ns);
     }
-    store::chunk::put(txn, chunk_id, &chunk);
+    store::CHUNKS.put(txn, chunk_id, &chunk);
     Ok(chunk.synced_length >= end)
 }
 
@@ -318,8 +320,8 @@ pub(super) fn drop_content(
 ) -> Result<(), StoreError> {
     if inode.map != 0 {
         let map = MapId(inode.map);
-        store::dead_map::put(txn, map, &DeadMapRecord { next_offset: 0 });
-        store::map_owner::delete(txn, map);
+        store::DEAD_MAPS.put(txn, map, &DeadMapRecord { next_offset: 0 });
+        store::MAP_OWNERS.delete(txn, map);
         inode.map = 0;
     }
     for extent in std::mem::take(&mut inode.inline_extents) {
@@ -386,7 +388,7 @@ fn spill(txn: &mut Txn, id: InodeId, inode: &mut InodeRecord) {
     // 0 means "inline".
     let map = MapId(cluster.next_map.max(1));
     cluster.next_map = map.0 + 1;
-    store::map_owner::put(txn, map, &MapOwnerRecord { inode: id.0 });
+    store::MAP_OWNERS.put(txn, map, &MapOwnerRecord { inode: id.0 });
     for extent in std::mem::take(&mut inode.inline_extents) {
         store::extent::put(txn, map, &extent);
         store::chunk_use::delete(

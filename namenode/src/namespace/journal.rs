@@ -57,7 +57,7 @@ pub(super) fn keep_ended(
 }
 
 fn find_session(txn: &Txn, id: SessionId) -> Result<Option<SessionRecord>, StoreError> {
-    match store::session::get(txn, id)?.filter(|it| !it.ended) {
+    match store::SESSIONS.get(txn, id)?.filter(|it| !it.ended) {
         None => store::ended_session::get(txn, id),
         live => Ok(live),
     }

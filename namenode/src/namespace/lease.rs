@@ -35,7 +35,7 @@ pub(super) fn grant(
         uid: ctx.caller.uid,
     };
     node.inode.lease = Some(lease);
-    store::lease::put(txn, node.id, &lease);
+    store::LEASES.put(txn, node.id, &lease);
     store::inode::put(txn, node.id, &node.inode);
     Ok(())
 }
@@ -43,7 +43,7 @@ pub(super) fn grant(
 /// Ends the file's lease, if it has one. The caller stores the inode.
 pub(super) fn end(txn: &mut Txn, node: &mut Node) {
     if node.inode.lease.take().is_some() {
-        store::lease::delete(txn, node.id);
+        store::LEASES.delete(txn, node.id);
     }
 }
 

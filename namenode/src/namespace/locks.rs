@@ -329,7 +329,7 @@ fn count(txn: &mut Txn, id: SessionId, fewer: usize, more: usize) -> Result<(), 
     if fewer == more {
         return Ok(());
     }
-    let Some(mut session) = store::session::get(txn, id)? else {
+    let Some(mut session) = store::SESSIONS.get(txn, id)? else {
         let what = format!("session {id} changes a lock and does not exist");
         return Err(StoreError::Inconsistent(what).into());
     };
@@ -339,7 +339,7 @@ fn count(txn: &mut Txn, id: SessionId, fewer: usize, more: usize) -> Result<(), 
             format!("session {id} has {LOCKS_PER_SESSION_MAX} locks, no more are possible");
         return Err(OpError::new(ErrorCode::NoLocks, message));
     }
-    store::session::put(txn, id, &session);
+    store::SESSIONS.put(txn, id, &session);
     Ok(())
 }
 

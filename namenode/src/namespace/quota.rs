@@ -99,7 +99,7 @@ impl Enforcement {
 /// The limits of a directory.
 pub(super) fn of(read: &impl Read, id: InodeId, record: &InodeRecord) -> Result<Quota, StoreError> {
     let found = if record.has_quota {
-        store::quota::get(read, id)?
+        store::quota::QUOTAS.get(read, id)?
     } else {
         None
     };
@@ -113,7 +113,10 @@ pub(super) fn tightest(
 ) -> Result<[Option<Allowance>; 2], StoreError> {
     let mut tightest = [None; 2];
     for id in limited(read, directory)? {
-        let quota = store::quota::get(read, id)?.unwrap_or_default().quota;
+        let quota = store::quota::QUOTAS
+            .get(read, id)?
+            .unwrap_or_default()
+            .quota;
         let totals = store::usage::get(read, id)?;
         let own = [
             (quota.names, totals.used_names()),
@@ -276,7 +279,7 @@ fn check(
     growth: &Totals,
     enforcement: Enforcement,
 ) -> Result<(), OpError> {
-    let record = store::quota::get(read, id)?.unwrap_or_default();
+    let record = store::quota::QUOTAS.get(read, id)?.unwrap_or_default();
     let limits = [
         (
             NAME_QUOTA,

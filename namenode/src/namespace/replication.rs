@@ -52,7 +52,7 @@ pub(super) fn spread(
         if wish > chunk.replication {
             chunks::raise_replication(txn, id, &mut chunk, wish);
         } else if wish < chunk.replication {
-            let uses_max = match store::generous_chunk::contains(txn, id)? {
+            let uses_max = match store::GENEROUS_CHUNKS.contains(txn, id)? {
                 true => 0,
                 false => USES_SEEN,
             };
@@ -60,25 +60,25 @@ pub(super) fn spread(
                 Wish::Fewer(wish) => chunks::lower_replication(txn, id, &mut chunk, wish),
                 Wish::All => continue,
                 Wish::Unknown => {
-                    store::generous_chunk::put(txn, id, stamp.time_ns);
+                    store::GENEROUS_CHUNKS.put(txn, id, &stamp.time_ns);
                     continue;
                 }
             }
         } else {
             continue;
         }
-        store::chunk::put(txn, id, &chunk);
+        store::CHUNKS.put(txn, id, &chunk);
     }
     Ok(())
 }
 
 /// Has a chunk that is listed as generous do with as many replicas as its files ask for, and takes it off the list.
 pub(super) fn settle(txn: &mut Txn, id: ChunkId) -> Result<(), OpError> {
-    store::generous_chunk::delete(txn, id);
+    store::GENEROUS_CHUNKS.delete(txn, id);
     let mut chunk = chunks::load(txn, id)?;
     if let Wish::Fewer(wish) = wish_for(txn, id, &chunk, USES_MAX)? {
         chunks::lower_replication(txn, id, &mut chunk, wish);
-        store::chunk::put(txn, id, &chunk);
+        store::CHUNKS.put(txn, id, &chunk);
     }
     Ok(())
 }
@@ -131,7 +131,7 @@ pub(crate) fn wanted_by(read: &impl Read, owner: UseOwner) -> Result<u32, StoreE
     match owner {
         UseOwner::Inode(id) => of_inode(id),
         UseOwner::Map(map) => {
-            let owner = store::map_owner::get(read, map)?;
+            let owner = store::MAP_OWNERS.get(read, map)?;
             let live = owner.map_or(Ok(0), |owner| of_inode(InodeId(owner.inode)))?;
             Ok(live.max(history::kept_replication_of_map(read, map)?))
         }

@@ -48,7 +48,7 @@ pub(super) fn admit(txn: &mut Txn, command: &ClientCommand) -> Result<Option<Out
     if matches!(known, Ok(None)) && !ends_session(command) {
         session.highest_sequence = session.highest_sequence.max(command.sequence);
     }
-    store::session::put(txn, id, &session);
+    store::SESSIONS.put(txn, id, &session);
     known
 }
 
@@ -86,7 +86,9 @@ pub(super) fn ends_session(command: &ClientCommand) -> bool {
 
 /// A session that has not ended.
 fn live(txn: &Txn, id: SessionId) -> Result<Option<SessionRecord>, StoreError> {
-    Ok(store::session::get(txn, id)?.filter(|session| !session.ended))
+    Ok(store::SESSIONS
+        .get(txn, id)?
+        .filter(|session| !session.ended))
 }
 
 /// Deletes a few outcomes that nobody will ask for again.
@@ -120,7 +122,7 @@ pub(super) fn remember(
         };
         if command.sequence > session.highest_sequence {
             session.highest_sequence = command.sequence;
-            store::session::put(txn, id, &session);
+            store::SESSIONS.put(txn, id, &session);
         }
     }
     store::outcome::put(txn, id, Sequence(command.sequence), outcome.encode_to_vec());
@@ -130,7 +132,7 @@ pub(super) fn remember(
 /// Ends a session: its open chunks are sealed, its locks and claims released, its outcomes forgotten. True if that was
 /// too much for one step; the session is over all the same, and the next `ExpireSession` goes on.
 pub(super) fn end(txn: &mut Txn, ctx: &Context, id: SessionId) -> Result<bool, OpError> {
-    let Some(mut session) = store::session::get(txn, id)? else {
+    let Some(mut session) = store::SESSIONS.get(txn, id)? else {
         return Err(OpError::new(
             ErrorCode::SessionExpired,
             format!("session {id}"),
@@ -139,7 +141,7 @@ pub(super) fn end(txn: &mut Txn, ctx: &Context, id: SessionId) -> Result<bool, O
     if !session.ended {
         session.ended = true;
         journal::keep_ended(txn, ctx, id, &session)?;
-        store::session_nonce::delete(txn, &session.nonce);
+        store::SESSION_NONCES.delete(txn, &session.nonce);
         let cluster = txn.cluster_mut();
         cluster.session_count = cluster.session_count.saturating_sub(1);
         if session.delegation_round > 0 {
@@ -153,9 +155,9 @@ pub(super) fn end(txn: &mut Txn, ctx: &Context, id: SessionId) -> Result<bool, O
     cleaned += take_outcomes(txn, id, CLEANED_MAX - cleaned)?;
     let more = cleaned >= CLEANED_MAX;
     if more {
-        store::session::put(txn, id, &session);
+        store::SESSIONS.put(txn, id, &session);
     } else {
-        store::session::delete(txn, id);
+        store::SESSIONS.delete(txn, id);
     }
     Ok(more)
 }
@@ -163,7 +165,7 @@ pub(super) fn end(txn: &mut Txn, ctx: &Context, id: SessionId) -> Result<bool, O
 fn take_claims(txn: &mut Txn, id: SessionId, limit: usize) -> Result<usize, OpError> {
     let mut claims = Vec::new();
     if limit > 0 {
-        store::claim::scan(txn, id, InodeId(0), &mut |inode| {
+        store::CLAIMS.scan(txn, id, InodeId(0), &mut |inode| {
             claims.push(inode);
             Ok(claims.len() < limit)
         })?;

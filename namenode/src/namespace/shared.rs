@@ -20,7 +20,7 @@ use crate::store::{self, Change, Read, StoreError, Txn, What};
 pub(super) const HOLDERS_MAX: usize = 64;
 
 fn stands(read: &impl Read, holder: &SharedHolder) -> Result<bool, StoreError> {
-    let session = store::session::get(read, SessionId(holder.session))?;
+    let session = store::SESSIONS.get(read, SessionId(holder.session))?;
     Ok(session.is_some_and(|it| !it.ended && it.shared_round == holder.round))
 }
 

@@ -255,9 +255,9 @@ pub(super) fn purge(txn: &mut Txn, entry: u64) -> Result<(), OpError> {
     store::inode::put_unnoticed(txn, id, &kept);
     // Any other inode is still an orphan, perhaps with claims, or still detached.
     if kept.is_retired && inode::is_directory(&kept) {
-        store::detached::put(txn, id);
+        store::DETACHED.put(txn, id, &Vec::new());
     } else if kept.is_retired {
-        store::orphan::put(txn, id, &OrphanRecord::default());
+        store::ORPHANS.put(txn, id, &OrphanRecord::default());
     }
     Ok(())
 }
@@ -289,7 +289,9 @@ pub(super) fn add_tombstone(
 /// Whether names that were deleted in a directory are in the trash.
 pub(super) fn has_entries(txn: &Txn, directory: InodeId) -> Result<bool, StoreError> {
     Ok(txn.cluster().trash_entries > 0
-        && !store::trash::of_directory(txn, directory, 0, 1)?.is_empty())
+        && !store::trash::BY_DIRECTORY
+            .page(txn, directory, 0, 1)?
+            .is_empty())
 }
 
 /// Purges the entries of a directory that is being deleted for good. Returns false if the budget,
@@ -303,7 +305,7 @@ pub(super) fn purge_directory(
     if txn.cluster().trash_entries == 0 {
         return Ok(true);
     }
-    for entry in store::trash::of_directory(txn, id, directory.purge_cursor, *budget)? {
+    for entry in store::trash::BY_DIRECTORY.page(txn, id, directory.purge_cursor, *budget)? {
         purge(txn, entry)?;
         directory.purge_cursor = entry + 1;
         *budget -= 1;

@@ -234,7 +234,7 @@ pub(super) fn drop_link(txn: &mut Txn, ctx: &Context, node: &mut Node) {
             keep_until_ns: keep_until_ns(txn, ctx),
             claims: Vec::new(),
         };
-        store::orphan::put(txn, node.id, &orphan);
+        store::ORPHANS.put(txn, node.id, &orphan);
     }
 }
 
@@ -274,7 +274,7 @@ pub(super) fn detach(txn: &mut Txn, ctx: &Context, node: &mut Node) {
     node.inode.nlink = 0;
     inode::touch(&mut node.inode, ctx.stamp);
     store::inode::put(txn, node.id, &node.inode);
-    store::detached::put(txn, node.id);
+    store::DETACHED.put(txn, node.id, &Vec::new());
 }
 
 /// Whether a directory has no entries.
@@ -284,23 +284,23 @@ pub(super) fn is_empty(directory: &InodeRecord) -> bool {
 
 /// Gives a session's claim on an inode up, if it has one.
 pub(super) fn release_claim(txn: &mut Txn, session: SessionId, id: InodeId) -> Result<(), OpError> {
-    store::claim::delete(txn, session, id);
-    if let Some(mut orphan) = store::orphan::get(txn, id)?
+    store::CLAIMS.delete(txn, session, id);
+    if let Some(mut orphan) = store::ORPHANS.get(txn, id)?
         && let Ok(at) = orphan.claims.binary_search(&session.0)
     {
         orphan.claims.remove(at);
-        store::orphan::put(txn, id, &orphan);
+        store::ORPHANS.put(txn, id, &orphan);
     }
     Ok(())
 }
 
 /// Takes an inode out of the orphans, with all claims: it has a name again.
 pub(super) fn adopt(txn: &mut Txn, id: InodeId) -> Result<(), OpError> {
-    if let Some(orphan) = store::orphan::get(txn, id)? {
+    if let Some(orphan) = store::ORPHANS.get(txn, id)? {
         for session in orphan.claims {
-            store::claim::delete(txn, session.into(), id);
+            store::CLAIMS.delete(txn, session.into(), id);
         }
-        store::orphan::delete(txn, id);
+        store::ORPHANS.delete(txn, id);
     }
     Ok(())
 }
@@ -318,9 +318,9 @@ pub(super) fn claim(
             return Err(OpError::new(ErrorCode::Overloaded, message));
         }
         orphan.claims.insert(at, session.0);
-        store::claim::put(txn, session, id);
+        store::CLAIMS.put(txn, session, id);
     }
-    store::orphan::put(txn, id, &orphan);
+    store::ORPHANS.put(txn, id, &orphan);
     Ok(())
 }
 

@@ -30,7 +30,7 @@ use crate::controllers::MOUNT;
 use crate::namespace::command::{ClientCommand, CommandKind, OpenSession};
 use crate::namespace::expiry::OpenFiles;
 use crate::namespace::{self, OpError, locks};
-use crate::store::{Read, chunk, session};
+use crate::store::{CHUNKS, Read, SESSIONS};
 
 /// Longest name of a client.
 const CLIENT_NAME_BYTES_MAX: usize = 255;
@@ -150,7 +150,9 @@ impl NamenodeService {
             // Only committed state says that a session is over; a leader that is not ready yet must not.
             self.group.require_leader()?;
             let store = self.group.state().store();
-            let record = session::get(&store.snapshot(), SessionId(session)).map_err(internal)?;
+            let record = SESSIONS
+                .get(&store.snapshot(), SessionId(session))
+                .map_err(internal)?;
             let code = match record {
                 Some(record) if !record.ended => ErrorCode::Unavailable,
                 _ => ErrorCode::SessionExpired,
@@ -159,7 +161,9 @@ impl NamenodeService {
         }
         // After its life was prolonged: nothing is taken from it any more.
         let store = self.group.state().store();
-        let record = session::get(&store.snapshot(), SessionId(session)).map_err(internal)?;
+        let record = SESSIONS
+            .get(&store.snapshot(), SessionId(session))
+            .map_err(internal)?;
         Ok(Reply::new(&KeepAliveReply {
             ttl_ms: self.session_ttl_ms()?,
             delegation_round: record.map_or(0, |record| record.delegation_round),
@@ -210,7 +214,7 @@ impl NamenodeService {
     /// For the console. What a gateway asks for it notes itself.
     fn note_slow(&self, asked: Asked, session: u64, took: Duration) {
         let store = self.group.state().store();
-        let Ok(Some(record)) = session::get(&store.snapshot(), SessionId(session)) else {
+        let Ok(Some(record)) = SESSIONS.get(&store.snapshot(), SessionId(session)) else {
             return;
         };
         if !record.client_name.starts_with(GATEWAY) {
@@ -403,7 +407,7 @@ impl NamenodeService {
         };
         let mut chunks = Vec::new();
         for (id, through) in needed {
-            let record = chunk::get(&snapshot, id).map_err(internal)?;
+            let record = CHUNKS.get(&snapshot, id).map_err(internal)?;
             if record.is_none_or(|record| record.synced_length < through) {
                 chunks.push((id, through));
             }

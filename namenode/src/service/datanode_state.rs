@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::principal::Principal;
 use super::{NamenodeService, internal};
 use crate::namespace::command::{CommandKind, ForgetDatanode, SetDatanodeState};
-use crate::store::datanode;
+use crate::store::DATANODES;
 
 /// A forced change waits this long to learn what it risks.
 const FORCED_CHECK_MAX: Duration = Duration::from_secs(20);
@@ -107,7 +107,7 @@ impl NamenodeService {
     async fn risks_of(&self, request: &SetDatanodeStateRequest) -> Result<Vec<String>, RpcError> {
         use DatanodeAdminState::{Decommissioned, Decommissioning, InService, Maintenance};
         let (id, store) = (DatanodeId(request.datanode), self.group.state().store());
-        let Some(record) = datanode::get(&store.snapshot(), id).map_err(internal)? else {
+        let Some(record) = DATANODES.get(&store.snapshot(), id).map_err(internal)? else {
             return Ok(Vec::new());
         };
         if request.forget {

@@ -23,7 +23,7 @@ use crate::controllers::ReplicaOrder;
 use crate::keys::key_ring;
 use crate::store::records::{ClusterRecord, DatanodeRecord};
 use crate::store::stripe::StripeRecords;
-use crate::store::{Read, StoreError, datanode};
+use crate::store::{DATANODES, Read, StoreError};
 
 /// How long a token to read is good. Clients ask again in time; revoking a right takes this long.
 const READ_TOKEN_LIFE_MS: u64 = 15 * 60 * 1000;
@@ -81,7 +81,7 @@ pub(super) fn address(id: DatanodeId, record: DatanodeRecord) -> DatanodeAddress
 }
 
 fn address_of(read: &impl Read, id: DatanodeId) -> Result<Option<DatanodeAddress>, StoreError> {
-    Ok(datanode::get(read, id)?.map(|record| address(id, record)))
+    Ok(DATANODES.get(read, id)?.map(|record| address(id, record)))
 }
 
 /// Completes a chunk to append to: addresses and the append token, neither of which is replicated with the outcome.

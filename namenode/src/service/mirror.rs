@@ -14,7 +14,7 @@ use super::{NamenodeService, internal};
 use crate::namespace::command::CommandKind;
 use crate::namespace::mirrors::is_any_below;
 use crate::namespace::require_level;
-use crate::store::{Read, mirror, session};
+use crate::store::{Read, SESSIONS, mirror};
 
 const ACTION: &str = "manage mirrors";
 const NAMED_MOUNTS_MAX: usize = 10;
@@ -67,7 +67,7 @@ impl NamenodeService {
         let store = self.group.state().store();
         let mut names = Vec::new();
         for &id in unconfirmed.iter().take(NAMED_MOUNTS_MAX) {
-            let record = session::get(&store.snapshot(), id).map_err(internal)?;
+            let record = SESSIONS.get(&store.snapshot(), id).map_err(internal)?;
             names.push(record.map(|it| it.client_name).unwrap_or_default());
         }
         let sessions = unconfirmed.into_iter().map(|it| it.0).collect();

@@ -14,7 +14,7 @@ use super::client::check_caller;
 use super::{NamenodeService, grants, internal};
 use crate::namespace::GENERATIONS_MAX;
 use crate::store::records::{ClusterRecord, UserTokenRecord};
-use crate::store::{Read, session, user_token};
+use crate::store::{Read, SESSIONS, USER_TOKENS};
 
 /// User and group that nobody is: as whom a node asks that brings no token of a user.
 const NOBODY: u32 = 65_534;
@@ -240,7 +240,7 @@ impl NamenodeService {
             true => key.verify_for_gateway(token, now_ms)?,
             false => key.verify(token)?,
         };
-        let Some(mut record) = user_token::get(&snapshot, id).map_err(internal)? else {
+        let Some(mut record) = USER_TOKENS.get(&snapshot, id).map_err(internal)? else {
             return Ok(Known::Nothing);
         };
         if record.revoked {
@@ -251,7 +251,7 @@ impl NamenodeService {
             if above == 0 {
                 break;
             }
-            match user_token::get(&snapshot, above).map_err(internal)? {
+            match USER_TOKENS.get(&snapshot, above).map_err(internal)? {
                 Some(parent) if parent.revoked => {
                     let message = format!("token {id} was revoked with token {above}");
                     return Err(unauthenticated(message));
@@ -283,7 +283,9 @@ impl NamenodeService {
             return Ok(true);
         }
         let store = self.group.state().store();
-        let record = session::get(&store.snapshot(), id.into()).map_err(internal)?;
+        let record = SESSIONS
+            .get(&store.snapshot(), id.into())
+            .map_err(internal)?;
         match record {
             Some(record) if record.owner != principal.owner() => Err(RpcError::new(
                 ErrorCode::PermissionDenied,

@@ -16,7 +16,7 @@ use super::{NamenodeService, internal};
 use crate::namespace::command::{CommandKind, RevokeUserTokens, RotateUserKey};
 use crate::namespace::require_level;
 use crate::store::records::UserTokenRecord;
-use crate::store::{Read, token_of_user, user_token};
+use crate::store::{Read, TOKENS_OF_USER, USER_TOKENS};
 
 /// Tokens that one step examines.
 const PAGE_MAX: usize = 1000;
@@ -76,12 +76,14 @@ impl NamenodeService {
             }
             Ok((id, record)) if record.login.is_some() && !record.revoked => {
                 // After a key rotation, a machine has one token for each key.
-                let mut ids = token_of_user::oldest(
-                    &self.group.state().store().snapshot(),
-                    record.bearer.uid,
-                    usize::MAX,
-                )
-                .map_err(internal)?;
+                let mut ids = TOKENS_OF_USER
+                    .page(
+                        &self.group.state().store().snapshot(),
+                        record.bearer.uid,
+                        0,
+                        usize::MAX,
+                    )
+                    .map_err(internal)?;
                 ids.retain(|&other| {
                     self.token_record(other).is_ok_and(|it| {
                         machine(&it) == machine(&record)
@@ -170,12 +172,13 @@ impl NamenodeService {
         let (mut next, mut count) = (0, 0);
         loop {
             let (mut seen, mut ids) = (0, Vec::new());
-            user_token::scan(&store.snapshot(), next, &mut |id, record| {
-                ids.extend((!record.revoked && matches(id, &record)).then_some(id));
-                (next, seen) = (id + 1, seen + 1);
-                Ok(seen < PAGE_MAX)
-            })
-            .map_err(internal)?;
+            USER_TOKENS
+                .scan(&store.snapshot(), next, &mut |id, record| {
+                    ids.extend((!record.revoked && matches(id, &record)).then_some(id));
+                    (next, seen) = (id + 1, seen + 1);
+                    Ok(seen < PAGE_MAX)
+                })
+                .map_err(internal)?;
             if !ids.is_empty() {
                 count += ids.len() as u64;
                 self.commit(CommandKind::RevokeUserTokens(RevokeUserTokens { ids }))

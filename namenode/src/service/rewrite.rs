@@ -7,7 +7,7 @@ use cairn_protocol::messages::operation::Commit;
 use cairn_protocol::rpc::RpcError;
 
 use super::{NamenodeService, internal};
-use crate::store::chunk;
+use crate::store::CHUNKS;
 
 impl NamenodeService {
     /// Apply believes that the copy is synced only if the bytes of earlier writers in its chunk
@@ -23,7 +23,7 @@ impl NamenodeService {
             let snapshot = store.snapshot();
             let chunks: BTreeSet<_> = commit.extents.iter().map(|it| ChunkId(it.chunk)).collect();
             for id in chunks {
-                let record = chunk::get(&snapshot, id).map_err(internal)?;
+                let record = CHUNKS.get(&snapshot, id).map_err(internal)?;
                 let Some(record) = record.filter(|record| record.writer == session) else {
                     continue;
                 };

@@ -16,7 +16,7 @@ use super::principal::Principal;
 use super::{NamenodeService, grants, internal, outcome_failure, recall};
 use crate::namespace::command::{CommandKind, SetStoragePolicy};
 use crate::namespace::{OpError, effective_policy, require_level, storage_page};
-use crate::store::{Read, Snapshot, chunk, stripe};
+use crate::store::{CHUNKS, Read, Snapshot, stripe};
 
 impl NamenodeService {
     pub(super) async fn set_storage_policy(
@@ -144,7 +144,8 @@ impl NamenodeService {
         self.group.linearize().await?;
         let store = self.group.state().store();
         let snapshot = store.snapshot();
-        let record = chunk::get(&snapshot, fragment.into())
+        let record = CHUNKS
+            .get(&snapshot, fragment.into())
             .map_err(internal)?
             .unwrap_or_default();
         let records = stripe::of(&snapshot, &record).map_err(internal)?;

@@ -15,7 +15,7 @@ use super::principal::{Principal, user_token_key};
 use super::{NamenodeService, internal};
 use crate::namespace::command::{ChangeUserToken, CommandKind, IssueUserToken};
 use crate::store::records::UserTokenRecord;
-use crate::store::{Read, user_token};
+use crate::store::{Read, USER_TOKENS};
 
 /// Tokens in one page of a list.
 const PAGE_MAX: usize = 1_000;
@@ -148,7 +148,7 @@ impl NamenodeService {
 
     pub(super) fn token_record(&self, id: u64) -> Result<UserTokenRecord, RpcError> {
         let store = self.group.state().store();
-        let record = user_token::get(&store.snapshot(), id).map_err(internal)?;
+        let record = USER_TOKENS.get(&store.snapshot(), id).map_err(internal)?;
         record.ok_or_else(|| RpcError::new(ErrorCode::NotFound, format!("token {id}")))
     }
 
@@ -167,18 +167,19 @@ impl NamenodeService {
         let store = self.group.state().store();
         let (mut tokens, mut seen, mut next_after_id) = (Vec::new(), 0, 0);
         let first = request.after_id.saturating_add(1);
-        user_token::scan(&store.snapshot(), first, &mut |id, record| {
-            if seen == PAGE_MAX {
-                next_after_id = id - 1;
-                return Ok(false);
-            }
-            seen += 1;
-            if caller.uid == 0 || record.bearer.uid == caller.uid {
-                tokens.push(info(id, record));
-            }
-            Ok(true)
-        })
-        .map_err(internal)?;
+        USER_TOKENS
+            .scan(&store.snapshot(), first, &mut |id, record| {
+                if seen == PAGE_MAX {
+                    next_after_id = id - 1;
+                    return Ok(false);
+                }
+                seen += 1;
+                if caller.uid == 0 || record.bearer.uid == caller.uid {
+                    tokens.push(info(id, record));
+                }
+                Ok(true)
+            })
+            .map_err(internal)?;
         Ok(Reply::new(&ListTokensReply {
             tokens,
             next_after_id,

@@ -2,61 +2,42 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::expiry::ExpiryPolicy;
-use prost::Message;
 
 use super::error::StoreError;
-use super::key::{self, Key, KeyKind, KeyReader};
-use super::read::{Read, scan_prefix};
+use super::key::{Key, KeyKind};
+use super::read::Read;
+use super::table::{Index, Table};
 use super::txn::Txn;
 
-/// `0xc1, directory: u64`
-fn encode(directory: u64) -> Vec<u8> {
-    Key::new(KeyKind::Expiry).u64(directory).finish()
-}
-
-/// `0xc3, uid: u32, directory: u64`: the index by setter.
-fn encode_of_setter(policy: &ExpiryPolicy) -> Vec<u8> {
-    let prefix = Key::new(KeyKind::ExpiryOfSetter).u32(policy.setter.uid);
-    prefix.u64(policy.directory).finish()
-}
+const POLICIES: Table<u64, ExpiryPolicy> = Table::new(KeyKind::Expiry, "expiry policy of");
+const BY_SETTER: Index<u32, InodeId> = Index::new(KeyKind::ExpiryOfSetter);
 
 /// The directories of the policies that a user has set.
 pub fn set_by(reader: &impl Read, uid: u32) -> Result<Vec<InodeId>, StoreError> {
-    let (prefix, mut all) = (|| Key::new(KeyKind::ExpiryOfSetter).u32(uid), Vec::new());
-    scan_prefix(reader, prefix().finish(), prefix(), &mut |key, _| {
-        let mut fields = KeyReader::new(KeyKind::ExpiryOfSetter, key)?;
-        fields.u32()?;
-        all.push(InodeId(fields.u64()?));
-        Ok(true)
-    })?;
-    Ok(all)
+    BY_SETTER.page(reader, uid, InodeId(0), usize::MAX)
 }
 
 /// Reads one.
 pub fn get(reader: &impl Read, id: InodeId) -> Result<Option<ExpiryPolicy>, StoreError> {
-    key::get_record(reader, &encode(id.0), || format!("expiry policy of {id}"))
+    POLICIES.get(reader, id.0)
 }
 
 /// Writes one.
 pub fn put(txn: &mut Txn<'_>, policy: &ExpiryPolicy) {
-    txn.put(encode(policy.directory), policy.encode_to_vec());
-    txn.put(encode_of_setter(policy), Vec::new());
+    POLICIES.put(txn, policy.directory, policy);
+    BY_SETTER.put(txn, policy.setter.uid, InodeId(policy.directory));
 }
 
 /// Removes one.
 pub fn delete(txn: &mut Txn<'_>, policy: &ExpiryPolicy) {
-    txn.delete(encode(policy.directory));
-    txn.delete(encode_of_setter(policy));
+    POLICIES.delete(txn, policy.directory);
+    BY_SETTER.delete(txn, policy.setter.uid, InodeId(policy.directory));
 }
 
 /// Reads as many as always fit into a reply, from the directory `first` on.
 pub fn page(reader: &impl Read, first: u64) -> Result<Vec<ExpiryPolicy>, StoreError> {
-    let (table, mut page) = (Key::new(KeyKind::Expiry), Vec::new());
-    scan_prefix(reader, encode(first), table, &mut |_, value| {
-        page.push(key::decode_record(value, || "an expiry policy".to_owned())?);
-        Ok(page.len() < 32)
-    })?;
-    Ok(page)
+    let rows = POLICIES.page(reader, first, 32)?;
+    Ok(rows.into_iter().map(|row| row.1).collect())
 }
 
 /// `0xc2, path: bytes`: marks the path of a policy until that is cleared, even if its directory goes.

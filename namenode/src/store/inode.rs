@@ -6,24 +6,27 @@ use prost::Message;
 
 use super::change::{Change, What};
 use super::error::StoreError;
-use super::key::{self, Key, KeyKind};
+use super::key::{self, KeyKind};
 use super::read::Read;
 use super::records::InodeRecord;
+use super::table::Table;
 use super::txn::Txn;
+
+const INODES: Table<InodeId, InodeRecord> = Table::new(KeyKind::Inode, "inode");
 
 /// `0x10, inode: u64`
 pub fn encode(inode: InodeId) -> Vec<u8> {
-    Key::new(KeyKind::Inode).u64(inode.0).finish()
+    INODES.encode(inode)
 }
 
 /// The id in a key.
 pub fn decode(key: &[u8]) -> Result<InodeId, StoreError> {
-    key::decode_fields(KeyKind::Inode, key).map(|[id]| InodeId(id))
+    INODES.decode(key)
 }
 
 /// Decodes a value.
 pub fn decode_value(inode: InodeId, value: &[u8]) -> Result<InodeRecord, StoreError> {
-    key::decode_record(value, || format!("inode {inode}"))
+    INODES.decode_value(inode, value)
 }
 
 /// Reads one.
@@ -90,7 +93,7 @@ pub fn scan(
     start: InodeId,
     visit: &mut dyn FnMut(InodeId, InodeRecord) -> Result<bool, StoreError>,
 ) -> Result<(), StoreError> {
-    key::scan_records(reader, KeyKind::Inode, start.0, "inode", visit)
+    INODES.scan(reader, start, visit)
 }
 
 #[cfg(test)]

@@ -5,12 +5,10 @@
 //! ```
 //! Keys of one kind lie together and in the order of their fields. Numbers of kinds are an on-disk format.
 
-use std::fmt::Display;
-
 use prost::Message;
 
 use super::error::StoreError;
-use super::read::{Read, scan_prefix};
+use super::read::Read;
 
 /// One table each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,7 +131,7 @@ pub enum KeyKind {
 }
 
 /// A key under construction.
-pub(super) struct Key(Vec<u8>);
+pub struct Key(Vec<u8>);
 
 impl Key {
     /// The kind alone: below every key of it.
@@ -182,7 +180,7 @@ impl Key {
 }
 
 /// Takes a key apart.
-pub(super) struct KeyReader<'a> {
+pub struct KeyReader<'a> {
     kind: KeyKind,
     rest: &'a [u8],
 }
@@ -248,22 +246,6 @@ pub(super) fn decode_fields<const N: usize>(
         *field = reader.u64()?;
     }
     reader.finish().map(|()| fields)
-}
-
-/// Scans a table that is keyed by one id. In an error, `noun` precedes the id.
-pub(super) fn scan_records<Id: From<u64> + Display, M: Message + Default>(
-    reader: &(impl Read + ?Sized),
-    kind: KeyKind,
-    start: u64,
-    noun: &str,
-    visit: &mut dyn FnMut(Id, M) -> Result<bool, StoreError>,
-) -> Result<(), StoreError> {
-    let start = Key::new(kind).u64(start).finish();
-    scan_prefix(reader, start, Key::new(kind), &mut |key, value| {
-        let id = decode_fields(kind, key).map(|[id]| Id::from(id))?;
-        let record = decode_record(value, || format!("{noun} {id}"))?;
-        visit(id, record)
-    })
 }
 
 /// Reads and decodes a record; `object` names it in an error.

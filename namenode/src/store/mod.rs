@@ -12,57 +12,39 @@ mod open;
 mod peek;
 mod read;
 mod record_cache;
+mod schema;
 mod snapshot_reader;
+mod table;
 mod txn;
 mod verify;
 mod view;
 
 pub mod binding;
 pub mod bulk;
-pub mod chunk;
 pub mod chunk_use;
-pub mod claim;
 pub mod cluster;
-pub mod datanode;
-pub mod datanode_uuid;
-pub mod dead_chunk;
-pub mod dead_map;
-pub mod detached;
 pub mod dirent;
 pub mod ended_session;
 pub mod expiry;
 pub mod extent;
-pub mod generous_chunk;
 pub mod history;
 pub mod id_of_name;
-pub mod idle_chunk;
 pub mod inode;
-pub mod lease;
 pub mod link;
 pub mod lock;
-pub mod map_owner;
 pub mod mirror;
 pub mod name;
-pub mod open_chunk;
-pub mod orphan;
 pub mod outcome;
-pub mod overcounted_chunk;
 pub mod quota;
 pub mod rate_limits;
 pub mod records;
-pub mod replica;
 pub mod request;
-pub mod session;
 pub mod session_lock;
-pub mod session_nonce;
 pub mod snapshot;
-pub mod snapshottable;
 pub mod stripe;
-pub mod token_of_user;
 pub mod trash;
 pub mod trash_of_deleter;
 pub mod usage;
-pub mod user_token;
 pub mod xattr;
 
 use std::path::{Path, PathBuf};
@@ -77,7 +59,13 @@ pub use key::KeyKind;
 pub use open::{FORMAT_VERSION, StoreOptions};
 pub use read::{Read, Snapshot, Visit, scan_kind};
 pub use records::AppliedState;
+pub use schema::{
+    CHUNKS, CLAIMS, DATANODE_UUIDS, DATANODES, DEAD_CHUNKS, DEAD_MAPS, DETACHED, GENEROUS_CHUNKS,
+    IDLE_CHUNKS, LEASES, MAP_OWNERS, OPEN_CHUNKS, ORPHANS, OVERCOUNTED_CHUNKS, REPLICAS,
+    SESSION_NONCES, SESSIONS, SNAPSHOTTABLE, TOKENS_OF_USER, USER_TOKENS,
+};
 pub use snapshot_reader::SnapshotReader;
+pub use table::{IdTable, Index, Table};
 pub use txn::{KeyChange, Txn};
 
 use directories::Directories;

@@ -2,11 +2,10 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::quota::Quota;
-use prost::Message;
 
 use super::error::StoreError;
-use super::key::{self, Key, KeyKind};
-use super::read::Read;
+use super::key::KeyKind;
+use super::table::Table;
 use super::txn::Txn;
 
 /// The quota of one directory.
@@ -20,17 +19,8 @@ pub struct QuotaRecord {
     pub path: Vec<u8>,
 }
 
-/// `0x94, directory: u64`
-pub fn encode(directory: InodeId) -> Vec<u8> {
-    Key::new(KeyKind::Quota).u64(directory.0).finish()
-}
-
-/// Reads one.
-pub fn get(reader: &impl Read, directory: InodeId) -> Result<Option<QuotaRecord>, StoreError> {
-    key::get_record(reader, &encode(directory), || {
-        format!("quota of {directory}")
-    })
-}
+/// Write it only through [`set`].
+pub const QUOTAS: Table<InodeId, QuotaRecord> = Table::new(KeyKind::Quota, "quota of");
 
 /// Writes or removes one, and keeps the cluster's count.
 pub fn set(
@@ -38,21 +28,9 @@ pub fn set(
     directory: InodeId,
     record: Option<&QuotaRecord>,
 ) -> Result<(), StoreError> {
-    let existed = get(txn, directory)?.is_some();
+    let existed = QUOTAS.get(txn, directory)?.is_some();
     let count = &mut txn.cluster_mut().quota_count;
     *count = (*count + u64::from(record.is_some())).saturating_sub(existed.into());
-    match record {
-        Some(record) => txn.put(encode(directory), record.encode_to_vec()),
-        None => txn.delete(encode(directory)),
-    }
+    QUOTAS.set(txn, directory, record);
     Ok(())
-}
-
-/// Visits those from `start` on, in order of inodes, until `visit` returns false.
-pub fn scan(
-    reader: &impl Read,
-    start: InodeId,
-    visit: &mut dyn FnMut(InodeId, QuotaRecord) -> Result<bool, StoreError>,
-) -> Result<(), StoreError> {
-    key::scan_records(reader, KeyKind::Quota, start.0, "quota of", visit)
 }

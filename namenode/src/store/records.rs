@@ -1,5 +1,6 @@
-//! The values of the tables (prost; field numbers are an on-disk format). Keys are in the file of each key kind.
+//! The values of the tables (prost; field numbers are an on-disk format).
 
+use cairn_protocol::messages::snapshot::SnapshotSchedule;
 use cairn_protocol::messages::stripe::Stripe;
 
 use super::stripe::StorageRecord;
@@ -787,4 +788,36 @@ pub struct MapOwnerRecord {
     /// Inode id.
     #[prost(uint64, tag = "1")]
     pub inode: u64,
+}
+
+/// A snapshottable directory.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct SnapshottableRecord {
+    /// How many snapshots it has.
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    /// Its schedule.
+    #[prost(message, required, tag = "2")]
+    pub schedule: SnapshotSchedule,
+    /// The hour since 1970 of the last hourly snapshot.
+    #[prost(uint64, tag = "3")]
+    pub last_hour: u64,
+    /// The day since 1970 of the last daily snapshot.
+    #[prost(uint64, tag = "4")]
+    pub last_day: u64,
+    /// When the names in its `.snapshot` last changed.
+    #[prost(fixed64, tag = "5")]
+    pub changed_ns: u64,
+    /// The index of the log entry that changed them.
+    #[prost(uint64, tag = "6")]
+    pub changed_index: u64,
+}
+
+/// The last entry of the log that did not know how a chunk's live bytes change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    /// Its index.
+    pub index: u64,
+    /// Its stamp, in ns since 1970.
+    pub time_ns: u64,
 }

@@ -21,7 +21,7 @@ use super::key::{Key, KeyKind};
 use super::read::{Read, Visit};
 use super::records::{ClusterRecord, Delegation, DirentRecord, InodeRecord};
 use super::view::View;
-use super::{dirent, inode, snapshot, snapshottable};
+use super::{SNAPSHOTTABLE, dirent, inode, snapshot};
 
 /// The kind and the first id of a key.
 const HEAD_BYTES: usize = 9;
@@ -128,7 +128,7 @@ impl<'a, R: Read> SnapshotReader<'a, R> {
 
     /// The `.snapshot` of a directory has the directory's present owner and permissions.
     fn snapshot_directory(&self, directory: InodeId) -> Result<Option<Vec<u8>>, StoreError> {
-        let row = snapshottable::get(self.read, directory)?;
+        let row = SNAPSHOTTABLE.get(self.read, directory)?;
         let (Some(row), Some(live)) = (row, inode::get(self.read, directory)?) else {
             return Ok(None);
         };
@@ -198,7 +198,7 @@ impl<R: Read> Read for SnapshotReader<'_, R> {
         let (live, name) = (InodeId(live_inode(id)), &key[HEAD_BYTES..]);
         match (slot(id), kind) {
             (0, KeyKind::Dirent)
-                if name == DIRECTORY_NAME && snapshottable::get(self.read, live)?.is_some() =>
+                if name == DIRECTORY_NAME && SNAPSHOTTABLE.get(self.read, live)?.is_some() =>
             {
                 Ok(Some(directory_entry(in_slot(id, DIRECTORY_SLOT))))
             }

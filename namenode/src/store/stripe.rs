@@ -5,7 +5,7 @@ use cairn_protocol::messages::backup::BackupHold;
 use cairn_protocol::messages::stripe::Stripe;
 
 use super::records::ChunkRecord;
-use super::{Read, StoreError, chunk};
+use super::{CHUNKS, Read, StoreError};
 
 /// The part of the cluster record about storage policies.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -72,11 +72,11 @@ pub fn of(
         return Ok(None);
     };
     let broken = || StoreError::Inconsistent(format!("stripe {id} lacks a record (I15)"));
-    let parent = chunk::get(reader, id)?.ok_or_else(broken)?;
+    let parent = CHUNKS.get(reader, id)?.ok_or_else(broken)?;
     let stripe = parent.stripe.ok_or_else(broken)?;
     let fragments = stripe
         .fragments()
-        .map(|id| chunk::get(reader, id)?.ok_or_else(broken));
+        .map(|id| CHUNKS.get(reader, id)?.ok_or_else(broken));
     Ok(Some(StripeRecords {
         stripe,
         parent,

@@ -4,11 +4,11 @@
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::trash::TrashDetails;
-use prost::Message;
 
 use super::error::StoreError;
-use super::key::{self, Key, KeyKind};
-use super::read::{Read, scan_prefix};
+use super::key::{Key, KeyKind};
+use super::read::Read;
+use super::table::{Index, Table};
 use super::trash_of_deleter;
 use super::txn::Txn;
 
@@ -70,36 +70,14 @@ pub struct Tombstone {
 /// Is called with each entry and its id until it returns false.
 pub type VisitEntry<'v> = dyn FnMut(u64, TrashRecord) -> Result<bool, StoreError> + 'v;
 
-/// `0x90, entry: u64`
-pub fn encode(entry: u64) -> Vec<u8> {
-    Key::new(KeyKind::Trash).u64(entry).finish()
-}
-
-/// `0x91, directory: u64, entry: u64`
-pub fn encode_of_directory(directory: InodeId, entry: u64) -> Vec<u8> {
-    directory_prefix(directory).u64(entry).finish()
-}
-
-fn directory_prefix(directory: InodeId) -> Key {
-    Key::new(KeyKind::TrashOfDirectory).u64(directory.0)
-}
-
-/// The id and the record of a row of `trash`.
-pub fn decode_pair(key: &[u8], value: &[u8]) -> Result<(u64, TrashRecord), StoreError> {
-    let [entry] = key::decode_fields(KeyKind::Trash, key)?;
-    let record = key::decode_record(value, || format!("trash entry {entry}"))?;
-    Ok((entry, record))
-}
-
-/// The fields of a key of `trash_of_directory`.
-pub fn decode_of_directory(key: &[u8]) -> Result<(InodeId, u64), StoreError> {
-    let [directory, entry] = key::decode_fields(KeyKind::TrashOfDirectory, key)?;
-    Ok((InodeId(directory), entry))
-}
+/// The entries by id. Write it only through this module.
+pub const ENTRIES: Table<u64, TrashRecord> = Table::new(KeyKind::Trash, "trash entry");
+/// The ids of each directory's entries.
+pub const BY_DIRECTORY: Index<InodeId, u64> = Index::new(KeyKind::TrashOfDirectory);
 
 /// Reads one.
 pub fn get(reader: &impl Read, entry: u64) -> Result<Option<TrashRecord>, StoreError> {
-    key::get_record(reader, &encode(entry), || format!("trash entry {entry}"))
+    ENTRIES.get(reader, entry)
 }
 
 /// Adds an entry, and returns its id.
@@ -113,36 +91,33 @@ pub fn add(txn: &mut Txn<'_>, record: &TrashRecord) -> Result<u64, StoreError> {
 
 /// Writes an entry that does not exist.
 pub fn put(txn: &mut Txn<'_>, entry: u64, record: &TrashRecord) -> Result<(), StoreError> {
-    txn.put(encode(entry), record.encode_to_vec());
+    ENTRIES.put(txn, entry, record);
     if record.tombstone.is_some() {
         return Ok(());
     }
     let cluster = txn.cluster_mut();
     cluster.trash_entries += 1;
     cluster.trash_bytes = cluster.trash_bytes.wrapping_add(record.bytes);
-    txn.put(
-        encode_of_directory(InodeId(record.directory), entry),
-        Vec::new(),
-    );
+    BY_DIRECTORY.put(txn, InodeId(record.directory), entry);
     trash_of_deleter::charge(txn, entry, record)
 }
 
 /// Removes an entry that exists. `record` is its value.
 pub fn delete(txn: &mut Txn<'_>, entry: u64, record: &TrashRecord) -> Result<(), StoreError> {
-    txn.delete(encode(entry));
+    ENTRIES.delete(txn, entry);
     if record.tombstone.is_some() {
         return Ok(());
     }
     let cluster = txn.cluster_mut();
     cluster.trash_entries = cluster.trash_entries.saturating_sub(1);
     cluster.trash_bytes = cluster.trash_bytes.wrapping_sub(record.bytes);
-    txn.delete(encode_of_directory(InodeId(record.directory), entry));
+    BY_DIRECTORY.delete(txn, InodeId(record.directory), entry);
     trash_of_deleter::refund(txn, entry, record)
 }
 
 /// Visits the entries from `start` on, oldest first.
 pub fn scan(reader: &impl Read, start: u64, visit: &mut VisitEntry<'_>) -> Result<(), StoreError> {
-    key::scan_records(reader, KeyKind::Trash, start, "trash entry", visit)
+    ENTRIES.scan(reader, start, visit)
 }
 
 /// An id below which all entries were deleted before `since_ns`, found by bisection.
@@ -173,24 +148,8 @@ pub fn scan_back(
     visit: &mut VisitEntry<'_>,
 ) -> Result<(), StoreError> {
     let end = Key::new(KeyKind::Trash).u64(last).end();
-    reader.scan_back(&encode(0), &end, &mut |key, value| {
-        let (entry, record) = decode_pair(key, value)?;
+    reader.scan_back(&ENTRIES.encode(0), &end, &mut |key, value| {
+        let (entry, record) = ENTRIES.decode_pair(key, value)?;
         visit(entry, record)
     })
-}
-
-/// The ids of up to `limit` entries of a directory, from `start` on. `limit` is at least 1.
-pub fn of_directory(
-    reader: &impl Read,
-    directory: InodeId,
-    start: u64,
-    limit: usize,
-) -> Result<Vec<u64>, StoreError> {
-    let mut entries = Vec::new();
-    let start = encode_of_directory(directory, start);
-    scan_prefix(reader, start, directory_prefix(directory), &mut |key, _| {
-        entries.push(decode_of_directory(key)?.1);
-        Ok(entries.len() < limit)
-    })?;
-    Ok(entries)
 }

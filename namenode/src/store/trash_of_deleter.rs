@@ -6,60 +6,31 @@ use std::collections::BTreeMap;
 use cairn_protocol::level;
 
 use super::error::StoreError;
-use super::key::{self, Key, KeyKind, KeyReader};
-use super::read::{Read, scan_kind, scan_prefix};
+use super::key::KeyKind;
+use super::read::Read;
 use super::records::ClusterRecord;
+use super::table::{Index, Table};
 use super::trash::{self, TrashRecord, VisitEntry};
 use super::txn::Txn;
 
-/// `0x96, deleter: u32, entry: u64`
-pub fn encode(deleter: u32, entry: u64) -> Vec<u8> {
-    prefix(deleter).u64(entry).finish()
-}
-
-fn prefix(deleter: u32) -> Key {
-    Key::new(KeyKind::TrashOfDeleter).u32(deleter)
-}
-
-/// The deleter and the entry in a key of `trash_of_deleter`.
-pub fn decode(key: &[u8]) -> Result<(u32, u64), StoreError> {
-    let mut reader = KeyReader::new(KeyKind::TrashOfDeleter, key)?;
-    let fields = (reader.u32()?, reader.u64()?);
-    reader.finish()?;
-    Ok(fields)
-}
-
-/// `0x95, deleter: u32`
-pub fn encode_total(deleter: u32) -> Vec<u8> {
-    Key::new(KeyKind::DeleterBytes).u32(deleter).finish()
-}
-
-/// The deleter and the bytes in a row of `deleter_bytes`.
-pub fn decode_total(key: &[u8], value: &[u8]) -> Result<(u32, u64), StoreError> {
-    let mut reader = KeyReader::new(KeyKind::DeleterBytes, key)?;
-    let deleter = reader.u32()?;
-    reader.finish()?;
-    let bytes = key::decode_id(value, || format!("trash bytes of user {deleter}"))?;
-    Ok((deleter, bytes))
-}
+/// The ids of the entries that are charged to each uid.
+pub const CHARGES: Index<u32, u64> = Index::new(KeyKind::TrashOfDeleter);
+/// The bytes that are charged to each uid. Zero has no row.
+pub const TOTALS: Table<u32, u64> = Table::with_codec(
+    KeyKind::DeleterBytes,
+    "trash bytes of user",
+    |bytes| bytes.to_be_bytes().to_vec(),
+    |value| Ok(u64::from_be_bytes(value.try_into().or(Err("not 8 bytes"))?)),
+);
 
 /// The bytes that are charged to a user.
 pub fn total(reader: &impl Read, deleter: u32) -> Result<u64, StoreError> {
-    let key = encode_total(deleter);
-    match reader.get(&key)? {
-        Some(value) => Ok(decode_total(&key, &value)?.1),
-        None => Ok(0),
-    }
+    Ok(TOTALS.get(reader, deleter)?.unwrap_or(0))
 }
 
 /// The bytes of every user who is charged any.
 pub fn totals(reader: &impl Read) -> Result<BTreeMap<u32, u64>, StoreError> {
-    let mut totals = BTreeMap::new();
-    scan_kind(reader, KeyKind::DeleterBytes, &mut |key, value| {
-        totals.extend([decode_total(key, value)?]);
-        Ok(true)
-    })?;
-    Ok(totals)
+    TOTALS.all(reader).map(BTreeMap::from_iter)
 }
 
 /// Whether an entry was added before the cluster reached level 15.
@@ -78,9 +49,9 @@ pub(super) fn charge(
     record: &TrashRecord,
 ) -> Result<(), StoreError> {
     if is_charged(txn.cluster(), entry, record) {
-        txn.put(encode(record.deleter, entry), Vec::new());
+        CHARGES.put(txn, record.deleter, entry);
         let bytes = total(txn, record.deleter)?.saturating_add(record.bytes);
-        txn.put(encode_total(record.deleter), bytes.to_be_bytes().to_vec());
+        TOTALS.put(txn, record.deleter, &bytes);
     }
     Ok(())
 }
@@ -91,10 +62,10 @@ pub(super) fn refund(
     record: &TrashRecord,
 ) -> Result<(), StoreError> {
     if is_charged(txn.cluster(), entry, record) {
-        txn.delete(encode(record.deleter, entry));
+        CHARGES.delete(txn, record.deleter, entry);
         match total(txn, record.deleter)?.saturating_sub(record.bytes) {
-            0 => txn.delete(encode_total(record.deleter)),
-            bytes => txn.put(encode_total(record.deleter), bytes.to_be_bytes().to_vec()),
+            0 => TOTALS.delete(txn, record.deleter),
+            bytes => TOTALS.put(txn, record.deleter, &bytes),
         }
     }
     Ok(())
@@ -107,24 +78,25 @@ pub fn scan(
     start: u64,
     visit: &mut VisitEntry<'_>,
 ) -> Result<(), StoreError> {
-    let start = encode(deleter, start);
-    scan_prefix(reader, start, prefix(deleter), &mut |key, _| {
-        let (_, entry) = decode(key)?;
+    CHARGES.scan(reader, deleter, start, &mut |entry| {
         trash::get(reader, entry)?.map_or(Ok(true), |record| visit(entry, record))
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{decode, decode_total, encode, encode_total};
+    use super::{CHARGES, TOTALS};
 
     #[test]
     fn the_rows_are_as_documented() {
-        let key = encode(7, 0x0102);
+        let key = CHARGES.encode(7, 0x0102);
         assert_eq!(key, [0x96, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 1, 2]);
-        assert_eq!(decode(&key).unwrap(), (7, 0x0102));
-        let key = encode_total(7);
+        assert_eq!(CHARGES.decode(&key).unwrap(), (7, 0x0102));
+        let key = TOTALS.encode(7);
         assert_eq!(key, [0x95, 0, 0, 0, 7]);
-        assert_eq!(decode_total(&key, &9u64.to_be_bytes()).unwrap(), (7, 9));
+        assert_eq!(
+            TOTALS.decode_pair(&key, &9u64.to_be_bytes()).unwrap(),
+            (7, 9)
+        );
     }
 }

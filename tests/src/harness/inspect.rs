@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use cairn_client::FileSystem;
 use cairn_namenode::store::records::{ChunkRecord, ChunkState};
-use cairn_namenode::store::{KeyKind, Read, chunk};
+use cairn_namenode::store::{CHUNKS, KeyKind, Read};
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 
 use super::cluster::{MiniCluster, PATIENCE};
@@ -149,7 +149,7 @@ impl MiniCluster {
         let running = self.namenodes.get(&leader).context("leader was killed")?;
         let store = running.node.group().state().store();
         let mut chunks = BTreeMap::new();
-        chunk::scan(&store.snapshot(), ChunkId(0), &mut |id, record| {
+        CHUNKS.scan(&store.snapshot(), ChunkId(0), &mut |id, record| {
             chunks.insert(id, record);
             Ok(true)
         })?;

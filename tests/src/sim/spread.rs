@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cairn_namenode::store::stripe::StripeRecords;
-use cairn_namenode::store::{chunk, datanode, stripe};
+use cairn_namenode::store::{CHUNKS, DATANODES, stripe};
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::admin::DatanodeAdminState;
 
@@ -38,7 +38,7 @@ pub(crate) fn misplaced(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
     let store = store.context("no leader")?;
     let snapshot = store.snapshot();
     let mut racks: BTreeMap<u64, String> = BTreeMap::new();
-    datanode::scan(&snapshot, DatanodeId(0), &mut |id, record| {
+    DATANODES.scan(&snapshot, DatanodeId(0), &mut |id, record| {
         if record.state == DatanodeAdminState::InService as i32 {
             racks.insert(id.0, record.rack);
         }
@@ -47,7 +47,7 @@ pub(crate) fn misplaced(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
     let rack_count = BTreeSet::from_iter(racks.values()).len();
     let power_losses = BTreeSet::from_iter(cluster.power_losses.borrow().clone()).len();
     let mut chunks = Vec::new();
-    chunk::scan(&snapshot, ChunkId(0), &mut |id, record| {
+    CHUNKS.scan(&snapshot, ChunkId(0), &mut |id, record| {
         if record.live_bytes > 0
             && let Some(records) = stripe::of(&snapshot, &record)?
         {

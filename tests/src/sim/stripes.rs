@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use cairn_daemon::disk::{Disk, read_file};
 use cairn_namenode::store::records::ChunkRecord;
-use cairn_namenode::store::{Read, Store, chunk};
+use cairn_namenode::store::{CHUNKS, Read, Store};
 use cairn_protocol::checksum::crc32c;
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::storage::{Code, Layout, StorageClass, StoragePolicy};
@@ -26,7 +26,7 @@ pub(crate) type Chunks = BTreeMap<ChunkId, ChunkRecord>;
 
 pub(crate) fn chunks(store: &Store) -> anyhow::Result<Chunks> {
     let mut all = Chunks::new();
-    chunk::scan(&store.snapshot(), ChunkId(0), &mut |id, record| {
+    CHUNKS.scan(&store.snapshot(), ChunkId(0), &mut |id, record| {
         all.insert(id, record);
         Ok(true)
     })?;

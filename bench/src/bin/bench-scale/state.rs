@@ -30,8 +30,8 @@ impl InitialState<'_> {
         self.write_counters(txn);
         self.write_directories(txn)?;
         for (id, record) in (1..).map(DatanodeId).zip(&self.datanodes) {
-            store::datanode::put(txn, id, record);
-            store::datanode_uuid::put(txn, &record.uuid, id);
+            store::DATANODES.put(txn, id, record);
+            store::DATANODE_UUIDS.put(txn, &record.uuid, id);
         }
         if self.size.files <= CHECKED_FILES_MAX {
             let problems = invariants::check_all(txn)?;

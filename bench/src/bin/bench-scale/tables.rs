@@ -13,7 +13,7 @@ use cairn_namenode::store::chunk_use::{self, UseOwner};
 use cairn_namenode::store::records::{
     ChunkRecord, ChunkState, DirentRecord, InodeRecord, ReplicaRecord,
 };
-use cairn_namenode::store::{StoreError, chunk, dirent, inode, replica};
+use cairn_namenode::store::{CHUNKS, REPLICAS, StoreError, dirent, inode};
 use cairn_protocol::messages::common::InodeKind;
 use prost::Message;
 
@@ -162,7 +162,7 @@ impl Generator {
                 record.longest_use = self.size.extent(0).length;
                 (record.created_ns, record.settled_ns) = (CREATED_NS, CREATED_NS);
             }
-            put(&chunk::encode(id.into()), &record.encode_to_vec())?;
+            put(&CHUNKS.encode(id.into()), &record.encode_to_vec())?;
         }
         Ok(())
     }
@@ -181,7 +181,7 @@ impl Generator {
         for index in indexes {
             for &chunk in &self.chunks_by_datanode[index as usize] {
                 put(
-                    &replica::encode((index + 1).into(), u64::from(chunk).into()),
+                    &REPLICAS.encode((index + 1).into(), u64::from(chunk).into()),
                     &[],
                 )?;
             }

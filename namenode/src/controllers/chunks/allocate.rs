@@ -19,7 +19,7 @@ use crate::controllers::term::{internal, settings};
 use crate::namespace::command::Placement;
 use crate::redundancy::{Margin, Standing};
 use crate::store::records::ChunkRecord;
-use crate::store::{chunk, idle_chunk};
+use crate::store::{CHUNKS, IDLE_CHUNKS};
 
 /// The idle chunks that are tried for one writer.
 const IDLE_TRIES_MAX: usize = 32;
@@ -49,18 +49,19 @@ pub(crate) fn place(chunks: &Chunks, request: &AllocateChunk) -> Result<Placemen
         .with(|registry| writer.choose(registry, &mut chunks.term.rng()))?;
     let (mut reused, mut tries) = (None, 0);
     if !request.whole {
-        idle_chunk::scan(&snapshot, replication, ChunkId(0), &mut |id| {
-            tries += 1;
-            if let Some(record) = chunk::get(&snapshot, id)?
-                && chunks.with(|inventory, registry| {
-                    inventory.offer(registry, (id, &record), &datanodes, &writer.excluded)
-                })
-            {
-                reused = Some(id);
-            }
-            Ok(reused.is_none() && tries < IDLE_TRIES_MAX)
-        })
-        .map_err(internal)?;
+        IDLE_CHUNKS
+            .scan(&snapshot, replication, ChunkId(0), &mut |id| {
+                tries += 1;
+                if let Some(record) = CHUNKS.get(&snapshot, id)?
+                    && chunks.with(|inventory, registry| {
+                        inventory.offer(registry, (id, &record), &datanodes, &writer.excluded)
+                    })
+                {
+                    reused = Some(id);
+                }
+                Ok(reused.is_none() && tries < IDLE_TRIES_MAX)
+            })
+            .map_err(internal)?;
     }
     if reused.is_none() {
         chunks

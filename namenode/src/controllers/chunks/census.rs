@@ -20,7 +20,7 @@ use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::report::ExpectedRange;
 use crate::redundancy::{Condition, Domains, Margin, Redundancy, Site, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
-use crate::store::{Read, StoreError, chunk};
+use crate::store::{CHUNKS, Read, StoreError};
 
 /// The records that are read from one snapshot.
 const STEP_CHUNKS: usize = 32_768;
@@ -135,7 +135,7 @@ impl Census {
     pub fn step(&mut self, reader: &impl Read) -> Result<RoaringTreemap, StoreError> {
         let (mut suspects, mut conditions) = (RoaringTreemap::new(), Vec::new());
         let (start, mut left) = (std::mem::replace(&mut self.next, self.end), STEP_CHUNKS);
-        chunk::scan(reader, ChunkId(start), &mut |id, record| {
+        CHUNKS.scan(reader, ChunkId(start), &mut |id, record| {
             if left == 0 || id.0 >= self.end {
                 self.next = id.0;
                 return Ok(false);

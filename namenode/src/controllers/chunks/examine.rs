@@ -29,7 +29,7 @@ use crate::namespace::command::DeclareLost;
 use crate::redundancy::{Holdings, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
 use crate::store::stripe::{self, StripeRecords};
-use crate::store::{Read, StoreError, chunk, replica};
+use crate::store::{CHUNKS, REPLICAS, Read, StoreError};
 
 /// Scans pause while this many instructions wait. Deletions pause at half of it.
 const OUTBOX_MAX: usize = 50_000;
@@ -82,7 +82,7 @@ impl Records {
     ) -> Result<Self, StoreError> {
         let (mut rest_of_scan, mut count) = (None, 0);
         if let Some((datanode, start)) = work.scan {
-            replica::scan(reader, datanode, start, &mut |id| {
+            REPLICAS.scan(reader, datanode, start, &mut |id| {
                 if count == limit {
                     rest_of_scan = Some((datanode, id));
                     return Ok(false);
@@ -95,10 +95,10 @@ impl Records {
         let chunks = work
             .chunks
             .into_iter()
-            .map(|id| Ok((id, chunk::get(reader, id)?)));
+            .map(|id| Ok((id, CHUNKS.get(reader, id)?)));
         let deletions = deletions
             .into_iter()
-            .map(|it| Ok((it, chunk::get(reader, it.chunk)?)));
+            .map(|it| Ok((it, CHUNKS.get(reader, it.chunk)?)));
         let mut chunks: Vec<_> = chunks.collect::<Result<_, StoreError>>()?;
         let deletions: Vec<_> = deletions.collect::<Result<_, StoreError>>()?;
         let mut stripes = BTreeMap::new();

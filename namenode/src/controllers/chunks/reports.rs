@@ -21,7 +21,7 @@ use crate::controllers::datanodes::evidence::Fault;
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::term::internal;
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
-use crate::store::{Read, StoreError, chunk, replica};
+use crate::store::{CHUNKS, REPLICAS, Read, StoreError};
 
 /// The replicas that are processed in one critical section.
 const STATES_AT_ONCE: usize = 256;
@@ -67,20 +67,21 @@ pub(crate) fn report_page(chunks: &Chunks, page: &ReplicaReportRequest) -> Resul
     let store = chunks.term.store();
     let snapshot = store.snapshot();
     for range in ranges {
-        replica::scan(&snapshot, id, ChunkId(*range.start()), &mut |chunk| {
-            if !range.contains(&chunk.0) {
-                return Ok(false);
-            }
-            if !reported.contains(&chunk.0)
-                && let Some(record) = chunk::get(&snapshot, chunk)?
-            {
-                chunks.with(|inventory, registry| {
-                    inventory.suspect_missing(registry, id, chunk, &record)
-                });
-            }
-            Ok(true)
-        })
-        .map_err(internal)?;
+        REPLICAS
+            .scan(&snapshot, id, ChunkId(*range.start()), &mut |chunk| {
+                if !range.contains(&chunk.0) {
+                    return Ok(false);
+                }
+                if !reported.contains(&chunk.0)
+                    && let Some(record) = CHUNKS.get(&snapshot, chunk)?
+                {
+                    chunks.with(|inventory, registry| {
+                        inventory.suspect_missing(registry, id, chunk, &record)
+                    });
+                }
+                Ok(true)
+            })
+            .map_err(internal)?;
     }
     chunks
         .datanodes
@@ -125,7 +126,7 @@ pub(crate) fn check_complaints(chunks: &Chunks, complaints: &[FailedReplica]) {
             continue;
         }
         let id = ChunkId(complaint.chunk);
-        if let Ok(Some(record)) = chunk::get(&chunks.term.store().snapshot(), id)
+        if let Ok(Some(record)) = CHUNKS.get(&chunks.term.store().snapshot(), id)
             && let Some(listed) = record
                 .replicas
                 .iter()
@@ -153,7 +154,7 @@ pub(super) fn observe_all(
         let cluster = snapshot.cluster_record()?;
         let records = states
             .iter()
-            .map(|state| chunk::get(&snapshot, ChunkId(state.chunk)));
+            .map(|state| CHUNKS.get(&snapshot, ChunkId(state.chunk)));
         let records = records.collect::<Result<Vec<_>, _>>()?;
         chunks.with(|inventory, registry| {
             for (state, record) in states.iter().zip(&records) {

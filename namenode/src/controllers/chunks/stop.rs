@@ -27,7 +27,7 @@ use crate::controllers::datanodes::datanode::Datanode;
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::term::internal;
 use crate::redundancy::Holdings;
-use crate::store::{Read, StoreError, chunk, replica, stripe};
+use crate::store::{CHUNKS, REPLICAS, Read, StoreError, stripe};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -139,7 +139,7 @@ fn scan(
         chunks.with(|inventory, registry| inventory.suspects(registry, down));
     let store = chunks.term.store();
     for datanode in scanned {
-        replica::scan(&store.snapshot(), datanode, ChunkId(0), &mut |id| {
+        REPLICAS.scan(&store.snapshot(), datanode, ChunkId(0), &mut |id| {
             suspects.insert(id.0);
             Ok(!cancel.is_cancelled())
         })?;
@@ -169,7 +169,7 @@ fn read_risk(
     id: ChunkId,
     down: &BTreeSet<DatanodeId>,
 ) -> Result<Option<ReadRisk>, StoreError> {
-    let record = chunk::get(reader, id)?.unwrap_or_default();
+    let record = CHUNKS.get(reader, id)?.unwrap_or_default();
     let stripe = stripe::of(reader, &record)?;
     let (id, used, pieces) = match &stripe {
         Some(it) => (it.id(), &it.parent, &it.fragments[..]),

@@ -31,7 +31,7 @@ use super::view::{count_targets, redundancy, views};
 use crate::controllers::datanodes::ReplicaId;
 use crate::controllers::term::internal;
 use crate::namespace::command::{AdvanceSynced, CommandKind};
-use crate::store::chunk;
+use crate::store::CHUNKS;
 use crate::store::records::{ChunkRecord, ChunkState};
 
 /// Chunks of one call that are synced at once.
@@ -155,7 +155,9 @@ async fn sync_one(
 ) -> Result<u64, RpcError> {
     let mut confirmed: BTreeSet<Replica> = BTreeSet::new();
     loop {
-        let record = chunk::get(&chunks.term.store().snapshot(), id).map_err(internal)?;
+        let record = CHUNKS
+            .get(&chunks.term.store().snapshot(), id)
+            .map_err(internal)?;
         let Some(record) = record else {
             // Nothing uses it any more.
             return Ok(furthest);

@@ -24,7 +24,7 @@ use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::tests::{page, registration};
 use crate::controllers::datanodes::{ReplicaId, TOKEN_LIFE};
 use crate::store::records::{ChunkRecord, ChunkState, DatanodeRecord, ReplicaRecord};
-use crate::store::{AppliedState, Read, Store, StoreOptions, chunk, datanode, replica};
+use crate::store::{AppliedState, CHUNKS, DATANODES, REPLICAS, Read, Store, StoreOptions};
 
 const CHUNK: ChunkId = ChunkId(1);
 const LENGTH: u64 = 100;
@@ -62,7 +62,7 @@ impl World {
                 rack: "/r".to_owned(),
                 ..DatanodeRecord::default()
             };
-            datanode::put(&mut txn, DatanodeId(id), &record);
+            DATANODES.put(&mut txn, DatanodeId(id), &record);
         }
         txn.commit(AppliedState::default()).unwrap();
         let now = Instant::now();
@@ -89,7 +89,8 @@ impl World {
     }
 
     fn register_only(&mut self, id: u64) {
-        let record = datanode::get(&self.store.snapshot(), DatanodeId(id))
+        let record = DATANODES
+            .get(&self.store.snapshot(), DatanodeId(id))
             .unwrap()
             .unwrap();
         self.registry
@@ -136,9 +137,9 @@ impl World {
             ..ChunkRecord::default()
         };
         let mut txn = self.store.begin();
-        chunk::put(&mut txn, CHUNK, &record);
+        CHUNKS.put(&mut txn, CHUNK, &record);
         for id in datanodes {
-            replica::put(&mut txn, DatanodeId(*id), CHUNK);
+            REPLICAS.put(&mut txn, DatanodeId(*id), CHUNK);
         }
         txn.commit(AppliedState::default()).unwrap();
         self.inventory.agenda.touch(CHUNK);
@@ -147,7 +148,7 @@ impl World {
     /// The datanode says that it has this much of its replica.
     fn says(&mut self, id: u64, state: ReplicaState) {
         let snapshot = self.store.snapshot();
-        let record = chunk::get(&snapshot, ChunkId(state.chunk)).unwrap();
+        let record = CHUNKS.get(&snapshot, ChunkId(state.chunk)).unwrap();
         let cluster = snapshot.cluster_record().unwrap();
         let id = DatanodeId(id);
         self.inventory.observe(
@@ -426,9 +427,9 @@ fn an_unsealed_chunk_is_sealed_soon_after_its_replication_changes() {
             // The chunk changes writers half-way.
             for epoch in [2, 3] {
                 let mut txn = world.store.begin();
-                let mut record = chunk::get(&txn, CHUNK).unwrap().unwrap();
+                let mut record = CHUNKS.get(&txn, CHUNK).unwrap().unwrap();
                 (record.replication, record.epoch) = (replication, epoch);
-                chunk::put(&mut txn, CHUNK, &record);
+                CHUNKS.put(&mut txn, CHUNK, &record);
                 txn.commit(AppliedState::default()).unwrap();
                 world.inventory.agenda.touch(CHUNK);
                 assert_eq!(world.step(), []);
@@ -445,11 +446,11 @@ fn an_idle_chunk_of_which_little_is_used_is_sealed_soon_so_that_its_space_comes_
     let mut world = World::new(3);
     world.put(ChunkState::Idle, &[1, 2, 3]);
     let mut txn = world.store.begin();
-    let mut record = chunk::get(&txn, CHUNK).unwrap().unwrap();
+    let mut record = CHUNKS.get(&txn, CHUNK).unwrap().unwrap();
     record.capacity = 1 << 26;
     record.length = 1 << 20;
     record.live_bytes = 1 << 10;
-    chunk::put(&mut txn, CHUNK, &record);
+    CHUNKS.put(&mut txn, CHUNK, &record);
     txn.commit(AppliedState::default()).unwrap();
     assert_eq!(world.step(), []);
     world.now += IDLE_SHORT_MAX;
@@ -621,8 +622,8 @@ fn walks_go_on_where_they_stopped() {
             capacity: 1 << 20,
             ..ChunkRecord::default()
         };
-        chunk::put(&mut txn, ChunkId(id), &idle);
-        replica::put(&mut txn, DatanodeId(1), ChunkId(id));
+        CHUNKS.put(&mut txn, ChunkId(id), &idle);
+        REPLICAS.put(&mut txn, DatanodeId(1), ChunkId(id));
     }
     txn.commit(AppliedState::default()).unwrap();
     world.kill(1);
@@ -646,7 +647,7 @@ fn an_idle_chunk_is_offered_once_at_each_epoch() {
     let offer = |world: &mut World, epoch, excluded| {
         let record = ChunkRecord {
             epoch,
-            ..chunk::get(&world.store.snapshot(), CHUNK).unwrap().unwrap()
+            ..CHUNKS.get(&world.store.snapshot(), CHUNK).unwrap().unwrap()
         };
         world.inventory.offer(
             &world.registry,
@@ -718,9 +719,9 @@ fn a_replica_that_returns_with_lost_bytes_is_neither_truncated_nor_removed() {
     let mut world = World::new(4);
     world.put(ChunkState::Sealed, &[1, 2, 3, 4]);
     let mut txn = world.store.begin();
-    let mut record = chunk::get(&txn, CHUNK).unwrap().unwrap();
+    let mut record = CHUNKS.get(&txn, CHUNK).unwrap().unwrap();
     record.lost_bytes = 60;
-    chunk::put(&mut txn, CHUNK, &record);
+    CHUNKS.put(&mut txn, CHUNK, &record);
     txn.commit(AppliedState::default()).unwrap();
     world.says(
         4,

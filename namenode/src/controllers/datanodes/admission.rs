@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Datanodes;
 use crate::controllers::term::{internal, lock};
-use crate::store::datanode_uuid;
+use crate::store::DATANODE_UUIDS;
 
 /// Half of the time that a datanode waits for its registration.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -27,8 +27,9 @@ pub(super) struct Refusals(BTreeMap<String, (String, Instant)>);
 impl Datanodes {
     /// Fails with `AlreadyExists` if another process is serving under the identity of the one that wants to register.
     pub async fn check_identity(&self, request: &RegisterDatanodeRequest) -> Result<(), RpcError> {
-        let id =
-            datanode_uuid::get(&self.term.store().snapshot(), &request.uuid).map_err(internal)?;
+        let id = DATANODE_UUIDS
+            .get(&self.term.store().snapshot(), &request.uuid)
+            .map_err(internal)?;
         let Some((id, address)) = id.and_then(|id| Some((id, self.rival(id, request)?))) else {
             return Ok(());
         };

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::Datanodes;
 use crate::controllers::term::{Pulse, lock};
 use crate::namespace::command::{CommandKind, SetDatanodeState};
-use crate::store::{Read, StoreError, datanode};
+use crate::store::{DATANODES, Read, StoreError};
 
 /// Declares silent datanodes dead.
 pub(crate) async fn run(datanodes: &Datanodes) -> Result<Infallible, StoreError> {
@@ -39,7 +39,7 @@ pub(crate) async fn run(datanodes: &Datanodes) -> Result<Infallible, StoreError>
 pub(crate) fn refresh(datanodes: &Datanodes) -> Result<(), StoreError> {
     let _refreshing = lock(&datanodes.refreshing);
     let (store, mut records) = (datanodes.term.store(), BTreeMap::new());
-    datanode::scan(&store.snapshot(), DatanodeId(0), &mut |id, record| {
+    DATANODES.scan(&store.snapshot(), DatanodeId(0), &mut |id, record| {
         records.insert(id, record);
         Ok(true)
     })?;
@@ -61,7 +61,7 @@ pub(crate) fn register(
     let store = datanodes.term.store();
     let snapshot = store.snapshot();
     // If it was forgotten meanwhile, its next heartbeat fails.
-    let Some(record) = datanode::get(&snapshot, id)? else {
+    let Some(record) = DATANODES.get(&snapshot, id)? else {
         return Ok(());
     };
     let is_ahead = request.highest_chunk >= snapshot.cluster_record()?.next_chunk;

@@ -37,7 +37,7 @@ use crate::namespace::command::Placement;
 use crate::namespace::expiry::OpenFiles;
 use crate::namespace::locks::Wish;
 use crate::store::records::ClusterRecord;
-use crate::store::{Read, StoreError, chunk};
+use crate::store::{CHUNKS, Read, StoreError};
 
 /// Datanodes.
 impl Controllers {
@@ -158,7 +158,7 @@ impl Controllers {
     ) -> Result<Option<ReplicaOrder>, StoreError> {
         let (leader, record) = (
             self.leader().ok(),
-            chunk::get(reader, id)?.unwrap_or_default(),
+            CHUNKS.get(reader, id)?.unwrap_or_default(),
         );
         if record.is_fragment() {
             return status::order_fragment(leader.as_deref(), reader, id, &record).map(Some);

@@ -22,7 +22,7 @@ use crate::controllers::datanodes::placement::Refusal;
 use crate::controllers::datanodes::registry::Registry;
 use crate::store::records::{ChunkRecord, ChunkState};
 use crate::store::stripe::{self, StripeRecords};
-use crate::store::{StoreError, chunk, replica};
+use crate::store::{CHUNKS, REPLICAS, StoreError};
 
 /// A datanode is skipped for a while after this many chunks that cannot move.
 const IMMOVABLE_MAX: usize = 128;
@@ -205,8 +205,8 @@ impl Balancer {
         }
         let start = self.cursors.remove(&origin).unwrap_or_default();
         let (mut refusal, limit) = (Refusal::NoTarget, *immovable + IMMOVABLE_MAX);
-        replica::scan(pass.reader, origin, start, &mut |id| {
-            let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+        REPLICAS.scan(pass.reader, origin, start, &mut |id| {
+            let record = CHUNKS.get(pass.reader, id)?.unwrap_or_default();
             let stripe = stripe::of(pass.reader, &record)?;
             match pass.chunks.with(|inventory, registry| {
                 self.plan_one(

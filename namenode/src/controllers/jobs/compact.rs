@@ -27,7 +27,7 @@ use crate::controllers::datanodes::placement::{Refusal, Requirements, choose};
 use crate::controllers::datanodes::registry::Registry;
 use crate::redundancy::Standing;
 use crate::store::records::ChunkRecord;
-use crate::store::{Read, StoreError, chunk};
+use crate::store::{CHUNKS, Read, StoreError};
 
 /// The chunks that one job empties.
 const SOURCES_MAX: usize = 64;
@@ -73,7 +73,7 @@ impl Compactor {
             if self.claims.contains(id) || conversions.is_claimed(id) {
                 continue;
             }
-            let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+            let record = CHUNKS.get(pass.reader, id)?.unwrap_or_default();
             if record.stripe.is_some() && is_sparse(&record) {
                 if pass
                     .chunks

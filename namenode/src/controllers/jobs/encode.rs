@@ -23,7 +23,7 @@ use crate::controllers::chunks::view::views;
 use crate::controllers::datanodes::ReplicaId;
 use crate::namespace::command::{AllocateStripe, CommandKind, SealStripe};
 use crate::store::stripe::StripeRecords;
-use crate::store::{chunk, stripe};
+use crate::store::{CHUNKS, stripe};
 
 pub(super) async fn write_stripe(
     jobs: &Jobs,
@@ -77,7 +77,7 @@ pub(super) async fn write_stripe(
 fn read_stripe(jobs: &Jobs, id: ChunkId) -> Result<StripeRecords, JobError> {
     let store = jobs.chunks.term.store();
     let snapshot = store.snapshot();
-    let records = stripe::of(&snapshot, &chunk::get(&snapshot, id)?.unwrap_or_default())?;
+    let records = stripe::of(&snapshot, &CHUNKS.get(&snapshot, id)?.unwrap_or_default())?;
     records.ok_or_else(|| JobError::Other("the new stripe is gone".to_owned()))
 }
 

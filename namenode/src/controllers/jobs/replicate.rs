@@ -27,7 +27,7 @@ use crate::controllers::datanodes::registry::Registry;
 use crate::namespace::command::{AddReplica, BeginCopy, CommandKind};
 use crate::redundancy::Standing;
 use crate::store::records::ChunkRecord;
-use crate::store::{StoreError, chunk, stripe};
+use crate::store::{CHUNKS, StoreError, stripe};
 
 /// A fragment that could not be decoded waits this many times as long as after other failures.
 const UNDECODABLE_RETRIES: u32 = 24;
@@ -50,7 +50,7 @@ impl Replicator {
         for &id in &queued {
             *cursor = ChunkId(id.0 + 1);
             // A chunk that is gone needs nothing, like an empty one.
-            let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+            let record = CHUNKS.get(pass.reader, id)?.unwrap_or_default();
             let stripe = stripe::of(pass.reader, &record)?;
             match pass.chunks.with(|inventory, registry| match &stripe {
                 Some(stripe) => rebuild::plan(pass, inventory, registry, stripe, urgency),
@@ -315,7 +315,7 @@ impl CopyOrder {
             }))
         };
         transfer.run(term.options.copy_poll, instruction).await?;
-        let record = chunk::get(&term.store().snapshot(), self.chunk)?;
+        let record = CHUNKS.get(&term.store().snapshot(), self.chunk)?;
         let record = record.ok_or_else(|| JobError::Other("the chunk is gone".to_owned()))?;
         let add = CommandKind::AddReplica(AddReplica {
             chunk: self.chunk.0,

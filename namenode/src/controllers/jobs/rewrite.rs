@@ -34,7 +34,7 @@ use crate::namespace::command::{
     AdvanceSynced, AllocateCompactionChunk, CommandKind, Repoint, SealOpenChunk,
 };
 use crate::store::records::ChunkRecord;
-use crate::store::{Read, StoreError, chunk, chunk_use};
+use crate::store::{CHUNKS, Read, StoreError, chunk_use};
 
 /// The pieces of one rewrite, which bounds its instruction. The rest is left for the next one.
 pub(super) const PIECES_MAX: usize = 2048;
@@ -223,7 +223,7 @@ impl Rewrite {
             datanodes: self.targets.iter().map(|id| id.0).collect(),
         });
         let id = ChunkId(jobs.commit(allocate).await?.id);
-        let record = chunk::get(&jobs.chunks.term.store().snapshot(), id)?;
+        let record = CHUNKS.get(&jobs.chunks.term.store().snapshot(), id)?;
         let record = record.ok_or_else(|| JobError::Other("the new chunk is gone".to_owned()))?;
         let filled = self.fill(jobs, (id, &record), pieces, length).await;
         // After a failure it is sealed empty, and reclaimed.

@@ -28,7 +28,7 @@ use crate::controllers::datanodes::datanode::Datanode;
 use crate::controllers::datanodes::placement::{Refusal, Requirements, choose};
 use crate::controllers::datanodes::registry::Registry;
 use crate::store::records::ChunkRecord;
-use crate::store::{Read, StoreError, chunk, chunk_use, stripe};
+use crate::store::{CHUNKS, Read, StoreError, chunk_use, stripe};
 
 /// The rewrites of one job: enough for dozens of gaps among thousands of files.
 const ATTEMPTS_MAX: usize = 512;
@@ -54,7 +54,7 @@ impl Salvager {
             if self.claims.contains(id) {
                 continue;
             }
-            let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+            let record = CHUNKS.get(pass.reader, id)?.unwrap_or_default();
             let source = source(pass, id, record)?;
             match pass
                 .chunks

@@ -17,7 +17,7 @@ use crate::controllers::term::{internal, lock};
 use crate::namespace::command::{CommandKind, RequestFlush};
 use crate::redundancy::Standing;
 use crate::store::records::{ChunkRecord, ChunkState};
-use crate::store::{Read, StoreError, chunk, session};
+use crate::store::{CHUNKS, Read, SESSIONS, StoreError};
 
 /// How long a snapshot waits for mounts. One that takes longer contributes a prefix of its changes.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,20 +60,21 @@ impl Housekeeping {
     /// Returns those that have not confirmed, the silent ones included.
     pub async fn flush_mounts(&self, directory: InodeId) -> Result<BTreeSet<SessionId>, RpcError> {
         let mut awaited = BTreeSet::new();
-        session::scan(
-            &self.term.store().snapshot(),
-            SessionId(0),
-            &mut |id, record| {
-                if !record.ended
-                    && !record.is_retired
-                    && (record.has_delegations || record.client_name.starts_with(MOUNT))
-                {
-                    awaited.insert(id);
-                }
-                Ok(true)
-            },
-        )
-        .map_err(internal)?;
+        SESSIONS
+            .scan(
+                &self.term.store().snapshot(),
+                SessionId(0),
+                &mut |id, record| {
+                    if !record.ended
+                        && !record.is_retired
+                        && (record.has_delegations || record.client_name.starts_with(MOUNT))
+                    {
+                        awaited.insert(id);
+                    }
+                    Ok(true)
+                },
+            )
+            .map_err(internal)?;
         let spared = self.chunks.sessions.spared_among(awaited.iter().copied());
         awaited.retain(|id| !spared.contains(id));
         if awaited.is_empty() {
@@ -109,7 +110,7 @@ impl Housekeeping {
     pub(super) fn track_unsynced(&self) -> Result<bool, StoreError> {
         let mut tracked = lock(&self.unsynced);
         let (store, mut left) = (self.term.store(), TRACK_STEP);
-        chunk::scan(&store.snapshot(), tracked.next, &mut |id, record| {
+        CHUNKS.scan(&store.snapshot(), tracked.next, &mut |id, record| {
             if !self.is_synced_for_good(&record) {
                 tracked.below.insert(id);
             }
@@ -125,7 +126,7 @@ impl Housekeeping {
         let candidates = lock(&self.unsynced).below.clone();
         let mut unsynced = Vec::new();
         for id in candidates {
-            let record = chunk::get(read, id).map_err(internal)?;
+            let record = CHUNKS.get(read, id).map_err(internal)?;
             let mut tracked = lock(&self.unsynced);
             match record.filter(|record| !self.is_synced_for_good(record)) {
                 Some(record)

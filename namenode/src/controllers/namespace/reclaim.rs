@@ -16,8 +16,8 @@ use crate::namespace;
 use crate::namespace::command::{CommandKind, DropChunk, SettleReplication, Sweep};
 use crate::store::records::ChunkRecord;
 use crate::store::{
-    Read, StoreError, chunk, dead_chunk, dead_map, detached, generous_chunk, orphan,
-    overcounted_chunk,
+    CHUNKS, DEAD_CHUNKS, DEAD_MAPS, DETACHED, GENEROUS_CHUNKS, ORPHANS, OVERCOUNTED_CHUNKS, Read,
+    StoreError,
 };
 
 /// Orphans and dead chunks that one look goes through: the next look goes on behind them.
@@ -90,7 +90,7 @@ async fn recount(chunks: &Chunks, walk: &mut ChunkId) -> Result<bool, StoreError
     {
         let snapshot = store.snapshot();
         let now_ns = chunks.term.now_ns(&snapshot.cluster_record()?);
-        overcounted_chunk::scan(&snapshot, *walk, &mut |id, doubt| {
+        OVERCOUNTED_CHUNKS.scan(&snapshot, *walk, &mut |id, doubt| {
             looks += 1;
             *walk = ChunkId(id.0.saturating_add(1));
             found = (doubt.time_ns.saturating_add(QUIET_NS) <= now_ns).then_some(id);
@@ -116,7 +116,7 @@ async fn recount(chunks: &Chunks, walk: &mut ChunkId) -> Result<bool, StoreError
 /// A chunk that may do with fewer replicas, if nobody changes that just now.
 fn generous(reader: &impl Read, now_ns: u64) -> Result<Option<ChunkId>, StoreError> {
     let (mut found, mut looks) = (None, 0);
-    generous_chunk::scan(reader, &mut |id, since_ns| {
+    GENEROUS_CHUNKS.scan(reader, ChunkId(0), &mut |id, since_ns| {
         looks += 1;
         found = (since_ns.saturating_add(QUIET_NS) <= now_ns).then_some(id);
         Ok(found.is_none() && looks < LOOK_MAX)
@@ -149,7 +149,7 @@ fn needs_sweep(reader: &impl Read, now_ns: u64, walk: &mut InodeId) -> Result<bo
     // Where the sweeps go on there is something, if there is anything; a scan from the first id steps over what they have deleted.
     for start in [cluster.sweep_detached_cursor, 0] {
         if !found {
-            detached::scan(reader, InodeId(start), &mut |_| {
+            DETACHED.scan(reader, InodeId(start), &mut |_, _| {
                 found = true;
                 Ok(false)
             })?;
@@ -157,7 +157,7 @@ fn needs_sweep(reader: &impl Read, now_ns: u64, walk: &mut InodeId) -> Result<bo
     }
     for start in [cluster.sweep_dead_map_cursor, 0] {
         if !found {
-            dead_map::scan(reader, MapId(start), &mut |_, _| {
+            DEAD_MAPS.scan(reader, MapId(start), &mut |_, _| {
                 found = true;
                 Ok(false)
             })?;
@@ -165,7 +165,7 @@ fn needs_sweep(reader: &impl Read, now_ns: u64, walk: &mut InodeId) -> Result<bo
     }
     let mut looks = 0;
     let mut next = InodeId(0);
-    orphan::scan(reader, *walk, &mut |id, record| {
+    ORPHANS.scan(reader, *walk, &mut |id, record| {
         looks += 1;
         next = InodeId(id.0.saturating_add(1));
         found |= record.claims.is_empty() && record.keep_until_ns <= now_ns;
@@ -191,9 +191,9 @@ fn settled(
     for &id in candidates {
         looks += 1;
         next = ChunkId(id.0.saturating_add(1));
-        if let Some(record) = chunk::get(reader, id)?
+        if let Some(record) = CHUNKS.get(reader, id)?
             && record.settled_ns.saturating_add(grace_ns) <= now_ns
-            && dead_chunk::contains(reader, id)?
+            && DEAD_CHUNKS.contains(reader, id)?
             && !record.is_held(id, &cluster)
         {
             let stripe = crate::store::stripe::of(reader, &record)?;
@@ -248,7 +248,7 @@ mod tests {
 
     use super::{needs_sweep, settled};
     use crate::store::records::{ChunkRecord, ChunkState, OrphanRecord};
-    use crate::store::{AppliedState, Store, StoreOptions, chunk, dead_chunk, detached, orphan};
+    use crate::store::{AppliedState, CHUNKS, DEAD_CHUNKS, DETACHED, ORPHANS, Store, StoreOptions};
 
     fn store(dir: &std::path::Path) -> Store {
         Store::open(&dir.join("state"), StoreOptions::default()).unwrap()
@@ -269,8 +269,8 @@ mod tests {
                 settled_ns,
                 ..ChunkRecord::default()
             };
-            chunk::put(&mut txn, ChunkId(id), &record);
-            dead_chunk::put(&mut txn, ChunkId(id));
+            CHUNKS.put(&mut txn, ChunkId(id), &record);
+            DEAD_CHUNKS.put(&mut txn, ChunkId(id), &());
         }
         txn.commit(AppliedState::default()).unwrap();
         let at = |now_ns, limit, walk: &mut ChunkId| -> Vec<u64> {
@@ -308,13 +308,13 @@ mod tests {
             keep_until_ns: 1,
             claims: vec![7],
         };
-        orphan::put(&mut txn, InodeId(5), &waiting);
-        orphan::put(&mut txn, InodeId(6), &claimed);
+        ORPHANS.put(&mut txn, InodeId(5), &waiting);
+        ORPHANS.put(&mut txn, InodeId(6), &claimed);
         txn.commit(AppliedState::default()).unwrap();
         assert!(!needs(9));
         assert!(needs(10));
         let mut txn = store.begin();
-        detached::put(&mut txn, InodeId(9));
+        DETACHED.put(&mut txn, InodeId(9), &Vec::new());
         txn.commit(AppliedState::default()).unwrap();
         assert!(needs(0));
     }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::Housekeeping;
 use crate::namespace::command::{CommandKind, TakeScheduledSnapshot};
 use crate::namespace::plan_prune;
-use crate::store::{Read, StoreError, snapshottable};
+use crate::store::{Read, SNAPSHOTTABLE, StoreError};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -120,7 +120,7 @@ fn due(read: &impl Read, now_ms: u64) -> Result<Option<Vec<TakeScheduledSnapshot
     let now = now.unwrap_or(Timestamp::MAX);
     let (hour, day) = (now_ms / HOUR_MS, now_ms / (24 * HOUR_MS));
     let mut commands = None;
-    snapshottable::scan(read, InodeId(0), &mut |id, row| {
+    SNAPSHOTTABLE.scan(read, InodeId(0), &mut |id, row| {
         let commands = commands.get_or_insert_with(Vec::new);
         for (period, keep, last, number, name) in [
             (
@@ -158,7 +158,8 @@ mod tests {
     use cairn_protocol::messages::snapshot::SnapshotSchedule;
 
     use super::{HOUR_MS, due};
-    use crate::store::snapshottable::{self, SnapshottableRecord};
+    use crate::store::SNAPSHOTTABLE;
+    use crate::store::records::SnapshottableRecord;
     use crate::store::{AppliedState, Store, StoreOptions};
 
     #[test]
@@ -176,8 +177,8 @@ mod tests {
             last_day: 1,
             ..SnapshottableRecord::default()
         };
-        snapshottable::put(&mut txn, InodeId(5), &row);
-        snapshottable::put(&mut txn, InodeId(6), &SnapshottableRecord::default());
+        SNAPSHOTTABLE.put(&mut txn, InodeId(5), &row);
+        SNAPSHOTTABLE.put(&mut txn, InodeId(6), &SnapshottableRecord::default());
         txn.commit(AppliedState::default()).unwrap();
         let names = |now_ms| -> Vec<String> {
             let commands = due(&store.snapshot(), now_ms).unwrap().unwrap().into_iter();

@@ -20,7 +20,7 @@ use crate::controllers::term::{NS_PER_MS, Term, lock};
 use crate::namespace::command::{CommandKind, ExpireTrash, SweepDirectories};
 use crate::namespace::{PurgeOrder, trash_retention_ms};
 use crate::store::records::ClusterRecord;
-use crate::store::{Read, StoreError, detached, trash};
+use crate::store::{DETACHED, Read, StoreError, trash};
 
 /// Entries that one command purges.
 const STEP_ENTRIES: usize = 256;
@@ -299,7 +299,7 @@ fn will_free_space(chores: &Housekeeping, request: &AllocateChunk) -> Result<boo
     // The files of a removed tree count only once they are swept.
     let mut is_sweeping = false;
     if cluster.trash_entries > 0 {
-        detached::scan(&snapshot, InodeId(0), &mut |_| {
+        DETACHED.scan(&snapshot, InodeId(0), &mut |_, _| {
             is_sweeping = true;
             Ok(false)
         })?;

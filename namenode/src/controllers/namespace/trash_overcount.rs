@@ -11,7 +11,7 @@ use cairn_protocol::space::EXAMINED_FILES_MAX;
 
 use crate::store::chunk_use::{ChunkUse, UseOwner};
 use crate::store::records::ClusterRecord;
-use crate::store::{Read, StoreError, chunk, chunk_use, extent, inode, map_owner, trash};
+use crate::store::{CHUNKS, MAP_OWNERS, Read, StoreError, chunk_use, extent, inode, trash};
 
 /// The newest entries that are considered. The largest among them are examined.
 const ENTRIES_MAX: usize = 4096;
@@ -29,7 +29,7 @@ pub(crate) fn trash_overcount(
     }
     let (mut overcount, mut budget) = (0, USES_MAX);
     for id in chunks_of_largest_files(read, cluster)? {
-        if !chunk::get(read, id)?.is_some_and(|record| record.shared) {
+        if !CHUNKS.get(read, id)?.is_some_and(|record| record.shared) {
             continue;
         }
         let (mut counted, mut live, mut all) = (0, Coverage::default(), Coverage::default());
@@ -84,7 +84,7 @@ fn chunks_of_largest_files(
 fn is_in_trash(read: &impl Read, owner: UseOwner) -> Result<Option<bool>, StoreError> {
     let file = match owner {
         UseOwner::Inode(file) => Some(file),
-        UseOwner::Map(map) => map_owner::get(read, map)?.map(|owner| InodeId(owner.inode)),
+        UseOwner::Map(map) => MAP_OWNERS.get(read, map)?.map(|owner| InodeId(owner.inode)),
         UseOwner::Kept(_) => None,
     };
     let Some(file) = file else { return Ok(None) };

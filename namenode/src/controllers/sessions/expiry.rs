@@ -20,7 +20,7 @@ use crate::controllers::term::{Pulse, lock, settings};
 use crate::namespace::command::{CommandKind, EndDelegations, ExpireSession};
 use crate::namespace::expiry::OpenFiles;
 use crate::namespace::locks::{Locks, Wish};
-use crate::store::{Read, StoreError, claim, open_chunk, session};
+use crate::store::{CLAIMS, OPEN_CHUNKS, Read, SESSIONS, StoreError};
 
 /// So long a silent client is spared that is in nobody's way. What it had open and others removed takes its space meanwhile.
 const COURTESY: Duration = Duration::from_secs(24 * 3600);
@@ -53,7 +53,7 @@ impl Deadlines {
             found_below,
             ..
         } = self;
-        session::scan(reader, *found_below, &mut |session, _| {
+        SESSIONS.scan(reader, *found_below, &mut |session, _| {
             deadlines.entry(session).or_insert(deadline);
             *found_below = SessionId(session.0.saturating_add(1));
             Ok(true)
@@ -141,7 +141,7 @@ pub(crate) fn keep_alive(sessions: &Sessions, id: SessionId, open_files: OpenFil
     }
     // One that was just opened is in the committed state; one that was closed may still be, until all it left is cleaned
     // up by its expiry.
-    if !matches!(session::get(&snapshot, id), Ok(Some(record)) if !record.ended) {
+    if !matches!(SESSIONS.get(&snapshot, id), Ok(Some(record)) if !record.ended) {
         return false;
     }
     let ttl = Duration::from_millis(settings.session_ttl_ms);
@@ -166,14 +166,14 @@ pub(crate) fn want_locks(sessions: &Sessions, wish: &Wish) -> Result<bool, Store
 
 /// For how long a session can be spared; `None` if its client would miss nothing that it has.
 fn courtesy(reader: &impl Read, id: SessionId) -> Result<Option<Duration>, StoreError> {
-    let Some(record) = session::get(reader, id)?.filter(|record| !record.ended) else {
+    let Some(record) = SESSIONS.get(reader, id)?.filter(|record| !record.ended) else {
         return Ok(None);
     };
     if (record.has_delegations && !record.is_retired) || record.lock_count > 0 {
         return Ok(Some(COURTESY));
     }
     let mut courtesy = None;
-    claim::scan(reader, id, InodeId(0), &mut |_| {
+    CLAIMS.scan(reader, id, InodeId(0), &mut |_| {
         courtesy = Some(COURTESY_FOR_FILES);
         Ok(false)
     })?;
@@ -278,7 +278,7 @@ async fn spare(sessions: &Sessions, id: SessionId, courtesy: Duration) -> Result
     }
     drop(deadlines);
     // Its chunks are sealed, as if it were over: replicas that they lack are made, and a writer that comes back goes on in others.
-    open_chunk::scan(&snapshot, id, ChunkId(0), &mut |chunk| {
+    OPEN_CHUNKS.scan(&snapshot, id, ChunkId(0), &mut |chunk| {
         lock(&sessions.abandoned_chunks).push(chunk);
         Ok(true)
     })

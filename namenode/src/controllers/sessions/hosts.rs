@@ -8,7 +8,7 @@ use cairn_protocol::ids::SessionId;
 use cairn_protocol::rpc::RpcError;
 use tokio::time::Instant;
 
-use crate::store::{Read, StoreError, session};
+use crate::store::{Read, SESSIONS, StoreError};
 
 /// Sessions of one machine.
 pub(super) const SESSIONS_PER_HOST_MAX: u64 = 10_000;
@@ -37,7 +37,7 @@ impl Hosts {
         let is_fresh = |at: Instant| now.saturating_duration_since(at) < COUNT_EVERY;
         if !self.counted.is_some_and(is_fresh) {
             self.sessions.clear();
-            session::scan(reader, SessionId(0), &mut |_, record| {
+            SESSIONS.scan(reader, SessionId(0), &mut |_, record| {
                 if !record.ended {
                     *self.sessions.entry(record.host).or_default() += 1;
                 }
@@ -67,7 +67,7 @@ mod tests {
 
     use super::{Hosts, SESSIONS_PER_HOST_MAX};
     use crate::store::records::SessionRecord;
-    use crate::store::{AppliedState, Store, StoreOptions, session};
+    use crate::store::{AppliedState, SESSIONS, Store, StoreOptions};
 
     #[test]
     fn a_machine_with_too_many_sessions_gets_no_more_and_others_do() {
@@ -81,7 +81,7 @@ mod tests {
                 host: "10.0.0.1".to_owned(),
                 ..SessionRecord::default()
             };
-            session::put(&mut txn, SessionId(id), &record);
+            SESSIONS.put(&mut txn, SessionId(id), &record);
         }
         txn.cluster_mut().session_count = SESSIONS_PER_HOST_MAX;
         txn.commit(AppliedState::default()).unwrap();

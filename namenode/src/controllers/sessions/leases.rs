@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::Sessions;
 use crate::controllers::term::lock;
 use crate::namespace::command::{CommandKind, ExpireLease};
-use crate::store::{StoreError, lease};
+use crate::store::{LEASES, StoreError};
 
 /// Between two scans of the leases.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -60,7 +60,7 @@ pub(crate) async fn run(sessions: &Sessions) -> Result<Infallible, StoreError> {
         sleep(INTERVAL).await;
         let was_deaf = before.elapsed() > 2 * INTERVAL || !sessions.term.group.reaches_majority();
         let store = sessions.term.store();
-        let leases = cairn_daemon::blocking(move || lease::all(&store.snapshot())).await?;
+        let leases = cairn_daemon::blocking(move || LEASES.all(&store.snapshot())).await?;
         if was_deaf {
             *lock(&sessions.lease_holders) = LeaseHolders::default();
         }

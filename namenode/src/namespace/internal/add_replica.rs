@@ -40,7 +40,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &AddReplica) -> Result<Outcome, OpError>
         incarnation: cmd.incarnation,
     });
     chunks::add_replica_row(txn, datanode, id)?;
-    store::chunk::put(txn, id, &chunk);
+    store::CHUNKS.put(txn, id, &chunk);
     txn.touched_chunk(id);
     Ok(done(0, false))
 }

@@ -10,9 +10,9 @@ use crate::store::{self, Txn};
 pub(super) fn apply(txn: &mut Txn, cmd: &RegisterDatanode) -> Result<Outcome, OpError> {
     let id = DatanodeId(cmd.datanode);
     let is_unused = (1..txn.cluster().next_datanode).contains(&id.0)
-        && store::datanode::get(txn, id)?.is_none();
-    if is_unused && store::datanode_uuid::get(txn, &cmd.uuid)?.is_none() {
-        store::datanode_uuid::put(txn, &cmd.uuid, id);
+        && store::DATANODES.get(txn, id)?.is_none();
+    if is_unused && store::DATANODE_UUIDS.get(txn, &cmd.uuid)?.is_none() {
+        store::DATANODE_UUIDS.put(txn, &cmd.uuid, id);
     }
     register_datanode::apply(txn, cmd)
 }

@@ -18,7 +18,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: AdoptReplica) -> Result<Outcome, OpError
     let before = chunks::load(txn, id)?;
     let is_allowed = txn.cluster().is_recovering()
         && cmd.incarnation < txn.cluster().next_incarnation
-        && store::datanode::get(txn, datanode)?.is_some();
+        && store::DATANODES.get(txn, datanode)?.is_some();
     let Some(after) = adopted(&before, cmd).filter(|_| is_allowed) else {
         let message = format!("the replica of chunk {id} on datanode {datanode} is not adopted");
         return Err(OpError::new(ErrorCode::PreconditionFailed, message));
@@ -27,7 +27,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: AdoptReplica) -> Result<Outcome, OpError
         chunks::add_replica_row(txn, datanode, id)?;
     }
     txn.cluster_mut().chunk_bytes += after.length - before.length;
-    store::chunk::put(txn, id, &after);
+    store::CHUNKS.put(txn, id, &after);
     txn.touched_chunk(id);
     Ok(done(0, false))
 }

@@ -31,7 +31,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &AdvanceSynced) -> Result<Outcome, OpErr
     let synced = cmd.synced_length.min(most);
     if synced > chunk.synced_length {
         chunk.synced_length = synced;
-        store::chunk::put(txn, id, &chunk);
+        store::CHUNKS.put(txn, id, &chunk);
     }
     Ok(done(0, false))
 }

@@ -31,6 +31,6 @@ pub(super) fn apply(
     let (id, mut chunk) = chunks::create(txn, ctx.stamp, &new)?;
     chunk.class = cmd.class;
     chunk.capacity = chunk.capacity.max(cmd.capacity.min(LENGTH_MAX));
-    crate::store::chunk::put(txn, id, &chunk);
+    crate::store::CHUNKS.put(txn, id, &chunk);
     Ok(done(id.0, false))
 }

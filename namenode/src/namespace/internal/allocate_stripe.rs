@@ -56,7 +56,7 @@ pub(super) fn apply(
             ..common.clone()
         };
         chunks::add_replica_row(txn, datanode.into(), fragment)?;
-        store::chunk::put(txn, fragment, &record);
+        store::CHUNKS.put(txn, fragment, &record);
     }
     let parent = ChunkRecord {
         stripe: Some(stripe),
@@ -66,8 +66,8 @@ pub(super) fn apply(
         settled_ns: ctx.stamp.time_ns,
         ..common
     };
-    store::chunk::put(txn, id, &parent);
-    store::dead_chunk::put(txn, id);
+    store::CHUNKS.put(txn, id, &parent);
+    store::DEAD_CHUNKS.put(txn, id, &());
     txn.touched_chunk(id);
     let cluster = txn.cluster_mut();
     cluster.next_chunk = stripe.fragment(width).0;

@@ -6,7 +6,7 @@ use super::done;
 use crate::namespace::command::{ChangeUserToken, Outcome};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::store::{Txn, user_token};
+use crate::store::{Txn, USER_TOKENS};
 
 /// What was revoked is kept for so long, so that people can see it, and then makes room.
 const REVOKED_KEPT_MS: u64 = 3_600_000;
@@ -17,7 +17,7 @@ pub(super) fn apply(
     cmd: &ChangeUserToken,
     ctx: &Context,
 ) -> Result<Outcome, OpError> {
-    let Some(mut record) = user_token::get(txn, cmd.id)? else {
+    let Some(mut record) = USER_TOKENS.get(txn, cmd.id)? else {
         let message = format!("token {}", cmd.id);
         return Err(OpError::new(ErrorCode::NotFound, message));
     };
@@ -37,6 +37,6 @@ pub(super) fn apply(
             .min(record.renewable_until_ms)
             .max(record.expires_at_ms);
     }
-    user_token::put(txn, cmd.id, &record);
+    USER_TOKENS.put(txn, cmd.id, &record);
     Ok(done(cmd.id, false))
 }

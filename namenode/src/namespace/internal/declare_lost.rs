@@ -30,7 +30,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &DeclareLost) -> Result<Outcome, OpError
     chunks::check_set(id, &chunk, &cmd.decided_on)?;
     chunk.lost_bytes = chunk.length - cmd.held_length;
     chunk.synced_length = chunk.synced_length.min(cmd.held_length);
-    store::chunk::put(txn, id, &chunk);
+    store::CHUNKS.put(txn, id, &chunk);
     txn.touched_chunk(id);
     Ok(done(0, false))
 }

@@ -47,10 +47,10 @@ pub(super) fn apply(txn: &mut Txn, cmd: &DropChunk, ctx: &Context) -> Result<Out
         let storage = txn.cluster_mut().storage_mut();
         storage.reclaimed_ms = storage.reclaimed_ms.max(chunk.settled_ns / NS_PER_MS);
     }
-    store::dead_chunk::delete(txn, id);
-    store::generous_chunk::delete(txn, id);
-    store::overcounted_chunk::delete(txn, id);
-    store::chunk::delete(txn, id);
+    store::DEAD_CHUNKS.delete(txn, id);
+    store::GENEROUS_CHUNKS.delete(txn, id);
+    store::OVERCOUNTED_CHUNKS.delete(txn, id);
+    store::CHUNKS.delete(txn, id);
     let cluster = txn.cluster_mut();
     cluster.chunk_count = cluster.chunk_count.saturating_sub(1);
     cluster.chunk_bytes = cluster.chunk_bytes.saturating_sub(chunk.length);
@@ -63,7 +63,7 @@ fn drop_fragments(txn: &mut Txn, records: &StripeRecords) -> Result<(), OpError>
         for replica in &fragment.replicas {
             chunks::remove_replica_row(txn, replica.datanode.into(), id)?;
         }
-        store::chunk::delete(txn, id);
+        store::CHUNKS.delete(txn, id);
     }
     if records.parent.length > 0 {
         let storage = txn.cluster_mut().storage_mut();

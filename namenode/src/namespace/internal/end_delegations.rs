@@ -11,10 +11,10 @@ use crate::store::{self, Txn};
 
 pub(super) fn apply(txn: &mut Txn, cmd: EndDelegations, ctx: &Context) -> Result<Outcome, OpError> {
     let id = SessionId(cmd.session);
-    if let Some(mut session) = store::session::get(txn, id)? {
+    if let Some(mut session) = store::SESSIONS.get(txn, id)? {
         delegation::revoke_all(txn, &mut session);
         session.silenced_ms = ctx.stamp.time_ms();
-        store::session::put(txn, id, &session);
+        store::SESSIONS.put(txn, id, &session);
     }
     Ok(done(0, false))
 }

@@ -6,10 +6,10 @@ use super::done;
 use crate::namespace::command::{ExtendLogin, Outcome};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::store::{Txn, user_token};
+use crate::store::{Txn, USER_TOKENS};
 
 pub(super) fn apply(txn: &mut Txn, cmd: &ExtendLogin, ctx: &Context) -> Result<Outcome, OpError> {
-    let record = user_token::get(txn, cmd.id)?;
+    let record = USER_TOKENS.get(txn, cmd.id)?;
     let Some(mut record) =
         record.filter(|it| it.login.is_some() && !it.revoked && it.bearer.uid == cmd.bearer.uid)
     else {
@@ -23,6 +23,6 @@ pub(super) fn apply(txn: &mut Txn, cmd: &ExtendLogin, ctx: &Context) -> Result<O
         .stamp
         .time_ms()
         .saturating_add(cmd.renewable_ms.max(cmd.lifetime_ms));
-    user_token::put(txn, cmd.id, &record);
+    USER_TOKENS.put(txn, cmd.id, &record);
     Ok(done(cmd.id, false))
 }

@@ -25,7 +25,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &ForgetDatanode) -> Result<Outcome, OpEr
         );
         return Err(OpError::new(ErrorCode::NotEmpty, message));
     }
-    store::datanode_uuid::delete(txn, &record.uuid);
-    store::datanode::delete(txn, id);
+    store::DATANODE_UUIDS.delete(txn, &record.uuid);
+    store::DATANODES.delete(txn, id);
     Ok(done(0, false))
 }

@@ -9,7 +9,7 @@ use crate::namespace::command::{IssueUserToken, Outcome};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::store::records::UserTokenRecord;
-use crate::store::{Txn, token_of_user, user_token};
+use crate::store::{TOKENS_OF_USER, Txn, USER_TOKENS};
 
 /// Most tokens at a time.
 const TOKENS_MAX: u64 = 100_000;
@@ -84,8 +84,8 @@ pub(super) fn apply(
         real_user: cmd.real_user.clone(),
         is_s3_key: cmd.is_s3_key,
     };
-    user_token::put(txn, id, &record);
-    token_of_user::put(txn, uid, id);
+    USER_TOKENS.put(txn, id, &record);
+    TOKENS_OF_USER.put(txn, uid, id);
     Ok(done(id, false))
 }
 
@@ -97,7 +97,7 @@ fn end_of_parent(txn: &Txn, parent: u64) -> Result<u64, OpError> {
     let (mut next, mut end_ms) = (parent, u64::MAX);
     // The new one is a generation, too.
     for _ in 1..GENERATIONS_MAX {
-        let record = user_token::get(txn, next)?.filter(|record| !record.revoked);
+        let record = USER_TOKENS.get(txn, next)?.filter(|record| !record.revoked);
         let Some(record) = record else {
             let message = format!("token {parent} is good no more");
             return Err(OpError::new(ErrorCode::NotPermitted, message));
@@ -116,7 +116,7 @@ fn end_of_parent(txn: &Txn, parent: u64) -> Result<u64, OpError> {
 fn full(txn: &Txn, uid: u32, user_max: usize) -> Result<Option<Outcome>, OpError> {
     let message = if txn.cluster().user_token_count >= TOKENS_MAX {
         format!("{TOKENS_MAX} tokens exist, no more are allowed")
-    } else if uid != 0 && token_of_user::oldest(txn, uid, user_max)?.len() == user_max {
+    } else if uid != 0 && TOKENS_OF_USER.page(txn, uid, 0, user_max)?.len() == user_max {
         format!("user {uid} has {user_max} tokens, no more are allowed")
     } else {
         return Ok(None);
@@ -139,7 +139,7 @@ fn sweep(txn: &mut Txn, now_ms: u64) -> Result<(), OpError> {
     let mut seen = 0;
     let mut over = Vec::new();
     let mut cursor = 0;
-    user_token::scan(txn, txn.cluster().user_token_cursor, &mut |id, record| {
+    USER_TOKENS.scan(txn, txn.cluster().user_token_cursor, &mut |id, record| {
         if seen == SWEEP_MAX {
             cursor = id;
             return Ok(false);
@@ -158,8 +158,8 @@ fn sweep(txn: &mut Txn, now_ms: u64) -> Result<(), OpError> {
 /// The same among the oldest of one user.
 fn sweep_user(txn: &mut Txn, uid: u32, now_ms: u64) -> Result<(), OpError> {
     let mut over = Vec::new();
-    for id in token_of_user::oldest(txn, uid, SWEEP_MAX)? {
-        let record = user_token::get(txn, id)?;
+    for id in TOKENS_OF_USER.page(txn, uid, 0, SWEEP_MAX)? {
+        let record = USER_TOKENS.get(txn, id)?;
         if record.is_some_and(|record| is_over(&record, now_ms)) {
             over.push((id, uid));
         }
@@ -172,7 +172,7 @@ fn remove(txn: &mut Txn, over: Vec<(u64, u32)>) {
     let cluster = txn.cluster_mut();
     cluster.user_token_count = cluster.user_token_count.saturating_sub(over.len() as u64);
     for (id, uid) in over {
-        user_token::delete(txn, id);
-        token_of_user::delete(txn, uid, id);
+        USER_TOKENS.delete(txn, id);
+        TOKENS_OF_USER.delete(txn, uid, id);
     }
 }

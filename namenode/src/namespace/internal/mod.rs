@@ -136,6 +136,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
 }
 
 fn load_datanode(txn: &Txn, id: DatanodeId) -> Result<DatanodeRecord, OpError> {
-    store::datanode::get(txn, id)?
+    store::DATANODES
+        .get(txn, id)?
         .ok_or_else(|| OpError::new(ErrorCode::NotFound, format!("datanode {id}")))
 }

@@ -47,7 +47,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &OpenSession, ctx: &Context) -> Result<O
             format!("client's host of {length} bytes, at most {HOST_BYTES_MAX} are allowed");
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    if let Some(id) = store::session_nonce::get(txn, &cmd.nonce)? {
+    if let Some(id) = store::SESSION_NONCES.get(txn, &cmd.nonce)? {
         return Ok(done(id.0, false));
     }
     let cluster = txn.cluster_mut();
@@ -78,7 +78,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &OpenSession, ctx: &Context) -> Result<O
         journal_position: 0,
         is_retired: false,
     };
-    store::session::put(txn, id, &session);
-    store::session_nonce::put(txn, &cmd.nonce, id);
+    store::SESSIONS.put(txn, id, &session);
+    store::SESSION_NONCES.put(txn, &cmd.nonce, id);
     Ok(done(id.0, false))
 }

@@ -15,8 +15,8 @@ use crate::store::{self, Read, StoreError, Txn};
 
 /// What to propose for a chunk; `None` if it is not overcounted. Reads all its uses, so it is for a snapshot, outside of apply.
 pub fn recount(read: &impl Read, id: ChunkId) -> Result<Option<Recount>, StoreError> {
-    let doubt = store::overcounted_chunk::get(read, id)?;
-    let (Some(doubt), Some(chunk)) = (doubt, store::chunk::get(read, id)?) else {
+    let doubt = store::OVERCOUNTED_CHUNKS.get(read, id)?;
+    let (Some(doubt), Some(chunk)) = (doubt, store::CHUNKS.get(read, id)?) else {
         return Ok(None);
     };
     let (live_bytes, snapshot_bytes) = count_uses(read, id)?;
@@ -55,16 +55,18 @@ pub(in crate::namespace) fn count_uses(
 pub(super) fn apply(txn: &mut Txn, cmd: Recount, ctx: &Context) -> Result<Outcome, OpError> {
     let id = ChunkId(cmd.chunk);
     let mut chunk = chunks::load(txn, id)?;
-    let doubt_index = store::overcounted_chunk::get(txn, id)?.map(|doubt| doubt.index);
+    let doubt_index = store::OVERCOUNTED_CHUNKS
+        .get(txn, id)?
+        .map(|doubt| doubt.index);
     let is_unchanged = doubt_index == Some(cmd.doubt_index) && chunk.length == cmd.length;
     let surplus = chunk.live_bytes.checked_sub(cmd.live_bytes);
     let Some(surplus) = surplus.filter(|_| is_unchanged) else {
         let message = format!("chunk {id} has changed since it was counted");
         return Err(OpError::new(ErrorCode::PreconditionFailed, message));
     };
-    store::overcounted_chunk::delete(txn, id);
+    store::OVERCOUNTED_CHUNKS.delete(txn, id);
     chunks::remove_live(txn, ctx.stamp, id, &mut chunk, surplus)?;
     chunks::set_snapshot_bytes(txn, &mut chunk, cmd.snapshot_bytes.min(cmd.live_bytes));
-    store::chunk::put(txn, id, &chunk);
+    store::CHUNKS.put(txn, id, &chunk);
     Ok(done(0, false))
 }

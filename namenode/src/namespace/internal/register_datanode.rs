@@ -19,9 +19,9 @@ const TEXT_BYTES_MAX: usize = 255;
 /// hold is of no use under a new id.
 pub(super) fn apply(txn: &mut Txn, cmd: &RegisterDatanode) -> Result<Outcome, OpError> {
     check(cmd)?;
-    let known = store::datanode_uuid::get(txn, &cmd.uuid)?;
+    let known = store::DATANODE_UUIDS.get(txn, &cmd.uuid)?;
     let (id, before) = match known {
-        Some(id) => (id, store::datanode::get(txn, id)?),
+        Some(id) => (id, store::DATANODES.get(txn, id)?),
         None if cmd.datanode != 0 => {
             let message = format!("datanode {} was forgotten", cmd.datanode);
             return Err(OpError::new(ErrorCode::PreconditionFailed, message));
@@ -30,7 +30,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &RegisterDatanode) -> Result<Outcome, Op
             let cluster = txn.cluster_mut();
             let id = DatanodeId(cluster.next_datanode.max(1));
             cluster.next_datanode = id.0 + 1;
-            store::datanode_uuid::put(txn, &cmd.uuid, id);
+            store::DATANODE_UUIDS.put(txn, &cmd.uuid, id);
             (id, None)
         }
     };
@@ -49,7 +49,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &RegisterDatanode) -> Result<Outcome, Op
         replica_count,
         http_address: cmd.http_address.clone(),
     };
-    store::datanode::put(txn, id, &record);
+    store::DATANODES.put(txn, id, &record);
     Ok(done(id.0, false))
 }
 

@@ -29,7 +29,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &RemoveReplica) -> Result<Outcome, OpErr
     }
     chunk.replicas.remove(at);
     chunks::remove_replica_row(txn, cmd.datanode.into(), id)?;
-    store::chunk::put(txn, id, &chunk);
+    store::CHUNKS.put(txn, id, &chunk);
     txn.touched_chunk(id);
     Ok(done(0, false))
 }

@@ -71,7 +71,7 @@ fn inherit_replication(txn: &mut Txn, cmd: &Repoint, uses: &[ChunkUse]) -> Resul
     }
     let mut target = chunks::load(txn, target_id)?;
     chunks::raise_replication(txn, target_id, &mut target, asked);
-    store::chunk::put(txn, target_id, &target);
+    store::CHUNKS.put(txn, target_id, &target);
     Ok(())
 }
 
@@ -81,7 +81,7 @@ fn note_conversion(txn: &mut Txn, cmd: &Repoint, ctx: &Context) -> Result<(), Op
     let mut source = chunks::load(txn, id)?;
     if source.layout() != chunks::load(txn, ChunkId(cmd.target_chunk))?.layout() {
         source.is_converted = true;
-        store::chunk::put(txn, id, &source);
+        store::CHUNKS.put(txn, id, &source);
         txn.cluster_mut().storage_mut().converted_ms = ctx.stamp.time_ms();
     }
     Ok(())
@@ -147,7 +147,7 @@ fn repoint(txn: &mut Txn, cmd: &Repoint, ctx: &Context, old: &ChunkUse) -> Resul
         chunks::add_use(txn, ctx.stamp, target, &mut chunk, &new)?;
     }
     chunks::advance_length(txn, &mut chunk, new.end());
-    store::chunk::put(txn, target, &chunk);
+    store::CHUNKS.put(txn, target, &chunk);
     Ok(())
 }
 

@@ -18,12 +18,12 @@ pub(super) fn apply(txn: &mut Txn, cmd: RevokeShared) -> Result<Outcome, OpError
     for holder in &record.shared_holders {
         let session_id = SessionId(holder.session);
         if holder.granted_index < cmd.granted_before
-            && let Some(mut session) = store::session::get(txn, session_id)?
+            && let Some(mut session) = store::SESSIONS.get(txn, session_id)?
             && !session.ended
             && session.shared_round == holder.round
         {
             session.shared_round += 1;
-            store::session::put(txn, session_id, &session);
+            store::SESSIONS.put(txn, session_id, &session);
         }
     }
     if shared::prune(txn, &mut record)? {

@@ -5,7 +5,7 @@ use crate::namespace::command::RevokeUserTokens;
 use crate::namespace::command::{ChangeUserToken, Outcome};
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::store::{Txn, user_token};
+use crate::store::{Txn, USER_TOKENS};
 
 pub(super) fn apply(
     txn: &mut Txn,
@@ -13,7 +13,7 @@ pub(super) fn apply(
     ctx: &Context,
 ) -> Result<Outcome, OpError> {
     for &id in &cmd.ids {
-        if user_token::get(txn, id)?.is_some() {
+        if USER_TOKENS.get(txn, id)?.is_some() {
             super::change_user_token::apply(txn, &ChangeUserToken { id, lifetime_ms: 0 }, ctx)?;
         }
     }

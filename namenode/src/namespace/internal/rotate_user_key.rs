@@ -5,7 +5,7 @@ use super::rotate_keys::check_secret;
 use crate::namespace::command::{Outcome, RotateUserKey};
 use crate::namespace::error::OpError;
 use crate::store::records::UserKeyRecord;
-use crate::store::{Txn, user_token};
+use crate::store::{Txn, USER_TOKENS};
 
 /// Returns the id of the first token under the new key.
 pub(super) fn apply(txn: &mut Txn, cmd: &RotateUserKey) -> Result<Outcome, OpError> {
@@ -29,7 +29,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &RotateUserKey) -> Result<Outcome, OpErr
     }];
     for key in old.into_iter().rev() {
         let mut is_used = false;
-        user_token::scan(txn, key.first_token, &mut |id, _| {
+        USER_TOKENS.scan(txn, key.first_token, &mut |id, _| {
             is_used = id < kept[0].first_token;
             Ok(false)
         })?;

@@ -33,7 +33,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SealStripe, ctx: &Context) -> Result<Ou
     parent.synced_length = stripe.length;
     parent.settled_ns = ctx.stamp.time_ns;
     chunks::advance_length(txn, &mut parent, stripe.length);
-    store::chunk::put(txn, id, &parent);
+    store::CHUNKS.put(txn, id, &parent);
     txn.touched_chunk(id);
     let storage = txn.cluster_mut().storage_mut();
     storage.stripes += 1;

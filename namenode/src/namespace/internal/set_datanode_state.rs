@@ -20,6 +20,6 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetDatanodeState) -> Result<Outcome, Op
     let id = DatanodeId(cmd.datanode);
     let mut record = load_datanode(txn, id)?;
     record.state = state as i32;
-    store::datanode::put(txn, id, &record);
+    store::DATANODES.put(txn, id, &record);
     Ok(done(0, false))
 }

@@ -43,7 +43,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &SetMirror, ctx: &Context) -> Result<Out
     store::mirror::set(txn, directory, new)?;
     // A replaced writer may still be running, and would find no fence after a promotion.
     let writer = SessionId(old.map_or(0, |it| it.writer));
-    if new.is_none_or(|it| it.writer != writer.0) && store::session::get(txn, writer)?.is_some() {
+    if new.is_none_or(|it| it.writer != writer.0) && store::SESSIONS.get(txn, writer)?.is_some() {
         retry::end(txn, ctx, writer)?;
     }
     Ok(done(0, false))

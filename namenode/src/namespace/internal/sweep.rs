@@ -51,7 +51,7 @@ pub(super) fn apply_directories(
     let mut budget = limit;
     for id in cmd.directories.iter().copied().map(InodeId) {
         // It may have been swept and restored since the leader chose it.
-        if budget > 0 && store::detached::contains(txn, id)? && !is_held(txn, id)? {
+        if budget > 0 && store::DETACHED.contains(txn, id)? && !is_held(txn, id)? {
             sweep_directory(txn, ctx, id, &mut budget)?;
         }
     }
@@ -66,7 +66,7 @@ const WRAP_EVERY: u64 = 64;
 fn sweep_dead_maps(txn: &mut Txn, ctx: &Context, budget: &mut usize) -> Result<(), OpError> {
     let cursor = txn.cluster().sweep_dead_map_cursor;
     let mut maps: Vec<(MapId, DeadMapRecord)> = Vec::new();
-    store::dead_map::scan(txn, MapId(cursor), &mut |map, record| {
+    store::DEAD_MAPS.scan(txn, MapId(cursor), &mut |map, record| {
         maps.push((map, record));
         Ok(maps.len() < *budget)
     })?;
@@ -112,9 +112,9 @@ fn sweep_dead_map(
         Some(last) => {
             // The next step need not step over what this one deleted.
             let next_offset = last.offset_in_file + 1;
-            store::dead_map::put(txn, map, &DeadMapRecord { next_offset });
+            store::DEAD_MAPS.put(txn, map, &DeadMapRecord { next_offset });
         }
-        None => store::dead_map::delete(txn, map),
+        None => store::DEAD_MAPS.delete(txn, map),
     }
     *budget = budget.saturating_sub(extents.len().max(1));
     Ok(rest.is_none())
@@ -126,7 +126,7 @@ fn sweep_dead_map(
 fn sweep_detached(txn: &mut Txn, ctx: &Context, budget: &mut usize) -> Result<bool, OpError> {
     let cursor = txn.cluster().sweep_detached_cursor;
     let mut directories = Vec::new();
-    store::detached::scan(txn, InodeId(cursor), &mut |id| {
+    store::DETACHED.scan(txn, InodeId(cursor), &mut |id, _| {
         directories.push(id);
         Ok(directories.len() < *budget)
     })?;
@@ -183,7 +183,7 @@ fn sweep_directory(
         return Ok(false);
     }
     let trashed_with = entry.as_ref().filter(|_| !directory.is_trash_exempt);
-    let last_taken = store::detached::last_taken(txn, id)?;
+    let last_taken = store::DETACHED.get(txn, id)?.unwrap_or_default();
     let names = names_in(txn, id, &last_taken, *budget)?;
     for (name, child) in &names {
         store::dirent::delete(txn, id, name);
@@ -195,17 +195,17 @@ fn sweep_directory(
     let emptied = ended && (directory.entry_count == 0 || last_taken.is_empty());
     *budget = budget.saturating_sub(names.len().max(1));
     match names.into_iter().next_back() {
-        _ if ended => store::detached::put(txn, id),
-        Some((name, _)) => store::detached::take_up_to(txn, id, name),
+        _ if ended => store::DETACHED.put(txn, id, &Vec::new()),
+        Some((name, _)) => store::DETACHED.put(txn, id, &name),
         None => {}
     }
     if emptied && entry.is_some() {
-        store::detached::delete(txn, id);
+        store::DETACHED.delete(txn, id);
         trash::retire(txn, id, &mut directory);
         return Ok(true);
     }
     if emptied && remove_xattrs(txn, id, &mut directory, budget)? {
-        store::detached::delete(txn, id);
+        store::DETACHED.delete(txn, id);
         store::inode::delete(txn, id, &directory);
         tree::uncount(txn, &directory);
         return Ok(true);
@@ -281,7 +281,7 @@ fn orphans_from(
     limit: usize,
 ) -> Result<Vec<(InodeId, OrphanRecord)>, StoreError> {
     let mut orphans = Vec::new();
-    store::orphan::scan(read, start, &mut |id, orphan| {
+    store::ORPHANS.scan(read, start, &mut |id, orphan| {
         orphans.push((id, orphan));
         Ok(orphans.len() < limit)
     })?;
@@ -299,7 +299,7 @@ fn remove_orphan(
     if record.trash_entry != 0 {
         *budget -= locks::release_of_file(txn, id, *budget)?;
         if *budget > 0 {
-            store::orphan::delete(txn, id);
+            store::ORPHANS.delete(txn, id);
             // The file may have been written after it was deleted.
             trash::set_bytes(txn, record.trash_entry, record.allocated)?;
             trash::retire(txn, id, &mut record);
@@ -313,7 +313,7 @@ fn remove_orphan(
         store::inode::put(txn, id, &record);
         return Ok(false);
     }
-    store::orphan::delete(txn, id);
+    store::ORPHANS.delete(txn, id);
     store::inode::delete(txn, id, &record);
     tree::uncount(txn, &record);
     Ok(true)

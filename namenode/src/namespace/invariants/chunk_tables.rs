@@ -17,16 +17,16 @@ pub(super) fn check(
 ) -> Result<bool, StoreError> {
     let kind = key[0];
     if kind == KeyKind::Chunk as u8 {
-        let id = store::chunk::decode(key)?;
-        if let Some(chunk) = store::chunk::get(read, id)? {
+        let id = store::CHUNKS.decode(key)?;
+        if let Some(chunk) = store::CHUNKS.get(read, id)? {
             check_chunk(read, id, &chunk, page)?;
         }
     } else if kind == KeyKind::ChunkUse as u8 {
         let (id, chunk_use) = store::chunk_use::decode_pair(key, value)?;
         check_use(read, id, &chunk_use, page)?;
     } else if kind == KeyKind::Replica as u8 {
-        let (datanode, id) = store::replica::decode(key)?;
-        let chunk = store::chunk::get(read, id)?;
+        let (datanode, id) = store::REPLICAS.decode(key)?;
+        let chunk = store::CHUNKS.get(read, id)?;
         let listed = chunk.is_some_and(|chunk| {
             chunk
                 .replicas
@@ -38,34 +38,34 @@ pub(super) fn check(
             page.problem("I5", message);
         }
     } else if kind == KeyKind::DeadChunk as u8 {
-        let id = store::dead_chunk::decode(key)?;
+        let id = store::DEAD_CHUNKS.decode(key)?;
         let expect =
             |chunk: &ChunkRecord| chunk.state() == ChunkState::Sealed && chunk.live_bytes == 0;
         check_listed(read, id, "dead", expect, page)?;
     } else if kind == KeyKind::GenerousChunk as u8 {
-        let id = store::generous_chunk::decode(key)?;
+        let id = store::GENEROUS_CHUNKS.decode(key)?;
         check_listed(read, id, "generous", |_: &ChunkRecord| true, page)?;
     } else if kind == KeyKind::OvercountedChunk as u8 {
-        let id = store::overcounted_chunk::decode(key)?;
+        let id = store::OVERCOUNTED_CHUNKS.decode(key)?;
         check_listed(read, id, "overcounted", |_: &ChunkRecord| true, page)?;
     } else if kind == KeyKind::IdleChunk as u8 {
-        let (replication, id) = store::idle_chunk::decode(key)?;
+        let (replication, id) = store::IDLE_CHUNKS.decode(key)?;
         let expect = |chunk: &ChunkRecord| {
             chunk.state() == ChunkState::Idle && chunk.replication == replication
         };
         check_listed(read, id, "idle", expect, page)?;
     } else if kind == KeyKind::OpenChunk as u8 {
-        let (session, id) = store::open_chunk::decode(key)?;
+        let (session, id) = store::OPEN_CHUNKS.decode(key)?;
         let expect =
             |chunk: &ChunkRecord| chunk.state() == ChunkState::Open && chunk.writer == session.0;
         check_listed(read, id, "open", expect, page)?;
     } else if kind == KeyKind::Datanode as u8 {
-        let id = store::datanode::decode(key)?;
+        let id = store::DATANODES.decode(key)?;
         check_datanode(read, id, page)?;
     } else if kind == KeyKind::DatanodeUuid as u8 {
-        let id = store::datanode_uuid::get(read, &key[1..])?;
+        let id = store::DATANODE_UUIDS.get(read, &key[1..])?;
         if let Some(id) = id
-            && store::datanode::get(read, id)?.is_none()
+            && store::DATANODES.get(read, id)?.is_none()
         {
             page.problem(
                 "I5",
@@ -87,10 +87,10 @@ fn check_chunk(
     page.chunks += 1;
     let state = chunk.state();
     let dead = state == ChunkState::Sealed && chunk.live_bytes == 0 && !chunk.is_fragment();
-    let listed = store::open_chunk::contains(read, chunk.writer.into(), id)?
+    let listed = store::OPEN_CHUNKS.contains(read, chunk.writer.into(), id)?
         == (state == ChunkState::Open)
-        && store::idle_chunk::contains(read, chunk.replication, id)? == (state == ChunkState::Idle)
-        && store::dead_chunk::contains(read, id)? == dead;
+        && store::IDLE_CHUNKS.contains(read, chunk.replication, id)? == (state == ChunkState::Idle)
+        && store::DEAD_CHUNKS.contains(read, id)? == dead;
     // An open chunk has one writer; nobody writes to the others.
     let has_writer = chunk.writer != 0;
     let may_write = state == ChunkState::Open && !chunk.compaction;
@@ -105,7 +105,7 @@ fn check_chunk(
         page.problem("I5", format!("lengths of chunk {id} contradict each other"));
     }
     for replica in &chunk.replicas {
-        if !store::replica::contains(read, replica.datanode.into(), id)? {
+        if !store::REPLICAS.contains(read, replica.datanode.into(), id)? {
             let message = format!(
                 "chunk {} is not listed by datanode {}",
                 id, replica.datanode
@@ -121,7 +121,9 @@ fn check_chunk(
 
 fn fits_stripe(read: &impl Read, id: ChunkId, chunk: &ChunkRecord) -> Result<bool, StoreError> {
     if let Some(parent) = chunk.parent {
-        let stripe = store::chunk::get(read, parent.into())?.and_then(|it| it.stripe);
+        let stripe = store::CHUNKS
+            .get(read, parent.into())?
+            .and_then(|it| it.stripe);
         let length = stripe
             .filter(|it| it.index_of(id).is_some())
             .map(|it| it.fragment_len());
@@ -133,7 +135,10 @@ fn fits_stripe(read: &impl Read, id: ChunkId, chunk: &ChunkRecord) -> Result<boo
         return Ok(true);
     };
     for fragment in stripe.fragments() {
-        if store::chunk::get(read, fragment)?.is_none_or(|it| it.parent != Some(id.0)) {
+        if store::CHUNKS
+            .get(read, fragment)?
+            .is_none_or(|it| it.parent != Some(id.0))
+        {
             return Ok(false);
         }
     }
@@ -157,7 +162,7 @@ fn check_live_bytes(
         up_to = up_to.max(chunk_use.end());
         Ok(true)
     })?;
-    let may_be_more = store::overcounted_chunk::get(read, id)?.is_some();
+    let may_be_more = store::OVERCOUNTED_CHUNKS.get(read, id)?.is_some();
     if live > chunk.live_bytes || (live < chunk.live_bytes && !may_be_more) {
         let message = format!(
             "chunk {} has {live} live bytes, not {}",
@@ -185,7 +190,7 @@ fn check_use(
     chunk_use: &ChunkUse,
     page: &mut Page,
 ) -> Result<(), StoreError> {
-    if store::chunk::get(read, id)?.is_none() {
+    if store::CHUNKS.get(read, id)?.is_none() {
         page.problem(
             "I3",
             format!("use {chunk_use:?} of chunk {id}, which is gone"),
@@ -233,17 +238,20 @@ fn check_listed(
     expect: impl Fn(&ChunkRecord) -> bool,
     page: &mut Page,
 ) -> Result<(), StoreError> {
-    if !store::chunk::get(read, id)?.is_some_and(|chunk| expect(&chunk)) {
+    if !store::CHUNKS
+        .get(read, id)?
+        .is_some_and(|chunk| expect(&chunk))
+    {
         page.problem("I5", format!("chunk {id} is listed as {list} and is not"));
     }
     Ok(())
 }
 
 fn check_datanode(read: &impl Read, id: DatanodeId, page: &mut Page) -> Result<(), StoreError> {
-    let Some(record) = store::datanode::get(read, id)? else {
+    let Some(record) = store::DATANODES.get(read, id)? else {
         return Ok(());
     };
-    if store::datanode_uuid::get(read, &record.uuid)? != Some(id) {
+    if store::DATANODE_UUIDS.get(read, &record.uuid)? != Some(id) {
         page.problem(
             "I5",
             format!("the uuid of datanode {id} belongs to another one"),

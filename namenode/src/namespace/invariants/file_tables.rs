@@ -40,13 +40,13 @@ pub(super) fn check(
             );
         }
     } else if kind == KeyKind::MapOwner as u8 {
-        let map = store::map_owner::decode(key)?;
+        let map = store::MAP_OWNERS.decode(key)?;
         check_map_owner(read, map, page)?;
     } else if kind == KeyKind::Orphan as u8 {
-        check_orphan(read, store::orphan::decode(key)?, page)?;
+        check_orphan(read, store::ORPHANS.decode(key)?, page)?;
     } else if kind == KeyKind::Claim as u8 {
-        let (session, id) = store::claim::decode(key)?;
-        let orphan = store::orphan::get(read, id)?;
+        let (session, id) = store::CLAIMS.decode(key)?;
+        let orphan = store::ORPHANS.get(read, id)?;
         if orphan.is_none_or(|orphan| !orphan.claims.contains(&session.0)) {
             page.problem(
                 "I2",
@@ -54,7 +54,7 @@ pub(super) fn check(
             );
         }
     } else if kind == KeyKind::Detached as u8 {
-        let id = store::detached::decode(key)?;
+        let id = store::DETACHED.decode(key)?;
         let detached = store::inode::get(read, id)?
             .is_some_and(|record| inode::is_directory(&record) && record.nlink == 0);
         if !detached {
@@ -64,8 +64,8 @@ pub(super) fn check(
             );
         }
     } else if kind == KeyKind::DeadMap as u8 {
-        let map = store::dead_map::decode(key)?;
-        if store::map_owner::get(read, map)?.is_some() {
+        let map = store::DEAD_MAPS.decode(key)?;
+        if store::MAP_OWNERS.get(read, map)?.is_some() {
             page.problem("I4", format!("dead map {map} has an owner"));
         }
     } else {
@@ -84,8 +84,8 @@ fn check_inode(
     super::trash_tables::check_inode(read, id, record, page)?;
     if record.nlink == 0 {
         let kept = record.trash_entry != 0
-            || store::orphan::contains(read, id)?
-            || store::detached::contains(read, id)?;
+            || store::ORPHANS.contains(read, id)?
+            || store::DETACHED.contains(read, id)?;
         if !kept {
             page.problem(
                 "I2",
@@ -120,7 +120,7 @@ fn check_inode(
         );
     }
     if record.map != 0 {
-        let owner = store::map_owner::get(read, MapId(record.map))?;
+        let owner = store::MAP_OWNERS.get(read, MapId(record.map))?;
         if owner.is_none_or(|owner| owner.inode != id.0) || !record.inline_extents.is_empty() {
             page.problem(
                 "I4",
@@ -173,7 +173,7 @@ pub(super) fn check_extent(
     page.extents += 1;
     let id = ChunkId(extent.chunk);
     let end = extent.offset_in_chunk.checked_add(extent.length);
-    let chunk = store::chunk::get(read, id)?;
+    let chunk = store::CHUNKS.get(read, id)?;
     let inside = chunk.is_some_and(|chunk| end.is_some_and(|end| end <= chunk.length));
     if !inside || extent.length == 0 {
         let message = format!("extent {extent:?} of {owner:?} lies outside its chunk's bytes");
@@ -200,9 +200,9 @@ fn check_mapped_extent(
             format!("extents of map {map} overlap at {}", extent.offset_in_file),
         );
     }
-    let owner = store::map_owner::get(read, map)?;
+    let owner = store::MAP_OWNERS.get(read, map)?;
     let Some(owner) = owner else {
-        if store::dead_map::get(read, map)?.is_none() {
+        if store::DEAD_MAPS.get(read, map)?.is_none() {
             page.problem("I4", format!("map {map} has an extent and no owner"));
         }
         return Ok(());
@@ -218,7 +218,9 @@ fn check_mapped_extent(
 }
 
 fn check_map_owner(read: &impl Read, map: MapId, page: &mut Page) -> Result<(), StoreError> {
-    let owner = store::map_owner::get(read, map)?.map_or(0, |owner| owner.inode);
+    let owner = store::MAP_OWNERS
+        .get(read, map)?
+        .map_or(0, |owner| owner.inode);
     let inode = store::inode::get(read, InodeId(owner))?;
     if inode.is_none_or(|inode| inode.map != map.0) {
         page.problem("I4", format!("inode {owner} does not use its map {map}"));
@@ -264,11 +266,12 @@ fn check_orphan(read: &impl Read, id: InodeId, page: &mut Page) -> Result<(), St
     if store::inode::get(read, id)?.is_none_or(|inode| inode.nlink != 0) {
         page.problem("I2", format!("orphan {id} is gone or has a name"));
     }
-    let claims = store::orphan::get(read, id)?
+    let claims = store::ORPHANS
+        .get(read, id)?
         .map(|orphan| orphan.claims)
         .unwrap_or_default();
     for session in claims {
-        if !store::claim::contains(read, session.into(), id)? {
+        if !store::CLAIMS.contains(read, session.into(), id)? {
             page.problem(
                 "I2",
                 format!("orphan {id} lists session {session}, which has no claim"),

@@ -4,13 +4,13 @@ use prost::Message;
 
 use super::Page;
 use crate::store::records::InodeRecord;
-use crate::store::{KeyKind, Read, StoreError, inode, lease, request};
+use crate::store::{KeyKind, LEASES, Read, StoreError, inode, request};
 
 /// True if the key is of one of these tables.
 pub(super) fn check(read: &impl Read, key: &[u8], page: &mut Page) -> Result<bool, StoreError> {
     if key[0] == KeyKind::Lease as u8 {
-        let id = lease::decode(key)?;
-        let listed = lease::get(read, id)?;
+        let id = LEASES.decode(key)?;
+        let listed = LEASES.get(read, id)?;
         if inode::get(read, id)?.is_none_or(|file| file.lease != listed || file.nlink == 0) {
             page.problem(
                 "I7",
@@ -45,7 +45,7 @@ pub(super) fn check_inode(
         }) = InodeRecord::decode(value)
     {
         let id = inode::decode(key)?;
-        if lease::get(read, id)? != Some(held) {
+        if LEASES.get(read, id)? != Some(held) {
             page.problem("I7", format!("the lease of inode {id} is not listed"));
         }
     }

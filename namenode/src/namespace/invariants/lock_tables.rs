@@ -38,7 +38,7 @@ fn check_lock(
     if !file.is_some_and(|file| inode::is_file(&file)) {
         page.problem("I10", format!("{lock:?} is on no file"));
     }
-    if store::session::get(read, lock.owner.session)?.is_none() {
+    if store::SESSIONS.get(read, lock.owner.session)?.is_none() {
         page.problem("I10", format!("{lock:?} is of no session"));
     }
     if !store::session_lock::contains(read, lock)? {

@@ -4,7 +4,7 @@ use cairn_protocol::ids::InodeId;
 
 use super::Page;
 use crate::store::records::ClusterRecord;
-use crate::store::{KeyKind, Read, StoreError, mirror, snapshottable};
+use crate::store::{KeyKind, Read, SNAPSHOTTABLE, StoreError, mirror};
 
 /// True if the key is of this table.
 pub(super) fn check(
@@ -17,7 +17,7 @@ pub(super) fn check(
         return Ok(false);
     }
     let id = InodeId(mirror::decode_value(value)?.directory);
-    if snapshottable::get(read, id)?.is_none() {
+    if SNAPSHOTTABLE.get(read, id)?.is_none() {
         page.problem("I7", format!("mirrored inode {id} is not snapshottable"));
     }
     let all = mirror::all(read)?;

@@ -17,7 +17,7 @@ pub(super) fn check(
     if key[0] != KeyKind::Session as u8 {
         return Ok(false);
     }
-    let id = store::session::decode(key)?;
+    let id = store::SESSIONS.decode(key)?;
     let session = SessionRecord::decode(value).map_err(|error| {
         StoreError::Inconsistent(format!("session {id} cannot be decoded: {error}"))
     })?;

@@ -56,7 +56,7 @@ impl<'a, R: Read> Checker<'a, R> {
         } else if is(KeyKind::SnapshotName) || is(KeyKind::SnapshotSlot) {
             store::snapshot::is_indexed_rightly(read, key)?
         } else if is(KeyKind::Snapshottable) {
-            let (id, row) = store::snapshottable::decode_pair(key, value)?;
+            let (id, row) = store::SNAPSHOTTABLE.decode_pair(key, value)?;
             let count = self.snapshots.iter().filter(|it| it.root == id.0).count();
             let is_marked =
                 |it: InodeRecord| it.snapshottable && it.nlink > 0 && it.delegated_to == 0;
@@ -71,7 +71,7 @@ impl<'a, R: Read> Checker<'a, R> {
                 .is_some()
         } else {
             if is(KeyKind::Chunk) && self.counters.last_id > 0 {
-                check_snapshot_bytes(read, store::chunk::decode(key)?, page)?;
+                check_snapshot_bytes(read, store::CHUNKS.decode(key)?, page)?;
             }
             return Ok(false);
         };
@@ -88,7 +88,7 @@ impl<'a, R: Read> Checker<'a, R> {
         Ok(snapshot.id <= self.counters.newest
             && store::snapshot::by_name(read, root, &snapshot.name)?.as_ref() == Some(snapshot)
             && store::snapshot::by_slot(read, snapshot.slot)?.as_ref() == Some(snapshot)
-            && store::snapshottable::get(read, root)?.is_some()
+            && store::SNAPSHOTTABLE.get(read, root)?.is_some()
             && store::inode::get(self.reader, InodeId(in_slot(root.0, snapshot.slot)))?.is_some())
     }
 
@@ -130,9 +130,11 @@ impl<'a, R: Read> Checker<'a, R> {
 }
 
 fn check_snapshot_bytes(read: &impl Read, id: ChunkId, page: &mut Page) -> Result<(), StoreError> {
-    let stored = store::chunk::get(read, id)?.map_or(0, |chunk| chunk.snapshot_bytes);
+    let stored = store::CHUNKS
+        .get(read, id)?
+        .map_or(0, |chunk| chunk.snapshot_bytes);
     let (_, counted) = count_uses(read, id)?;
-    if stored != counted && store::overcounted_chunk::get(read, id)?.is_none() {
+    if stored != counted && store::OVERCOUNTED_CHUNKS.get(read, id)?.is_none() {
         page.problem(
             I14,
             format!("snapshots alone use {counted} bytes of chunk {id}, not {stored}"),
@@ -146,7 +148,7 @@ pub(super) fn check_totals(read: &impl Read, page: &mut Page) -> Result<(), Stor
     let counters = read.cluster_record()?.snapshots.unwrap_or_default();
     let snapshots = store::snapshot::all(read)?;
     let mut bytes = 0;
-    store::chunk::scan(read, ChunkId(0), &mut |_, chunk| {
+    store::CHUNKS.scan(read, ChunkId(0), &mut |_, chunk| {
         bytes += chunk.snapshot_bytes;
         Ok(true)
     })?;
@@ -178,7 +180,7 @@ pub(super) fn check_totals(read: &impl Read, page: &mut Page) -> Result<(), Stor
         }
     }
     store::inode::scan(read, InodeId(0), &mut |id, record| {
-        let has_row = record.snapshottable && store::snapshottable::get(read, id)?.is_some();
+        let has_row = record.snapshottable && store::SNAPSHOTTABLE.get(read, id)?.is_some();
         if record.snapshots_below != below.get(&id).copied().unwrap_or(0)
             || record.snapshottable != has_row
         {

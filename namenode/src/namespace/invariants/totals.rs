@@ -69,7 +69,7 @@ fn check_names(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
 }
 
 fn check_allocation(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
-    store::map_owner::scan(read, MapId(0), &mut |map, owner| {
+    store::MAP_OWNERS.scan(read, MapId(0), &mut |map, owner| {
         let mut covered = 0;
         store::extent::scan(read, map, 0, &mut |extent| {
             covered += extent.length;
@@ -101,7 +101,7 @@ fn check_cluster(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
     })?;
     let (mut chunks, mut live, mut bytes) = (0, 0, 0);
     let mut coded = (0, 0, 0);
-    store::chunk::scan(read, ChunkId(0), &mut |_, chunk| {
+    store::CHUNKS.scan(read, ChunkId(0), &mut |_, chunk| {
         if chunk.is_fragment() {
             return Ok(true);
         }
@@ -143,9 +143,9 @@ fn check_cluster(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
 }
 
 fn check_replica_counts(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
-    store::datanode::scan(read, DatanodeId(0), &mut |id, record| {
+    store::DATANODES.scan(read, DatanodeId(0), &mut |id, record| {
         let mut count = 0;
-        store::replica::scan(read, id, ChunkId(0), &mut |_| {
+        store::REPLICAS.scan(read, id, ChunkId(0), &mut |_| {
             count += 1;
             Ok(true)
         })?;
@@ -162,7 +162,7 @@ fn check_replica_counts(read: &impl Read, page: &mut Page) -> Result<(), StoreEr
 
 fn check_sessions(read: &impl Read, page: &mut Page) -> Result<(), StoreError> {
     let mut silenced = 0;
-    store::session::scan(read, SessionId(0), &mut |id, record| {
+    store::SESSIONS.scan(read, SessionId(0), &mut |id, record| {
         silenced += u64::from(record.delegation_round > 0 && !record.ended);
         let mut count = 0;
         store::session_lock::scan(read, id, &mut |_| {

@@ -20,10 +20,10 @@ pub(super) fn check(
     page: &mut Page,
 ) -> Result<bool, StoreError> {
     if key[0] == KeyKind::Trash as u8 {
-        let (id, record) = trash::decode_pair(key, value)?;
+        let (id, record) = trash::ENTRIES.decode_pair(key, value)?;
         let directory = InodeId(record.directory);
         let is_indexed = read
-            .get(&trash::encode_of_directory(directory, id))?
+            .get(&trash::BY_DIRECTORY.encode(directory, id))?
             .is_some();
         let exists = store::inode::get(read, directory)?.is_some_and(|it| inode::is_directory(&it));
         if record.tombstone.is_none() && !(is_indexed && exists) {
@@ -40,7 +40,7 @@ pub(super) fn check(
             );
         }
     } else if key[0] == KeyKind::TrashOfDirectory as u8 {
-        let (directory, id) = trash::decode_of_directory(key)?;
+        let (directory, id) = trash::BY_DIRECTORY.decode(key)?;
         if trash::get(read, id)?
             .is_none_or(|record| record.directory != directory.0 || record.tombstone.is_some())
         {
@@ -63,15 +63,15 @@ pub(super) fn check_charges(
     page: &mut Page,
 ) -> Result<bool, StoreError> {
     if key[0] == KeyKind::Trash as u8 {
-        let (id, record) = trash::decode_pair(key, value)?;
-        let row = trash_of_deleter::encode(record.deleter, id);
+        let (id, record) = trash::ENTRIES.decode_pair(key, value)?;
+        let row = trash_of_deleter::CHARGES.encode(record.deleter, id);
         if trash_of_deleter::is_charged(cluster, id, &record)
             && (read.get(&row)?.is_none() || trash_of_deleter::total(read, record.deleter)? == 0)
         {
             page.problem("I12", format!("trash entry {id} is charged to no user"));
         }
     } else if key[0] == KeyKind::TrashOfDeleter as u8 {
-        let (uid, id) = trash_of_deleter::decode(key)?;
+        let (uid, id) = trash_of_deleter::CHARGES.decode(key)?;
         let record = trash::get(read, id)?.unwrap_or_default();
         if record.deleter != uid || !trash_of_deleter::is_charged(cluster, id, &record) {
             let message = format!("trash entry {id} is wrongly charged to user {uid}");
@@ -79,7 +79,7 @@ pub(super) fn check_charges(
         }
         return Ok(true);
     } else if key[0] == KeyKind::DeleterBytes as u8 {
-        let (uid, total) = trash_of_deleter::decode_total(key, value)?;
+        let (uid, total) = trash_of_deleter::TOTALS.decode_pair(key, value)?;
         let (mut sum, mut count) = (0u64, 0);
         trash_of_deleter::scan(read, uid, 0, &mut |_, record| {
             (sum, count) = (sum.saturating_add(record.bytes), count + 1);
@@ -117,7 +117,7 @@ pub(super) fn check_inode(
             format!("inode {id} is kept by a trash entry that does not name it"),
         );
     }
-    let is_swept = store::orphan::contains(read, id)? || store::detached::contains(read, id)?;
+    let is_swept = store::ORPHANS.contains(read, id)? || store::DETACHED.contains(read, id)?;
     if is_swept == record.is_retired {
         page.problem(
             "I12",

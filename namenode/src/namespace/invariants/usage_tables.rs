@@ -62,7 +62,7 @@ fn check_inode(
     record: &InodeRecord,
     page: &mut Page,
 ) -> Result<(), StoreError> {
-    if record.has_quota && store::quota::get(read, id)?.is_none() {
+    if record.has_quota && store::quota::QUOTAS.get(read, id)?.is_none() {
         page.problem("I13", format!("the quota of directory {id} is missing"));
     }
     if !inode::is_directory(record) || record.nlink == 0 || record.entry_count > ENTRIES_MAX {

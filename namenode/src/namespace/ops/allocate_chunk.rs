@@ -26,7 +26,7 @@ pub(super) fn apply(
     };
     chunks::check_open_limit(txn, ctx.session)?;
     let reused = ChunkId(placement.reuse_chunk);
-    let idle = store::chunk::get(txn, reused)?.filter(|chunk| {
+    let idle = store::CHUNKS.get(txn, reused)?.filter(|chunk| {
         // What it has counts, not only what it asks for: new bytes must not begin with fewer replicas than a fresh
         // chunk would give them.
         chunk.state() == ChunkState::Idle

@@ -12,7 +12,7 @@ use crate::namespace::path::{self, Node};
 use crate::namespace::snapshot::catalog::{Catalog, note_entry};
 use crate::namespace::{delegation, fence, inode, permission};
 use crate::store::records::Delegation;
-use crate::store::snapshottable::SnapshottableRecord;
+use crate::store::records::SnapshottableRecord;
 use crate::store::{self, Txn, What};
 
 pub(super) fn apply(
@@ -115,17 +115,19 @@ fn set_allowed(
             changed_index: ctx.stamp.index,
             ..SnapshottableRecord::default()
         };
-        store::snapshottable::put(txn, node.id, &row);
+        store::SNAPSHOTTABLE.put(txn, node.id, &row);
         node.inode.delegate(Delegation::default());
     } else {
-        let count = store::snapshottable::get(txn, node.id)?.map_or(0, |row| row.count);
+        let count = store::SNAPSHOTTABLE
+            .get(txn, node.id)?
+            .map_or(0, |row| row.count);
         if count > 0 {
             return refuse(
                 ErrorCode::NotEmpty,
                 &format!(" has snapshots ({count} in all): delete them first"),
             );
         }
-        store::snapshottable::delete(txn, node.id);
+        store::SNAPSHOTTABLE.delete(txn, node.id);
     }
     node.inode.snapshottable = allowed;
     store::inode::put(txn, node.id, &node.inode);

@@ -21,7 +21,7 @@ pub(super) fn apply(
     if store::inode::by_number(txn, id)?.is_none() {
         return Err(path::failure(ErrorCode::NotFound, &Location::inode(id)));
     }
-    if let Some(orphan) = store::orphan::get(txn, id)? {
+    if let Some(orphan) = store::ORPHANS.get(txn, id)? {
         tree::claim(txn, ctx.session, id, orphan)?;
     }
     Ok(OutcomeKind::Done(Done {}).into())

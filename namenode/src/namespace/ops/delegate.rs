@@ -66,7 +66,7 @@ fn take(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
     if fence::covering(txn, &node)?.is_some() {
         return Err(failed(ErrorCode::NotSupported));
     }
-    let Some(mut session) = store::session::get(txn, ctx.session)? else {
+    let Some(mut session) = store::SESSIONS.get(txn, ctx.session)? else {
         return Err(OpError::new(
             ErrorCode::SessionExpired,
             format!("session {}", ctx.session),
@@ -79,7 +79,7 @@ fn take(txn: &mut Txn, ctx: &Context, id: InodeId) -> Result<(), OpError> {
     delegation::check(txn, &ctx.caller, &node)?;
     if !session.has_delegations {
         session.has_delegations = true;
-        store::session::put(txn, ctx.session, &session);
+        store::SESSIONS.put(txn, ctx.session, &session);
     }
     node.inode.delegate(delegation);
     store::inode::put_unnoticed(txn, id, &node.inode);

@@ -107,7 +107,7 @@ fn replaces(cmd: &Link) -> Result<bool, OpError> {
 /// else was told that it is gone.
 fn add_link(txn: &mut Txn, cmd: &Link, ctx: &Context, node: &mut Node) -> Result<(), OpError> {
     if node.inode.nlink == 0 {
-        if !store::claim::contains(txn, ctx.session, node.id)? {
+        if !store::CLAIMS.contains(txn, ctx.session, node.id)? {
             return Err(path::failure(ErrorCode::NotFound, &cmd.source));
         }
         if !permission::owns(&ctx.caller, &node.inode) {

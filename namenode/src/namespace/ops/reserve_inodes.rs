@@ -20,7 +20,7 @@ pub(super) fn apply(
         let message = format!("{} inode numbers, 1 to {COUNT_MAX} are allowed", cmd.count);
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    let Some(mut session) = store::session::get(txn, ctx.session)? else {
+    let Some(mut session) = store::SESSIONS.get(txn, ctx.session)? else {
         let message = format!("session {}", ctx.session);
         return Err(OpError::new(ErrorCode::SessionExpired, message));
     };
@@ -29,7 +29,7 @@ pub(super) fn apply(
     let end = first + u64::from(cmd.count);
     cluster.next_inode = end;
     (session.reserved_next, session.reserved_end) = (first, end);
-    store::session::put(txn, ctx.session, &session);
+    store::SESSIONS.put(txn, ctx.session, &session);
     let handle = bytes::Bytes::new();
     Ok(OutcomeKind::Inodes(InodeRange { first, end, handle }).into())
 }

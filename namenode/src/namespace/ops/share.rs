@@ -18,13 +18,13 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Share, ctx: &Context) -> Result<Outcome
         let message = format!("{count} directories, at most {SHARE_DIRECTORIES_MAX} are allowed");
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    let Some(mut session) = store::session::get(txn, ctx.session)? else {
+    let Some(mut session) = store::SESSIONS.get(txn, ctx.session)? else {
         let message = format!("session {}", ctx.session);
         return Err(OpError::new(ErrorCode::SessionExpired, message));
     };
     if cmd.give_back_all {
         session.shared_round += 1;
-        store::session::put(txn, ctx.session, &session);
+        store::SESSIONS.put(txn, ctx.session, &session);
     }
     for &id in &cmd.give_back {
         give_back(txn, ctx, InodeId(id))?;

@@ -27,7 +27,7 @@ pub(super) fn apply(
         let message = format!("{count} steps, at most {ITEMS_MAX} are allowed");
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    let Some(mut session) = store::session::get(txn, ctx.sender)? else {
+    let Some(mut session) = store::SESSIONS.get(txn, ctx.sender)? else {
         let message = format!("session {}", ctx.sender);
         return Err(OpError::new(ErrorCode::SessionExpired, message));
     };
@@ -54,7 +54,7 @@ pub(super) fn apply(
     }
     match session.ended {
         true => store::ended_session::update(txn, ctx.session, &session),
-        false => store::session::put(txn, ctx.session, &session),
+        false => store::SESSIONS.put(txn, ctx.session, &session),
     }
     Ok(if count == 1 {
         outcome

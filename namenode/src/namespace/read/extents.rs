@@ -117,7 +117,7 @@ impl Locator {
         if self.indexes.contains_key(&id.0) || self.stripes.contains_key(&id.0) {
             return Ok(());
         }
-        let chunk = store::chunk::get(read, id)?.ok_or_else(|| {
+        let chunk = store::CHUNKS.get(read, id)?.ok_or_else(|| {
             StoreError::Inconsistent(format!("an extent names chunk {id}, which is gone (I3)"))
         })?;
         if let Some(stripe) = chunk.stripe {

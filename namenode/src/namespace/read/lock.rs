@@ -46,7 +46,7 @@ pub(super) fn list(
     let more = listed.len() > LISTED_MAX;
     listed.truncate(LISTED_MAX);
     for holder in &mut listed {
-        let session = store::session::get(read, holder.session.into())?;
+        let session = store::SESSIONS.get(read, holder.session.into())?;
         holder.client_name = session.map_or_else(String::new, |session| session.client_name);
     }
     Ok(LockListing {

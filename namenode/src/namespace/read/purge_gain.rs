@@ -36,7 +36,10 @@ impl<'a, R: Read> PurgeGain<'a, R> {
 
     /// The bytes before replication. Bytes that only files in the trash share count for each of them.
     pub fn of(&self, id: InodeId) -> Result<u64, StoreError> {
-        if store::orphan::get(self.read, id)?.is_some_and(|it| !it.claims.is_empty()) {
+        if store::ORPHANS
+            .get(self.read, id)?
+            .is_some_and(|it| !it.claims.is_empty())
+        {
             return Ok(0);
         }
         let inode = store::inode::get(self.read, id)?.unwrap_or_default();
@@ -66,7 +69,7 @@ impl<'a, R: Read> PurgeGain<'a, R> {
         {
             return Ok(0);
         }
-        let chunk = store::chunk::get(self.read, id)?.unwrap_or_default();
+        let chunk = store::CHUNKS.get(self.read, id)?.unwrap_or_default();
         let (mut start, end) = (
             extent.offset_in_chunk,
             extent.offset_in_chunk + extent.length,
@@ -104,7 +107,7 @@ impl<'a, R: Read> PurgeGain<'a, R> {
                 None => Ok(false),
             },
             UseOwner::Map(map) => {
-                let owner = store::map_owner::get(self.read, map)?.unwrap_or_default();
+                let owner = store::MAP_OWNERS.get(self.read, map)?.unwrap_or_default();
                 if has_name(InodeId(owner.inode))? {
                     return Ok(true);
                 }

@@ -96,7 +96,7 @@ pub(super) fn list_snapshottable(
 ) -> Result<SnapshottableListing, OpError> {
     let mut listing = SnapshottableListing::default();
     let mut names = SubdirectoryNames::default();
-    store::snapshottable::scan(
+    store::SNAPSHOTTABLE.scan(
         read,
         InodeId(query.after.saturating_add(1)),
         &mut |id, row| {

@@ -107,7 +107,7 @@ pub(super) fn list_quotas(
         return Err(OpError::new(ErrorCode::NotPermitted, message));
     }
     let (mut directories, mut paths) = (Vec::new(), Paths::new(read, caller));
-    store::quota::scan(
+    store::quota::QUOTAS.scan(
         read,
         InodeId(query.after.saturating_add(1)),
         &mut |id, record| {

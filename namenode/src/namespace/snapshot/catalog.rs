@@ -16,8 +16,8 @@ use crate::namespace::command::TakeScheduledSnapshot;
 use crate::namespace::context::Stamp;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{self, Ancestry, Node};
+use crate::store::records::SnapshottableRecord;
 use crate::store::snapshot::SnapshotRecord;
-use crate::store::snapshottable::SnapshottableRecord;
 use crate::store::{self, Change, Read, Txn, What};
 
 /// The snapshots of one directory, while a command changes them. [`Catalog::store`] ends that.
@@ -36,7 +36,7 @@ pub(in crate::namespace) fn require_snapshottable(
     directory: InodeId,
     location: &Location,
 ) -> Result<SnapshottableRecord, OpError> {
-    store::snapshottable::get(read, directory)?.ok_or_else(|| {
+    store::SNAPSHOTTABLE.get(read, directory)?.ok_or_else(|| {
         let message = format!(
             "{} is not snapshottable: the superuser allows snapshots with `dfs snapshot allow`",
             path::show(location)
@@ -83,7 +83,7 @@ impl<'a> Catalog<'a> {
     }
 
     pub fn store(self, txn: &mut Txn) -> Result<(), OpError> {
-        store::snapshottable::put(txn, self.directory, &self.row);
+        store::SNAPSHOTTABLE.put(txn, self.directory, &self.row);
         let added = i64::from(self.row.count) - i64::from(self.count_before);
         Ok(guard::count_below(txn, self.directory, added)?)
     }

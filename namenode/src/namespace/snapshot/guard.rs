@@ -59,7 +59,7 @@ pub(in crate::namespace) fn check(txn: &mut Txn, changes: &TreeChanges) -> Resul
     for name in &changes.names {
         if name.new.is_some()
             && store::dirent::decode(&name.key)?.1 == DIRECTORY_NAME
-            && store::snapshottable::get(txn, name.directory)?.is_some()
+            && store::SNAPSHOTTABLE.get(txn, name.directory)?.is_some()
         {
             return Err(read_only(&Location::entry(name.directory, DIRECTORY_NAME)));
         }
@@ -73,9 +73,9 @@ fn check_removal(txn: &mut Txn, change: &InodeChange) -> Result<(), OpError> {
     let count = match &change.new {
         Some(detached) => detached.snapshots_below,
         // It was empty, so only its own snapshots count.
-        None if was_snapshottable => {
-            store::snapshottable::get(txn, change.id)?.map_or(0, |it| it.count)
-        }
+        None if was_snapshottable => store::SNAPSHOTTABLE
+            .get(txn, change.id)?
+            .map_or(0, |it| it.count),
         None => 0,
     };
     if count > 0 {
@@ -85,7 +85,7 @@ fn check_removal(txn: &mut Txn, change: &InodeChange) -> Result<(), OpError> {
         return Err(OpError::new(ErrorCode::NotEmpty, message));
     }
     if was_snapshottable {
-        store::snapshottable::delete(txn, change.id);
+        store::SNAPSHOTTABLE.delete(txn, change.id);
         if store::mirror::get(txn, change.id)?.is_some() {
             store::mirror::set(txn, change.id, None)?;
         }

@@ -128,13 +128,13 @@ fn hold_chunks(
             replication_of(txn, kept)?
         };
         chunks::raise_replication(txn, id, &mut chunk, replication);
-        store::chunk::put(txn, id, &chunk);
+        store::CHUNKS.put(txn, id, &chunk);
     }
     if let Some(lowered) = lowered_replication(txn, kept)? {
         for id in lowered.chunks {
             let mut chunk = chunks::load_used(txn, id)?;
             chunks::raise_replication(txn, id, &mut chunk, lowered.from);
-            store::chunk::put(txn, id, &chunk);
+            store::CHUNKS.put(txn, id, &chunk);
         }
     }
     Ok(())
@@ -187,10 +187,10 @@ pub(in crate::namespace) fn replication_of(
 
 /// The inode that owns a map, or did in a snapshot.
 pub(crate) fn owner_of_map(read: &impl Read, map: MapId) -> Result<Option<InodeId>, StoreError> {
-    let mut owner = store::map_owner::get(read, map)?;
+    let mut owner = store::MAP_OWNERS.get(read, map)?;
     if owner.is_none() {
-        history::scan_versions(read, &store::map_owner::encode(map), 0, &mut |kept| {
-            owner = Some(store::map_owner::decode_value(map, &kept.value)?);
+        history::scan_versions(read, &store::MAP_OWNERS.encode(map), 0, &mut |kept| {
+            owner = Some(store::MAP_OWNERS.decode_value(map, &kept.value)?);
             Ok(false)
         })?;
     }

@@ -69,7 +69,7 @@ pub(in crate::namespace) fn is_reachable<R: Read>(
         let inode = if kept.is(KeyKind::Extent) || kept.is(KeyKind::MapOwner) {
             trees.lookups += 1;
             let map = MapId(in_slot(id, snapshot.slot));
-            store::map_owner::get(reader, map)?.map(|owner| owner.inode)
+            store::MAP_OWNERS.get(reader, map)?.map(|owner| owner.inode)
         } else {
             Some(id)
         };
@@ -103,7 +103,7 @@ pub(in crate::namespace) fn apply(
         if let Some(lowered) = lowered_replication(txn, &kept)? {
             extents_read += lowered.extents;
             for chunk in lowered.chunks {
-                store::generous_chunk::put(txn, chunk, stamp.time_ns);
+                store::GENEROUS_CHUNKS.put(txn, chunk, &stamp.time_ns);
             }
         }
     }

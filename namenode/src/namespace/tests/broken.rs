@@ -87,9 +87,9 @@ fn a_lost_name_and_a_name_of_nothing_are_found() {
 #[test]
 fn an_extent_beyond_the_committed_bytes_is_found() {
     let found = kinds(|txn, _, chunk| {
-        let mut record = store::chunk::get(txn, chunk).unwrap().unwrap();
+        let mut record = store::CHUNKS.get(txn, chunk).unwrap().unwrap();
         record.length = 12;
-        store::chunk::put(txn, chunk, &record);
+        store::CHUNKS.put(txn, chunk, &record);
     });
     assert!(found.contains(&"I3"), "{found:?}");
 }
@@ -107,9 +107,9 @@ fn a_missing_use_a_surplus_use_and_wrong_live_bytes_are_found() {
     let surplus = kinds(|txn, _, chunk| chunk_use::put(txn, chunk, &of_file(InodeId(99))));
     assert_eq!(surplus, ["I4"]);
     let wrong = kinds(|txn, _, chunk| {
-        let mut record = store::chunk::get(txn, chunk).unwrap().unwrap();
+        let mut record = store::CHUNKS.get(txn, chunk).unwrap().unwrap();
         record.live_bytes += 1;
-        store::chunk::put(txn, chunk, &record);
+        store::CHUNKS.put(txn, chunk, &record);
         txn.cluster_mut().live_bytes += 1;
     });
     assert_eq!(wrong, ["I4"]);
@@ -117,17 +117,17 @@ fn a_missing_use_a_surplus_use_and_wrong_live_bytes_are_found() {
 
 #[test]
 fn a_chunk_with_two_writers_or_none_is_found() {
-    let two = kinds(|txn, _, chunk| store::open_chunk::put(txn, SessionId(2), chunk));
+    let two = kinds(|txn, _, chunk| store::OPEN_CHUNKS.put(txn, SessionId(2), chunk));
     assert_eq!(two, ["I5"]);
-    let none = kinds(|txn, _, chunk| store::open_chunk::delete(txn, SessionId(1), chunk));
+    let none = kinds(|txn, _, chunk| store::OPEN_CHUNKS.delete(txn, SessionId(1), chunk));
     assert_eq!(none, ["I5"]);
 }
 
 #[test]
 fn replicas_that_only_one_side_knows_are_found() {
-    let found = kinds(|txn, _, chunk| store::replica::delete(txn, 1.into(), chunk));
+    let found = kinds(|txn, _, chunk| store::REPLICAS.delete(txn, 1.into(), chunk));
     assert_eq!(found, ["I5"]);
-    let found = kinds(|txn, _, _| store::replica::put(txn, 1.into(), ChunkId(99)));
+    let found = kinds(|txn, _, _| store::REPLICAS.put(txn, 1.into(), ChunkId(99)));
     assert_eq!(found, ["I5"]);
 }
 

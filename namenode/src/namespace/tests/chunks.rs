@@ -209,7 +209,9 @@ fn a_chunk_goes_when_its_last_byte_went_and_the_grace_is_over() {
     cluster.check();
     assert_eq!(cluster.drop_chunk(chunk).code, 0);
     assert!(cluster.chunk(chunk).is_none());
-    let datanode = store::datanode::get(&cluster.world.store.snapshot(), 1.into()).unwrap();
+    let datanode = store::DATANODES
+        .get(&cluster.world.store.snapshot(), 1.into())
+        .unwrap();
     assert_eq!(datanode.unwrap().replica_count, 0);
     cluster.check();
     let late = cluster.commit(1, file, vec![run(chunk, 1, 200, 1)], CommitPlace::At);
@@ -583,7 +585,9 @@ fn a_datanode_that_registers_again_keeps_its_id_and_state() {
         0
     );
     assert_eq!(cluster.world.command(register(2)).id, 2);
-    let record = store::datanode::get(&cluster.world.store.snapshot(), 2.into()).unwrap();
+    let record = store::DATANODES
+        .get(&cluster.world.store.snapshot(), 2.into())
+        .unwrap();
     assert_eq!(record.unwrap().state, 1);
     let unknown = SetDatanodeState {
         datanode: 2,
@@ -654,7 +658,7 @@ fn emptying_a_large_file_is_one_step_and_the_sweep_follows_in_small_ones() {
     cluster.check();
     cluster.sweep(7);
     assert_eq!(cluster.chunk(chunk).unwrap().live_bytes, 0);
-    let dead = store::dead_chunk::contains(&cluster.world.store.snapshot(), ChunkId(chunk));
+    let dead = store::DEAD_CHUNKS.contains(&cluster.world.store.snapshot(), ChunkId(chunk));
     assert!(dead.unwrap());
     cluster.check();
 }

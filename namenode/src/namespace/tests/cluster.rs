@@ -253,7 +253,9 @@ impl Cluster {
     }
 
     pub fn chunk(&self, id: u64) -> Option<ChunkRecord> {
-        store::chunk::get(&self.world.store.snapshot(), ChunkId(id)).unwrap()
+        store::CHUNKS
+            .get(&self.world.store.snapshot(), ChunkId(id))
+            .unwrap()
     }
 
     pub fn extents(&self, file: InodeId) -> (u64, Vec<ExtentRecord>) {

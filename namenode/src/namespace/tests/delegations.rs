@@ -1039,9 +1039,9 @@ fn a_delegation_of_a_file_and_numbers_of_two_are_found() {
     assert_eq!(broken(&delegated), 1);
     let reserve = |end: u64, next: u64| {
         move |txn: &mut store::Txn<'_>| {
-            let mut session = store::session::get(txn, a.into()).unwrap().unwrap();
+            let mut session = store::SESSIONS.get(txn, a.into()).unwrap().unwrap();
             (session.reserved_next, session.reserved_end) = (next, end);
-            store::session::put(txn, a.into(), &session);
+            store::SESSIONS.put(txn, a.into(), &session);
         }
     };
     assert_eq!(broken(&reserve(range.end, range.first)), 0);

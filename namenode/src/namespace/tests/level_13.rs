@@ -8,7 +8,7 @@ use crate::namespace::command::{
     CommandKind, ExtendLogin, IssueUserToken, RaiseLevel, RevokeUserTokens, RotateUserKey,
 };
 use crate::store::records::{LoginRecord, UserTokenRecord};
-use crate::store::{Read, user_token};
+use crate::store::{Read, USER_TOKENS};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -60,7 +60,8 @@ fn revoke(world: &mut World, ids: Vec<u64>) {
 }
 
 pub(super) fn record(world: &World, id: u64) -> UserTokenRecord {
-    user_token::get(&world.store.snapshot(), id)
+    USER_TOKENS
+        .get(&world.store.snapshot(), id)
         .unwrap()
         .unwrap()
 }
@@ -177,7 +178,7 @@ fn delegation_tokens_do_not_lock_their_user_out() {
         .count();
     assert_eq!(issued, 1000);
     assert_eq!(
-        user_token::get(&world.store.snapshot(), expired).unwrap(),
+        USER_TOKENS.get(&world.store.snapshot(), expired).unwrap(),
         None
     );
     assert_ne!(log_in(world), 0);

@@ -48,7 +48,7 @@ fn cluster(world: &World) -> ClusterRecord {
 }
 
 fn record(world: &World, chunk: u64) -> ChunkRecord {
-    let found = store::chunk::get(&world.store.snapshot(), ChunkId(chunk));
+    let found = store::CHUNKS.get(&world.store.snapshot(), ChunkId(chunk));
     found.unwrap().unwrap()
 }
 
@@ -218,6 +218,6 @@ fn recovery_adopts_unknown_datanodes_and_replicas_that_cover_the_chunk() {
     run(&mut world, adopt(1, 2, 150, true)).unwrap();
     assert_eq!(seal_of(&world), (2, 150));
     assert_eq!(run(&mut world, adopt(1, 2, 150, true)), REFUSED);
-    let adopted = store::datanode::get(&world.store.snapshot(), DatanodeId(7));
+    let adopted = store::DATANODES.get(&world.store.snapshot(), DatanodeId(7));
     assert_eq!(adopted.unwrap().unwrap().replica_count, 1);
 }

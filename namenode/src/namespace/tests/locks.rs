@@ -339,9 +339,9 @@ fn a_session_has_a_limit_over_all_files() {
     let mut locking = Locking::new();
     let id = SessionId(locking.sessions[0].0);
     let mut txn = locking.world.store.begin();
-    let mut record = store::session::get(&txn, id).unwrap().unwrap();
+    let mut record = store::SESSIONS.get(&txn, id).unwrap().unwrap();
     record.lock_count = LOCKS_PER_SESSION_MAX;
-    store::session::put(&mut txn, id, &record);
+    store::SESSIONS.put(&mut txn, id, &record);
     txn.commit(locking.world.store.applied().unwrap().unwrap())
         .unwrap();
     let lock = locking.message(1, LockMode::Write, ALL);

@@ -202,11 +202,12 @@ fn sweep(world: &mut World) {
     loop {
         world.command(CommandKind::Sweep(Sweep { limit: 1000 }));
         let mut give_back = Vec::new();
-        store::detached::scan(&world.store.snapshot(), InodeId(0), &mut |directory| {
-            give_back.push(directory.0);
-            Ok(true)
-        })
-        .unwrap();
+        store::DETACHED
+            .scan(&world.store.snapshot(), InodeId(0), &mut |directory, _| {
+                give_back.push(directory.0);
+                Ok(true)
+            })
+            .unwrap();
         if give_back.is_empty() {
             return;
         }

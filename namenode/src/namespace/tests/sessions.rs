@@ -11,7 +11,7 @@ use super::world::{GRACE_NS, Row, World, create, found, mkdir, settings, user};
 use crate::namespace::command::{
     Command, CommandKind, ExpireSession, OpenSession, RotateKeys, SetSettings, Sweep,
 };
-use crate::store::{Read, orphan};
+use crate::store::{ORPHANS, Read};
 
 fn sweep(world: &mut World) {
     while world.command(CommandKind::Sweep(Sweep { limit: 100 })).more {}
@@ -169,7 +169,8 @@ fn an_expired_session_gives_its_claims_up() {
         .unwrap();
     let session = world.session;
     world.command(CommandKind::ExpireSession(ExpireSession { session }));
-    let orphan = orphan::get(&world.store.snapshot(), InodeId(inode))
+    let orphan = ORPHANS
+        .get(&world.store.snapshot(), InodeId(inode))
         .unwrap()
         .unwrap();
     assert_eq!(orphan.claims, Vec::<u64>::new());
@@ -212,11 +213,12 @@ fn an_unnamed_file_gets_a_name_in_one_step_with_the_loss_of_another() {
     assert_eq!(world.stat(&user(1), "/a").unwrap().inode, made.inode);
     let snapshot = world.store.snapshot();
     assert!(
-        orphan::get(&snapshot, InodeId(made.inode))
+        ORPHANS
+            .get(&snapshot, InodeId(made.inode))
             .unwrap()
             .is_none()
     );
-    assert!(orphan::get(&snapshot, InodeId(old)).unwrap().is_some());
+    assert!(ORPHANS.get(&snapshot, InodeId(old)).unwrap().is_some());
     drop(snapshot);
     // Somebody else's session was told that the old file is gone, and cannot bring it back.
     let revive = OperationKind::Link(Link {

@@ -475,7 +475,7 @@ fn the_invariants_report_an_inode_whose_entry_is_missing() {
     world.unlink(&user(0), "/f").unwrap();
     sweep(&mut world);
     let mut txn = world.store.begin();
-    txn.delete(store::trash::encode(1));
+    txn.delete(store::trash::ENTRIES.encode(1));
     let problems = invariants::check_page(&txn, &[], usize::MAX)
         .unwrap()
         .problems;

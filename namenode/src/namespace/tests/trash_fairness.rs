@@ -94,16 +94,32 @@ fn fsck_reports_each_kind_of_wrong_charge() {
     let world = trash_of(&FILES, 1);
     let total = |bytes: u64| Some(bytes.to_be_bytes().to_vec());
     for (key, value, message) in [
-        (trash_of_deleter::encode(2, 2), None, "charged to no user"),
         (
-            trash_of_deleter::encode_total(2),
+            trash_of_deleter::CHARGES.encode(2, 2),
             None,
             "charged to no user",
         ),
-        (trash_of_deleter::encode(1, 1), Some(vec![]), "wrongly"),
-        (trash_of_deleter::encode(1, 2), Some(vec![]), "wrongly"),
-        (trash_of_deleter::encode_total(2), total(149), "counted 149"),
-        (trash_of_deleter::encode_total(9), total(1), "counted 1"),
+        (
+            trash_of_deleter::TOTALS.encode(2),
+            None,
+            "charged to no user",
+        ),
+        (
+            trash_of_deleter::CHARGES.encode(1, 1),
+            Some(vec![]),
+            "wrongly",
+        ),
+        (
+            trash_of_deleter::CHARGES.encode(1, 2),
+            Some(vec![]),
+            "wrongly",
+        ),
+        (
+            trash_of_deleter::TOTALS.encode(2),
+            total(149),
+            "counted 149",
+        ),
+        (trash_of_deleter::TOTALS.encode(9), total(1), "counted 1"),
     ] {
         let mut txn = world.store.begin();
         match value {

@@ -8,7 +8,7 @@ use crate::namespace::command::{ChangeUserToken, CommandKind, IssueUserToken, Ou
 use crate::namespace::internal::issue_user_token::TOKENS_OF_USER_MAX;
 use crate::namespace::invariants;
 use crate::store::records::UserTokenRecord;
-use crate::store::{Read, user_token};
+use crate::store::{Read, USER_TOKENS};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -45,7 +45,7 @@ fn change(world: &mut World, id: u64, lifetime_ms: u64) -> Outcome {
 }
 
 fn record(world: &World, id: u64) -> Option<UserTokenRecord> {
-    user_token::get(&world.store.snapshot(), id).unwrap()
+    USER_TOKENS.get(&world.store.snapshot(), id).unwrap()
 }
 
 fn check(world: &World) {

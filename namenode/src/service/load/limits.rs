@@ -16,7 +16,7 @@ use super::{Charge, Payer};
 use crate::namespace::command::{ClientCommand, CommandKind, RecallDelegation};
 use crate::service::principal::Principal;
 use crate::service::{NamenodeService, grants, internal};
-use crate::store::{Read, rate_limits, session};
+use crate::store::{Read, SESSIONS, rate_limits};
 
 /// Short, because a waiting mutation holds a sequence number of a session that others may share.
 const WAIT_MAX: Duration = Duration::from_millis(250);
@@ -149,7 +149,9 @@ impl NamenodeService {
     /// Whether a recall may wait for this mutation, or its session is running out of sequence numbers.
     fn blocks_others(&self, command: &ClientCommand) -> Result<bool, RpcError> {
         let store = self.group.state().store();
-        let record = session::get(&store.snapshot(), command.session.into()).map_err(internal)?;
+        let record = SESSIONS
+            .get(&store.snapshot(), command.session.into())
+            .map_err(internal)?;
         let passed = record.map_or(0, |it| it.highest_sequence.saturating_sub(command.sequence));
         Ok(passed > PASSED_MAX || self.recalls.is_recalled(command.session))
     }

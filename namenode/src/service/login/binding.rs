@@ -16,7 +16,7 @@ use crate::namespace::require_level;
 use crate::service::principal::Principal;
 use crate::service::tokens::{check_not_gateway_token, check_proved};
 use crate::service::{NamenodeService, internal};
-use crate::store::{Read, binding, token_of_user};
+use crate::store::{Read, TOKENS_OF_USER, binding};
 
 const SUBJECT_BYTES_MAX: usize = 1024;
 const IDENTITIES_MAX: usize = 32;
@@ -100,9 +100,10 @@ impl NamenodeService {
             return Ok(true);
         }
         // A user who logged in both ways before level 15 keeps both.
-        let ids = token_of_user::oldest(
+        let ids = TOKENS_OF_USER.page(
             &self.group.state().store().snapshot(),
             account.bearer.uid,
+            0,
             usize::MAX,
         );
         let records = ids

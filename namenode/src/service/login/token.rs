@@ -14,7 +14,7 @@ use crate::service::principal::user_token_key;
 use crate::service::tokens::{info, key_dropped};
 use crate::service::{NamenodeService, grants, internal};
 use crate::store::records::{LoginRecord, UserTokenRecord};
-use crate::store::{Read, StoreError, token_of_user, user_token};
+use crate::store::{Read, StoreError, TOKENS_OF_USER, USER_TOKENS};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// How long after a login another one can still extend its token.
@@ -45,12 +45,12 @@ fn reusable(
     if request.extends == 0 {
         // After a rotation, new logins move to the new key.
         let first = keys.user_token_keys.last().map_or(0, |key| key.first_token);
-        ids = token_of_user::oldest(read, account.bearer.uid, usize::MAX)?;
+        ids = TOKENS_OF_USER.page(read, account.bearer.uid, 0, usize::MAX)?;
         ids.retain(|id| *id >= first);
     }
     let (mut other_clients, mut shared) = (0, None);
     for id in ids.into_iter().rev().take(SEARCHED_MAX) {
-        let Some(record) = user_token::get(read, id)? else {
+        let Some(record) = USER_TOKENS.get(read, id)? else {
             continue;
         };
         let Some(login) = &record.login else { continue };
@@ -96,9 +96,10 @@ fn reusable(
 /// the limits for a week.
 fn spent(read: &impl Read, uid: u32, now_ms: u64) -> Result<Vec<u64>, StoreError> {
     let mut spent = BTreeSet::new();
-    for id in token_of_user::oldest(read, uid, usize::MAX)? {
-        let record =
-            user_token::get(read, id)?.filter(|it| !it.revoked && now_ms < it.renewable_until_ms);
+    for id in TOKENS_OF_USER.page(read, uid, 0, usize::MAX)? {
+        let record = USER_TOKENS
+            .get(read, id)?
+            .filter(|it| !it.revoked && now_ms < it.renewable_until_ms);
         let Some(record) = record else { continue };
         spent.remove(&record.parent);
         if record.expires_at_ms <= now_ms && record.login.is_some_and(|it| it.client == API_CLIENT)

@@ -28,7 +28,7 @@ use super::{NamenodeService, internal, recall};
 use crate::consensus::{Proposed, ReadMark};
 use crate::namespace::command::{Clearance, ClientCommand, CommandKind};
 use crate::namespace::{check_reach, is_shareable, require_level};
-use crate::store::{Read, inode, session};
+use crate::store::{Read, SESSIONS, inode};
 
 pub(super) struct Sharing {
     /// Of the last term in which this namenode led. Never held across an await.
@@ -95,13 +95,14 @@ impl NamenodeService {
             let mut unconfirmed = BTreeSet::new();
             if self.has_level(level::SCALE)? {
                 let store = self.group.state().store();
-                session::scan(&store.snapshot(), SessionId(0), &mut |id, record| {
-                    if !record.ended && record.shared_round > 0 {
-                        unconfirmed.insert(id.0);
-                    }
-                    Ok(true)
-                })
-                .map_err(internal)?;
+                SESSIONS
+                    .scan(&store.snapshot(), SessionId(0), &mut |id, record| {
+                        if !record.ended && record.shared_round > 0 {
+                            unconfirmed.insert(id.0);
+                        }
+                        Ok(true)
+                    })
+                    .map_err(internal)?;
             }
             *holders = Holders::new(term, unconfirmed);
         }
@@ -241,7 +242,8 @@ impl NamenodeService {
         let store = self.group.state().store();
         let snapshot = store.snapshot();
         require_level(&snapshot.cluster_record().map_err(internal)?, level::SCALE)?;
-        match session::get(&snapshot, SessionId(id))
+        match SESSIONS
+            .get(&snapshot, SessionId(id))
             .map_err(internal)?
             .filter(|it| !it.ended)
         {

@@ -29,7 +29,7 @@ use super::feed::{WAIT_MAX, fit};
 use super::handles::Handles;
 use super::principal::Principal;
 use crate::namespace::{self, Interest};
-use crate::store::session;
+use crate::store::SESSIONS;
 
 /// Most inodes whose attributes one reply carries.
 const PUSHED_MAX: usize = 8;
@@ -69,7 +69,7 @@ impl NamenodeService {
         self.router().expire(Instant::now());
         let store = self.group.state().store();
         self.footprints
-            .sweep(|id| !matches!(session::get(&store.snapshot(), id.into()), Ok(Some(_))));
+            .sweep(|id| !matches!(SESSIONS.get(&store.snapshot(), id.into()), Ok(Some(_))));
     }
 
     pub(super) async fn subscribe(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use cairn_client::WriteOptions;
-use cairn_namenode::store::{Read, chunk};
+use cairn_namenode::store::{CHUNKS, Read};
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 use cairn_protocol::messages::datanode::{
     DeleteReplica, InstructReply, InstructRequest, Instruction, InstructionKind,
@@ -91,7 +91,7 @@ fn late_orders(stage: &mut Stage, term: u64) -> anyhow::Result<Vec<(String, Inst
     };
     let mut orders = Vec::new();
     for id in 1..cluster.next_chunk {
-        let Some(record) = chunk::get(&snapshot, ChunkId(id))? else {
+        let Some(record) = CHUNKS.get(&snapshot, ChunkId(id))? else {
             continue;
         };
         for replica in &record.replicas {

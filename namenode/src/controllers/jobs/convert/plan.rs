@@ -23,7 +23,7 @@ use crate::controllers::jobs::rewrite::{Rewrite, target_bytes};
 use crate::controllers::jobs::source::Source;
 use crate::controllers::jobs::{JobError, Jobs};
 use crate::redundancy::Standing;
-use crate::store::{StoreError, chunk, stripe};
+use crate::store::{CHUNKS, StoreError, stripe};
 
 /// The sources of a failed job wait this many times as long as a failed copy, because each attempt
 /// leaves a chunk behind for the grace period.
@@ -178,7 +178,7 @@ fn freed_bytes(pass: &Pass<'_>, source: &Source, layout: Layout) -> u64 {
 }
 
 fn locate(pass: &Pass<'_>, id: ChunkId) -> Result<Result<Source, Refusal>, StoreError> {
-    let record = chunk::get(pass.reader, id)?.unwrap_or_default();
+    let record = CHUNKS.get(pass.reader, id)?.unwrap_or_default();
     let stripe = stripe::of(pass.reader, &record)?;
     Ok(pass.chunks.datanodes.with(|registry| {
         if let Some(stripe) = &stripe {

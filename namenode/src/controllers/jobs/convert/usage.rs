@@ -16,7 +16,7 @@ use crate::controllers::datanodes::layouts::obstacle;
 use crate::controllers::jobs::Jobs;
 use crate::namespace::StoragePage;
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
-use crate::store::{Read, StoreError, chunk};
+use crate::store::{CHUNKS, Read, StoreError};
 
 /// Blocks.
 pub(crate) fn summarize(
@@ -28,7 +28,7 @@ pub(crate) fn summarize(
         (read.cluster_record()?, BTreeMap::new(), BTreeMap::new());
     let fleet = jobs.chunks.datanodes.with(|registry| Fleet::of(registry));
     for ((id, wanted, after_ms), bytes) in page.bytes {
-        let record = chunk::get(read, id)?.unwrap_or_default();
+        let record = CHUNKS.get(read, id)?.unwrap_or_default();
         let layout = match wanted.class() {
             StorageClass::Any => record.layout(),
             _ => fleet.layout_of(read, &record)?,

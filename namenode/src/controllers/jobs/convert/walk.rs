@@ -22,7 +22,7 @@ use crate::controllers::jobs::Jobs;
 use crate::controllers::jobs::rewrite::copy_piece;
 use crate::namespace::command::{CommandKind, SealOpenChunk};
 use crate::store::records::{ChunkState, ClusterRecord};
-use crate::store::{StoreError, chunk};
+use crate::store::{CHUNKS, StoreError};
 
 /// A step ends after the chunk with which it has read this many records.
 const STEP_RECORDS: usize = 8192;
@@ -136,15 +136,16 @@ impl Walk<'_> {
                 Vec::new(),
                 end,
             );
-            chunk::scan(&snapshot, ChunkId(start), &mut |id, record| {
-                if id.0 >= end || surveyor.record_count >= STEP_RECORDS {
-                    next = id.0.min(end);
-                    return Ok(false);
-                }
-                surveys.push(surveyor.survey(id, &record)?);
-                Ok(true)
-            })
-            .map(|()| (surveys, next))
+            CHUNKS
+                .scan(&snapshot, ChunkId(start), &mut |id, record| {
+                    if id.0 >= end || surveyor.record_count >= STEP_RECORDS {
+                        next = id.0.min(end);
+                        return Ok(false);
+                    }
+                    surveys.push(surveyor.survey(id, &record)?);
+                    Ok(true)
+                })
+                .map(|()| (surveys, next))
         })
         .await?;
         self.jobs.conversions.with(|queue| {
@@ -188,7 +189,7 @@ impl Walk<'_> {
             let mut surveyor = Surveyor::new(&snapshot, now_ns, rest, fleet);
             let surveys = chunks
                 .into_iter()
-                .map(|id| surveyor.survey(id, &chunk::get(&snapshot, id)?.unwrap_or_default()));
+                .map(|id| surveyor.survey(id, &CHUNKS.get(&snapshot, id)?.unwrap_or_default()));
             surveys.collect::<Result<Vec<_>, StoreError>>()
         };
         if has_work {

@@ -196,7 +196,8 @@ fn fewer_replicas_spare_the_data_of_a_snapshot_until_it_is_deleted() {
     site.delete("/d", "s");
     site.prune();
     assert!(
-        store::generous_chunk::contains(&site.cluster.world.store.snapshot(), ChunkId(chunk))
+        store::GENEROUS_CHUNKS
+            .contains(&site.cluster.world.store.snapshot(), ChunkId(chunk))
             .unwrap()
     );
     site.command(settle);
