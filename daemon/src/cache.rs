@@ -1,46 +1,45 @@
 //! A small cache for answers that are slow to get and may be slightly out of date.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::num::NonZeroUsize;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lru::LruCache;
 use tokio::time::Instant;
 
 /// How long an entry is used.
 const TTL: Duration = Duration::from_secs(10);
 
-/// The cache is emptied when it has this many entries.
-const ENTRIES_MAX: usize = 8192;
+/// Beyond this many entries, the oldest is evicted.
+const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(8192).unwrap();
 
 /// A bounded map whose entries expire after 10 seconds.
 #[derive(Debug)]
-pub struct ExpiringCache<K, V>(Mutex<BTreeMap<K, (Instant, V)>>);
+pub struct ExpiringCache<K: Hash + Eq, V>(Mutex<LruCache<K, (Instant, V)>>);
 
-impl<K, V> Default for ExpiringCache<K, V> {
+impl<K: Hash + Eq, V> Default for ExpiringCache<K, V> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self(Mutex::new(LruCache::sparse(ENTRIES_MAX)))
     }
 }
 
-impl<K: Ord, V: Clone> ExpiringCache<K, V> {
+impl<K: Hash + Eq, V: Clone> ExpiringCache<K, V> {
     /// The value of `key`, unless it has expired.
-    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<V>
+    pub fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
         let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (inserted_at, value) = entries.get(key)?;
+        let (inserted_at, value) = entries.peek(key)?;
         (inserted_at.elapsed() < TTL).then(|| value.clone())
     }
 
     /// Adds or replaces an entry.
     pub fn insert(&self, key: K, value: V) {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if entries.len() >= ENTRIES_MAX {
-            entries.clear();
-        }
-        entries.insert(key, (Instant::now(), value));
+        entries.put(key, (Instant::now(), value));
     }
 }
 
@@ -55,8 +54,8 @@ mod tests {
         assert_eq!(cache.get(&0), Some('a'));
         tokio::time::advance(TTL).await;
         assert_eq!(cache.get(&0), None);
-        (0..=ENTRIES_MAX).for_each(|key| cache.insert(key, 'b'));
-        assert!(cache.0.lock().unwrap().len() <= ENTRIES_MAX);
-        assert_eq!(cache.get(&ENTRIES_MAX), Some('b'));
+        (0..=ENTRIES_MAX.get()).for_each(|key| cache.insert(key, 'b'));
+        assert_eq!((cache.get(&0), cache.get(&1)), (None, Some('b')));
+        assert_eq!(cache.get(&ENTRIES_MAX.get()), Some('b'));
     }
 }

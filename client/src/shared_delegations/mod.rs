@@ -4,7 +4,6 @@
 //! This file does the requests and `table` makes the decisions. `docs/design/delegations.md`
 //! explains why the lease is safe.
 
-mod aged_map;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@
 //! any doubt about that, the table forgets everything and starts a new round.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
@@ -12,14 +13,14 @@ use cairn_protocol::limits::{SHARE_DIRECTORIES_MAX, SHARED_COOLDOWN, SHARED_LEAS
 use cairn_protocol::messages::caching::RecallsReply;
 use cairn_protocol::messages::feed::ChangesReply;
 use cairn_protocol::messages::operation::{Share, Shared};
+use lru::LruCache;
 use tokio::time::Instant;
 
-use super::aged_map::AgedMap;
 use crate::boot_time::Moment;
 use crate::session::Fence;
 
 /// Most directories in each table.
-const DIRECTORIES_MAX: usize = 65_536;
+const DIRECTORIES_MAX: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
 /// How long a poll waits for a recall.
 const POLL_WAIT: Duration = Duration::from_millis(500);
@@ -33,7 +34,7 @@ const DORMANT_AFTER: Duration = Duration::from_secs(30);
 /// All delegations are returned when none was used or requested for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Table {
     /// `None` until a `Share` with `give_back_all` has established that the session holds nothing.
     round: Option<Round>,
@@ -44,7 +45,7 @@ pub(super) struct Table {
     /// The `Share` whose outcome is not known yet.
     in_flight: Option<InFlight>,
     /// When each directory was last refused or recalled.
-    cooldowns: AgedMap<Instant>,
+    cooldowns: LruCache<InodeId, Instant>,
     last_used: Option<Instant>,
     is_closed: bool,
 }
@@ -55,7 +56,7 @@ struct Round {
     session: u64,
     number: u64,
     /// Each directory with the changed index as of its grant.
-    held: AgedMap<u64>,
+    held: LruCache<InodeId, u64>,
     /// Recalled and evicted directories whose return has not been sent. It holds at most one poll's
     /// recalls, and shrinks with each `Share` by as many as that can evict.
     returns: BTreeSet<InodeId>,
@@ -93,6 +94,20 @@ impl Round {
     }
 }
 
+impl Default for Table {
+    fn default() -> Self {
+        Self {
+            round: None,
+            abandoned_session: None,
+            queued: BTreeSet::new(),
+            in_flight: None,
+            cooldowns: LruCache::sparse(DIRECTORIES_MAX),
+            last_used: None,
+            is_closed: false,
+        }
+    }
+}
+
 impl Table {
     pub(super) fn is_dormant(&self) -> bool {
         self.last_used
@@ -112,14 +127,14 @@ impl Table {
     pub(super) fn request(&mut self, directory: InodeId) -> bool {
         let now = Instant::now();
         self.last_used = Some(now);
-        let is_held = |round: &Round| round.held.get(directory).is_some();
+        let is_held = |round: &Round| round.held.contains(&directory);
         let is_sent = |share: &InFlight| share.take.contains(&directory);
-        let cooldown = self.cooldowns.get(directory);
+        let cooldown = self.cooldowns.peek(&directory);
         let is_skipped = self.is_closed
             || self.round.as_ref().is_some_and(is_held)
             || self.in_flight.as_ref().is_some_and(is_sent)
             || cooldown.is_some_and(|&since| now < since + SHARED_COOLDOWN)
-            || self.queued.len() >= DIRECTORIES_MAX;
+            || self.queued.len() >= DIRECTORIES_MAX.get();
         !is_skipped && self.queued.insert(directory)
     }
 
@@ -136,13 +151,13 @@ impl Table {
     pub(super) fn is_granted(&self, directory: InodeId) -> bool {
         self.round
             .as_ref()
-            .is_some_and(|it| it.held.get(directory).is_some())
+            .is_some_and(|it| it.held.contains(&directory))
     }
 
     /// The session and the changed index of a directory that is held under a valid lease.
     pub(super) fn held(&mut self, directory: InodeId) -> Option<(u64, u64)> {
         let round = self.round.as_ref()?;
-        let index = *round.held.get(directory)?;
+        let index = *round.held.peek(&directory)?;
         let now = Moment::now();
         self.last_used = Some(now.at);
         let is_valid = round.is_renewed_within(SHARED_LEASE, now);
@@ -172,8 +187,7 @@ impl Table {
     }
 
     fn start_cooldown(&mut self, directory: InodeId) {
-        self.cooldowns
-            .insert(directory, Instant::now(), DIRECTORIES_MAX);
+        self.cooldowns.put(directory, Instant::now());
         self.queued.remove(&directory);
     }
 
@@ -232,7 +246,7 @@ impl Table {
             self.round = Some(Round {
                 session,
                 number: shared.round,
-                held: AgedMap::default(),
+                held: LruCache::sparse(DIRECTORIES_MAX),
                 returns: BTreeSet::new(),
                 cursor: 0,
                 renewed_at: None,
@@ -243,12 +257,13 @@ impl Table {
         let Some(round) = &mut self.round else { return };
         if round.number != shared.round {
             round.number = shared.round;
-            round.held = AgedMap::default();
+            round.held.clear();
         }
         for directory in shared.granted.iter().copied().map(InodeId) {
             // A recall can overtake the reply with the grant.
             if sent.take.remove(&directory) && !round.returns.contains(&directory) {
-                let evicted = round.held.insert(directory, changed_index, DIRECTORIES_MAX);
+                let displaced = round.held.push(directory, changed_index);
+                let evicted = displaced.map(|it| it.0).filter(|it| *it != directory);
                 round.returns.extend(evicted);
             }
         }
@@ -326,7 +341,7 @@ impl Table {
         }
         let recalled = reply.directories.iter().copied().map(InodeId);
         for directory in recalled.clone() {
-            round.held.remove(directory);
+            round.held.pop(&directory);
             round.returns.insert(directory);
         }
         for directory in recalled {

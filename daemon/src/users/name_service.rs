@@ -102,7 +102,7 @@ impl NameService {
         look_up: fn(&K) -> nix::Result<Option<V>>,
     ) -> Lookup<V>
     where
-        K: Ord + Clone + std::fmt::Debug + Send + 'static,
+        K: std::hash::Hash + Eq + Clone + std::fmt::Debug + Send + 'static,
         V: Clone + Send + 'static,
     {
         if let Some(value) = cache.get(&key) {

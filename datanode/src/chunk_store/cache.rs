@@ -1,9 +1,9 @@
 //! Recently read sealed replicas: open handles and the index of their blocks, least recently used ones first to go.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cairn_protocol::ids::{ChunkId, Incarnation};
+use lru::LruCache;
 
 use super::data_file::DataFile;
 use super::index::BlockIndex;
@@ -35,12 +35,8 @@ pub(super) struct Cache {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
-    replicas: BTreeMap<ChunkId, (u64, Arc<HotReplica>)>,
-    /// By last use. Ticks are unique.
-    by_use: BTreeMap<u64, ChunkId>,
-    tick: u64,
+    replicas: LruCache<ChunkId, Arc<HotReplica>>,
     bytes: usize,
 }
 
@@ -48,7 +44,10 @@ impl Cache {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max,
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                replicas: LruCache::unbounded(),
+                bytes: 0,
+            }),
         }
     }
 
@@ -59,16 +58,8 @@ impl Cache {
     /// The replica, if it is here and of this incarnation.
     pub(super) fn find(&self, chunk: ChunkId, incarnation: Incarnation) -> Option<Arc<HotReplica>> {
         let mut state = self.lock();
-        let state = &mut *state;
-        let (used, replica) = state.replicas.get_mut(&chunk)?;
-        if replica.incarnation != incarnation {
-            return None;
-        }
-        state.by_use.remove(used);
-        state.tick += 1;
-        *used = state.tick;
-        state.by_use.insert(state.tick, chunk);
-        Some(Arc::clone(replica))
+        let replica = state.replicas.get(&chunk)?;
+        (replica.incarnation == incarnation).then(|| Arc::clone(replica))
     }
 
     /// Keeps a replica, and lets others go for it.
@@ -76,18 +67,11 @@ impl Cache {
         let mut state = self.lock();
         state.remove(chunk);
         state.bytes += replica.memory();
-        state.tick += 1;
-        let tick = state.tick;
-        state.replicas.insert(chunk, (tick, replica));
-        state.by_use.insert(tick, chunk);
+        state.replicas.put(chunk, replica);
         while state.replicas.len() > REPLICAS_MAX
             || (state.bytes > self.bytes_max && state.replicas.len() > 1)
         {
-            let Some((_, oldest)) = state.by_use.first_key_value() else {
-                break;
-            };
-            let oldest = *oldest;
-            state.remove(oldest);
+            state.bytes -= state.replicas.pop_lru().map_or(0, |it| it.1.memory());
         }
     }
 
@@ -99,9 +83,6 @@ impl Cache {
 
 impl State {
     fn remove(&mut self, chunk: ChunkId) {
-        if let Some((used, replica)) = self.replicas.remove(&chunk) {
-            self.by_use.remove(&used);
-            self.bytes -= replica.memory();
-        }
+        self.bytes -= self.replicas.pop(&chunk).map_or(0, |it| it.memory());
     }
 }

@@ -1,14 +1,15 @@
 //! Remembers what each program has written on this mount, so that the trash can tell a loss from a
 //! program's removal of its own journal or lock file (ADR 23).
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::hash::{BuildHasher, Hash, RandomState};
+use std::num::NonZeroUsize;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cairn_protocol::messages::trash::{DeletionKind, DeletionOrigin};
+use lru::LruCache;
 use tokio::time::Instant;
 
 use super::Thread;
@@ -17,9 +18,9 @@ use super::Thread;
 const THREAD_TTL: Duration = Duration::from_secs(1);
 /// A longer pause ends a program's run of deletions.
 const RUN_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Entries in one generation of each table. Closing a file renews its entry, so a journal is
+/// Entries in each table. Closing a file renews its entry, so a journal is
 /// remembered however long its transaction takes.
-const GENERATION_LEN: usize = 14_000;
+const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(14_000).unwrap();
 
 /// What a program writes to.
 #[derive(Clone, Copy, Hash)]
@@ -37,12 +38,12 @@ pub(crate) struct Activity {
     tables: Mutex<Tables>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Tables {
-    threads: RecentMap<Membership>,
-    programs: RecentMap<Program>,
+    threads: LruCache<u32, Membership>,
+    programs: LruCache<u64, Program>,
     /// The hashes of pairs of a program and a target.
-    written: RecentMap<()>,
+    written: LruCache<u64, ()>,
     last_run_ns: u64,
     /// The open name of the last process. Opening it costs several times as much as reading it.
     name_file: Option<(u32, Arc<File>)>,
@@ -79,16 +80,14 @@ impl Activity {
     fn record(&self, program: Option<u64>, target: Target<'_>) {
         if let Some(key) = program {
             let mut tables = self.lock();
-            tables.programs.insert(
+            tables.programs.put(
                 key,
                 Program {
                     has_written: true,
                     run: None,
                 },
             );
-            tables
-                .written
-                .insert(self.hasher.hash_one((key, target)), ());
+            tables.written.put(self.hasher.hash_one((key, target)), ());
         }
     }
 
@@ -96,8 +95,7 @@ impl Activity {
         self.program(thread).is_some_and(|key| {
             self.lock()
                 .written
-                .get(self.hasher.hash_one((key, target)))
-                .is_some()
+                .contains(&self.hasher.hash_one((key, target)))
         })
     }
 
@@ -107,14 +105,14 @@ impl Activity {
             return DeletionOrigin::default();
         };
         let mut tables = self.lock();
-        let mut program = tables.programs.get(key).unwrap_or_default();
+        let mut program = tables.programs.peek(&key).copied().unwrap_or_default();
         let run_ns = match program.run {
             Some((run_ns, last)) if last.elapsed() <= RUN_PAUSE_MAX => run_ns,
             _ => now_ns.max(tables.last_run_ns + 1),
         };
         tables.last_run_ns = tables.last_run_ns.max(run_ns);
         program.run = Some((run_ns, Instant::now()));
-        tables.programs.insert(key, program);
+        tables.programs.put(key, program);
         let kind = match program.has_written {
             true => DeletionKind::ByWriter,
             false => DeletionKind::Plain,
@@ -132,7 +130,7 @@ impl Activity {
     }
 
     fn membership(&self, thread: Thread) -> Option<Membership> {
-        let cached = self.lock().threads.get(thread.0.into());
+        let cached = self.lock().threads.peek(&thread.0).copied();
         cached.filter(|it| it.read_at.elapsed() < THREAD_TTL)
     }
 
@@ -142,8 +140,8 @@ impl Activity {
             None => (thread.process()?, Instant::now()),
         };
         let program = self.hasher.hash_one((process.0, self.name_of(process)?));
-        self.lock().threads.insert(
-            thread.0.into(),
+        self.lock().threads.put(
+            thread.0,
             Membership {
                 process,
                 read_at,
@@ -174,31 +172,14 @@ impl Activity {
     }
 }
 
-/// A bounded map that evicts the older of two generations.
-#[derive(Debug)]
-struct RecentMap<V> {
-    young: HashMap<u64, V>,
-    old: HashMap<u64, V>,
-}
-
-impl<V> Default for RecentMap<V> {
+impl Default for Tables {
     fn default() -> Self {
         Self {
-            young: HashMap::new(),
-            old: HashMap::new(),
+            threads: LruCache::sparse(ENTRIES_MAX),
+            programs: LruCache::sparse(ENTRIES_MAX),
+            written: LruCache::sparse(ENTRIES_MAX),
+            last_run_ns: 0,
+            name_file: None,
         }
-    }
-}
-
-impl<V: Copy> RecentMap<V> {
-    fn get(&self, key: u64) -> Option<V> {
-        self.young.get(&key).or_else(|| self.old.get(&key)).copied()
-    }
-
-    fn insert(&mut self, key: u64, value: V) {
-        if self.young.len() == GENERATION_LEN {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.insert(key, value);
     }
 }

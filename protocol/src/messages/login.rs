@@ -55,7 +55,7 @@ pub struct KerberosTicket {
 }
 
 /// A principal that a namenode's gateway has authenticated.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Message)]
 pub struct Vouched {
     /// With its realm.
     #[prost(string, tag = "1")]
