@@ -52,7 +52,7 @@ fn find(mut table: Vec<MountEntry>, local: &Path) -> Vec<View> {
 
 impl View {
     pub(crate) fn is_cluster(&self) -> bool {
-        self.mount.kind == b"fuse.cairn"
+        self.mount.is_cairn()
     }
 
     pub(crate) fn is_top(&self) -> bool {

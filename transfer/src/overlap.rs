@@ -100,7 +100,7 @@ async fn regions(
                 let system = match view.identify(known).await {
                     Some(id) => id.to_vec(),
                     None if view.is_cluster() => view.mount.source.clone(),
-                    None => view.mount.device.clone(),
+                    None => view.mount.device.clone().into_bytes(),
                 };
                 regions.push(Region {
                     system,

@@ -7,7 +7,7 @@ use rustix::fs::{self, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
 
-use super::mount_table::MountTable;
+use super::mount_table::{MountTable, flags, shows};
 use crate::access::Access;
 use crate::error::{Code, CsiError, Result};
 use crate::name::{DATA, Name};
@@ -50,13 +50,13 @@ pub(super) fn publish(volumes: &Path, volume: &Name, target: &Path, access: &Acc
     let staging = staging(target);
     remove(volume, &staging)?;
     match table.at(target) {
-        Some(bound) if !bound.shows(volume) || bound.flags != access.flags => {
+        Some(bound) if !shows(bound, volume) || flags(bound) != access.flags => {
             return Err(CsiError::new(
                 Code::AlreadyExists,
                 format!("{target:?} has another volume or other mount options"),
             ));
         }
-        Some(bound) if bound.device == stat.st_dev => return Ok(()),
+        Some(bound) if bound.has_device(stat.st_dev) => return Ok(()),
         // It belongs to a mount that has been replaced.
         Some(_) => remove(volume, target)?,
         None => {}
@@ -130,7 +130,7 @@ pub(super) fn unpublish(volume: &Name, target: &Path) -> Result<()> {
 fn remove(volume: &Name, path: &Path) -> Result<()> {
     while let Some(bound) = MountTable::read()?.at(path) {
         // The volume may have been renamed meanwhile.
-        if !bound.is_cairn {
+        if !bound.is_cairn() {
             return Err(CsiError::new(
                 Code::FailedPrecondition,
                 format!("the mount on {path:?} is not volume {volume}"),

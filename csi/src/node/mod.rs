@@ -116,7 +116,7 @@ impl Node {
         let target = bind::resolve(Path::new(path));
         if !MountTable::read()?
             .at(&target)
-            .is_some_and(|it| it.shows(volume))
+            .is_some_and(|it| mount_table::shows(it, volume))
         {
             return Err(CsiError::new(
                 Code::NotFound,

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{major, minor};
+
 /// Where a path lies. Both fields are `None` if nothing is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mount {
@@ -49,43 +51,65 @@ fn locate(path: &Path, mounted: &[u8], fstab: &[u8]) -> Mount {
 pub const CLUSTER_ID_XATTR: &str = "system.cairn.cluster";
 
 /// A line of proc_pid_mountinfo(5).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct MountEntry {
     /// Major and minor number, as `0:51`.
-    pub device: Vec<u8>,
-    /// The directory of the file system that is mounted.
+    pub device: String,
+    /// The directory of the file system that is mounted, even if it has been deleted.
     pub root: PathBuf,
     /// Where it is mounted.
     pub point: PathBuf,
+    /// The options of this mount, as `ro,nosuid`.
+    pub options: String,
+    /// Whether mounts below it propagate to other namespaces.
+    pub is_shared: bool,
     /// The type of the file system.
     pub kind: Vec<u8>,
     /// Its device file or address.
     pub source: Vec<u8>,
+    /// The user who mounted it, if it is a FUSE mount.
+    pub user: Option<u32>,
 }
 
 impl MountEntry {
     /// Reads a whole table.
     pub fn parse(table: &[u8]) -> Vec<Self> {
+        let lines = table.split(|byte| *byte == b'\n');
+        lines.filter_map(Self::parse_line).collect()
+    }
+
+    fn parse_line(line: &[u8]) -> Option<Self> {
+        let fields = Vec::from_iter(line.split(|byte| *byte == b' '));
+        let [_, _, device, root, point, options, rest @ ..] = &fields[..] else {
+            return None;
+        };
+        let separator = rest.iter().position(|field| field == b"-")?;
+        let (tags, [_, kind, source, .., superblock_options]) = rest.split_at(separator) else {
+            return None;
+        };
         let path = |field| PathBuf::from(OsString::from_vec(unescape(field)));
-        let entries = table.split(|byte| *byte == b'\n').filter_map(|line| {
-            let mut fields = line.split(|byte| *byte == b' ').skip(2);
-            let (device, root, point) = (
-                fields.next()?.to_vec(),
-                path(fields.next()?),
-                path(fields.next()?),
-            );
-            let mut rest = fields.skip_while(|field| *field != b"-").skip(1);
-            let [kind, source] =
-                [rest.next(), rest.next()].map(|it| it.unwrap_or_default().to_vec());
-            Some(Self {
-                device,
-                root,
-                point,
-                kind,
-                source,
-            })
-        });
-        entries.collect()
+        let text = |field| String::from_utf8_lossy(field).into_owned();
+        let user = |option: &str| option.strip_prefix("user_id=")?.parse().ok();
+        Some(Self {
+            device: text(device),
+            root: path(root.strip_suffix(b"//deleted").unwrap_or(root)),
+            point: path(point),
+            options: text(options),
+            is_shared: tags.iter().any(|tag| tag.starts_with(b"shared:")),
+            kind: unescape(kind),
+            source: unescape(source),
+            user: text(superblock_options).rsplit(',').find_map(user),
+        })
+    }
+
+    /// Whether it shows a cluster, even if the mount's process is dead.
+    pub fn is_cairn(&self) -> bool {
+        self.kind == b"fuse.cairn"
+    }
+
+    /// Whether `stat` reports this device for its files.
+    pub fn has_device(&self, device: u64) -> bool {
+        self.device == format!("{}:{}", major(device), minor(device))
     }
 }
 

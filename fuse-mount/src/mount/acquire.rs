@@ -8,18 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use cairn_daemon::disk::MountEntry;
 use prost::Message;
 use rustix::net::SocketAddrUnix;
 use tokio::runtime::Handle;
 
 use super::connection::{Connection, Snapshot};
 use super::control::{self, holder_flag};
-use super::mountinfo::{Entry, mounted_at};
+use super::mountinfo::mounted_at;
 use super::mountpoint::{check_mountpoint, detach};
 use super::systemd::Systemd;
 use crate::config::{HolderAddress, MountConfig, TakeoverConfig};
 use crate::fs::MountedFs;
-use crate::fuse::session::{self, KIND};
+use crate::fuse::session;
 use crate::fuse::{Standby, read_init};
 use crate::inode::open_list::OpenList;
 use crate::journal::store::Journal;
@@ -50,8 +51,8 @@ impl Peers {
         if config.takeover.holder == Some(HolderAddress::Systemd) {
             self.systemd = Some(Systemd::from_environment()?);
         }
-        let mounted = mounted_at(&config.mountpoint)
-            .filter(|it| config.takeover.is_enabled && it.kind == KIND);
+        let mounted =
+            mounted_at(&config.mountpoint).filter(|it| config.takeover.is_enabled && it.is_cairn());
         if let Some(mounted) = &mounted
             && let Some(descriptors) = self.ask_predecessor(config, mounted, cluster)?
         {
@@ -86,7 +87,7 @@ impl Peers {
     fn ask_predecessor(
         &mut self,
         config: &MountConfig,
-        mounted: &Entry,
+        mounted: &MountEntry,
         cluster: &[u8],
     ) -> anyhow::Result<Option<Vec<OwnedFd>>> {
         if let Some(owner) = mounted
@@ -182,7 +183,7 @@ impl Peers {
             systemd.clear().context("notify systemd")?;
         }
         match mounted_at(&config.mountpoint) {
-            Some(found) if found.kind == KIND && config.takeover.is_enabled => check_mountpoint(&config.mountpoint).context("the mount's process is too old for a takeover, or is in another container and needs --control")?,
+            Some(found) if found.is_cairn() && config.takeover.is_enabled => check_mountpoint(&config.mountpoint).context("the mount's process is too old for a takeover, or is in another container and needs --control")?,
             _ => check_mountpoint(&config.mountpoint)?,
         }
         let device = session::mount(config)?;

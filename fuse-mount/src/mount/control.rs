@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use cairn_daemon::disk::MountEntry;
 use cairn_protocol::ids::InodeId;
 use prost::Message;
 use rustix::net::SocketAddrUnix;
@@ -25,11 +26,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
-use super::mountinfo::{Entry, mounted_at};
+use super::mountinfo::mounted_at;
 use super::unmount::{prefix, sockets_named};
 use crate::config::{HolderAddress, MountConfig};
 use crate::fuse::Server;
-use crate::fuse::session::KIND;
 use crate::link::{Kind, Link, Listener, REPLY_TIMEOUT, store, wait_readable};
 use crate::record::Hello;
 
@@ -50,12 +50,12 @@ pub(super) struct Control {
     pub(super) retired: CancellationToken,
 }
 
-fn socket_prefix(mounted: &Entry) -> String {
+fn socket_prefix(mounted: &MountEntry) -> String {
     format!("control-{}", prefix(mounted))
 }
 
 /// Binds the control sockets. The mount works without them.
-pub(super) fn listen(mounted: Option<&Entry>, path: Option<&Path>) -> Vec<Listener> {
+pub(super) fn listen(mounted: Option<&MountEntry>, path: Option<&Path>) -> Vec<Listener> {
     let unnamed = mounted.map(|mounted| {
         // A process id would not do, because containers repeat them.
         let name = format!(
@@ -74,7 +74,7 @@ pub(super) fn listen(mounted: Option<&Entry>, path: Option<&Path>) -> Vec<Listen
 }
 
 /// Connects to the process that serves a mount, if there is one.
-pub(super) fn connect(mounted: &Entry, path: Option<&Path>) -> anyhow::Result<Option<Link>> {
+pub(super) fn connect(mounted: &MountEntry, path: Option<&Path>) -> anyhow::Result<Option<Link>> {
     if let Some(path) = path
         && let Some(link) =
             Link::connect_path(path).with_context(|| format!("connect to {}", path.display()))?
@@ -95,7 +95,7 @@ pub(super) fn connect(mounted: &Entry, path: Option<&Path>) -> anyhow::Result<Op
 pub fn serving_instance(mountpoint: &Path, control: Option<&Path>) -> anyhow::Result<String> {
     let shown = mountpoint.display();
     let mounted = mounted_at(mountpoint)
-        .filter(|it| it.kind == KIND)
+        .filter(|it| it.is_cairn())
         .with_context(|| format!("{shown} is not a Cairn mount"))?;
     let link = connect(&mounted, control)?
         .with_context(|| format!("no process of this user serves {shown}"))?;

@@ -22,7 +22,7 @@ use self::control::Control;
 pub use self::control::serving_instance;
 pub use self::cwd::look_up_if_asked;
 pub use self::journals::remove_if_unused;
-use self::mountinfo::{Entry, mounted_at};
+use self::mountinfo::mounted_at;
 pub use self::mountinfo::{is_mount, mounted_before};
 pub use self::mountpoint::{check_mountpoint, release_killed, remount};
 pub use self::requests::{flush_mounts_of_token, previous_arguments};
@@ -36,6 +36,7 @@ use crate::inode::open_list::OpenList;
 use crate::link::store;
 use anyhow::Context;
 use cairn_client::FileSystem;
+use cairn_daemon::disk::MountEntry;
 use cairn_daemon::{Clock, Tasks};
 use cairn_protocol::level;
 use tokio::runtime::Handle;
@@ -72,7 +73,7 @@ pub struct Mount {
     /// Reports the final result to the process that unmounts. `None` if it could not be bound.
     exit_socket: Option<ExitSocket>,
     /// The mount's entry in the mount table at the start.
-    entry: Option<Entry>,
+    entry: Option<MountEntry>,
     config: MountConfig,
 }
 
@@ -198,9 +199,10 @@ impl Mount {
     /// # Errors
     /// The mount point no longer shows this mount, or the system refused the unmount.
     pub fn detach(&self) -> anyhow::Result<()> {
-        // After `umount -l` another mount may have taken the place.
+        // After `umount -l` another mount may have taken the place. A remount changes only the options.
+        let identity = |it: MountEntry| (it.kind, it.device, it.user);
         anyhow::ensure!(
-            mounted_at(&self.config.mountpoint) == self.entry,
+            mounted_at(&self.config.mountpoint).map(identity) == self.entry.clone().map(identity),
             "this file system is no longer mounted at {}",
             self.config.mountpoint.display()
         );

@@ -30,10 +30,10 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
     // The kernel serves `stat` from its cache for a while, but `statfs` always needs the process.
     if rustix::fs::statfs(mountpoint).is_err_and(|error| error == Errno::NOTCONN) {
         if let Some(found) = mounted_at(mountpoint)
-            && found.kind.starts_with("fuse.")
-            && found.kind != KIND
+            && found.kind.starts_with(b"fuse.")
+            && !found.is_cairn()
         {
-            let kind = found.kind;
+            let kind = found.kind.escape_ascii();
             bail!(
                 "{shown} is a {kind} mount whose process has exited; clear it with `umount -l {shown}` as root"
             );
@@ -57,7 +57,7 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
     let above = above.with_context(|| format!("access the parent of {shown}"))?;
     // A btrfs subvolume is another device but not a mount, and an autofs mount is meant to be
     // covered by this one.
-    let is_mounted = mounted_at(&path).is_some_and(|found| found.kind != "autofs");
+    let is_mounted = mounted_at(&path).is_some_and(|found| found.kind != b"autofs");
     if is_mounted && above.is_none_or(|above| above.dev() != metadata.dev()) {
         bail!(
             "{shown} is already mounted; unmount it with `dfs umount {shown}`, or choose another directory"
@@ -90,7 +90,7 @@ pub fn check_mountpoint(mountpoint: &Path) -> anyhow::Result<()> {
 /// # Errors
 /// The message says what the user can do.
 pub fn release_killed(mountpoint: &Path) -> anyhow::Result<()> {
-    let ours = mounted_at(mountpoint).filter(|found| found.kind == KIND);
+    let ours = mounted_at(mountpoint).filter(|found| found.is_cairn());
     if !ours.is_some_and(|found| was_killed(&found)) {
         return Ok(());
     }

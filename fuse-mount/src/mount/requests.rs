@@ -10,7 +10,6 @@ use super::connection::Connection;
 use super::control::{self, STEP_TIMEOUT};
 use super::mountinfo::{all_mounts, mounted_at};
 use crate::config::{HolderAddress, TakeoverConfig};
-use crate::fuse::session::KIND;
 use crate::link::{Kind, Link, REPLY_TIMEOUT};
 use crate::sys;
 
@@ -18,7 +17,7 @@ use crate::sys;
 /// would replace, or `None` if there is none. They are empty if they cannot be read.
 pub fn previous_arguments(mountpoint: &Path, takeover: &TakeoverConfig) -> Option<Vec<u8>> {
     let _starting = lock_start(takeover).ok()?;
-    let mounted = mounted_at(mountpoint).filter(|it| it.kind == KIND)?;
+    let mounted = mounted_at(mountpoint).filter(|it| it.is_cairn())?;
     if let Some(link) = control::connect(&mounted, takeover.control.as_deref()).ok()? {
         let reply = link
             .send(Kind::ARGUMENTS, &[], &[])
@@ -48,7 +47,8 @@ pub fn previous_arguments(mountpoint: &Path, takeover: &TakeoverConfig) -> Optio
 pub fn flush_mounts_of_token(token: &[u8]) -> anyhow::Result<()> {
     // Its id would not do: tokens of other clusters have the same.
     let token = cairn_protocol::checksum::crc32c(token);
-    for (mountpoint, mounted) in all_mounts() {
+    for mounted in all_mounts() {
+        let mountpoint = &mounted.point;
         let Some(link) = control::connect(&mounted, None)? else {
             continue;
         };
@@ -59,7 +59,7 @@ pub fn flush_mounts_of_token(token: &[u8]) -> anyhow::Result<()> {
                 Kind::DONE if reply.body.is_empty() => Ok(()),
                 Kind::DONE => Err(std::io::Error::other(String::from_utf8_lossy(&reply.body))),
                 // Version 0.3.0 refuses the request.
-                _ => std::fs::File::open(&mountpoint)?.sync_all(),
+                _ => std::fs::File::open(mountpoint)?.sync_all(),
             });
         flushed.with_context(|| format!("flush the mount at {}", mountpoint.display()))?;
     }

@@ -14,10 +14,11 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use cairn_daemon::disk::MountEntry;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
 use tokio::io::AsyncReadExt;
 
-use super::mountinfo::{Entry, mounted_at, read_table};
+use super::mountinfo::mounted_at;
 
 /// Distinguishes a file system from later ones with the same device number. Returns `None` once no
 /// mount in any namespace shows it, or without sysfs.
@@ -28,7 +29,7 @@ fn instance(device: &str) -> Option<u64> {
 
 /// Returns the socket name up to the process id. It includes the instance, because the process of
 /// an earlier mount with the same device may still be committing.
-pub(super) fn prefix(mounted: &Entry) -> String {
+pub(super) fn prefix(mounted: &MountEntry) -> String {
     let instance = instance(&mounted.device).unwrap_or(0);
     format!("cairn-mount-{}-{instance}-", mounted.device)
 }
@@ -58,28 +59,30 @@ impl ExitSocket {
 
 /// Returns the names of the sockets that listen for a mount. The kernel repeats a name for each
 /// waiting connection, hence the set.
-fn sockets_of(mounted: &Entry) -> io::Result<BTreeSet<String>> {
+fn sockets_of(mounted: &MountEntry) -> io::Result<BTreeSet<String>> {
     sockets_named(&prefix(mounted))
 }
 
 /// Returns the abstract sockets whose names start with `prefix`.
 pub(super) fn sockets_named(prefix: &str) -> io::Result<BTreeSet<String>> {
     let prefix = format!("@{prefix}");
-    let sockets = read_table("/proc/net/unix")?;
+    // Any user can bind a name that is not UTF-8.
+    let table = std::fs::read("/proc/net/unix")?;
+    let sockets = String::from_utf8_lossy(&table);
     let names = sockets.split_whitespace();
     let ours = names.filter(|name| name.starts_with(&prefix));
     Ok(ours.map(|name| name[1..].to_owned()).collect())
 }
 
 /// Whether a process serves the mount. Sends it no request, which could block.
-pub(super) fn is_served(mounted: &Entry) -> bool {
+pub(super) fn is_served(mounted: &MountEntry) -> bool {
     sockets_of(mounted).is_ok_and(|sockets| !sockets.is_empty()) && !was_killed(mounted)
 }
 
 /// Whether a mount's process was killed but cannot exit. One of its threads then waits for a
 /// directory that a program holds, and that program waits for the mount. The kernel still expects a
 /// reply.
-pub(crate) fn was_killed(mounted: &Entry) -> bool {
+pub(crate) fn was_killed(mounted: &MountEntry) -> bool {
     let prefix = prefix(mounted);
     let sockets = sockets_of(mounted).unwrap_or_default();
     let names = sockets.iter().filter_map(|name| name.strip_prefix(&prefix));
