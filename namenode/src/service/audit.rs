@@ -311,7 +311,8 @@ fn name(xattr: &[u8]) -> String {
 }
 
 fn bytes(extents: &[CommitExtent]) -> String {
-    match extents.iter().map(|extent| extent.length).sum::<u64>() {
+    // Apply has not checked these lengths yet.
+    match extents.iter().map(|it| u128::from(it.length)).sum::<u128>() {
         0 => String::new(),
         sum => format!(" bytes={sum}"),
     }
@@ -346,6 +347,15 @@ mod tests {
         describe(&kind.into(), 7, &mut changes);
         let text = |change| serde_json::to_string(change).unwrap();
         changes.iter().map(text).collect()
+    }
+
+    #[test]
+    fn lengths_that_no_file_can_have_are_logged_as_they_were_sent() {
+        let extent = super::CommitExtent {
+            length: u64::MAX,
+            ..Default::default()
+        };
+        assert_eq!(super::bytes(&[extent; 2]), " bytes=36893488147419103230");
     }
 
     #[test]
