@@ -11,6 +11,10 @@ export ROCKSDB_LIB_DIR
 case $ROCKSDB_LIB_DIR in *-unoptimised) export CAIRN_ROCKSDB_UNOPTIMISED=1 ;; *) unset CAIRN_ROCKSDB_UNOPTIMISED ;; esac
 export ROCKSDB_STATIC=1
 export CAIRN_ROCKSDB_VERSION
+# Some packages install libclang without its headers, such as stdbool.h. Then bindgen falls back on those of GCC.
+if [[ ${BINDGEN_EXTRA_CLANG_ARGS:-} != *-idirafter* ]] && command -v g++ >/dev/null; then
+  export BINDGEN_EXTRA_CLANG_ARGS="-idirafter $(g++ -print-file-name=include)${BINDGEN_EXTRA_CLANG_ARGS:+ $BINDGEN_EXTRA_CLANG_ARGS}"
+fi
 if [ -d "$HOME/.cargo/bin" ]; then export PATH="$HOME/.cargo/bin:$PATH"; fi
 # The Python tests share one rig.
 case :${PYTHONPATH:-}: in ":$PWD/tests/rig:"*) ;; *) export PYTHONPATH="$PWD/tests/rig${PYTHONPATH:+:$PYTHONPATH}" ;; esac

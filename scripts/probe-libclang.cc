@@ -1,6 +1,6 @@
-// Exits with 0 if a libclang loads and finds the compiler's headers that RocksDB's C API includes.
+// Exits with 0 if a libclang loads and parses the file among the arguments without a diagnostic.
 //
-//   probe-libclang LIBRARY [CLANG_ARGUMENT...] HEADER
+//   probe-libclang LIBRARY CLANG_ARGUMENT...
 //
 // It declares the functions itself, because bindgen does not need clang-c/Index.h either.
 #include <dlfcn.h>

@@ -16,7 +16,8 @@ impl Machine {
     fn new() -> Self {
         let machine = Self(tempdir().expect("a directory"));
         let path = std::env::var_os("PATH").expect("a PATH");
-        for name in "awk bash cat dirname flock grep mkdir mktemp nice rm sed sort wc".split(' ') {
+        for name in "awk bash cat cp dirname flock grep mkdir mktemp nice rm sed sort wc".split(' ')
+        {
             let mut places = std::env::split_paths(&path).map(|it| it.join(name));
             let program = places.find(|it| it.exists()).expect(name);
             symlink(program, machine.0.path().join(name)).expect("a link");
@@ -122,6 +123,42 @@ fn a_program_that_cannot_be_had_is_named_and_where_it_is_required_a_failure() {
         machine
             .run(&format!("CAIRN_TOOLS=required {script}"))
             .fails(1, words);
+    }
+}
+
+#[test]
+fn the_bootstrap_refuses_a_compiler_that_exists_but_does_not_work() {
+    let machine = Machine::new();
+    machine.add("cargo", "echo cargo 1.95.0");
+    machine.add("make", "");
+    machine.add("g++", "exit 1");
+    let done = machine.run("scripts/bootstrap");
+    for advice in ["Ubuntu", "dnf install gcc-c++", "pacman -S gcc"] {
+        assert!(done.err.contains(advice), "{}", done.err);
+    }
+    done.fails(2, "GCC 11");
+    assert!(machine.calls().contains("--no-install-recommends g++"));
+}
+
+#[test]
+fn the_bootstrap_refuses_a_libclang_that_does_not_load_or_finds_no_headers() {
+    let path = std::env::var("PATH").unwrap();
+    for fault in [
+        "LIBCLANG_PATH=$HOME",
+        "BINDGEN_EXTRA_CLANG_ARGS='-nostdinc -idirafter /none'",
+    ] {
+        let machine = Machine::new();
+        machine.add("cargo", "echo cargo 1.95.0");
+        machine.add("libclang.so", "");
+        // Should the bootstrap go on, it fails here instead of compiling RocksDB.
+        fs::write(machine.0.path().join("target"), "").unwrap();
+        let line = format!("PATH=$PATH:'{path}' {fault} scripts/bootstrap");
+        machine.run(&line).fails(2, "can parse a C header");
+        assert!(
+            machine
+                .calls()
+                .contains("--no-install-recommends libclang-dev\n")
+        );
     }
 }
 
