@@ -12,7 +12,7 @@ OPERATIONS ?= 100000
 TESTED := --workspace --exclude cairn-bench
 # What test-ci runs after test. These steps often wait, so `checks` runs beside them.
 CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines test-package test-python
-LAST_RELEASE := 53da619b
+LAST_RELEASE := 9906d3cb
 
 # No target in this file makes a file of its name.
 .PHONY: $(shell sed -nE 's/^([a-z][a-z0-9 -]*):.*/\1/p' Makefile)

@@ -103,6 +103,12 @@ fn a_cluster_of_0_3_0_is_upgraded_downgraded_and_upgraded_under_load() {
 
 #[test]
 #[ignore = "needs the released program: make test-upgrade"]
+fn a_cluster_of_0_4_0_is_upgraded_downgraded_and_upgraded_under_load() {
+    upgrade("9906d3cb", level::V0_4);
+}
+
+#[test]
+#[ignore = "needs the released program: make test-upgrade"]
 fn a_cluster_of_0_3_0_mirrors_s3_metadata_after_the_upgrade() {
     super::sync::upgrade_a_mirror();
 }
@@ -110,10 +116,20 @@ fn a_cluster_of_0_3_0_mirrors_s3_metadata_after_the_upgrade() {
 #[test]
 #[ignore = "needs the released program: make test-upgrade"]
 fn a_cluster_of_0_3_0_exchanges_votes_snapshots_and_leadership_with_new_namenodes() {
+    mix_namenodes("53da619b");
+}
+
+#[test]
+#[ignore = "needs the released program: make test-upgrade"]
+fn a_cluster_of_0_4_0_exchanges_votes_snapshots_and_leadership_with_new_namenodes() {
+    mix_namenodes("9906d3cb");
+}
+
+fn mix_namenodes(commit: &str) {
     if !can_mount() {
         return;
     }
-    let (old, new) = (released("53da619b"), binary());
+    let (old, new) = (released(commit), binary());
     let mut nodes = Nodes::new(3);
     nodes.program = old.clone();
     nodes.settings =
@@ -133,7 +149,7 @@ fn a_cluster_of_0_3_0_exchanges_votes_snapshots_and_leadership_with_new_namenode
         nodes.kill(behind);
         // This file names the state's directory, which only a snapshot replaces.
         let current = nodes.path(&format!("{behind}/state/CURRENT"));
-        let state_before = fs::read(&current).unwrap();
+        let state_before = fs::read(&current).expect("a state");
         let tree = format!("{behind}-tree");
         nodes.put_tree(&tree, 10);
         nodes.dfs(&["mkdir", &format!("/{behind}-missed")]).ok();
@@ -148,13 +164,17 @@ fn a_cluster_of_0_3_0_exchanges_votes_snapshots_and_leadership_with_new_namenode
             nodes.entry(ahead)["role"] == "leader"
         });
         load.wait_for_progress();
-        assert_ne!(fs::read(&current).unwrap(), state_before, "no snapshot");
+        assert_ne!(
+            fs::read(&current).expect("a state"),
+            state_before,
+            "no snapshot"
+        );
 
         transfer_in_one_term(&nodes, ahead, behind);
         load.wait_for_progress();
         nodes.check_tree(&tree);
         let missed = fs::read_dir(mount.path().join(format!("{behind}-missed")));
-        assert_eq!(missed.unwrap().count(), 400);
+        assert_eq!(missed.expect("a listing").count(), 400);
         nodes.start("n3");
         nodes.wait_healthy();
     }

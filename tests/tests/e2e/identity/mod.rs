@@ -46,7 +46,13 @@ mod upgrade {
     #[test]
     #[ignore = "needs the program of a release: make test-upgrade"]
     fn a_cluster_of_0_3_0_keeps_its_logins() {
-        super::run("released");
+        super::run("released.Released.test_0_3_0");
+    }
+
+    #[test]
+    #[ignore = "needs the program of a release: make test-upgrade"]
+    fn a_cluster_of_0_4_0_keeps_its_logins() {
+        super::run("released.Released.test_0_4_0");
     }
 }
 

@@ -1,4 +1,4 @@
-"""The tokens, logins and names of version 0.3.0 outlast an upgrade, with either program as the client."""
+"""The tokens, logins and names of a release outlast an upgrade, with either program as the client."""
 
 import json
 import os
@@ -9,24 +9,31 @@ from pathlib import Path
 import rig
 from rig import run
 
-OLD, NEW = os.environ["RELEASES"] + "/53da619b/dfs", rig.DFS
+NEW = rig.DFS
 
 
 class Released(unittest.TestCase):
-    def test_logins_outlast_the_upgrade(self):
-        rig.DFS, os.environ["PATH"] = OLD, f"{Path(OLD).parent}:{os.environ['PATH']}"
+    def test_0_3_0(self):
+        self.upgrade("53da619b")
+
+    def test_0_4_0(self):
+        self.upgrade("9906d3cb")
+
+    def upgrade(self, commit):
+        old = f"{os.environ['RELEASES']}/{commit}/dfs"
+        rig.DFS, os.environ["PATH"] = old, f"{Path(old).parent}:{os.environ['PATH']}"
         kdc, issuer = rig.Kdc(), rig.Issuer()
         cluster = rig.Cluster(kdc, issuer, oidc='groups_claim = "groups"')
         cluster.dfs("put", "-", cluster.home("ada") + "/notes", input="private")
         by_ticket, by_issuer = cluster.client(kdc.kinit("ada")), cluster.client()
-        run(OLD, "login", env=by_ticket)
+        run(old, "login", env=by_ticket)
         cluster.sign_in(issuer, "ada", by_issuer)
         reply = cluster.curl("/api/v1/login", "--json", json.dumps({"jwt": issuer.jwt("ada")}))[1]
-        tokens = (json.loads(reply)["token"], run(OLD, "token", "issue", env=by_ticket).stdout)
+        tokens = (json.loads(reply)["token"], run(old, "token", "issue", env=by_ticket).stdout)
         users = [by_ticket, by_issuer, *(cluster.client({"CAIRN_TOKEN": it}) for it in tokens)]
 
         def renew_and_read():
-            for program in (NEW, OLD):
+            for program in (NEW, old):
                 for env in users:
                     for stored in Path(env["HOME"]).rglob("*.toml"):
                         stored.write_text(re.sub(r"renew_at_ms = \d+", "renew_at_ms = 0", stored.read_text()))
@@ -34,7 +41,7 @@ class Released(unittest.TestCase):
                     self.assertEqual((done.stdout, done.stderr), ("private", ""))
             self.assertEqual(len(cluster.tokens()), len(users))
 
-        for program in (NEW, OLD, NEW):
+        for program in (NEW, old, NEW):
             rig.DFS = program
             cluster.stop()
             for node in cluster.nodes:
