@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType,
-    IteratorMode, LogLevel, Options, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ChecksumType, DB, DBCompressionType,
+    DataBlockIndexType, IteratorMode, LogLevel, Options, WriteOptions,
 };
 
 use super::error::StoreError;
@@ -108,8 +108,14 @@ pub(super) fn database_options(options: &StoreOptions) -> Result<Options, rocksd
     Ok(settings)
 }
 
+/// The table format that every release reads. Snapshots send tables to older namenodes, and a
+/// downgrade opens them, so it must not follow RocksDB's default.
+const TABLE_FORMAT_VERSION: i32 = 7;
+
 fn table_options(options: &StoreOptions) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
+    table.set_format_version(TABLE_FORMAT_VERSION);
+    table.set_checksum_type(ChecksumType::XXH3);
     table.set_block_cache(&Cache::new_lru_cache(options.cache_bytes));
     // Indexes and filters live in the cache too: otherwise memory would grow with the number of files.
     table.set_cache_index_and_filter_blocks(true);

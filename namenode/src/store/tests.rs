@@ -356,3 +356,18 @@ proptest! {
         run(&open(dir.path()), &steps);
     }
 }
+
+#[test]
+fn table_files_have_the_format_that_every_release_reads() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store::open(&directory.path().join("state"), StoreOptions::small()).unwrap();
+    store.flush().unwrap();
+    let mut files = std::fs::read_dir(store.path())
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    let table = files.find(|it| it.extension() == Some("sst".as_ref()));
+    let bytes = std::fs::read(table.unwrap()).unwrap();
+    // RocksDB's footer: the checksum type, 40 bytes of handles, the format version, a magic number.
+    let footer = bytes.last_chunk::<53>().unwrap();
+    assert_eq!((footer[0], &footer[41..45]), (4, &[7, 0, 0, 0][..]));
+}
