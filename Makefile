@@ -34,7 +34,8 @@ test-ci: ## What CI runs: test, the lints, and the tests that need root or other
 	@scripts/steps debug -- test $(CI_STEPS) 'test-upgrade RELEASES=$(LAST_RELEASE)'
 
 test-long: ## All tests, with the heavy drills and the release packages; before a release.
-	@SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
+	@export NEW_SEED=$${NEW_SEED:-$$((RANDOM << 15 | RANDOM))} && echo "NEW_SEED=$$NEW_SEED" && \
+		SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
 		test-terasort test-hbase test-shares test-upgrade mount-proof test-release test-git-install test-pip-git
 
 check: ## Formatting, lints and the quickest tests; while you work.

@@ -78,14 +78,11 @@ impl fmt::Display for Name {
 mod tests {
     use std::path::Path;
 
-    use proptest::prelude::{ProptestConfig, proptest};
-    use proptest::test_runner::RngSeed;
+    use proptest::prelude::proptest;
 
     use super::Name;
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(50), ..ProptestConfig::default() })]
-
         #[test]
         fn every_name_becomes_one_visible_component(requested in "[./@_a\\x00é]{1,4}|a{60,130}") {
             let name = Name::for_new(&requested).unwrap();

@@ -31,11 +31,3 @@ pub use rules::Rules;
 
 /// The longest ticket or JWT. Active Directory's tickets reach 48,000 bytes.
 pub const CREDENTIAL_BYTES_MAX: usize = 64 << 10;
-
-#[cfg(test)]
-fn seeded() -> proptest::test_runner::Config {
-    proptest::test_runner::Config {
-        rng_seed: proptest::test_runner::RngSeed::Fixed(49),
-        ..Default::default()
-    }
-}

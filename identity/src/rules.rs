@@ -347,7 +347,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(crate::seeded())]
         #[test]
         fn any_rule_yields_a_plain_name_or_an_error(
             rule in r"RULE:\[[12]:(\$[0-2]|[a@/é]){0,4}\](\([a.*@]{0,4}\))?(s/[a.*@()]{0,4}/[b$1\\]{0,2}/g?)?(/L)?",

@@ -133,8 +133,7 @@ impl StoragePolicy {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::{ProptestConfig, proptest};
-    use proptest::test_runner::RngSeed;
+    use proptest::prelude::proptest;
 
     use super::*;
 
@@ -154,8 +153,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn a_code_is_refused_or_read_as_typed(text in "(rs|RS|xor)([-_ ][1-9][0-9]?){1,3}.?") {
             if let Ok(code) = text.parse::<Code>() {

@@ -81,7 +81,7 @@ async fn work(fs: FileSystem, seed: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_that_make_no_sense_are_errors_and_end_no_task() {
     let given = std::env::var("DFS_SEED").ok();
-    let seed = given.map_or_else(rand::random::<u32>, |seed| seed.parse().expect("a number"));
+    let seed: u64 = given.map_or(1, |seed| seed.parse().expect("a number"));
     println!("DFS_SEED={seed}");
     count_panics();
     let cluster = FakeCluster::start(1, 3).await;
@@ -91,7 +91,7 @@ async fn answers_that_make_no_sense_are_errors_and_end_no_task() {
         .await
         .expect("nothing fails yet");
     for round in 0..ROUNDS {
-        let seed = u64::from(seed) + round * CLIENTS;
+        let seed = seed % (1 << 32) + round * CLIENTS;
         let mut config = cluster.config();
         config.timeouts.patience = Duration::from_millis(300);
         config.timeouts.pipeline = Duration::from_millis(100);

@@ -83,14 +83,11 @@ fn mode(text: &str) -> Result<u32> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::{ProptestConfig, proptest};
-    use proptest::test_runner::RngSeed;
+    use proptest::prelude::proptest;
 
     use super::mode;
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(50), ..ProptestConfig::default() })]
-
         #[test]
         fn modes_are_octal_or_refused(bits in 0..0o20000_u32, prefix in "[-+89ux]") {
             assert_eq!(mode(&format!(" 0{bits:o}")).ok(), (bits <= 0o7777).then_some(bits));

@@ -50,14 +50,11 @@ pub(super) fn shows(mount: &MountEntry, volume: &Name) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::{ProptestConfig, proptest};
-    use proptest::test_runner::RngSeed;
+    use proptest::prelude::proptest;
 
     use super::{MountEntry, MountFlags, Name, flags, shows};
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(50), ..ProptestConfig::default() })]
-
         #[test]
         fn paths_survive_the_kernels_escapes(path in "/[- \\\\\n04é]{0,12}", cut in 0..60_usize) {
             let escaped = path.replace('\\', "\\134").replace(' ', "\\040").replace('\n', "\\012");

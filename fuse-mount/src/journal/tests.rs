@@ -7,7 +7,6 @@ use bytes::Bytes;
 use cairn_protocol::messages::common::Location;
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
-use proptest::test_runner::RngSeed;
 use tempfile::TempDir;
 
 use super::conflicts::recovery_place;
@@ -49,7 +48,7 @@ fn segment(contents: Vec<Vec<u8>>) -> (Vec<u8>, Vec<Entry>, Vec<usize>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(64), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
     fn a_cut_at_any_offset_leaves_the_entries_before_it(contents in vec(vec(any::<u8>(), 0..40), 0..6)) {

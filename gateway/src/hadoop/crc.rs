@@ -127,7 +127,6 @@ impl User {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::proptest;
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::{BYTES_PER_CRC_MAX, CrcFormat, CrcType};
 
@@ -147,7 +146,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(32), ..Config::default() })]
         #[test]
         fn a_stored_format_is_read_as_written_or_refused(name in "CRC32C?|MD5", bytes in 0..2 * BYTES_PER_CRC_MAX) {
             let text = format!("{name}:{bytes}");

@@ -194,13 +194,11 @@ impl User {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::{ProptestConfig, proptest};
-    use proptest::test_runner::RngSeed;
+    use proptest::prelude::proptest;
 
     use super::{InodeId, ReservedPath};
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
         #[test]
         fn every_spelling_of_a_prefix_is_recognised_and_nothing_else(
             slash in r"/(\.?/){0,2}", tail in "(/[a-z]{1,4}){0,3}", id in 1..1_u64 << 40,

@@ -183,7 +183,7 @@ pub(super) fn malformed(why: impl ToString) -> io::Error {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use cairn_protocol::fair::FairPool;
     use proptest::prelude::{any, proptest};
 
@@ -216,7 +216,6 @@ pub(super) mod tests {
     }
 
     proptest! {
-        #![proptest_config(seeded())]
         #[test]
         fn a_length_is_read_as_prost_writes_it(length in 0..1_usize << 28, rest in any::<Vec<u8>>()) {
             let mut bytes = Vec::new();
@@ -225,13 +224,6 @@ pub(super) mod tests {
             assert_eq!(delimited(&bytes[..prefix - 1]).unwrap(), None);
             bytes.extend(rest);
             assert_eq!(delimited(&bytes).unwrap(), Some(prefix + length));
-        }
-    }
-
-    pub(in crate::hdfs) fn seeded() -> proptest::test_runner::Config {
-        proptest::test_runner::Config {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(28),
-            ..Default::default()
         }
     }
 }

@@ -42,11 +42,9 @@ pub(crate) fn parse_untrusted(bytes: &[u8]) {
 mod tests {
     use proptest::prelude::{any, proptest};
 
-    use crate::hdfs::connection::tests::seeded;
     use crate::hdfs::parse_untrusted;
 
     proptest! {
-        #![proptest_config(seeded())]
         #[test]
         fn no_input_panics_or_authenticates(bytes in any::<Vec<u8>>(), text in ".*") {
             parse_untrusted(&bytes);

@@ -139,12 +139,10 @@ fn split_field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::{any, proptest};
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::{LoginGrant, encode, id_of, identifier, parse_token};
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(49), ..Config::default() })]
         #[test]
         fn a_token_survives_encoding_and_no_prefix_has_an_id(id in any::<u64>(), renewer in ".{0,200}") {
             let mut grant = LoginGrant { token: vec![7; 41], renewer, ..LoginGrant::default() };

@@ -162,14 +162,11 @@ impl WriteConditions {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::{prop, proptest};
-    use proptest::test_runner::{Config, RngSeed};
     use s3s::dto::ETag;
 
     use super::EntityTags;
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(44), ..Config::default() })]
-
         #[test]
         fn a_list_matches_only_its_members(members in prop::collection::vec("(W/)?\"[ab,]{0,3}\"", 0..5)) {
             let (tags, etag) = (EntityTags::parse(&members.join(" ,, ")), ETag::Strong("a".into()));

@@ -38,7 +38,6 @@ pub(super) fn parse(text: &str) -> Option<SystemTime> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::proptest;
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::parse;
 
@@ -58,8 +57,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(44), ..Config::default() })]
-
         #[test]
         fn every_form_reads_back(seconds in 0..3_000_000_000i64) {
             let time = jiff::Timestamp::from_second(seconds).unwrap();

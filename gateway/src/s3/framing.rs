@@ -133,7 +133,6 @@ impl Framing {
 mod tests {
     use bytes::Bytes;
     use proptest::prelude::{any, prop, proptest};
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::Framing;
 
@@ -167,8 +166,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(35), ..Config::default() })]
-
         #[test]
         fn the_content_and_the_trailers_come_back(
             content in prop::collection::vec(any::<u8>(), 0..200), chunk in 1..80usize, step in 1..90usize,

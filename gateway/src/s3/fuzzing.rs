@@ -63,7 +63,6 @@ async fn form(bytes: &[u8]) -> S3Result<()> {
 mod tests {
     use proptest::prelude::proptest;
     use proptest::sample::Index;
-    use proptest::test_runner::{Config, RngSeed};
 
     use crate::s3::parse_untrusted;
 
@@ -78,8 +77,6 @@ mod tests {
     ];
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(49), ..Config::default() })]
-
         #[test]
         fn damaged_input_causes_no_panic(at: Index, byte: u8) {
             for sample in SAMPLES {

@@ -195,7 +195,6 @@ mod tests {
     use axum::http::HeaderMap;
     use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
     use proptest::prelude::proptest;
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::{Query, headers};
 
@@ -213,8 +212,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(35), ..Config::default() })]
-
         #[test]
         fn any_encoded_parameter_comes_back(name: String, value: String) {
             let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);

@@ -42,13 +42,10 @@ impl ByteRange {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::proptest;
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::ByteRange;
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(44), ..Config::default() })]
-
         #[test]
         fn a_span_selects_its_bytes(first in 0..20u64, last in 0..20u64, size in 0..20u64) {
             let parsed = ByteRange::parse(&format!("Bytes= {first}-{last},"));

@@ -324,7 +324,6 @@ impl Signer {
 mod tests {
     use axum::http::Request;
     use proptest::prelude::proptest;
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::{Query, Signature};
 
@@ -374,8 +373,6 @@ Signature=f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41";
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(44), ..Config::default() })]
-
         #[test]
         fn a_changed_or_shortened_request_is_refused(at in 1..EXAMPLE.len(), new in "[jJ~é%]") {
             let mut changed = EXAMPLE.to_owned();

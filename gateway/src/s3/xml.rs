@@ -117,7 +117,6 @@ pub(super) fn simplify(xml: &str) -> S3Result<String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::{prop, proptest};
-    use proptest::test_runner::{Config, RngSeed};
     use s3s::xml::Deserializer;
 
     use super::simplify;
@@ -145,8 +144,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(44), ..Config::default() })]
-
         #[test]
         fn every_spelling_names_the_same_key(
             pieces in prop::collection::vec(("[a <&;#\\]\r\x01é😀]{0,4}", 0..3), 0..6),

@@ -283,7 +283,6 @@ fn an_issuer_without_tls_is_refused() {
 }
 
 proptest! {
-    #![proptest_config(crate::seeded())]
     #[test]
     fn any_rule_yields_a_plain_name_or_an_error(pattern in "[a.*()|/é]{0,5}", name in "[b$01:]{0,3}", claim in "[aA:/,é]{0,4}") {
         let rule = format!("issuer = 'i'\naudience = 'a'\nuser_rules = [{{ match = '{pattern}|.*', name = '{name}' }}]");

@@ -239,8 +239,7 @@ impl Holdings {
 mod tests {
     use std::collections::BTreeSet;
 
-    use proptest::prelude::{ProptestConfig, prop, proptest};
-    use proptest::test_runner::RngSeed;
+    use proptest::prelude::{prop, proptest};
 
     use super::{Margin, Site};
     use crate::redundancy::Place;
@@ -256,8 +255,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(63), ..ProptestConfig::default() })]
-
         #[test]
         fn the_margin_is_what_trying_every_set_of_losses_finds(
             replicas in prop::collection::vec((0..6_usize, 0..8_usize), 0..14),

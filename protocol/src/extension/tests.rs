@@ -1,7 +1,6 @@
 //! Older and newer software exchange a released message with a sample extension.
 
-use proptest::prelude::{ProptestConfig, any, prop, proptest};
-use proptest::test_runner::RngSeed;
+use proptest::prelude::{any, prop, proptest};
 use prost::Message;
 
 use super::Extended;
@@ -75,8 +74,6 @@ fn an_extension_with_a_low_field_number_is_caught() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn each_version_reads_the_fields_that_it_knows(index: u64, count: u64) {
         let sent = reply(index, count);

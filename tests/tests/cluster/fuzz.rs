@@ -64,10 +64,12 @@ pub(super) fn panics() -> usize {
     PANICS.load(Ordering::SeqCst)
 }
 
-/// Another one each time, unless one is asked for.
+/// `DFS_SEED`, or else a seed with which the lengths in a commit add up to more than a `u64` holds.
 pub(super) fn seed() -> u64 {
     let given = std::env::var("DFS_SEED").ok();
-    let seed = given.map_or_else(rand::random, |seed| seed.parse().expect("a number"));
+    let seed = given.map_or(12_611_806_179_007_354_601, |seed| {
+        seed.parse().expect("a number")
+    });
     println!("DFS_SEED={seed}");
     seed
 }

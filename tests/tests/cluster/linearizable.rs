@@ -110,13 +110,6 @@ async fn act(
     history
 }
 
-fn seed() -> u64 {
-    let given = std::env::var("DFS_SEED")
-        .ok()
-        .map(|seed| seed.parse().expect("DFS_SEED is a number"));
-    given.unwrap_or_else(rand::random)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_history_under_failover_is_linearizable() {
     check_history(Duration::ZERO).await.unwrap();
@@ -128,8 +121,7 @@ async fn a_history_under_failover_is_linearizable_with_a_read_lease() {
 }
 
 async fn check_history(read_lease: Duration) -> anyhow::Result<()> {
-    let seed = seed();
-    println!("DFS_SEED={seed}");
+    let seed = super::fuzz::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     // Readers of replaced files may be slow: their bytes stay.
     let options = ClusterOptions {

@@ -96,7 +96,6 @@ mod tests {
 
     use super::{REQUEST_BYTES_MAX, RpcRequestHeader, preamble, request, response};
     use crate::hdfs::connection::decode;
-    use crate::hdfs::connection::tests::seeded;
 
     /// Trap 15: the call id is zigzag-encoded in the request only, and the client id comes back.
     #[test]
@@ -121,7 +120,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(seeded())]
         #[test]
         fn any_bytes_give_a_bounded_frame_or_an_error(bytes in any::<Vec<u8>>()) {
             if let Ok(Some(length)) = request(&bytes) {

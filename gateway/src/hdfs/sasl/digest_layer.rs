@@ -136,10 +136,8 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::{DigestLayer, Direction, SecurityLayer};
-    use crate::hdfs::connection::tests::seeded;
 
     proptest! {
-        #![proptest_config(seeded())]
         #[test]
         fn only_unchanged_messages_in_order_are_accepted(message in any::<Vec<u8>>(), encrypts in any::<bool>(), place in any::<usize>(), flip in 1..=255_u8) {
             let server = || DigestLayer::new(b"key", encrypts);

@@ -49,7 +49,6 @@ mod tests {
     use proptest::prelude::proptest;
 
     use super::{BYTES_MAX, parse};
-    use crate::hdfs::connection::tests::seeded;
 
     #[test]
     fn ambiguous_and_oversized_texts_are_refused() {
@@ -60,7 +59,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(seeded())]
         #[test]
         fn quoted_values_are_read_as_written(directives in btree_map("[a-z-]{1,9}", r#"[aé",= \\]{0,20}"#, 0..9)) {
             let quoted = directives.iter().map(|(name, value)| format!("{name}={value:?}"));

@@ -222,10 +222,8 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::{OPERATION_BYTES_MAX, framing};
-    use crate::hdfs::connection::tests::seeded;
 
     proptest! {
-        #![proptest_config(seeded())]
         #[test]
         fn an_operation_has_a_version_a_code_and_a_bounded_message(rest in any::<Vec<u8>>(), is_plausible in any::<bool>()) {
             let start: &[u8] = if is_plausible { &[0, 28] } else { &[] };

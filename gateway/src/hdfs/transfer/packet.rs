@@ -100,7 +100,6 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::{CHECKSUM_CRC32C, Checksum, Packet, encode_prefix, framing};
-    use crate::hdfs::connection::tests::seeded;
 
     const CRC32C: Checksum = Checksum {
         kind: CHECKSUM_CRC32C,
@@ -108,7 +107,6 @@ mod tests {
     };
 
     proptest! {
-        #![proptest_config(seeded())]
         #[test]
         fn a_packet_is_read_as_written_and_damage_never_changes_its_data(data in vec(any::<u8>(), 0..2000), place in any::<usize>(), flip in 1..=255_u8) {
             let mut bytes = Vec::new();

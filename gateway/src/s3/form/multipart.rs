@@ -148,7 +148,6 @@ mod tests {
     use bytes::Bytes;
     use futures::{FutureExt, StreamExt, stream};
     use proptest::prelude::proptest;
-    use proptest::test_runner::{Config, RngSeed};
     use s3s::S3Result;
 
     use super::open;
@@ -177,8 +176,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(49), ..Config::default() })]
-
         #[test]
         fn a_file_arrives_whole_or_not_at_all(text in "(\r|\n|-|x|\r\n--b){0,12}", step in 1..40usize, cut in 1..40usize) {
             let part = |name| format!("--bc\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{text}\r\n");

@@ -16,7 +16,6 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::proptest;
-    use proptest::test_runner::{Config, RngSeed};
 
     use super::matches;
 
@@ -29,8 +28,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(49), ..Config::default() })]
-
         #[test]
         fn matching_agrees_with_backtracking(pattern in "[aé*]{0,6}", text in "[aé]{0,6}") {
             assert_eq!(matches(&pattern, &text), reference(pattern.as_bytes(), text.as_bytes()));
