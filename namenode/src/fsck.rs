@@ -193,7 +193,7 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
         0 if reachable > 0 && evidence.rescued.contains(&id) => (
             "damaged",
             true,
-            "every replica is corrupt or missing, and the intact data is being salvaged: run fsck again in a minute to list the lost files",
+            "every replica is corrupt or missing, and the intact data is being salvaged if two datanodes have space for it: `dfs status` shows the progress or the obstacle; run fsck again afterwards to list the lost files",
         ),
         0 if reachable > 0 && evidence.may_return => ("damaged", true, MAY_RETURN),
         0 if reachable > 0 => (

@@ -74,7 +74,7 @@ pub(super) fn check(records: &StripeRecords, evidence: &Evidence) -> Option<Stri
     } else if is_salvaging {
         (
             "damaged",
-            "the intact data is being salvaged: run fsck again in a minute to list the lost files",
+            "the intact data is being salvaged if two datanodes have space for it: `dfs status` shows the progress or the obstacle; run fsck again afterwards to list the lost files",
         )
     } else if count(records, may_return) >= needed {
         (

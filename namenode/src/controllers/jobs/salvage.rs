@@ -6,7 +6,7 @@
 //! A stripe that cannot be rebuilt is salvaged into replicas in the same way. One that only waits for
 //! dead datanodes stays as it is, unless no file uses its missing parts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,9 +16,7 @@ use cairn_protocol::messages::storage::Layout;
 use tokio::time::Instant;
 
 use super::pass::{MISSES_MAX, Pass};
-use super::rewrite::{
-    Claims, PIECES_MAX, Piece, RETRY_DELAY, Rewrite, USES_MAX, copy_piece, live_pieces,
-};
+use super::rewrite::{PIECES_MAX, Piece, RETRY_DELAY, Rewrite, USES_MAX, copy_piece, live_pieces};
 use super::source::Source;
 use super::{JobError, Jobs, NO_SOURCE};
 use crate::controllers::chunks::stripe::StripeView;
@@ -34,24 +32,68 @@ use crate::store::{CHUNKS, Read, StoreError, chunk_use, stripe};
 const ATTEMPTS_MAX: usize = 512;
 /// How long a chunk is left alone once nothing more can be read. Lost bytes rarely return.
 const EXHAUSTED_DELAY: Duration = Duration::from_secs(6 * 3600);
+const FAILED: &str = "its last attempt failed, and the leader's log gives the reason";
 
 /// Plans salvages.
 #[derive(Debug, Default)]
 pub(super) struct Salvager {
     cursor: ChunkId,
-    claims: Claims,
+    attempts: BTreeMap<ChunkId, Attempts>,
     /// Why the last pass left a chunk waiting.
     pub obstacle: Option<&'static str>,
 }
 
+/// The recent jobs for one chunk.
+#[derive(Debug, Default)]
+struct Attempts {
+    /// How many have failed in a row.
+    failures: u32,
+    /// `None` while a job runs.
+    ended_at: Option<Instant>,
+    is_coded: bool,
+}
+
+impl Attempts {
+    /// The pause before the next job. Bytes that are still to be moved have no redundancy, so the
+    /// pause begins at `first`, and grows only if the jobs keep failing.
+    fn delay(&self, is_salvaged: bool, first: Duration) -> Duration {
+        match (is_salvaged, self.is_coded) {
+            (false, _) => RETRY_DELAY
+                .min(first.saturating_mul(2_u32.saturating_pow(self.failures.saturating_sub(1)))),
+            // A source that was only restarting looks like damage in a stripe.
+            (true, true) => RETRY_DELAY,
+            (true, false) => EXHAUSTED_DELAY,
+        }
+    }
+}
+
 impl Salvager {
+    fn is_due(&self, pass: &Pass<'_>, id: ChunkId) -> bool {
+        self.attempts.get(&id).is_none_or(|attempts| {
+            let is_salvaged = pass
+                .chunks
+                .with(|inventory, _| inventory.tracker.get(id).is_salvaged);
+            let delay = attempts.delay(is_salvaged, pass.context.options.retry_after);
+            attempts
+                .ended_at
+                .is_some_and(|it| it + delay <= pass.context.now)
+        })
+    }
+
     pub fn plan(&mut self, pass: &mut Pass<'_>) -> Result<Vec<Rewrite>, StoreError> {
-        self.claims.expire(pass.context.now);
+        let is_recent = |ended_at| pass.context.now < ended_at + EXHAUSTED_DELAY;
+        self.attempts
+            .retain(|_, it| it.ended_at.is_none_or(is_recent));
         self.obstacle = None;
         let (mut jobs, mut misses) = (Vec::new(), 0);
         for id in pass.rotated(Queue::Salvage, self.cursor) {
             self.cursor = ChunkId(id.0 + 1);
-            if self.claims.contains(id) {
+            if !self.is_due(pass, id) {
+                let has_failed = self
+                    .attempts
+                    .get(&id)
+                    .is_some_and(|it| it.failures > 0 && it.ended_at.is_some());
+                self.obstacle = self.obstacle.or(has_failed.then_some(FAILED));
                 continue;
             }
             let record = CHUNKS.get(pass.reader, id)?.unwrap_or_default();
@@ -63,7 +105,9 @@ impl Salvager {
             {
                 Ok(rewrite) => {
                     pass.reserve(&rewrite.reservation());
-                    self.claims.claim(id);
+                    let attempts = self.attempts.entry(id).or_default();
+                    attempts.ended_at = None;
+                    attempts.is_coded = rewrite.sources[0].record.stripe.is_some();
                     jobs.push(rewrite);
                 }
                 Err(refusal) => {
@@ -82,16 +126,18 @@ impl Salvager {
     }
 
     pub fn finish(&mut self, rewrite: &Rewrite, done: Option<Amount>, now: Instant) {
-        let delay = match done {
-            None => Some(RETRY_DELAY),
-            // A source that was only restarting looks like damage in a stripe.
-            Some(done) if done.chunks > 0 && rewrite.sources[0].record.stripe.is_some() => {
-                Some(RETRY_DELAY)
-            }
-            Some(done) => (done.chunks > 0).then_some(EXHAUSTED_DELAY),
-        };
-        self.claims
-            .release(rewrite.sources[0].chunk, delay.map(|it| now + it));
+        let chunk = rewrite.sources[0].chunk;
+        if done.is_some_and(|it| it.chunks == 0) {
+            // The job reached its limit of pieces, and the next one continues at once.
+            self.attempts.remove(&chunk);
+        } else if let Some(attempts) = self.attempts.get_mut(&chunk) {
+            attempts.ended_at = Some(now);
+            attempts.failures = if done.is_some() {
+                0
+            } else {
+                attempts.failures + 1
+            };
+        }
     }
 }
 
@@ -254,4 +300,28 @@ fn split(
         .map(|it| vec![it])
         .filter(|part| part != pieces)
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Attempts, Duration};
+
+    #[test]
+    fn the_pause_is_short_while_bytes_are_left_and_grows_with_failures() {
+        let seconds = |failures, is_coded, is_salvaged| {
+            let attempts = Attempts {
+                failures,
+                is_coded,
+                ended_at: None,
+            };
+            attempts
+                .delay(is_salvaged, Duration::from_secs(5))
+                .as_secs()
+        };
+        assert_eq!(
+            [0, 1, 2, 3, 8, u32::MAX].map(|it| seconds(it, true, false)),
+            [5, 5, 10, 20, 600, 600]
+        );
+        assert_eq!([true, false].map(|it| seconds(0, it, true)), [600, 21_600]);
+    }
 }

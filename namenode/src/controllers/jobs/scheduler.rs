@@ -78,7 +78,9 @@ impl Job {
             Self::Repair(copy) | Self::Spread(copy) | Self::Balance(Move { copy, .. }) => {
                 copy.perform(jobs).await
             }
-            Self::Salvage(rewrite) => salvage::perform(jobs, rewrite).await,
+            Self::Salvage(rewrite) => salvage::perform(jobs, rewrite).await.inspect_err(|error| {
+                tracing::warn!(chunk = %rewrite.sources[0].chunk, %error, "salvage failed");
+            }),
             Self::Compaction(rewrite) => compact::perform(jobs, rewrite).await,
             Self::Conversion(it) => it.perform(jobs).await,
         };

@@ -269,12 +269,44 @@ async fn the_survivors_of_a_lost_stripe_are_protected_again_once_the_lost_files_
 /// After Ozone's HDDS-9197.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stripe_beyond_repair_is_salvaged_and_fsck_lists_only_the_unreadable_files() {
+    salvage_a_stripe(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_salvage_that_loses_a_target_resumes() {
+    salvage_a_stripe(true).await;
+}
+
+async fn salvage_a_stripe(loses_target: bool) {
     let mut archive = Archive::coded(options(4), "rs-2-1").await;
     let stripe = archive.only_stripe().await;
     let first = archive.fragments(stripe).await.unwrap().remove(0);
     archive.damage(stripe.fragment(2), 10).await;
     let holder = archive.holder(stripe.fragment(0)).await;
+    let mut spare = Vec::from_iter(0..4);
+    for fragment in stripe.fragments() {
+        let holder = archive.holder(fragment).await;
+        spare.retain(|it| *it != holder);
+    }
     archive.cluster.kill_datanode(holder).await;
+    if loses_target {
+        // Each step of the bisection writes to all three datanodes that are left.
+        archive
+            .until(async || {
+                ensure!(
+                    archive
+                        .cluster
+                        .chunks()
+                        .await?
+                        .keys()
+                        .any(|it| *it > stripe.fragment(2)),
+                    "the salvage has not begun"
+                );
+                Ok(())
+            })
+            .await;
+        archive.cluster.kill_datanode(spare[0]).await;
+    }
     // The files with bytes in the first cell of the first fragment.
     let cell = &first[..cairn_protocol::stripe::CELL_BYTES as usize];
     let mut lost = archive.files.clone();
