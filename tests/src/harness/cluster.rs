@@ -24,7 +24,7 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tempfile::TempDir;
 
-use super::{Watchdog, http};
+use super::{Wait, Watchdog, http};
 
 /// Waiting for something that must happen sooner or later gives up after this long.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -496,15 +496,12 @@ impl MiniCluster {
 
     /// Asks again and again until there is an answer, or patience ends.
     pub async fn eventually<T>(&self, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let mut wait = Wait::new(PATIENCE);
         loop {
             if let Some(answer) = ask() {
                 return Some(answer);
             }
-            if tokio::time::Instant::now() > deadline {
-                return None;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(wait.pause()?).await;
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use cairn_client::FileSystem;
@@ -10,6 +9,7 @@ use cairn_namenode::store::records::{ChunkRecord, ChunkState};
 use cairn_namenode::store::{CHUNKS, KeyKind, Read};
 use cairn_protocol::ids::{ChunkId, DatanodeId};
 
+use super::Wait;
 use super::cluster::{MiniCluster, PATIENCE};
 
 /// Every key and value of a state, in order of keys.
@@ -22,13 +22,13 @@ impl MiniCluster {
         what: &str,
         mut ask: impl AsyncFnMut() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let mut wait = Wait::new(PATIENCE);
         loop {
             let answer = ask().await;
-            if answer.is_ok() || tokio::time::Instant::now() > deadline {
+            let (Err(_), Some(pause)) = (&answer, wait.pause()) else {
                 return answer.with_context(|| what.to_owned());
-            }
-            tokio::time::sleep(Duration::from_millis(30)).await;
+            };
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -120,7 +120,7 @@ impl MiniCluster {
     /// Waits until all running namenodes have applied the same entries, and checks that their states are then the same, byte for byte
     /// (I7).
     pub async fn wait_equal_states(&self) -> anyhow::Result<()> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let mut wait = Wait::new(PATIENCE);
         loop {
             let mut dumps = BTreeMap::new();
             for index in self.namenodes.keys() {
@@ -136,10 +136,10 @@ impl MiniCluster {
             if applied.len() == 1 {
                 return same(&dumps);
             }
-            if tokio::time::Instant::now() > deadline {
+            let Some(pause) = wait.pause() else {
                 bail!("namenodes do not reach the same index: {applied:?}");
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            };
+            tokio::time::sleep(pause).await;
         }
     }
 

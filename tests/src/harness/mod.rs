@@ -8,6 +8,7 @@ mod inspect;
 mod names;
 mod prefixes;
 mod sleeper;
+mod wait;
 mod watchdog;
 
 pub use cluster::{ClusterOptions, MiniCluster};
@@ -17,4 +18,5 @@ pub use inspect::Dump;
 pub use names::{Deed, NAMES, Seen, Where, names_are_linearizable};
 pub use prefixes::{Look, Prefixes};
 pub use sleeper::{Asleep, Sleeper};
+pub use wait::Wait;
 pub use watchdog::Watchdog;

@@ -108,7 +108,7 @@ fn a_second_place_of_a_mount_is_unmounted_without_a_wait_for_the_first() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_short_sessions();
     let mut mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
     let second = work.path().join("second");
     let _unmount = Unmount(&second);
@@ -128,7 +128,7 @@ fn what_cannot_be_stored_is_told_and_stays_mounted() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_short_sessions();
     let folder = work.path().join("mnt");
     let mut mounted = Mounted::on(&cluster, folder.clone(), &["--timeout", "3s"]);
     shell(&folder, "mkdir dir && echo first > dir/first && sync dir");
@@ -383,7 +383,7 @@ fn others_than_root_mount_with_the_program_that_may() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_short_sessions();
     let [own, foreign] = ["own", "foreign"].map(|name| work.path().join(name));
     // They reach neither our program nor the folder by themselves.
     let program = work.path().join("dfs");
@@ -461,7 +461,7 @@ fn a_killed_mount_is_taken_over_and_what_was_synced_is_there() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_short_sessions();
     let folder = work.path().join("mnt");
     let mut first = Mounted::on(&cluster, folder.clone(), &[]);
     shell(

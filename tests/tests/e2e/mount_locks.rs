@@ -173,11 +173,15 @@ struct Setting {
 }
 
 fn setting() -> Option<Setting> {
+    setting_with(|cluster| cluster)
+}
+
+fn setting_with(configure: fn(Cluster) -> Cluster) -> Option<Setting> {
     if !can_mount() || !has("python3") {
         return None;
     }
     let work = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = configure(Cluster::up(&work, &[]));
     Some(Setting {
         first: Mounted::on(&cluster, work.path().join("first"), &[]),
         second: Mounted::on(&cluster, work.path().join("second"), &[]),
@@ -373,7 +377,7 @@ fn a_database_with_a_write_ahead_log_is_open_on_one_mount_at_a_time() {
 
 #[test]
 fn whoever_dies_lets_go() {
-    let Some(mut setting) = setting() else {
+    let Some(mut setting) = setting_with(Cluster::with_short_sessions) else {
         return;
     };
     let (first, second) = (

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use cairn_tests::harness::Wait;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -208,10 +209,12 @@ pub(crate) fn eventually(what: &str, is_so: impl FnMut() -> bool) {
 
 #[track_caller]
 fn within(limit: Duration, what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + limit;
+    let mut wait = Wait::new(limit);
     while !is_so() {
-        assert!(Instant::now() < deadline, "not so within {limit:?}: {what}");
-        thread::sleep(Duration::from_millis(20));
+        let Some(pause) = wait.pause() else {
+            panic!("not so within {limit:?}: {what}");
+        };
+        thread::sleep(pause);
     }
 }
 
@@ -268,6 +271,17 @@ impl Cluster {
         self
     }
 
+    /// For a test that waits until the session of a killed client expires.
+    pub(crate) fn with_short_sessions(self) -> Self {
+        self.with_settings(&["session_ttl=15s"])
+    }
+
+    fn with_settings(self, settings: &[&str]) -> Self {
+        let mut command = self.command(["admin", "settings"]);
+        finish(command.args(settings).env("CAIRN_USER", "0"), b"").ok();
+        self
+    }
+
     /// Starts one in `work/cluster`, or starts the one that is there again. It is ready when this returns.
     pub(crate) fn up(work: &TempDir, arguments: &[&str]) -> Self {
         if work.path().join("cluster").exists() {
@@ -276,7 +290,11 @@ impl Cluster {
         // Another program may take a port between the look and the start.
         for _ in 0..5 {
             match Self::try_up(work, arguments, Some(free_ports())) {
-                Ok(cluster) => return cluster,
+                Ok(cluster) if arguments.contains(&"--processes") => return cluster,
+                // No single node can be killed, so a timeout could only mistake a busy machine for a fault.
+                Ok(cluster) => {
+                    return cluster.with_settings(&["datanode_dead_after=5m", "session_ttl=2m"]);
+                }
                 Err(error) if error.contains("ddress already in use") => {
                     let _ = fs::remove_dir_all(work.path().join("cluster"));
                 }

@@ -57,7 +57,7 @@ fn the_holder_reports_only_crashes_and_disconnects_an_abandoned_mount() {
         return;
     }
     let work = tempfile::tempdir().unwrap();
-    let cluster = Cluster::up(&work, &[]);
+    let cluster = Cluster::up(&work, &[]).with_short_sessions();
     let socket = work.path().join("holder");
     let flags = ["--takeover", "--holder", socket.to_str().unwrap()];
     let mount = || Mounted::on(&cluster, work.path().join("mnt"), &flags);
