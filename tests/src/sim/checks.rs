@@ -50,12 +50,6 @@ impl Checks {
             return Ok(());
         }
         let snapshot = store.snapshot();
-        for problem in check_all(&snapshot)? {
-            let (invariant, message) = (problem.invariant, problem.message);
-            cluster
-                .trace
-                .violation(format!("{invariant} on {name} at {index}: {message}"));
-        }
         let sum = checksum(&snapshot)?;
         cluster.trace.sample(&format!("{name} {index} {sum:x}"));
         match self.states.get(&index) {
@@ -65,7 +59,14 @@ impl Checks {
                     .violation(format!("I7: {name} and {other} differ at {index}"));
             }
             Some(_) => {}
+            // An equal state has the same problems, so only the first is checked.
             None => {
+                for problem in check_all(&snapshot)? {
+                    let (invariant, message) = (problem.invariant, problem.message);
+                    cluster
+                        .trace
+                        .violation(format!("{invariant} on {name} at {index}: {message}"));
+                }
                 self.states.insert(index, (sum, name.to_owned()));
             }
         }
