@@ -5,7 +5,6 @@ MAKEFLAGS += --no-print-directory
 ENV := . scripts/env.sh &&
 DEBUG_DFS := "$$CARGO_TARGET_DIR/debug/dfs"
 RELEASE_DFS := "$$CARGO_TARGET_DIR/release/dfs"
-SEEDS ?= 60
 OPERATIONS ?= 100000
 # Every debug build selects these packages and an example or a test. That gives dependencies the same features
 # everywhere, so nothing compiles twice.
@@ -35,7 +34,7 @@ test-ci: ## What CI runs: test, the lints, and the tests that need root or other
 
 test-long: ## All tests, with the heavy drills and the release packages; before a release.
 	@export NEW_SEED=$${NEW_SEED:-$$((RANDOM << 15 | RANDOM))} && echo "NEW_SEED=$$NEW_SEED" && \
-		SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
+		SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) doc tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
 		test-terasort test-hbase test-shares test-upgrade mount-proof test-release test-git-install test-pip-git
 
 check: ## Formatting, lints and the quickest tests; while you work.
@@ -79,7 +78,7 @@ demo-small: debug # The demo with a generated tree and a debug build.
 
 # What needs only the processor. At the lowest priority, a run of the simulator may wait long for it.
 checks:
-	@SIM_TIMEOUT=1800 scripts/steps last-release fmt-check clippy lint check-api check-deps doctests doc test-bench sim
+	@SIM_TIMEOUT=1800 scripts/steps last-release fmt-check clippy sim-build lint check-api check-deps doctests doc-api test-bench sim
 
 last-release: bootstrap-debug
 	@scripts/test-upgrade --build $(LAST_RELEASE)
@@ -97,7 +96,7 @@ fmt-check:
 	@cargo fmt --all --check
 
 clippy: bootstrap-debug
-	@$(ENV) cargo clippy --workspace --all-targets -- -D warnings
+	@scripts/clippy
 
 lint: bootstrap-debug # Lints and type-checks shell, Python, JavaScript and the simulator.
 	@scripts/lint
@@ -177,6 +176,9 @@ test-hbase: debug # HBase while a datanode, the leader and its region server are
 sim: bootstrap-debug ## Deterministic simulation: make sim SEEDS=200
 	@$(ENV) scripts/sim $(SEEDS)
 
+sim-build: bootstrap-debug
+	@$(ENV) . scripts/sim-env.sh && cargo build --quiet -p cairn-tests --bin sim
+
 sim-mutants: bootstrap-debug # Checks that the simulation finds each of the bugs in tests/mutants.patch.
 	@$(ENV) scripts/sim-mutants
 
@@ -188,6 +190,9 @@ three-machines: debug # The deploy guide on three network namespaces, with parti
 
 doc: bootstrap-debug
 	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc --workspace --lib --bins --examples --no-deps --quiet
+
+doc-api: bootstrap-debug # The documentation that users of the library read.
+	@$(ENV) RUSTDOCFLAGS="-D warnings" cargo doc -p cairn-client -p cairn-protocol --lib --no-deps --quiet
 
 reference: bootstrap-debug # Regenerates the reference pages for commands, settings and metrics.
 	@$(ENV) CAIRN_UPDATE_REFERENCE=1 cargo test $(TESTED) --bin dfs reference::
