@@ -30,12 +30,15 @@ pub(crate) async fn views(local: &Path) -> Vec<View> {
     blocking(move || find(mount_table(), &resolve_existing(&local))).await
 }
 
-fn find(mut table: Vec<MountEntry>, local: &Path) -> Vec<View> {
-    // The last mount on a path hides the others.
+fn find(all: Vec<MountEntry>, local: &Path) -> Vec<View> {
+    let related = all
+        .iter()
+        .filter(|it| local.starts_with(&it.point) || it.point.starts_with(local));
+    let mut table = Vec::from_iter(related.filter(|it| !it.is_hidden(&all)).cloned());
+    // Of several mounts on `/`, the last counts.
     table.reverse();
     table.sort_by(|a, b| a.point.cmp(&b.point));
     table.dedup_by(|a, b| a.point == b.point);
-    table.retain(|it| local.starts_with(&it.point) || it.point.starts_with(local));
     let own = table.iter().rposition(|it| local.starts_with(&it.point));
     let rest = |path: &Path, top: &Path| {
         path.strip_prefix(top)

@@ -19,7 +19,7 @@ impl MountTable {
 
     /// The topmost mount on a path.
     pub(super) fn at(&self, path: &Path) -> Option<&MountEntry> {
-        self.0.iter().rfind(|it| it.point == path)
+        MountEntry::at(&self.0, path)
     }
 
     pub(super) fn containing(&self, path: &Path) -> Option<&MountEntry> {

@@ -53,6 +53,8 @@ pub const CLUSTER_ID_XATTR: &str = "system.cairn.cluster";
 /// A line of proc_pid_mountinfo(5).
 #[derive(Clone, Debug)]
 pub struct MountEntry {
+    id: u64,
+    parent_id: u64,
     /// Major and minor number, as `0:51`.
     pub device: String,
     /// The directory of the file system that is mounted, even if it has been deleted.
@@ -80,7 +82,7 @@ impl MountEntry {
 
     fn parse_line(line: &[u8]) -> Option<Self> {
         let fields = Vec::from_iter(line.split(|byte| *byte == b' '));
-        let [_, _, device, root, point, options, rest @ ..] = &fields[..] else {
+        let [id, parent_id, device, root, point, options, rest @ ..] = &fields[..] else {
             return None;
         };
         let separator = rest.iter().position(|field| field == b"-")?;
@@ -91,6 +93,8 @@ impl MountEntry {
         let text = |field| String::from_utf8_lossy(field).into_owned();
         let user = |option: &str| option.strip_prefix("user_id=")?.parse().ok();
         Some(Self {
+            id: text(id).parse().ok()?,
+            parent_id: text(parent_id).parse().ok()?,
             device: text(device),
             root: path(root.strip_suffix(b"//deleted").unwrap_or(root)),
             point: path(point),
@@ -100,6 +104,29 @@ impl MountEntry {
             source: unescape(source),
             user: text(superblock_options).rsplit(',').find_map(user),
         })
+    }
+
+    /// The mount that a lookup of this mount point reaches.
+    pub fn at<'a>(table: &'a [Self], point: &Path) -> Option<&'a Self> {
+        table
+            .iter()
+            .rfind(|it| it.point == point && !it.is_hidden(table))
+    }
+
+    /// Whether another mount covers it or a directory above it. The order of the table does not
+    /// show that, because a moved mount keeps its place.
+    pub fn is_hidden(&self, table: &[Self]) -> bool {
+        // A mount on `/` does not change the root directory of a process.
+        let others = || table.iter().filter(|it| it.point.parent().is_some());
+        let parent = |mount: &&Self| others().find(|it| it.id == mount.parent_id);
+        let is_covered = |mount: &Self| {
+            let mut siblings = others().filter(|it| it.parent_id == mount.parent_id);
+            siblings.any(|it| it.point != mount.point && mount.point.starts_with(&it.point))
+        };
+        // A table that changes while it is read could contain a cycle.
+        let mut ancestry = std::iter::successors(Some(self), parent).take(table.len());
+        others().any(|it| it.parent_id == self.id && it.point == self.point)
+            || ancestry.any(is_covered)
     }
 
     /// Whether it shows a cluster, even if the mount's process is dead.
@@ -164,7 +191,7 @@ mod tests {
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
-    use super::{locate, mount_points};
+    use super::{MountEntry, locate, mount_points};
 
     const MOUNTED: &[u8] =
         b"1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 8:2 / /data/1 rw - xfs /dev/b rw\n\
@@ -186,6 +213,19 @@ mod tests {
         assert_eq!(of("/var/lib"), ("/".into(), None));
         let awaited = Some(PathBuf::from("/data/disk 2"));
         assert_eq!(of("/data/disk 2/cairn"), ("/".into(), awaited));
+    }
+
+    #[test]
+    fn a_lookup_reaches_only_mounts_that_no_other_covers() {
+        let table = MountEntry::parse(
+            b"1 1 8:1 / / rw - ext4 a rw\n2 3 0:2 / /q rw - tmpfs moved rw\n\
+            3 1 0:3 / /q rw - fuse.cairn c rw\n4 1 0:4 / /p/m rw - fuse.cairn c rw\n\
+            5 4 0:5 / /p/m/n rw - tmpfs x rw\n6 1 0:6 / /p rw - tmpfs x rw\n\
+            7 3 0:7 / /q/under rw - tmpfs x rw\n8 2 0:8 / /q/over rw - tmpfs x rw\n",
+        );
+        let at = |point: &str| MountEntry::at(&table, point.as_ref()).map(|it| it.id);
+        assert_eq!(["/", "/q", "/p", "/q/over"].map(at), [1, 2, 6, 8].map(Some));
+        assert_eq!(["/p/m", "/p/m/n", "/q/under"].map(at), [None; 3]);
     }
 
     #[test]

@@ -24,19 +24,7 @@ pub(crate) fn mounted_at(mountpoint: &Path) -> Option<MountEntry> {
             _ => io::Result::Ok(path),
         }
     });
-    find(&mount_table(), &path.ok()?).cloned()
-}
-
-/// Finds the last mount on a path, which hides the earlier ones.
-fn find<'a>(table: &'a [MountEntry], path: &Path) -> Option<&'a MountEntry> {
-    table.iter().rfind(|it| it.point == path)
-}
-
-/// The Cairn mounts that no other mount hides.
-fn visible(table: &[MountEntry]) -> impl Iterator<Item = &MountEntry> {
-    let is_topmost =
-        |it: &&MountEntry| find(table, &it.point).is_some_and(|top| std::ptr::eq(top, *it));
-    table.iter().filter(|it| it.is_cairn()).filter(is_topmost)
+    MountEntry::at(&mount_table(), &path.ok()?).cloned()
 }
 
 /// Returns where this machine already has a working mount of the whole of the same source.
@@ -49,17 +37,22 @@ fn find_source(
     source: &str,
     is_served: fn(&MountEntry) -> bool,
 ) -> Option<PathBuf> {
-    visible(table)
+    table
+        .iter()
+        .filter(|it| it.is_cairn() && !it.is_hidden(table))
         .find(|it| it.source == source.as_bytes() && it.root == Path::new("/") && is_served(it))
         .map(|it| it.point.clone())
 }
 
-/// All Cairn mounts that no other mount hides.
+/// All Cairn mounts. One that another mount hides may still have pending work.
 pub(super) fn all_mounts() -> Vec<MountEntry> {
-    visible(&mount_table()).cloned().collect()
+    mount_table()
+        .into_iter()
+        .filter(MountEntry::is_cairn)
+        .collect()
 }
 
-/// Like [`is_mount`] for a canonical path, which it does not access.
+/// Whether a Cairn mount, hidden or not, has this canonical path. Does not access the path.
 pub(super) fn is_listed(mountpoint: &Path) -> bool {
     all_mounts().iter().any(|it| it.point == mountpoint)
 }
@@ -70,7 +63,7 @@ mod tests {
     use std::os::unix::ffi::OsStrExt;
     use std::path::Path;
 
-    use super::{MountEntry, find, find_source};
+    use super::{MountEntry, find_source};
 
     #[test]
     fn the_mount_table_distinguishes_cairn_mounts() {
@@ -81,7 +74,7 @@ mod tests {
             93 25 0:53 / /mnt/\\134\\011\\012 rw - tmpfs x rw\n\
             94 25 0:54 / /mnt/\xff rw - fuse.cairn x rw\n";
         let table = &MountEntry::parse(table);
-        let at = |path: &[u8]| find(table, Path::new(OsStr::from_bytes(path)));
+        let at = |path: &[u8]| MountEntry::at(table, Path::new(OsStr::from_bytes(path)));
         let ours = at(b"/mnt/a").unwrap();
         assert_eq!(
             (ours.is_cairn(), &*ours.device, ours.user),
