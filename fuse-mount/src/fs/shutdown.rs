@@ -66,7 +66,14 @@ impl MountedFs {
         }
         match self.client.clone().close().await {
             // Only the session could not be closed, and it expires by itself.
-            Err(error) if error.code() == ErrorCode::Unauthenticated => first,
+            Err(error)
+                if matches!(
+                    error.code(),
+                    ErrorCode::Unauthenticated | ErrorCode::Unavailable
+                ) =>
+            {
+                first
+            }
             closed => first.and(closed),
         }
     }
