@@ -28,7 +28,11 @@ impl Moment {
         let awake = since(ClockId::Monotonic);
         Self {
             at: Instant::now(),
-            slept: since(ClockId::Boottime).saturating_sub(awake),
+            // A process that is preempted between the two readings seems to have slept.
+            slept: match cfg!(cairn_sim) {
+                true => Duration::ZERO,
+                false => since(ClockId::Boottime).saturating_sub(awake),
+            },
         }
     }
 

@@ -81,6 +81,8 @@ pub(super) fn database_options(options: &StoreOptions) -> Result<Options, rocksd
         "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}",
     )?;
     settings.create_if_missing(true);
+    // Compactions run in real time, and change the files that a snapshot sends.
+    settings.set_disable_auto_compactions(cfg!(cairn_sim));
     settings.set_paranoid_checks(true);
     settings.set_max_open_files(options.open_files_max);
     settings.set_max_background_jobs(options.background_jobs);
