@@ -11,6 +11,7 @@
 //! drills     faults of several steps: a rollback, a damaged table, an upgrade, erasure coding
 //! image      copies of a namenode's directories
 //! workload   what clients do; model: what they may rely on
+//! power      unsynced appends, overwrites and renames, and what a power loss may leave of them
 //! held       holders of delegated directories and those who visit them
 //! caching    readers with subscriptions and shared delegations
 //! history    names that all clients change: a linearizable history
@@ -36,6 +37,7 @@ mod image;
 mod model;
 mod operator;
 mod options;
+mod power;
 mod recycling;
 mod run;
 mod scenarios;

@@ -5,100 +5,33 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::rc::Rc;
 
 use super::history::History;
+use super::power::Expectations;
 
 /// So many datanodes must lose power before bytes that were flushed and not synced may be gone: a pipeline has at least
 /// two datanodes.
 const LOSSES_MIN: usize = 2;
 
-/// Bytes of a file that no sync covers yet.
-#[derive(Clone, Debug)]
-struct Unsynced {
-    range: Range<usize>,
-    /// Power losses that had happened when they began to be written.
-    since: usize,
-}
-
-/// One file.
+/// One closed file. No fault may change it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FileModel {
     pub(crate) content: Vec<u8>,
-    unsynced: Vec<Unsynced>,
 }
 
 impl FileModel {
-    pub(crate) fn new(content: Vec<u8>, since: usize) -> Self {
-        let mut file = Self::default();
-        file.write(0, &content, since);
-        file
+    pub(crate) fn new(content: Vec<u8>) -> Self {
+        Self { content }
     }
 
-    pub(crate) fn write(&mut self, offset: usize, bytes: &[u8], since: usize) {
+    pub(crate) fn write(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
         if self.content.len() < end {
             self.content.resize(end, 0);
         }
         self.content[offset..end].copy_from_slice(bytes);
-        if !bytes.is_empty() {
-            self.unsynced.push(Unsynced {
-                range: offset..end,
-                since,
-            });
-        }
     }
-
-    /// Bytes of another file become bytes of this one, with what may be lost of them.
-    pub(crate) fn share(&mut self, at: usize, from: &Self, range: Range<usize>) {
-        let end = at + range.len();
-        if self.content.len() < end {
-            self.content.resize(end, 0);
-        }
-        self.content[at..end].copy_from_slice(&from.content[range.clone()]);
-        for unsynced in &from.unsynced {
-            let (first, last) = (
-                unsynced.range.start.max(range.start),
-                unsynced.range.end.min(range.end),
-            );
-            if first < last {
-                let moved = first - range.start + at..last - range.start + at;
-                self.unsynced.push(Unsynced {
-                    range: moved,
-                    since: unsynced.since,
-                });
-            }
-        }
-    }
-
-    pub(crate) fn truncate(&mut self, len: usize) {
-        self.content.resize(len, 0);
-        self.unsynced.retain_mut(|unsynced| {
-            unsynced.range.end = unsynced.range.end.min(len);
-            unsynced.range.start < unsynced.range.end
-        });
-    }
-
-    /// A sync that began after `power_losses` has been acknowledged. What was lost before stays lost.
-    pub(crate) fn synced(&mut self, power_losses: &[usize]) {
-        self.unsynced
-            .retain(|unsynced| may_be_lost(unsynced.since, power_losses));
-    }
-
-    /// Ranges that may read as an error, never as other bytes.
-    pub(crate) fn doubtful(&self, power_losses: &[usize]) -> Vec<Range<usize>> {
-        let lost = self
-            .unsynced
-            .iter()
-            .filter(|unsynced| may_be_lost(unsynced.since, power_losses));
-        lost.map(|unsynced| unsynced.range.clone()).collect()
-    }
-}
-
-fn may_be_lost(since: usize, power_losses: &[usize]) -> bool {
-    let losers: BTreeSet<usize> = power_losses.iter().skip(since).copied().collect();
-    losers.len() >= LOSSES_MIN
 }
 
 /// One client's directory.
@@ -192,10 +125,22 @@ pub(crate) struct Models {
     pub(crate) shared: Rc<RefCell<SharedModel>>,
     pub(crate) power_losses: Rc<RefCell<Vec<usize>>>,
     pub(crate) history: History,
+    pub(crate) expectations: Expectations,
+    /// A power loss may leave unreadable ranges, as it does below feature level 16.
+    pub(crate) allows_gaps: bool,
 }
 
 impl Models {
     pub(crate) fn power_loss_count(&self) -> usize {
         self.power_losses.borrow().len()
+    }
+
+    /// Whether unsynced bytes may be gone that were written after this many power losses.
+    pub(crate) fn may_have_lost_since(&self, since: usize) -> bool {
+        BTreeSet::from_iter(&self.power_losses.borrow()[since..]).len() >= LOSSES_MIN
+    }
+
+    pub(crate) fn may_have_gaps(&self) -> bool {
+        self.allows_gaps && self.may_have_lost_since(0)
     }
 }

@@ -16,6 +16,7 @@ use super::faults::{self, Fault};
 use super::held::{self, Held, Holder, Visitor};
 use super::model::{ClientModel, FileModel, Models};
 use super::options::Options;
+use super::power;
 use super::scenarios::keep_lying;
 use super::spread;
 use super::trace::Trace;
@@ -137,6 +138,7 @@ fn run(
     cluster.trace.event("founded");
     let models = Models {
         power_losses: cluster.power_losses.clone(),
+        allows_gaps: cluster.options.founding_level < cairn_protocol::level::V0_5,
         ..Models::default()
     };
     let clients = rng.random_range(2..=3);
@@ -167,6 +169,14 @@ fn run(
         };
         cluster.client(&name, worker.run());
     }
+    if !models.allows_gaps {
+        let config = cluster.client_config(power::CLIENT);
+        let rng = StdRng::seed_from_u64(rng.clone().next_u64());
+        cluster.client(
+            power::CLIENT,
+            power::write(config, models.clone(), rng, stop.clone()),
+        );
+    }
     if cluster.options.liar {
         let config = cluster.client_config("liar");
         cluster.client(
@@ -176,7 +186,7 @@ fn run(
     }
     let held = Held::default();
     if let Some(rng) = &mut held_rng {
-        let guests = begin_held(cluster, (&held, &models), rng, &stop)?;
+        let guests = begin_held(cluster, &held, rng, &stop)?;
         more_faults.extend(faults::draw_for_holders(rng, cluster, &guests, FAULTS_FOR));
         names.extend(guests);
     }
@@ -225,8 +235,7 @@ fn prepare(cluster: &mut Cluster, models: &Models, clients: usize) -> anyhow::Re
 /// Gives the first client a file to convert, in case faults keep it from writing enough.
 fn write_archive(cluster: &mut Cluster, models: &Models) -> anyhow::Result<()> {
     let (path, bytes) = ("/c0/archive", content(1, ARCHIVE_BYTES));
-    let mut file = FileModel::new(bytes.to_vec(), 0);
-    file.synced(&[]);
+    let file = FileModel::new(bytes.to_vec());
     models.clients.borrow_mut()[0]
         .files
         .insert(path.to_owned(), file);
@@ -234,7 +243,6 @@ fn write_archive(cluster: &mut Cluster, models: &Models) -> anyhow::Result<()> {
     cluster.client("archive-setup", async move {
         let fs = connect(&config, 10).await?;
         fs.write_file(path, bytes, &Default::default()).await?;
-        fs.sync(path).await?;
         Ok(fs.close().await?)
     });
     cluster.run_clients(Duration::from_secs(30), "writing the archive")
@@ -249,7 +257,7 @@ fn client_names(clients: usize) -> Vec<String> {
 /// Holders of delegated directories begin, and those who visit them; their names.
 fn begin_held(
     cluster: &mut Cluster,
-    (held, models): (&Held, &Models),
+    held: &Held,
     rng: &mut StdRng,
     stop: &Rc<Cell<bool>>,
 ) -> anyhow::Result<Vec<String>> {
@@ -267,7 +275,6 @@ fn begin_held(
             index,
             config: cluster.client_config(&name),
             held: held.clone(),
-            models: models.clone(),
             trace: cluster.trace.clone(),
             rng: StdRng::seed_from_u64(rng.next_u64()),
             stop: stop.clone(),
@@ -322,10 +329,13 @@ fn suffer(
     let mut schedule = faults::draw(rng, cluster, clients, start, FAULTS_FOR);
     let more = more_faults.into_iter();
     schedule.extend(more.map(|(after, fault)| (start + after, fault)));
-    schedule.sort_by_key(|(at, _)| *at);
     let has_rot = schedule
         .iter()
         .any(|(_, it)| matches!(it, Fault::BitRot(_)));
+    if !has_rot && rng.random_bool(0.6) {
+        schedule.extend(power::draw_cut(rng, FAULTS_FOR).map(|(at, it)| (start + at, it)));
+    }
+    schedule.sort_by_key(|(at, _)| *at);
     let mut schedule = schedule.into_iter().peekable();
     let mut next_check = start;
     drills.begin_at(cluster, start, has_rot);

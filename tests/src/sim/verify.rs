@@ -36,6 +36,7 @@ impl Verifier {
         }
         self.check_records().await?;
         self.becomes_whole().await?;
+        super::power::check(self).await?;
         // Once more: copies that were made meanwhile hold the same bytes.
         for client in &clients {
             self.check_client(client).await?;
@@ -107,10 +108,6 @@ impl Verifier {
     }
 
     async fn check_file(&self, path: &str, file: &FileModel) -> anyhow::Result<()> {
-        let doubtful = file.doubtful(&self.models.power_losses.borrow());
-        if !doubtful.is_empty() {
-            return self.check_rest(path, file, &doubtful).await;
-        }
         let bytes = self.patiently(path, || self.fs.read_file(path)).await?;
         anyhow::ensure!(
             bytes == file.content,
@@ -120,57 +117,12 @@ impl Verifier {
         Ok(())
     }
 
-    /// Bytes whose loss is allowed read as an error or as they were; all others as they were.
-    async fn check_rest(
-        &self,
-        path: &str,
-        file: &FileModel,
-        doubtful: &[std::ops::Range<usize>],
-    ) -> anyhow::Result<()> {
-        let reader = self.patiently(path, || self.fs.open(path)).await?;
-        let size = reader.attributes().size;
-        anyhow::ensure!(
-            size == file.content.len() as u64,
-            "I1: {path} has {size} bytes"
-        );
-        let mut edges: BTreeSet<usize> = BTreeSet::from([0, file.content.len()]);
-        edges.extend(doubtful.iter().flat_map(|range| [range.start, range.end]));
-        let edges: Vec<usize> = edges.into_iter().collect();
-        for pair in edges.windows(2) {
-            let (start, end) = (pair[0], pair[1]);
-            let expected = &file.content[start..end];
-            let lossy = doubtful
-                .iter()
-                .any(|range| range.start < end && start < range.end);
-            let bytes = if lossy {
-                match reader.read_at(start as u64, end - start).await {
-                    Err(error) if error.code() == ErrorCode::DataLost => continue,
-                    answer => answer?,
-                }
-            } else {
-                self.patiently(path, || reader.read_at(start as u64, end - start))
-                    .await?
-            };
-            anyhow::ensure!(
-                bytes == expected,
-                "I1: {path} at {start}: {}",
-                difference(&bytes, expected)
-            );
-        }
-        Ok(())
-    }
-
     /// Every acknowledged record once, where the answer said; unknown ones at most once; nothing else.
     async fn check_records(&self) -> anyhow::Result<()> {
-        let losses = self
-            .models
-            .power_losses
-            .borrow()
-            .iter()
-            .collect::<BTreeSet<_>>()
-            .len();
         let bytes = match self.fs.read_file(RECORDS).await {
-            Err(error) if losses >= 2 && error.code() == ErrorCode::DataLost => return Ok(()),
+            Err(error) if self.models.may_have_gaps() && error.code() == ErrorCode::DataLost => {
+                return Ok(());
+            }
             Err(_) => {
                 self.patiently(RECORDS, || self.fs.read_file(RECORDS))
                     .await?
@@ -191,7 +143,7 @@ impl Verifier {
             let at = found.remove(record.as_slice());
             if let Some(offset) = acknowledged {
                 anyhow::ensure!(
-                    at == Some(*offset),
+                    at == Some(*offset) || (at.is_none() && self.models.may_have_lost_since(0)),
                     "I6: record of offset {offset} is at {at:?}"
                 );
             }
@@ -207,16 +159,8 @@ impl Verifier {
     /// All chunks get all their replicas, surplus ones go, and the cluster's own check finds nothing.
     async fn becomes_whole(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + HEALED_WITHIN + DELETION_IN_DOUBT;
-        // What power losses destroyed stays destroyed.
-        let losses = self
-            .models
-            .power_losses
-            .borrow()
-            .iter()
-            .collect::<BTreeSet<_>>()
-            .len();
         loop {
-            let problem = self.problem(losses >= 2).await?;
+            let problem = self.problem(self.models.may_have_gaps()).await?;
             let Some(problem) = problem else { break };
             anyhow::ensure!(Instant::now() < deadline, "not whole again: {problem}");
             sleep(PAUSE).await;
@@ -240,7 +184,7 @@ impl Verifier {
             let page = self
                 .patiently("fsck", || self.fs.fsck_page(cursor.clone(), 0))
                 .await?;
-            if let Some(problem) = page.problems.first()
+            if let Some(problem) = page.problems.iter().find(|it| it.kind != "shortened")
                 && !losses_allowed
             {
                 return Ok(Some(format!("fsck: {}: {}", problem.kind, problem.message)));

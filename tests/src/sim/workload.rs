@@ -187,11 +187,7 @@ impl Worker {
     }
 
     async fn create(&mut self, fs: &FileSystem) {
-        let (path, content, since) = (
-            self.new_path(),
-            self.content(),
-            self.models.power_loss_count(),
-        );
+        let (path, content) = (self.new_path(), self.content());
         let options = WriteOptions {
             sync: self.rng.random_bool(0.2),
             ..WriteOptions::default()
@@ -201,13 +197,7 @@ impl Worker {
             .write_file(path.as_str(), content.clone(), &options)
             .await;
         match self.judge(&what, result) {
-            Outcome::Done(_) => {
-                let mut file = FileModel::new(content.to_vec(), since);
-                if options.sync {
-                    file.synced(&self.models.power_losses.borrow());
-                }
-                self.put(&path, file);
-            }
+            Outcome::Done(_) => self.put(&path, FileModel::new(content.to_vec())),
             // Several steps: the file may be there although the last of them failed.
             Outcome::Refused | Outcome::Unknown => self.taint(&path),
         }
@@ -217,7 +207,7 @@ impl Worker {
         let Some((path, _)) = self.some_file() else {
             return;
         };
-        let (content, since) = (self.content(), self.models.power_loss_count());
+        let content = self.content();
         let options = WriteOptions {
             if_exists: IfExists::Replace,
             ..WriteOptions::default()
@@ -227,7 +217,7 @@ impl Worker {
             .write_file(path.as_str(), content.clone(), &options)
             .await;
         match self.judge(&what, result) {
-            Outcome::Done(_) => self.put(&path, FileModel::new(content.to_vec(), since)),
+            Outcome::Done(_) => self.put(&path, FileModel::new(content.to_vec())),
             Outcome::Refused | Outcome::Unknown => self.taint(&path),
         }
     }
@@ -236,7 +226,7 @@ impl Worker {
         let Some((path, mut file)) = self.some_file() else {
             return;
         };
-        let (content, since) = (self.content(), self.models.power_loss_count());
+        let content = self.content();
         let sync = self.rng.random_bool(0.3);
         let flush_last = self.rng.random_bool(0.5);
         let what = format!("append {} bytes to {path}, sync {sync}", content.len());
@@ -257,10 +247,7 @@ impl Worker {
         match self.judge(&what, writing.await) {
             Outcome::Done(attributes) => {
                 let offset = file.content.len();
-                file.write(offset, &content, since);
-                if sync {
-                    file.synced(&self.models.power_losses.borrow());
-                }
+                file.write(offset, &content);
                 if attributes.size != file.content.len() as u64 {
                     let size = attributes.size;
                     self.trace
@@ -278,14 +265,14 @@ impl Worker {
         };
         let offset = self.rng.random_range(0..=file.content.len() + 100);
         let len = self.rng.random_range(1..8_000);
-        let (content, since) = (self.bytes(len), self.models.power_loss_count());
+        let content = self.bytes(len);
         let what = format!("write {len} bytes at {offset} of {path}");
         let result = fs
             .write_at(path.as_str(), offset as u64, content.clone())
             .await;
         match self.judge(&what, result) {
             Outcome::Done(_) => {
-                file.write(offset, &content, since);
+                file.write(offset, &content);
                 self.put(&path, file);
             }
             Outcome::Refused | Outcome::Unknown => self.taint(&path),
@@ -403,7 +390,7 @@ impl Worker {
         let result = fs.truncate(path.as_str(), len as u64).await;
         match self.judge(&format!("truncate {path} to {len}"), result) {
             Outcome::Done(_) => {
-                file.truncate(len);
+                file.content.resize(len, 0);
                 self.put(&path, file);
             }
             Outcome::Refused | Outcome::Unknown => self.taint(&path),
@@ -411,13 +398,8 @@ impl Worker {
     }
 
     async fn sync(&mut self, fs: &FileSystem) {
-        let Some((path, mut file)) = self.some_file() else {
-            return;
-        };
-        let result = fs.sync(path.as_str()).await;
-        if let Outcome::Done(()) = self.judge(&format!("sync {path}"), result) {
-            file.synced(&self.models.power_losses.borrow());
-            self.put(&path, file);
+        if let Some((path, _)) = self.some_file() {
+            self.judge(&format!("sync {path}"), fs.sync(path.as_str()).await);
         }
     }
 

@@ -18,7 +18,6 @@ use super::mounted::{Mounted, PROGRAM};
 use super::names::{Hand, Round, act};
 use super::tree::{Content, State, Thing, Tree, join, split, thing_of};
 use super::{Held, ROOT};
-use crate::sim::model::Models;
 use crate::sim::trace::Trace;
 
 /// Calls of a round that may be lost together: the search takes longer the more there are.
@@ -33,7 +32,6 @@ pub(crate) struct Holder {
     pub(crate) index: usize,
     pub(crate) config: ClusterConfig,
     pub(crate) held: Held,
-    pub(crate) models: Models,
     pub(crate) trace: Trace,
     pub(crate) rng: StdRng,
     /// Set when nothing more is to be begun.
@@ -406,11 +404,10 @@ impl Holder {
             let mut bytes = vec![0; self.rng.random_range(1..most)];
             self.rng.fill_bytes(&mut bytes);
             let offset = {
-                let since = self.models.power_loss_count();
                 let mut tree = tree.borrow_mut();
                 let content = tree.contents.entry(inode).or_default();
                 let offset = content.model.content.len();
-                content.append(&bytes, since);
+                content.append(&bytes);
                 offset
             };
             let written = mount.write(InodeId(inode), offset as u64, Bytes::from(bytes));
@@ -449,10 +446,6 @@ impl Holder {
         self.say(&format!("{}: fsync of {inode}", tree.borrow().path));
         let mut tree = tree.borrow_mut();
         tree.keep(done, &[inode]);
-        if let Some(content) = tree.contents.get_mut(&inode) {
-            let losses = self.models.power_losses.borrow();
-            content.model.synced(&losses);
-        }
         true
     }
 

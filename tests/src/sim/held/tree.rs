@@ -39,9 +39,9 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    pub(crate) fn append(&mut self, bytes: &[u8], since: usize) {
+    pub(crate) fn append(&mut self, bytes: &[u8]) {
         self.ends.insert(self.model.content.len());
-        self.model.write(self.model.content.len(), bytes, since);
+        self.model.write(self.model.content.len(), bytes);
         self.ends.insert(self.model.content.len());
     }
 

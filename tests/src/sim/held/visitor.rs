@@ -353,20 +353,11 @@ async fn check_contents(
     for (path, entry) in all {
         let content = tree.borrow().contents.get(&entry.inode).cloned();
         let Some(content) = content else { continue };
-        let losses = verifier.models.power_losses.borrow().clone();
-        let lost = content.model.doubtful(&losses);
         let what = format!("{}/{path}", tree.borrow().path);
-        let read = verifier.patiently(&what, || async {
-            match verifier.fs.read_file(InodeId(entry.inode)).await {
-                Err(error) if error.code() == ErrorCode::DataLost && !lost.is_empty() => Ok(None),
-                read => read.map(Some),
-            }
-        });
-        if let Some(bytes) = read.await? {
-            content
-                .check(&bytes)
-                .with_context(|| format!("I1: {what}"))?;
-        }
+        let read = verifier.patiently(&what, || verifier.fs.read_file(InodeId(entry.inode)));
+        content
+            .check(&read.await?)
+            .with_context(|| format!("I1: {what}"))?;
     }
     Ok(())
 }

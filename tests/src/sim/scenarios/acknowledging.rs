@@ -42,7 +42,7 @@ pub(super) fn slow_pipeline(stage: &mut Stage) -> anyhow::Result<()> {
         stage.pass(5)?;
         check_replicas(stage)?;
     }
-    stage.expect("/c0/log", &bytes, false);
+    stage.expect("/c0/log", &bytes);
     stage.finish()
 }
 

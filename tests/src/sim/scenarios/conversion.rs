@@ -72,7 +72,7 @@ fn interrupt_at(stage: &mut Stage, victim: Victim, step: Step) -> anyhow::Result
         ..WriteOptions::default()
     };
     let bytes = write_with(stage, &path, content(step as u64, FILE_BYTES), options)?;
-    stage.expect(&path, &bytes, true);
+    stage.expect(&path, &bytes);
     let source = stage.chunk_of(&path)?;
     let has_source = |index: &usize| replica(stage, *index, source).is_some();
     let (with_source, others): (Vec<_>, Vec<_>) = (0..CODE.width()).partition(has_source);

@@ -46,11 +46,7 @@ pub(super) fn pipelines_that_cross(stage: &mut Stage) -> anyhow::Result<()> {
         .counted("dfs_datanode_stream_errors_total{code=\"Overloaded\"}");
     ensure!(refused > 0, "there was memory for all");
     for stream in 0..STREAMS {
-        stage.expect(
-            &format!("/c0/stream-{stream}"),
-            &content(stream, BYTES),
-            false,
-        );
+        stage.expect(&format!("/c0/stream-{stream}"), &content(stream, BYTES));
     }
     stage.finish()
 }

@@ -194,7 +194,7 @@ pub(super) fn ids_of_two_leaders(stage: &mut Stage) -> anyhow::Result<()> {
         for number in 0..12 {
             let path = format!("/c0/{prefix}-{number}");
             let bytes = path.clone().into_bytes();
-            stage.expect(&path, &bytes, false);
+            stage.expect(&path, &bytes);
         }
     }
     stage.act(|fs| async move {

@@ -166,7 +166,7 @@ pub(super) fn lies(stage: &mut Stage) -> anyhow::Result<()> {
         );
         Ok(())
     })?;
-    stage.expect("/c0/loot", &[], false);
+    stage.expect("/c0/loot", &[]);
     stage.pass(4_000)?;
     stage.finish()
 }
@@ -196,7 +196,7 @@ pub(super) fn claims_what_it_never_wrote(stage: &mut Stage) -> anyhow::Result<()
         fs.sync("/c0/neighbour").await?;
         Ok(())
     })?;
-    stage.expect("/c0/neighbour", &neighbour, true);
+    stage.expect("/c0/neighbour", &neighbour);
     lose_the_end(stage, ("/c0/neighbour", neighbour), "/c0/claimed")
 }
 

@@ -137,7 +137,7 @@ pub(super) fn all_restart(stage: &mut Stage) -> anyhow::Result<()> {
             fs.write_file(target.as_str(), written, &options).await?;
             Ok(())
         })?;
-        stage.expect(&path, &bytes, true);
+        stage.expect(&path, &bytes);
         let took = stage.cluster.now().saturating_sub(started);
         let event = format!("served {took:?} after the last start");
         stage.cluster.trace.event(event);

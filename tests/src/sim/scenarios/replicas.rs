@@ -119,9 +119,9 @@ pub(super) fn power_loss_after_sync(stage: &mut Stage) -> anyhow::Result<()> {
         std::mem::forget(writer);
         Ok(())
     })?;
-    stage.expect("/c0/stream", &bytes, true);
+    stage.expect("/c0/stream", &bytes);
     let small = write_synced(stage, "/c0/small", 8, 4_000)?;
-    stage.expect("/c0/small", &small, true);
+    stage.expect("/c0/small", &small);
     stage.cluster.stop_all(Stop::PowerLoss);
     stage.pass(200)?;
     stage.cluster.start_all();
@@ -152,7 +152,7 @@ pub(super) fn journals_are_replayed(stage: &mut Stage) -> anyhow::Result<()> {
     stage
         .cluster
         .run_until(limit, "the syncs", |_, _| is_synced.get())?;
-    stage.expect("/c0/log", &bytes, true);
+    stage.expect("/c0/log", &bytes);
     for index in 0..stage.cluster.datanodes.len() {
         stage.cluster.stop_datanode(index, Stop::Kill);
         let disk = &stage.cluster.datanodes[index].disk;
@@ -177,7 +177,7 @@ pub(super) fn power_loss_after_retried_snapshot(stage: &mut Stage) -> anyhow::Re
 fn snapshot_and_power_loss(stage: &mut Stage, leader_dies: bool) -> anyhow::Result<()> {
     for (path, len) in [("/c0/small", 4_000), ("/c0/large", (2 << 20) + 77)] {
         let bytes = write(stage, path, len as u64, len)?;
-        stage.expect(path, &bytes, true);
+        stage.expect(path, &bytes);
     }
     let (leader, limit) = (stage.leader()?, Duration::from_secs(30));
     let is_answered = Rc::new(Cell::new(false));
@@ -240,8 +240,8 @@ pub(super) fn power_loss_after_small_syncs(stage: &mut Stage) -> anyhow::Result<
         fs.sync("/c0/before").await?;
         Ok(())
     })?;
-    stage.expect("/c0/database", &bytes, true);
-    stage.expect("/c0/before", &before, true);
+    stage.expect("/c0/database", &bytes);
+    stage.expect("/c0/before", &before);
     stage.cluster.stop_all(Stop::PowerLoss);
     stage.pass(200)?;
     stage.cluster.start_all();
@@ -253,7 +253,7 @@ pub(super) fn power_loss_after_small_syncs(stage: &mut Stage) -> anyhow::Result<
 /// has all its replicas again; the rest is refused.
 pub(super) fn end_lost_everywhere(stage: &mut Stage) -> anyhow::Result<()> {
     let synced = write_synced(stage, "/c0/synced", 8, 40_000)?;
-    stage.expect("/c0/synced", &synced, true);
+    stage.expect("/c0/synced", &synced);
     write(stage, "/c0/flushed", 9, 10_000)?;
     lose_the_end(stage, ("/c0/synced", synced), "/c0/flushed")
 }
@@ -265,6 +265,7 @@ pub(super) fn lose_the_end(
     lost: &'static str,
 ) -> anyhow::Result<()> {
     stage.taint(lost);
+    stage.models.allows_gaps = true;
     let names: Vec<String> = stage
         .cluster
         .datanodes
@@ -387,6 +388,6 @@ pub(super) fn write_with(
         fs.write_file(target.as_str(), written, &options).await?;
         Ok(())
     })?;
-    stage.expect(path, &bytes, false);
+    stage.expect(path, &bytes);
     Ok(bytes)
 }

@@ -79,7 +79,7 @@ fn compact(stage: &mut Stage, path: &'static str, chunks: usize) -> anyhow::Resu
     for chunk in bytes.chunks_mut(CHUNK_BYTES) {
         chunk[..HOLE_BYTES].fill(0);
     }
-    stage.expect(path, &bytes, false);
+    stage.expect(path, &bytes);
     stage.act(move |fs| async move {
         for index in 0..chunks {
             let offset = (index * CHUNK_BYTES) as u64;

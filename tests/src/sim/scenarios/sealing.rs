@@ -117,7 +117,7 @@ fn one_round(stage: &mut Stage, round: u64, away_ms: u64) -> anyhow::Result<Opti
     stage.end()?;
     let both = Bytes::from([head.as_ref(), tail.as_ref()].concat());
     match *acknowledged.borrow() {
-        Some(true) => stage.expect(&path, &both, false),
+        Some(true) => stage.expect(&path, &both),
         // The second half may be there or not; the first was acknowledged.
         _ => {
             let (path, head, both) = (path.clone(), head.clone(), both.clone());

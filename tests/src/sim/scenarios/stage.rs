@@ -96,12 +96,8 @@ impl Stage {
     }
 
     /// From now on this file must have this content, whatever happens.
-    pub(super) fn expect(&mut self, path: &str, content: &[u8], synced: bool) {
-        let since = self.models.power_loss_count();
-        let mut file = FileModel::new(content.to_vec(), since);
-        if synced {
-            file.synced(&self.models.power_losses.borrow());
-        }
+    pub(super) fn expect(&mut self, path: &str, content: &[u8]) {
+        let file = FileModel::new(content.to_vec());
         self.models.clients.borrow_mut()[0]
             .files
             .insert(path.to_owned(), file);

@@ -33,7 +33,7 @@ pub(super) fn late_commit(stage: &mut Stage) -> anyhow::Result<()> {
         );
         Ok(())
     })?;
-    stage.expect(PATH, &bytes, true);
+    stage.expect(PATH, &bytes);
     stage.cluster.stop_all(Stop::PowerLoss);
     stage.pass(200)?;
     stage.finish()
@@ -78,6 +78,6 @@ pub(super) fn outlives_gateway_and_leader(stage: &mut Stage) -> anyhow::Result<(
         );
         Ok(())
     })?;
-    stage.expect(PATH, &bytes, true);
+    stage.expect(PATH, &bytes);
     stage.finish()
 }

@@ -42,7 +42,7 @@ impl Worker {
         let result = sharing.await;
         match self.judge(&what, result) {
             Outcome::Done(shared) if shared == length => {
-                file.share(at, &from, start..end);
+                file.write(at, &from.content[start..end]);
                 self.put(&target, file);
             }
             Outcome::Done(shared) => {
@@ -68,8 +68,7 @@ impl Worker {
             .await;
         match self.judge(&format!("concat {source} to {target}"), result) {
             Outcome::Done(_) => {
-                let (at, whole) = (file.content.len(), 0..from.content.len());
-                file.share(at, &from, whole);
+                file.content.extend(from.content);
                 self.models.clients.borrow_mut()[self.index]
                     .files
                     .remove(&source);

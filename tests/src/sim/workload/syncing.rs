@@ -16,7 +16,7 @@ impl Worker {
         for round in 0..self.rng.random_range(1..6) {
             let offset = self.rng.random_range(0..=file.content.len() + 100);
             let len = self.rng.random_range(1..5_000);
-            let (content, since) = (self.bytes(len), self.models.power_loss_count());
+            let content = self.bytes(len);
             let what = format!("write {len} bytes at {offset} of {path} and sync, {round}");
             let writing = async {
                 let inode = fs.stat(path.as_str()).await?.inode;
@@ -27,8 +27,7 @@ impl Worker {
             };
             match self.judge(&what, writing.await) {
                 Outcome::Done(opened) => {
-                    file.write(offset, &content, since);
-                    file.synced(&self.models.power_losses.borrow());
+                    file.write(offset, &content);
                     self.put(&path, file.clone());
                     kept = Some(opened);
                 }
