@@ -18,6 +18,7 @@ use cairn_protocol::ids::{ChunkId, Epoch, Incarnation};
 use cairn_protocol::limits::BUFFER_BYTES;
 use cairn_protocol::messages::datanode::{ReplicaState as ReplicaStateMessage, VolumeReport};
 use futures::future::join_all;
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::changes::Changes;
@@ -33,6 +34,10 @@ const ASK_MAX: Duration = Duration::from_secs(2);
 /// How long a stop waits for one, less than a process is given to stop, and how often it looks.
 pub(crate) const LAST_SYNC_MAX: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// The leader's syncs that run at once on one volume. Each takes a thread, which other volumes need too.
+const SYNCS_MAX: usize = 16;
+/// How long the first unsynced append waits for its replica to become durable. The sync then goes on alone.
+const CREATION_SYNC_WAIT: Duration = Duration::from_millis(250);
 
 /// Who wants to append, and where.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +64,8 @@ pub(crate) struct Replicas {
     store: Arc<ChunkStore>,
     changes: Arc<Changes>,
     metrics: Arc<Metrics>,
+    /// One for each volume, with [`SYNCS_MAX`] permits.
+    syncs: Arc<[Arc<Semaphore>]>,
 }
 
 impl Replicas {
@@ -67,7 +74,9 @@ impl Replicas {
         changes: Arc<Changes>,
         metrics: Arc<Metrics>,
     ) -> Self {
+        let permits = |_| Arc::new(Semaphore::new(SYNCS_MAX));
         Self {
+            syncs: store.volumes().iter().map(permits).collect(),
             store,
             changes,
             metrics,
@@ -239,8 +248,12 @@ impl Replicas {
         turn: impl Send + 'static,
     ) -> Result<(), Failure> {
         self.metrics.synced();
+        let permit = match self.volume_of(chunk) {
+            Ok((number, _)) => self.syncs[number].clone().acquire_owned().await.ok(),
+            Err(_) => None,
+        };
         self.run(move |store| {
-            let _turn = turn;
+            let _held = (turn, permit);
             expect(store, chunk, incarnation)?;
             store.sync(chunk, through).map(drop)
         })
@@ -511,10 +524,13 @@ impl Writer {
         let Some(end) = batch.last().map(Packet::end) else {
             return Ok(());
         };
-        self.is_unused.store(false, Ordering::Relaxed);
+        let is_first = self.is_unused.swap(false, Ordering::Relaxed);
         let has_bytes = batch.iter().any(|packet| !packet.payload.is_empty());
         if !has_bytes && !sync {
             return Ok(());
+        }
+        if is_first && !sync {
+            self.sync_creation().await?;
         }
         let appender = Arc::clone(&self.appender);
         let metrics = &self.replicas.metrics;
@@ -538,6 +554,22 @@ impl Writer {
             }
         };
         self.replicas.run(append).await
+    }
+
+    /// Makes the replica durable through `end`. Appends may run at the same time.
+    pub(crate) async fn sync(&self, end: u64) -> Result<(), Failure> {
+        self.replicas.metrics.synced();
+        let appender = Arc::clone(&self.appender);
+        self.replicas
+            .run(move |_| appender.sync(end).map(drop))
+            .await
+    }
+
+    /// After a power loss, only the replica's own files tell a lost tail from a replaced disk (ADR 53).
+    async fn sync_creation(&self) -> Result<(), Failure> {
+        let appender = Arc::clone(&self.appender);
+        let synced = self.replicas.run(move |_| appender.sync_creation());
+        timeout(CREATION_SYNC_WAIT, synced).await.unwrap_or(Ok(()))
     }
 }
 

@@ -695,6 +695,16 @@ impl Appender {
         self.replica.sync(through, true)
     }
 
+    /// Makes the names and the header of a new replica durable. Appends go on meanwhile.
+    pub fn sync_creation(&self) -> Result<(), StoreError> {
+        let (replica, parts) = (&self.replica, &self.replica.parts);
+        replica.sync_sum()?;
+        let synced = parts.disk.sync_dir(&parts.folder);
+        synced.map_err(|source| parts.health.fatal("sync directory", source))?;
+        lock(&replica.writer).named = true;
+        Ok(())
+    }
+
     /// The replica's present length.
     pub fn length(&self) -> u64 {
         self.replica.snapshot().length

@@ -23,6 +23,7 @@ mod ranges;
 mod read_queue;
 mod receiver;
 mod sender;
+mod write_queue;
 
 use std::sync::Arc;
 

@@ -26,14 +26,12 @@ use super::downstream::{self, Downstream, Forward, ack_frame};
 use super::packet::Packet;
 use super::probe::DiskTimer;
 use super::progress::{Progress, StreamFailure};
+use super::write_queue::write;
 use crate::metrics::Metrics;
 use crate::replicas::Writer;
 
 /// Packets that may be in flight whatever their size; bytes are bounded by the window.
 const PACKETS_IN_FLIGHT_MAX: usize = 4096;
-
-/// The writer takes no more than this into one batch, so that acknowledgements keep flowing.
-const BATCH_BYTES: usize = 1 << 20;
 
 /// After this many bytes of input the other parts get their turn, even if there is more to read.
 const TURN_BYTES: usize = 256 << 10;
@@ -178,33 +176,6 @@ async fn respond(mut to: FrameSender, progress: &Progress) {
             // Upstream may be gone already; it has its answer or will never have one.
             let _ = to.finish().await;
             return;
-        }
-    }
-}
-
-/// Appends what is queued, several packets at once when the disk is behind, and then syncs once if any of them asks for it.
-async fn write(
-    writer: &Writer,
-    disk: &DiskTimer,
-    mut queue: mpsc::Receiver<Packet>,
-    datanode: DatanodeId,
-    progress: &Progress,
-) {
-    while let Some(first) = queue.recv().await {
-        let mut bytes = first.payload.len();
-        let mut sync = first.sync;
-        let mut sequence = first.sequence;
-        let mut batch = vec![first];
-        while bytes < BATCH_BYTES {
-            let Ok(packet) = queue.try_recv() else { break };
-            bytes += packet.payload.len();
-            sync |= packet.sync;
-            sequence = packet.sequence;
-            batch.push(packet);
-        }
-        match disk.busy.during(writer.append(batch, sync)).await {
-            Ok(()) => progress.written(sequence),
-            Err(failure) => return progress.fail(datanode, failure),
         }
     }
 }
