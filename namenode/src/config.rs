@@ -164,8 +164,7 @@ pub struct FoundingSettings {
     pub chunk_size: ByteSize,
     /// Replicas of a file unless it says otherwise, 1 to 16. Default 3.
     pub replication: u32,
-    /// Whether close makes data durable on the disks of all replicas. Default false: close makes it visible, and datanodes
-    /// sync every few seconds.
+    /// Whether a close is a full sync, which also waits for the repair of missing replicas. Default false.
     pub sync_on_close: bool,
     /// A client that is not heard for this long loses its open chunks and locks. Default 30s, 1s to 1h.
     #[serde(with = "cairn_daemon::config::duration")]

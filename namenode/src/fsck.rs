@@ -5,6 +5,7 @@ mod chunks;
 mod files;
 mod leased_files;
 mod names;
+mod shortened;
 mod stripes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use cairn_protocol::{ErrorCode, Failure};
 use self::budget::Budget;
 pub(crate) use self::files::files_page;
 pub(crate) use self::leased_files::leased_files_page;
+pub(crate) use self::names::{may_be_visible, path_of};
 use crate::namespace::invariants;
 use crate::redundancy::{Condition, Domains, Holdings, Place, Redundancy, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ReplicaRecord};
@@ -30,6 +32,7 @@ const MAY_RETURN: &str = "a dead datanode may still have it: start the dead ones
 
 /// Which pass a cursor belongs to: its first byte.
 const PASS_INVARIANTS: u8 = 1;
+const PASS_SHORTENED: u8 = 3;
 const PASS_REPLICAS: u8 = FsckRequest::PASS_REPLICAS;
 
 /// What the leader knows of datanodes and replicas besides the committed state.
@@ -105,6 +108,7 @@ pub(crate) fn page(
         .map_or((PASS_INVARIANTS, cursor), |(pass, rest)| (*pass, rest));
     let page = match pass {
         PASS_INVARIANTS => invariants_page(read, rest, limit),
+        PASS_SHORTENED => shortened::page(read, rest, limit),
         PASS_REPLICAS => chunks::page(read, rest, limit, wish.name_files, evidence),
         _ => {
             return Err(Failure::new(ErrorCode::InvalidArgument, "invalid fsck cursor").into());
@@ -135,7 +139,7 @@ fn invariants_page(read: &impl Read, cursor: &[u8], limit: usize) -> Result<Fsck
     let mut next = vec![PASS_INVARIANTS];
     next.extend_from_slice(&page.cursor);
     if page.cursor.is_empty() {
-        next = vec![PASS_REPLICAS];
+        next = shortened::first_cursor(read)?;
     }
     Ok(FsckReply {
         problems,

@@ -9,7 +9,9 @@ use futures::future::{BoxFuture, try_join};
 use super::chunks::{Chunks, census, examine, instruct};
 use super::datanodes::{Datanodes, liveness};
 use super::jobs::{Jobs, convert, scheduler};
-use super::namespace::{Housekeeping, holds, keys, link_scan, reclaim, snapshots, trash, usage};
+use super::namespace::{
+    Housekeeping, holds, keys, link_scan, reclaim, snapshots, tails, trash, usage,
+};
 use super::sessions::lock_waits::LockWaits;
 use super::sessions::{Sessions, expiry, leases};
 use super::term::Term;
@@ -48,6 +50,12 @@ pub(super) const LOOPS: &[(&str, Loop)] = &[
     }),
     ("controllers-trash", |it| {
         Box::pin(trash::run(&it.housekeeping))
+    }),
+    ("controllers-tails", |it| {
+        Box::pin(tails::settle(&it.housekeeping))
+    }),
+    ("controllers-shorten", |it| {
+        Box::pin(tails::shorten(&it.housekeeping))
     }),
     ("controllers-usage", |it| Box::pin(usage::run(&it.term))),
     ("controllers-prune", |it| {

@@ -7,7 +7,7 @@
 //! facade      what the service calls; starts and ends terms
 //! status      counts and datanodes for the status, evidence for fsck, the order of replicas
 //! leader      the owners of one term's soft state
-//! namespace/  trash, usage, snapshots, reclaim, token keys, backup holds
+//! namespace/  trash, usage, snapshots, tails, reclaim, token keys, backup holds
 //! jobs/       the scheduler of repair, salvage, spread, compaction, balancing and conversion
 //! chunks/     what each chunk needs; reports, allocation, sync, deletion
 //! sessions/   the expiry of sessions and leases; lock waits
@@ -30,6 +30,7 @@ mod sessions;
 mod status;
 mod term;
 
+pub(crate) use chunks::barrier::Durability;
 pub use facade::Controllers;
 pub(crate) use namespace::quiesce::MOUNT;
 pub use options::ControllerOptions;

@@ -18,10 +18,13 @@ use super::jobs::JobKind;
 use super::leader::Leader;
 use super::namespace::trash_overcount::trash_overcount;
 use super::term::settings;
-use crate::fsck::Evidence;
+use crate::fsck::{self, Evidence};
 use crate::redundancy::Standing;
 use crate::store::records::{ChunkRecord, ClusterRecord, ReplicaRecord};
 use crate::store::{CHUNKS, DATANODES, DEAD_MAPS, DETACHED, ORPHANS, Read, StoreError};
+
+/// The uses of lost bytes that one status examines.
+const LOST_USES_MAX: usize = 10_000;
 
 /// The rank of failed replicas, after all others.
 const FAILED: u8 = 4;
@@ -212,6 +215,7 @@ pub(super) fn counts(leader: Option<&Leader>, reader: &impl Read) -> ClusterCoun
     });
     let Some(leader) = leader else { return counts };
     leader.housekeeping.set_trash_overcount(overcount);
+    let deleted = lost_in_trash(leader, reader).unwrap_or_default();
     let running = |kind| leader.jobs.status(kind).running;
     counts.moves_running = running(JobKind::Balance);
     counts.copies_running =
@@ -219,7 +223,10 @@ pub(super) fn counts(leader: Option<&Leader>, reader: &impl Read) -> ClusterCoun
     leader.chunks.with(|inventory, registry| {
         let fills = || registry.targets().filter_map(|it| it.space().permille());
         let tally = |tally| inventory.tracker.total(tally).chunks;
-        let health = |health| tally(Tally::Health(health));
+        let health = |health| {
+            tally(Tally::Health(health))
+                .saturating_sub(deleted.iter().filter(|it| **it == health).count() as u64)
+        };
         ClusterCounts {
             fill_min_permille: fills().min().unwrap_or(0) as u32,
             fill_max_permille: fills().max().unwrap_or(0) as u32,
@@ -238,9 +245,41 @@ pub(super) fn counts(leader: Option<&Leader>, reader: &impl Read) -> ClusterCoun
     })
 }
 
+/// The health of each lost chunk, provided that only deleted files use their lost bytes. Otherwise,
+/// or if that takes too long to find out, the result is empty. Blocks.
+fn lost_in_trash(leader: &Leader, reader: &impl Read) -> Result<Vec<Health>, StoreError> {
+    let (mut found, mut next, mut budget) = (Vec::new(), ChunkId(0), LOST_USES_MAX);
+    while let Some((id, health)) = leader.chunks.with(|inventory, _| {
+        let id = inventory.tracker.queued(Queue::Lost, next).next()?;
+        Some((id, inventory.tracker.get(id).health))
+    }) {
+        let record = CHUNKS.get(reader, id)?.unwrap_or_default();
+        let is_final = health == Health::Lossy
+            || leader.datanodes.with(|registry| {
+                record
+                    .replicas
+                    .iter()
+                    .all(|it| rank(registry, it) == FAILED)
+            });
+        let held = if health == Health::Lossy {
+            record.held_length()
+        } else {
+            0
+        };
+        if !is_final || fsck::may_be_visible(reader, id, held, &mut budget)? {
+            return Ok(Vec::new());
+        }
+        found.push(health);
+        next = ChunkId(id.0 + 1);
+    }
+    Ok(found)
+}
+
 pub(super) fn background(leader: &Leader) -> Result<BackgroundStatus, StoreError> {
     let mut status = BackgroundStatus::default();
     let cluster = leader.term.cluster()?;
+    status.chunks_lost_in_trash =
+        lost_in_trash(leader, &leader.term.store().snapshot())?.len() as u64;
     status.settings = cluster.background.unwrap_or_default();
     status.jobs = JobKind::ALL.map(|kind| leader.jobs.status(kind)).into();
     leader.chunks.with(|inventory, registry| {

@@ -5,10 +5,10 @@ use cairn_protocol::messages::admin::{FileProblem, FsckFilesReply, FsckProblem};
 use cairn_protocol::snapshot::is_read_only;
 
 use super::budget::Budget;
-use super::{Evidence, LIMIT_DEFAULT, loss, replica_problem, stripes, violation};
+use super::{Evidence, LIMIT_DEFAULT, loss, replica_problem, shortened, stripes, violation};
 use crate::namespace::invariants::check_file_record;
 use crate::store::records::ExtentRecord;
-use crate::store::{CHUNKS, Read, SnapshotReader, StoreError, extent, inode, stripe};
+use crate::store::{CHUNKS, Read, SnapshotReader, StoreError, extent, inode, stripe, tail};
 
 /// One page, which starts at `offset` in the first file.
 pub(crate) fn files_page(
@@ -58,6 +58,14 @@ impl<R: Read> Page<'_, R> {
             return Ok(None);
         };
         self.check_record(file, &inode::encode(file))?;
+        if let Some(cut) = &record.shortening
+            && cut.time_ms >= tail::reported_since_ms(self.read)?
+        {
+            self.report(
+                file,
+                shortened::notice(cut.size, cut.lost_bytes, cut.time_ms),
+            );
+        }
         for extent in &record.inline_extents {
             self.check_chunk(file, extent)?;
         }
@@ -111,14 +119,32 @@ impl<R: Read> Page<'_, R> {
             }
             return Ok(());
         }
-        let lost = loss(id, &record).filter(|_| end > record.held_length());
-        for problem in lost
-            .into_iter()
-            .chain(replica_problem(id, &record, self.evidence))
-        {
-            self.report(file, problem);
+        let held = record.held_length();
+        if let Some(problem) = loss(id, &record).filter(|_| end > held) {
+            self.report_gap(file, problem, extent, held);
+        }
+        match replica_problem(id, &record, self.evidence) {
+            Some(problem) if problem.kind == "lost" => self.report_gap(file, problem, extent, 0),
+            Some(problem) => self.report(file, problem),
+            None => {}
         }
         Ok(())
+    }
+
+    /// Reports that the extent's chunk is lost for good beyond `held`.
+    fn report_gap(
+        &mut self,
+        file: InodeId,
+        problem: FsckProblem,
+        extent: &ExtentRecord,
+        held: u64,
+    ) {
+        self.report(file, problem);
+        let intact = held.saturating_sub(extent.offset_in_chunk);
+        if let Some(found) = self.reply.problems.last_mut() {
+            (found.gap_offset, found.gap_length) =
+                (extent.offset_in_file + intact, extent.length - intact);
+        }
     }
 
     fn report(&mut self, file: InodeId, problem: FsckProblem) {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use cairn_protocol::ids::InodeId;
+use cairn_protocol::ids::{ChunkId, InodeId};
 use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot, slot};
 
-use crate::namespace::owner_of_map;
-use crate::store::chunk_use::UseOwner;
+use crate::namespace::{owner_of_map, tail};
+use crate::store::chunk_use::{self, UseOwner};
 use crate::store::records::InodeRecord;
 use crate::store::{
     KeyKind, MAP_OWNERS, Read, SnapshotReader, StoreError, dirent, extent, history, inode, link,
@@ -66,6 +66,45 @@ pub(super) fn of_file(read: &impl Read, file: InodeId) -> Result<FileName, Store
         0 => of_inode(read, file),
         _ => of_inode(&SnapshotReader::new(read), file),
     }
+}
+
+/// The path of a live file; empty if none is found.
+pub(crate) fn path_of(read: &impl Read, file: InodeId) -> Result<Vec<u8>, StoreError> {
+    Ok(match of_file(read, file)? {
+        FileName::Path(path) => path,
+        FileName::Trash(_) | FileName::Unknown => Vec::new(),
+    })
+}
+
+/// False if only deleted files use the chunk beyond `held`. Each use takes one from
+/// `budget`, and the answer is true once that is spent.
+pub(crate) fn may_be_visible(
+    read: &impl Read,
+    id: ChunkId,
+    held: u64,
+    budget: &mut usize,
+) -> Result<bool, StoreError> {
+    let mut is_visible = false;
+    chunk_use::scan(read, id, 0, &mut |it| {
+        if it.end() > held {
+            *budget = budget.saturating_sub(1);
+            for file in files_of(read, &[it.owner].into())? {
+                is_visible = is_visible
+                    || match slot(file.0) {
+                        // A program may have an unnamed file open.
+                        0 => {
+                            tail::may_be_below(read, file, InodeId::ROOT)?
+                                || inode::get(read, file)?
+                                    .is_some_and(|it| it.nlink == 0 && it.trash_entry == 0)
+                        }
+                        _ => inode::get(&SnapshotReader::new(read), file)?
+                            .is_some_and(|it| it.nlink > 0),
+                    };
+            }
+        }
+        Ok(!is_visible && *budget > 0)
+    })?;
+    Ok(is_visible || *budget == 0)
 }
 
 /// Whether a live file or directory has this path.

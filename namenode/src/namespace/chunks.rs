@@ -159,6 +159,9 @@ pub(super) fn release(
     }
     if chunk.shared {
         doubt(txn, stamp, id);
+        if chunk.is_loss_unsynced {
+            txn.touched_chunk(id);
+        }
         return Ok(());
     }
     if old.owner.is_kept() {

@@ -32,7 +32,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430, 500, 501"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -157,6 +157,32 @@ pub enum CommandKind {
     SetBinding(SetBinding),
     #[prost(message, tag = "420")]
     SetRateLimit(cairn_protocol::messages::load::RateLimit),
+    #[prost(message, tag = "500")]
+    SettleTail(SettleTail),
+    #[prost(message, tag = "501")]
+    ShortenFile(ShortenFile),
+}
+
+/// The appends that a file had at a version are on disk. Level 16.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct SettleTail {
+    /// The file.
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// Its version before the sync.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+
+/// Removes the lost tail of a file. Level 16.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShortenFile {
+    /// The file.
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// Its path, for fsck and the status.
+    #[prost(bytes = "vec", tag = "2")]
+    pub path: Vec<u8>,
 }
 
 /// Replaces the identities of a user name, if they are still those that the leader read.

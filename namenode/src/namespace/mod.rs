@@ -63,6 +63,7 @@ mod retry_cache;
 mod shared;
 mod snapshot;
 pub(crate) mod storage_policy;
+pub(crate) mod tail;
 mod trash;
 mod tree;
 mod usage;

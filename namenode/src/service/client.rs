@@ -1,26 +1,24 @@
-//! Sessions, mutations and syncs of clients.
+//! Sessions and mutations of clients.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_protocol::extension::Extended;
-use cairn_protocol::ids::{ChunkId, SessionId};
-use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::ids::SessionId;
+use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::expiry::{KeepAliveRequestExtension, OPEN_FILES_MAX};
 use cairn_protocol::messages::journal::MutateRequestExtension;
 use cairn_protocol::messages::lock::SetLock;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, OutcomeValue};
-use cairn_protocol::messages::query::{Extents, QueryKind, QueryResult};
 use cairn_protocol::messages::session::{
     ClusterInfo, KeepAliveReply, KeepAliveRequest, MutateReply, MutateRequest, NamenodeAddress,
-    OpenSessionReply, OpenSessionRequest, ReportReplicasReply, ReportReplicasRequest, SyncReply,
-    SyncRequest,
+    OpenSessionReply, OpenSessionRequest, ReportReplicasReply, ReportReplicasRequest,
 };
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, Failure, level};
 
 use super::audit::Asked;
+use super::barrier::Need;
 use super::load::Payer;
 use super::principal::Principal;
 use super::synced_files;
@@ -29,8 +27,8 @@ use crate::consensus::state_machine::operation_is_unknown;
 use crate::controllers::MOUNT;
 use crate::namespace::command::{ClientCommand, CommandKind, OpenSession};
 use crate::namespace::expiry::OpenFiles;
-use crate::namespace::{self, OpError, locks};
-use crate::store::{CHUNKS, Read, SESSIONS};
+use crate::namespace::{OpError, locks};
+use crate::store::{Read, SESSIONS};
 
 /// Longest name of a client.
 const CLIENT_NAME_BYTES_MAX: usize = 255;
@@ -40,8 +38,6 @@ const HOST_CHARS_MAX: usize = 60;
 const GROUPS_MAX: usize = 1024;
 /// Replicas that one call may report as failed: a client reports those of one read.
 const EVIDENCE_MAX: usize = 256;
-/// Extents looked at in one step of a sync.
-const SYNC_PAGE: u32 = 4096;
 
 /// How the names of gateways' sessions begin.
 const GATEWAY: &str = "gateway ";
@@ -254,6 +250,7 @@ impl NamenodeService {
             Some(OperationKind::ChangeSnapshots(change)) if snapshots::is_creation(change)
         );
         let may_be_synced = synced_files::candidates(&operation);
+        let need = Need::afterwards(&operation);
         let mut command = ClientCommand {
             session: request.session,
             sequence: request.sequence,
@@ -285,6 +282,9 @@ impl NamenodeService {
             self.sync_snapshot().await?;
         }
         let mut value = proposed.outcome.value;
+        if let Some((need, value)) = need.zip(value.as_ref()) {
+            Box::pin(self.sync_after(need, value)).await?;
+        }
         if renews_lease {
             self.renew_lease_in(value.as_ref());
         }
@@ -340,79 +340,6 @@ impl NamenodeService {
             self.controllers.limit_grant(grant);
         }
         Ok(())
-    }
-
-    /// Every byte that the file uses becomes durable on every replica, whoever wrote it.
-    pub(super) async fn sync(
-        &self,
-        principal: &Principal,
-        request: Request,
-    ) -> Result<Reply, RpcError> {
-        let SyncRequest { inode, caller } = request.decode()?;
-        self.caller(principal, caller).await?;
-        self.group.require_leader()?;
-        self.group.linearize().await?;
-        let (version, needed) = self.chunks_to_sync(inode, None)?;
-        self.controllers.sync_chunks(&needed).await?;
-        Ok(Reply::new(&SyncReply { version }))
-    }
-
-    /// The chunks of a file that are not durable as far as the file uses them, and of which version of it that is true. Anybody
-    /// may ask for durability of a file that they have open, so permissions do not count here.
-    /// Fails with `TooLarge` beyond `extents_max`.
-    pub(super) fn chunks_to_sync(
-        &self,
-        inode: u64,
-        extents_max: Option<u32>,
-    ) -> Result<(u64, Vec<(ChunkId, u64)>), RpcError> {
-        let store = self.group.state().store();
-        let snapshot = store.snapshot();
-        let mut superuser = Caller::default();
-        let mut needed: BTreeMap<ChunkId, u64> = BTreeMap::new();
-        let mut offset = 0;
-        let version = loop {
-            let query = QueryKind::Extents(Extents {
-                location: Location {
-                    inode,
-                    path: Vec::new(),
-                },
-                offset,
-                length: u64::MAX - offset,
-                limit: extents_max.unwrap_or(SYNC_PAGE),
-                without_locations: true,
-            });
-            let mut result = namespace::query(&snapshot, &superuser, &query);
-            if let Err(OpError::Delegated(directory)) = result {
-                // A sync concerns committed data only, so it reads as the holder and recalls nothing.
-                let holder = namespace::kept_by(&snapshot, SessionId(0), directory);
-                superuser.session = holder.map_err(internal)?.map_or(0, |holder| holder.0);
-                result = namespace::query(&snapshot, &superuser, &query);
-            }
-            let QueryResult::LocatedExtents(page) = result.map_err(op_error)? else {
-                return Err(internal("unexpected reply to a query for extents"));
-            };
-            if page.more && extents_max.is_some() {
-                return Err(ErrorCode::TooLarge.into());
-            }
-            for one in &page.extents {
-                let end = one.extent.offset_in_chunk + one.extent.length;
-                let through = needed.entry(ChunkId(one.extent.chunk)).or_default();
-                *through = (*through).max(end);
-                offset = one.extent.offset_in_file + one.extent.length;
-            }
-            if !page.more || page.extents.is_empty() {
-                // All pages are of one snapshot.
-                break page.attributes.version;
-            }
-        };
-        let mut chunks = Vec::new();
-        for (id, through) in needed {
-            let record = CHUNKS.get(&snapshot, id).map_err(internal)?;
-            if record.is_none_or(|record| record.synced_length < through) {
-                chunks.push((id, through));
-            }
-        }
-        Ok((version, chunks))
     }
 
     pub(super) fn report_replicas(&self, request: Request) -> Result<Reply, RpcError> {

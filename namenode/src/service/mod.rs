@@ -7,6 +7,7 @@
 mod admin;
 mod audit;
 mod backup;
+mod barrier;
 mod buckets;
 mod client;
 mod datanode;
@@ -43,6 +44,7 @@ mod status;
 mod status_frame;
 mod storage;
 mod subscriptions;
+mod sync;
 mod synced_files;
 mod tokens;
 mod trash;

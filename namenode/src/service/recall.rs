@@ -171,6 +171,7 @@ impl NamenodeService {
         let (session, until) = (SessionId(command.session), patience());
         let mut needed = BTreeSet::new();
         loop {
+            self.sync_before(&command).await?;
             let turn = self.proposal_turn(payer, &command).await?;
             let proposed = self.propose_cleared(command.clone(), &needed).await?;
             drop(turn);

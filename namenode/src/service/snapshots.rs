@@ -1,6 +1,7 @@
 //! What the leader does before and after it proposes a change of snapshots.
 
 use cairn_daemon::blocking;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::admin::AdminReply;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::query::{QueryKind, QueryResult, Stat};
@@ -55,17 +56,17 @@ impl NamenodeService {
                     }
                     return Ok(());
                 }
-                self.controllers
-                    .flush_mounts(it.inode.into())
-                    .await
-                    .map(drop)
+                self.quiesce(it.inode.into()).await
             }
             // A directory above it is delegated, and other mounts may hold directories below it.
-            Err(namespace::OpError::Delegated(directory)) => {
-                self.controllers.flush_mounts(directory).await.map(drop)
-            }
+            Err(namespace::OpError::Delegated(directory)) => self.quiesce(directory).await,
             _ => Ok(()),
         }
+    }
+
+    async fn quiesce(&self, directory: InodeId) -> Result<(), RpcError> {
+        self.controllers.flush_mounts(directory).await?;
+        self.controllers.sync_tails_below(directory).await
     }
 
     /// A snapshot is acknowledged only when its data is on disk. The client's retry comes here again.

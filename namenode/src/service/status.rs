@@ -16,11 +16,14 @@ use super::principal::Principal;
 use super::{NamenodeService, grants, internal, status_frame};
 use crate::consensus::group::MemberStatus;
 use crate::namespace::mirrors;
-use crate::store::Read;
+use crate::store::{Read, tail};
 
 /// Most datanodes of a page, with and without their volumes.
 const FULL_PAGE: usize = 200;
 const BRIEF_PAGE: usize = 2000;
+
+const SHORTENED_NAMED_MAX: usize = 20;
+const SHORTENED_COUNTED_MAX: u64 = 10_000;
 
 impl NamenodeService {
     /// The status in one frame, condensed if necessary.
@@ -55,6 +58,12 @@ impl NamenodeService {
                 format!("status detail {detail} is unknown"),
             )
         })?;
+        let sees_paths = detail == StatusDetail::Full
+            && !status.local
+            && self
+                .caller(principal, status.caller.clone())
+                .await
+                .is_ok_and(|it| it.uid == 0);
         let mut page = StatusPageReply::default();
         match start {
             0 => page.status = self.summary(principal, status).await?,
@@ -71,7 +80,15 @@ impl NamenodeService {
                 page.mirrors = mirrors::with_current_paths(&store.snapshot()).map_err(internal)?;
             }
             if is_full && start == 0 && !page.status.local {
-                page.background = Some(controllers.background_status()?);
+                let background = page.background.insert(controllers.background_status()?);
+                tail::scan_shortened(&store.snapshot(), Default::default(), |_, file| {
+                    if sees_paths && background.shortened.len() < SHORTENED_NAMED_MAX {
+                        background.shortened.push(file);
+                    }
+                    background.shortened_count += 1;
+                    background.shortened_count < SHORTENED_COUNTED_MAX
+                })
+                .map_err(internal)?;
             }
             let datanodes = controllers.datanode_page(DatanodeId(start), limit + 1, is_full);
             let bytes = page.encoded_len();

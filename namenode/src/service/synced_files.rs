@@ -39,7 +39,7 @@ impl NamenodeService {
         let mut synced = files
             .into_iter()
             .filter_map(|inode| {
-                let (version, chunks) = self.chunks_to_sync(inode, Some(EXTENTS_MAX)).ok()?;
+                let (version, chunks) = self.chunks_to_sync(inode, 0, Some(EXTENTS_MAX)).ok()?;
                 chunks.is_empty().then_some((inode, version))
             })
             .peekable();

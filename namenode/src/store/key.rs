@@ -30,6 +30,10 @@ pub enum KeyKind {
     Xattr = 0x13,
     /// map
     MapOwner = 0x14,
+    /// inode, version
+    TailCommit = 0x15,
+    /// time, inode
+    Shortened = 0x16,
     /// chunk
     Chunk = 0x20,
     /// chunk, offset in chunk, owner, offset in file

@@ -42,6 +42,7 @@ pub mod request;
 pub mod session_lock;
 pub mod snapshot;
 pub mod stripe;
+pub mod tail;
 pub mod trash;
 pub mod trash_of_deleter;
 pub mod usage;
@@ -65,7 +66,7 @@ pub use schema::{
     SESSION_NONCES, SESSIONS, SNAPSHOTTABLE, TOKENS_OF_USER, USER_TOKENS,
 };
 pub use snapshot_reader::SnapshotReader;
-pub use table::{IdTable, Index, Table};
+pub use table::{IdTable, Index, Pair, Table};
 pub use txn::{KeyChange, Txn};
 
 use directories::Directories;

@@ -179,6 +179,12 @@ pub struct InodeRecord {
     /// When this directory was last renamed or lost its expiry policy, in ms since 1970. Level 15.
     #[prost(uint64, tag = "440")]
     pub moved_ms: u64,
+    /// The end of the file may not be on disk. Level 16.
+    #[prost(message, optional, tag = "500")]
+    pub tail: Option<super::tail::Tail>,
+    /// A power loss has shortened the file. Level 16.
+    #[prost(message, optional, boxed, tag = "501")]
+    pub shortening: Option<Box<super::tail::Shortening>>,
 }
 
 /// One grant of a shared delegation.
@@ -320,6 +326,9 @@ pub struct ChunkRecord {
     /// Some of its bytes were moved to a chunk with another layout. Level 12.
     #[prost(bool, tag = "20")]
     pub is_converted: bool,
+    /// None of the lost bytes had been synced, so a power loss explains them. Level 16.
+    #[prost(bool, tag = "500")]
+    pub is_loss_unsynced: bool,
 }
 
 impl ChunkRecord {

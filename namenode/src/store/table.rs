@@ -38,6 +38,26 @@ macro_rules! fields {
 fields!(u32: u32);
 fields!(u64: u64, ChunkId, DatanodeId, InodeId, MapId, SessionId);
 
+/// Two fields as one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pair<A, B>(pub A, pub B);
+
+impl<A: Field, B: Field> Display for Pair<A, B> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}, {}", self.0, self.1)
+    }
+}
+
+impl<A: Field, B: Field> Field for Pair<A, B> {
+    fn write(self, key: Key) -> Key {
+        self.1.write(self.0.write(key))
+    }
+
+    fn read(reader: &mut KeyReader<'_>) -> Result<Self> {
+        Ok(Self(A::read(reader)?, B::read(reader)?))
+    }
+}
+
 /// Decodes a value, or returns the reason why it is corrupt.
 type Decoder<V> = fn(&[u8]) -> std::result::Result<V, String>;
 

@@ -512,6 +512,12 @@ pub struct FileProblem {
     /// The problem, without a path.
     #[prost(message, required, tag = "2")]
     pub problem: FsckProblem,
+    /// Where in the file the bytes begin that are lost for good.
+    #[prost(uint64, tag = "3")]
+    pub gap_offset: u64,
+    /// How many they are; 0 if the problem is of another kind.
+    #[prost(uint64, tag = "4")]
+    pub gap_length: u64,
 }
 
 /// One page of findings about files.

@@ -90,4 +90,34 @@ pub struct BackgroundStatus {
     /// What the data survives. A leader before version 0.4.0 does not report it.
     #[prost(message, optional, tag = "10")]
     pub margin: Option<super::margin::MarginStatus>,
+    /// How often a power loss has shortened a file in the last week, counted up to 10,000.
+    #[prost(uint64, tag = "11")]
+    pub shortened_count: u64,
+    /// The latest 20 of those, if the superuser asks.
+    #[prost(message, repeated, tag = "12")]
+    pub shortened: Vec<ShortenedFile>,
+    /// Chunks whose lost bytes belong to deleted files alone. They count as neither unavailable nor lossy.
+    #[prost(uint64, tag = "13")]
+    pub chunks_lost_in_trash: u64,
+}
+
+/// A file whose unsynced tail a power loss has destroyed. The namenodes also store this message.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct ShortenedFile {
+    /// Its path at that time; empty if none was found.
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    /// Its inode.
+    #[prost(uint64, tag = "2")]
+    pub inode: u64,
+    /// Its size afterwards.
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
+    /// How much shorter it became.
+    #[prost(uint64, tag = "4")]
+    pub lost_bytes: u64,
+    /// When, in ms since 1970.
+    #[prost(uint64, tag = "5")]
+    pub time_ms: u64,
 }

@@ -329,6 +329,9 @@ pub struct Commit {
     ///
     /// Otherwise, with `written_ms`, it marks the retry of a write that failed at this version. From
     /// level 10 that fails with `PreconditionFailed` if another session has written to the file since.
+    ///
+    /// From level 16, an append fails with `DataLost` if a power loss has shortened the file after this version.
+    /// A writer without unsynced appends sends `u64::MAX`.
     #[prost(uint64, tag = "7")]
     pub if_version: u64,
     /// The number of the file's lease, or 0. Under a lease the place is `At`, the extents continue

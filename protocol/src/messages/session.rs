@@ -164,6 +164,20 @@ pub struct SyncRequest {
     pub caller: Caller,
 }
 
+/// What a writer with unsynced appends adds to a [`SyncRequest`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct SyncRequestExtension {
+    /// The request fails with `DataLost` if a power loss has shortened the file after this version.
+    /// A caller without unsynced appends sends `u64::MAX`.
+    #[prost(uint64, optional, tag = "400")]
+    pub appended_version: Option<u64>,
+    /// Asks only for what a close needs: the bytes from this offset on and the file's unsynced tail, on
+    /// the replicas that respond. The leader waits for no repair.
+    #[prost(uint64, optional, tag = "401")]
+    pub close_from: Option<u64>,
+}
+
 /// All is on disk.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SyncReply {

@@ -30,6 +30,8 @@ pub(crate) struct Circumstances {
     pub awaited: usize,
     /// The datanode that balancing wants the chunk to leave.
     pub origin: Option<DatanodeId>,
+    /// The feature level allows declaring all bytes of a chunk lost.
+    pub may_lose_all: bool,
 }
 
 /// The state of a chunk, as the status counts it.
@@ -50,7 +52,7 @@ pub(crate) enum Health {
     Under,
     /// Without a live replica.
     Unavailable,
-    /// Its end is lost, and the rest is readable.
+    /// Its end is lost but still used, and the rest is readable.
     Lossy,
     /// Over-replicated.
     Over,
@@ -199,7 +201,9 @@ fn decide_sealed(
     replicas: &[ReplicaView],
     circumstances: Circumstances,
 ) -> Decision {
-    if let Some(held) = longest_of_all_short(replicas) {
+    let may_lose_all =
+        circumstances.may_lose_all && record.synced_length == 0 && record.lost_bytes == 0;
+    if let Some(held) = longest_of_all_short(replicas).filter(|&held| held > 0 || may_lose_all) {
         return Decision {
             health: Health::Unavailable,
             is_misplaced: false,
@@ -233,12 +237,8 @@ fn decide_sealed(
         Health::Unavailable
     } else if record.lost_bytes > 0 {
         Health::Lossy
-    } else if redundancy.deficit() > 0 {
-        Health::Under
-    } else if redundancy.lists_too_many() {
-        Health::Over
     } else {
-        Health::Well
+        health_of_readable(&redundancy)
     };
     Decision {
         health,
@@ -247,11 +247,21 @@ fn decide_sealed(
     }
 }
 
+pub(super) fn health_of_readable(redundancy: &Redundancy) -> Health {
+    if redundancy.deficit() > 0 {
+        Health::Under
+    } else if redundancy.lists_too_many() {
+        Health::Over
+    } else {
+        Health::Well
+    }
+}
+
 /// The length of the longest replica, if all failed only because they are too short. A replica that
 /// is away or failed in another way may have what the others lack.
 fn longest_of_all_short(replicas: &[ReplicaView]) -> Option<u64> {
     let lengths: Option<Vec<u64>> = replicas.iter().map(|view| view.short_length).collect();
-    lengths?.into_iter().max().filter(|&longest| longest > 0)
+    lengths?.into_iter().max()
 }
 
 fn replicate(

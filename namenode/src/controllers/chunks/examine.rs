@@ -14,7 +14,9 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::agenda::{Assignment, Trigger};
-use super::decide::{Action, Circumstances, Decision, Health, decide, is_sparse};
+use super::decide::{
+    Action, Circumstances, Decision, Health, decide, health_of_readable, is_sparse,
+};
 use super::margins::is_present;
 use super::proposal::{Proposal, replica_pairs};
 use super::tracker::{CopyStage, Entry};
@@ -29,7 +31,7 @@ use crate::namespace::command::DeclareLost;
 use crate::redundancy::{Holdings, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
 use crate::store::stripe::{self, StripeRecords};
-use crate::store::{CHUNKS, REPLICAS, Read, StoreError};
+use crate::store::{CHUNKS, REPLICAS, Read, StoreError, chunk_use};
 
 /// Scans pause while this many instructions wait. Deletions pause at half of it.
 const OUTBOX_MAX: usize = 50_000;
@@ -70,6 +72,8 @@ pub(super) struct Records {
     /// The stripes that any of these belong to.
     stripes: BTreeMap<u64, StripeRecords>,
     rest_of_scan: Option<(DatanodeId, ChunkId)>,
+    /// The chunks whose lost end is still used.
+    lossy: BTreeSet<ChunkId>,
 }
 
 impl Records {
@@ -115,7 +119,23 @@ impl Records {
             it.1.as_ref()
                 .is_none_or(|it| it.stripe.is_none() && !it.is_fragment())
         });
+        let mut lossy = BTreeSet::new();
+        for (id, record) in &chunks {
+            if let Some(record) = record.as_ref().filter(|it| it.lost_bytes > 0) {
+                let held = record.held_length();
+                chunk_use::scan(
+                    reader,
+                    *id,
+                    held.saturating_sub(record.longest_use),
+                    &mut |it| {
+                        lossy.extend((it.end() > held).then_some(*id));
+                        Ok(it.end() <= held)
+                    },
+                )?;
+            }
+        }
         Ok(Self {
+            lossy,
             cluster: reader.cluster_record()?,
             chunks,
             deletions,
@@ -251,7 +271,13 @@ impl Inventory {
                     .touch_at(context.now + context.options.retry_after, id);
             } else {
                 let is_abandoned = unresponsive.contains(&SessionId(record.writer));
-                proposals.extend(self.examine(registry, context, (id, record), is_abandoned));
+                proposals.extend(self.examine(
+                    registry,
+                    context,
+                    (id, record),
+                    is_abandoned,
+                    records.lossy.contains(&id),
+                ));
             }
         }
         for stripe in records.stripes.values() {
@@ -295,6 +321,7 @@ impl Inventory {
             domains: registry.topology().domains,
             awaited: awaited.count(),
             origin: self.transfers.origin(id),
+            may_lose_all: context.cluster.feature_level >= cairn_protocol::level::V0_5,
         };
         decide(record, views, circumstances)
     }
@@ -305,12 +332,16 @@ impl Inventory {
         context: &Context<'_>,
         chunk: (ChunkId, &ChunkRecord),
         is_abandoned: bool,
+        is_lossy: bool,
     ) -> Vec<Proposal> {
         let (id, record) = chunk;
         let views = views(registry, record);
         let mut decision = if record.state() == ChunkState::Sealed {
             self.unsealed.remove(id);
             let mut decision = self.assess(registry, context, chunk, &views);
+            if decision.health == Health::Lossy && !is_lossy {
+                decision.health = health_of_readable(&redundancy(record, &views));
+            }
             decision
                 .actions
                 .extend(confirm_early(registry, context, record, &views));

@@ -7,6 +7,7 @@
 mod adoption;
 mod agenda;
 pub(super) mod allocate;
+pub(super) mod barrier;
 pub(super) mod census;
 pub(super) mod decide;
 mod deletion;
@@ -65,6 +66,8 @@ pub(crate) struct Chunks {
     gates: sync::SyncGates,
     examinations: Notify,
     jobs: Notify,
+    /// Signals that the end of a chunk was declared lost.
+    pub losses: Notify,
 }
 
 impl Chunks {
@@ -77,6 +80,7 @@ impl Chunks {
             gates: sync::SyncGates::default(),
             examinations: Notify::new(),
             jobs: Notify::new(),
+            losses: Notify::new(),
         }
     }
 

@@ -63,6 +63,9 @@ impl Proposal {
             tracing::error!(%chunk, held_length = lost.held_length, "no replica holds the end of a chunk: it is lost");
         }
         let has_succeeded = chunks.term.try_commit(command).await;
+        if matches!(self, Self::DeclareLost(_)) {
+            chunks.losses.notify_one();
+        }
         tracing::debug!(%chunk, proposal = ?self, has_succeeded, "proposed");
         chunks.with(|inventory, registry| {
             if let Self::Readopt(add) = &self {

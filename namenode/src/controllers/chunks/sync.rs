@@ -35,19 +35,19 @@ use crate::store::CHUNKS;
 use crate::store::records::{ChunkRecord, ChunkState};
 
 /// Chunks of one call that are synced at once.
-const CHUNKS_AT_ONCE: usize = 16;
+pub(super) const CHUNKS_AT_ONCE: usize = 16;
 /// Between two attempts to reach replicas that did not answer.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// A datanode that takes longer to answer a probe is frozen or gone, whatever its disks do.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long `sync` waits for the last of the copies that take the place of missing replicas, if two replicas are there.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// One more loss must not be the loss of what was synced, where more than one replica is asked for and possible.
-const SYNCED_MIN: usize = 2;
+pub(super) const SYNCED_MIN: usize = 2;
 
-type Replica = (DatanodeId, Incarnation);
+pub(super) type Replica = (DatanodeId, Incarnation);
 
 /// Makes concurrent syncs of one chunk share the work: one at a time, as far as any of those who wait wants.
 #[derive(Debug, Default)]
@@ -221,7 +221,7 @@ async fn sync_one(
     }
 }
 
-fn replicas(record: &ChunkRecord) -> Vec<Replica> {
+pub(super) fn replicas(record: &ChunkRecord) -> Vec<Replica> {
     let set = record.replicas.iter();
     set.map(|replica| {
         (
@@ -233,7 +233,7 @@ fn replicas(record: &ChunkRecord) -> Vec<Replica> {
 }
 
 /// Replicas that have not confirmed and are neither known to have failed nor on a dead datanode or a disk that hangs.
-fn awaited(
+pub(super) fn awaited(
     chunks: &Chunks,
     record: &ChunkRecord,
     confirmed: &BTreeSet<Replica>,
@@ -308,7 +308,7 @@ async fn sync_or_replace(
     through: u64,
     any_synced: &AtomicBool,
 ) -> bool {
-    let sync = sync_replica(chunks, chunk, (datanode, incarnation), through);
+    let sync = sync_replica(chunks, chunk, (datanode, incarnation), through, true);
     let mut sync = pin!(
         sync.inspect(|&ok| {
             any_synced.fetch_or(ok, Ordering::Relaxed);
@@ -347,12 +347,13 @@ async fn sync_or_replace(
 }
 
 /// True if the replica is durable through there. A refusal that is a verdict, or that comes of a disk that hangs, is remembered, so that
-/// the chunk is repaired.
-async fn sync_replica(
+/// the chunk is repaired. An uncommitted length is only a client's claim, and condemns no replica.
+pub(super) async fn sync_replica(
     chunks: &Chunks,
     chunk: ChunkId,
     (datanode, incarnation): Replica,
     through: u64,
+    is_committed: bool,
 ) -> bool {
     let sync = InstructionKind::Sync(SyncReplica { through });
     let replica = ReplicaId {
@@ -371,7 +372,7 @@ async fn sync_replica(
     if result.hanging {
         tracing::warn!(%chunk, %datanode, %incarnation, error = %failure, "disk of a replica to be synced does not answer");
         chunks.with(|inventory, registry| inventory.mark_hanging(registry, replica));
-    } else if is_verdict(failure.code) {
+    } else if is_committed && is_verdict(failure.code) {
         tracing::warn!(%chunk, %datanode, %incarnation, error = %failure, "replica cannot sync");
         chunks.with(|inventory, registry| {
             inventory.mark_failed(registry, replica, failure.code, found)
@@ -381,7 +382,7 @@ async fn sync_replica(
 }
 
 /// Records that the whole set confirmed. False if the set is another one by now.
-async fn advance(
+pub(super) async fn advance(
     chunks: &Chunks,
     chunk: ChunkId,
     synced_length: u64,

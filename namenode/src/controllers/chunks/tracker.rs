@@ -74,6 +74,8 @@ pub(crate) enum Queue {
     Dead,
     /// The unavailable chunks whose intact bytes are still being moved.
     Rescue,
+    /// The unavailable and the lossy chunks that are not coded.
+    Lost,
 }
 
 /// A set of chunks that is counted.
@@ -121,6 +123,8 @@ impl Entry {
             self.is_sparse.then_some(Queue::Compaction),
             (self.health == Health::Dead).then_some(Queue::Dead),
             ((is_rescued || is_copied) && !self.is_salvaged).then_some(Queue::Rescue),
+            (matches!(self.health, Health::Unavailable | Health::Lossy) && !self.is_coded)
+                .then_some(Queue::Lost),
         ];
         queues.into_iter().flatten()
     }

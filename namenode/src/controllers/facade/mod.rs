@@ -1,5 +1,6 @@
 //! The controllers of one process: starts a [`Leader`] for each term in which this namenode leads.
 
+mod barrier;
 mod requests;
 
 use std::convert::Infallible;

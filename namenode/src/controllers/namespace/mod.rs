@@ -6,15 +6,19 @@ pub(super) mod link_scan;
 pub(super) mod quiesce;
 pub(super) mod reclaim;
 pub(super) mod snapshots;
+pub(super) mod tails;
 pub(super) mod trash;
 pub(super) mod trash_overcount;
 pub(super) mod usage;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::snapshot::FlushedRequest;
 use tokio::sync::broadcast;
+use tokio::time::Instant;
 
 use super::chunks::Chunks;
 use super::term::Term;
@@ -26,6 +30,8 @@ pub(crate) struct Housekeeping {
     /// This and `unsynced` are taken before the registry's lock.
     trash: Mutex<trash::TrashProgress>,
     unsynced: Mutex<quiesce::UnsyncedChunks>,
+    /// The files whose tails cannot be synced, and since when. Held for a lookup.
+    stalled_tails: Mutex<BTreeMap<InodeId, Instant>>,
     /// As of the last status request, because refusing a write must not scan the trash.
     trash_overcount: AtomicU64,
     /// The service sends the confirmations of mounts to the snapshots that wait for them.
@@ -39,6 +45,7 @@ impl Housekeeping {
             chunks,
             trash: Mutex::default(),
             unsynced: Mutex::default(),
+            stalled_tails: Mutex::default(),
             trash_overcount: AtomicU64::new(0),
             flushed: broadcast::Sender::new(quiesce::CONFIRMATIONS_MAX),
         }

@@ -89,6 +89,11 @@ async fn schedule_step(
     }
     for command in commands {
         let (directory, period) = (command.directory, command.period);
+        if let Err(error) = chores.sync_tails_below(InodeId(directory)).await {
+            tracing::warn!(directory, %error, "scheduled snapshot postponed");
+            refused.insert((directory, period), now_ms + RETRY_MS);
+            continue;
+        }
         let proposed = chores
             .term
             .propose(CommandKind::TakeScheduledSnapshot(command))

@@ -56,6 +56,8 @@ mod set_rate_limit;
 mod set_settings;
 mod set_storage_policy;
 mod settle_replication;
+mod settle_tail;
+mod shorten_file;
 mod snapshots;
 mod sweep;
 
@@ -108,6 +110,8 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::AllocateStripe(cmd) => allocate_stripe::apply(txn, cmd, ctx),
         CommandKind::SealStripe(cmd) => seal_stripe::apply(txn, cmd, ctx),
         CommandKind::DeclareLost(cmd) => declare_lost::apply(txn, cmd),
+        CommandKind::SettleTail(cmd) => settle_tail::apply(txn, *cmd),
+        CommandKind::ShortenFile(cmd) => shorten_file::apply(txn, cmd, ctx),
         CommandKind::IssueUserToken(cmd) => issue_user_token::apply(txn, cmd, ctx),
         CommandKind::ChangeUserToken(cmd) => change_user_token::apply(txn, cmd, ctx),
         CommandKind::ExtendLogin(cmd) => extend_login::apply(txn, cmd, ctx),

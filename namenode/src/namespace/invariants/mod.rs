@@ -126,9 +126,12 @@ pub fn check_while(
 }
 
 /// What sessions are found by, their outcomes and ended sessions refer to nothing.
-/// An expiry policy may outlive its directory.
+/// An expiry policy may outlive its directory, and the rows about a tail may outlive its file.
 fn is_free_standing(key: &[u8]) -> bool {
-    matches!(key.first(), Some(0x41 | 0x42 | 0x44 | 0x45 | 0xc1))
+    matches!(
+        key.first(),
+        Some(0x15 | 0x16 | 0x41 | 0x42 | 0x44 | 0x45 | 0xc1)
+    )
 }
 
 /// Checks everything at once. Takes memory in proportion to the state: for tests.

@@ -7,13 +7,13 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{CloneRange, OutcomeKind, OutcomeValue};
 use cairn_protocol::snapshot::is_read_only;
 
-use crate::namespace::chunks;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::extents::{self, STEP_EXTENTS_MAX};
 use crate::namespace::inode::{self, FILE_BYTES_MAX};
 use crate::namespace::path::{self, Node};
 use crate::namespace::permission::READ;
+use crate::namespace::{chunks, tail};
 use crate::store::records::ExtentRecord;
 use crate::store::{self, SnapshotReader, Txn};
 
@@ -35,10 +35,16 @@ pub(super) fn apply(
         .length
         .min(source.inode.size.saturating_sub(cmd.source_offset));
     check_ranges(cmd, &source, &target, length)?;
-    let was_empty = target.inode.size == 0;
+    let size_before = target.inode.size;
     let length_done = share(txn, ctx, cmd, &source, &mut target, length)?;
+    if cmd.target_offset >= size_before {
+        // The source may have grown since the leader synced it.
+        tail::append(txn, &mut target, size_before, source.inode.tail.is_none());
+    } else {
+        tail::protect(&mut target.inode, cmd.target_offset + length_done);
+    }
     inode::store_content(txn, ctx, &mut target, 0)?;
-    let is_whole = was_empty && cmd.target_offset == 0 && length_done == source.inode.size;
+    let is_whole = size_before == 0 && cmd.target_offset == 0 && length_done == source.inode.size;
     if is_whole && is_read_only(source.id.0) && !source.inode.object_record.is_empty() {
         // An object that is restored from a snapshot keeps its ETag and its metadata.
         target.inode.object_record = source.inode.object_record;

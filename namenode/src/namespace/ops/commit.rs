@@ -14,7 +14,7 @@ use super::rewrite;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::inode::{self, FILE_BYTES_MAX};
-use crate::namespace::{chunks, delegation, extents, path};
+use crate::namespace::{chunks, delegation, extents, path, tail};
 use crate::store::Txn;
 use crate::store::records::{ChunkRecord, ExtentRecord, InodeRecord};
 
@@ -48,9 +48,16 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<Outcom
     if cmd.size_at_least > FILE_BYTES_MAX {
         return Err(too_large(cmd.size_at_least));
     }
+    tail::check_commit(ctx, &node.inode, cmd)?;
     let size_before = node.inode.size;
     let attached = attach_extents(txn, ctx, node.id, &mut node.inode, &cmd.extents, place)?;
     node.inode.size = node.inode.size.max(cmd.size_at_least);
+    if place == CommitPlace::Append {
+        tail::append(txn, &mut node, size_before, attached.synced);
+    } else {
+        let ends = cmd.extents.iter().map(|it| it.offset_in_file + it.length);
+        tail::protect(&mut node.inode, ends.fold(cmd.size_at_least, u64::max));
+    }
     let is_behind = |piece: &CommitExtent| piece.offset_in_file >= size_before;
     // Of an empty file nobody is reading anything, and most files are written once: their inodes stay small.
     if size_before > 0 && (place == CommitPlace::Append || cmd.extents.iter().all(is_behind)) {

@@ -9,7 +9,7 @@ use cairn_protocol::messages::operation::{Commit, CommitPlace, OutcomeKind, Outc
 use super::commit;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
-use crate::namespace::{inode, lease, path, permission};
+use crate::namespace::{inode, lease, path, permission, tail};
 use crate::store::Txn;
 
 /// Fails with `LockLost` if the lease has ended, and with `PreconditionFailed` for a gap.
@@ -29,6 +29,7 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<Outcom
         if held.uid != 0 {
             node.inode.mode = permission::without_set_ids(node.inode.mode);
         }
+        tail::append(txn, &mut node, size_before, synced);
         inode::store_appended_under_lease(txn, ctx, &mut node, cmd.mtime_ns)?;
     }
     let mut outcome = inode::outcome(&node);

@@ -14,7 +14,7 @@ use crate::namespace::error::OpError;
 use crate::namespace::inode::{self, FILE_BYTES_MAX};
 use crate::namespace::path::{self, Entry, Node};
 use crate::namespace::permission::READ;
-use crate::namespace::{extents, lease, tree};
+use crate::namespace::{extents, lease, tail, tree};
 use crate::store::records::ExtentRecord;
 use crate::store::{self, Txn};
 
@@ -41,6 +41,10 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Concat, ctx: &Context) -> Result<Outcom
     for source in &sources {
         append(txn, &mut target, source)?;
     }
+    let is_synced = sources.iter().all(|it| it.node.inode.tail.is_none());
+    tail::append(txn, &mut target, offset_in_file, is_synced);
+    // The sources go, so this must never be undone.
+    tail::protect(&mut target.inode, u64::MAX);
     // The target is stored before the sources go: they may lie in the directory whose record names its parent.
     inode::store_content(txn, ctx, &mut target, 0)?;
     for (location, source) in cmd.sources.iter().zip(sources) {

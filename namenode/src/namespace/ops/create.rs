@@ -12,7 +12,7 @@ use crate::namespace::error::OpError;
 use crate::namespace::inode::{FILE_BYTES_MAX, REPLICATION_MAX};
 use crate::namespace::path::{self, Entry, Node, Stop};
 use crate::namespace::trash::{self, Removal};
-use crate::namespace::{extents, inode, tree};
+use crate::namespace::{extents, inode, tail, tree};
 use crate::store::records::{InodeRecord, OrphanRecord};
 use crate::store::{self, Txn};
 
@@ -153,6 +153,7 @@ fn give_content(
         synced = attached.synced;
     }
     node.inode.size = node.inode.size.max(cmd.size);
+    tail::protect(&mut node.inode, u64::MAX);
     Ok(Synced(synced))
 }
 

@@ -8,7 +8,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::path::{Ancestry, Node};
 use crate::namespace::permission::WRITE;
-use crate::namespace::{delegation, inode, lease, path};
+use crate::namespace::{delegation, inode, lease, path, tail};
 use crate::store::{self, Txn};
 
 /// Succeeds for a file without a lease, so that it can be repeated. Fails with `LockLost` if the
@@ -25,6 +25,11 @@ pub(super) fn apply(txn: &mut Txn, cmd: &EndLease, ctx: &Context) -> Result<Outc
         if (cmd.holder != 0 && !is_own) || (cmd.number != 0 && cmd.number != held.number) {
             return Err(lease::lost(&node));
         }
+    } else if let Some(cut) = &node.inode.shortening
+        && cmd.holder != 0
+        && (cut.lease_holder, cut.version) == (cmd.holder, inode::content_version(&node.inode))
+    {
+        return Err(tail::refusal(ErrorCode::LockLost, cut).into());
     }
     if let Some(size) = cmd.size.filter(|size| *size != node.inode.size) {
         let message = format!(

@@ -8,7 +8,7 @@ use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::extents::STEP_EXTENTS_MAX;
 use crate::namespace::inode::{self, FILE_BYTES_MAX};
-use crate::namespace::{extents, path};
+use crate::namespace::{extents, path, tail};
 use crate::store::Txn;
 
 /// Fails with `InvalidArgument` for an empty range, `FileTooLarge` beyond the largest offset.
@@ -42,6 +42,7 @@ pub(super) fn apply(
     if cmd.extend {
         node.inode.size = node.inode.size.max(end);
     }
+    tail::protect(&mut node.inode, end);
     inode::store_content(txn, ctx, &mut node, 0)?;
     let mut outcome = inode::outcome(&node);
     outcome.done = cut.up_to == end;

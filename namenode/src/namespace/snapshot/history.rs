@@ -97,6 +97,7 @@ fn looks_the_same(key: &[u8], old: &[u8], new: Option<&[u8]>) -> Result<bool, St
             shared_holders: Vec::new(),
             recalled_ms: 0,
             lease: None,
+            tail: None,
             snapshottable: false,
             snapshots_below: 0,
             storage_policy: None,

@@ -45,6 +45,7 @@ mod sessions;
 mod small_files;
 mod snapshots;
 mod sweeps;
+mod tails;
 mod transactions;
 mod trash;
 mod trash_fairness;

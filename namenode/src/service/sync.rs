@@ -1,0 +1,139 @@
+//! Serves `Sync`, for `fsync` and for the close of a file with unsynced appends.
+
+use std::collections::BTreeMap;
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::extension::Extended;
+use cairn_protocol::ids::{ChunkId, InodeId, SessionId};
+use cairn_protocol::messages::common::{Caller, Location};
+use cairn_protocol::messages::query::{Extents, QueryKind, QueryResult};
+use cairn_protocol::messages::session::{SyncReply, SyncRequest, SyncRequestExtension};
+use cairn_protocol::rpc::{Reply, Request, RpcError};
+
+use super::client::op_error;
+use super::principal::Principal;
+use super::{NamenodeService, internal};
+use crate::namespace::{self, OpError, tail};
+use crate::store::CHUNKS;
+
+/// Extents looked at in one step of a sync.
+const SYNC_PAGE: u32 = 4096;
+
+impl NamenodeService {
+    /// Every byte that the file uses becomes durable on every replica, whoever wrote it.
+    pub(super) async fn sync(
+        &self,
+        principal: &Principal,
+        request: Request,
+    ) -> Result<Reply, RpcError> {
+        let Extended::<SyncRequest, SyncRequestExtension> {
+            base, extension, ..
+        } = request.decode()?;
+        self.caller(principal, base.caller).await?;
+        self.group.require_leader()?;
+        self.group.linearize().await?;
+        let (file, offset) = (InodeId(base.inode), extension.close_from.unwrap_or(0));
+        let (version, needed) = self.chunks_to_sync(file.0, offset, None)?;
+        let synced = match extension.close_from {
+            Some(_) => {
+                self.sync_for_close(file, needed.into_iter().collect())
+                    .await
+            }
+            None => self.controllers.sync_chunks(&needed).await,
+        };
+        if synced
+            .as_ref()
+            .is_err_and(|it| it.code() == ErrorCode::DataLost)
+        {
+            self.controllers.sync_tail(file, &BTreeMap::new()).await?;
+        }
+        if let Some(cut) = self.shortening(file)? {
+            // A released client does not say whether the lost appends were its own.
+            let assumed = if tail::is_recent(&cut, self.clock.now_ns() / 1_000_000) {
+                0
+            } else {
+                version
+            };
+            tail::check_intact(&cut, extension.appended_version.unwrap_or(assumed))?;
+            if synced.is_err() && cut.version > version {
+                // This caller has lost nothing, and its retry syncs the shortened file.
+                return Err(RpcError::new(
+                    ErrorCode::Unavailable,
+                    "the file has just been shortened",
+                ));
+            }
+        }
+        synced.map(|()| Reply::new(&SyncReply { version }))
+    }
+
+    /// The caller's bytes stay only if the appends of other clients before them do.
+    async fn sync_for_close(
+        &self,
+        file: InodeId,
+        own: BTreeMap<ChunkId, u64>,
+    ) -> Result<(), RpcError> {
+        self.controllers
+            .sync_committed(own.clone())
+            .await?
+            .require(file)?;
+        self.controllers.sync_tail(file, &own).await?.require(file)
+    }
+
+    /// The chunks of a file that are not durable as far as it uses them from `offset` on, and of which version of it that is true. Anybody
+    /// may ask for durability of a file that they have open, so permissions do not count here.
+    /// Fails with `TooLarge` beyond `extents_max`.
+    pub(super) fn chunks_to_sync(
+        &self,
+        inode: u64,
+        mut offset: u64,
+        extents_max: Option<u32>,
+    ) -> Result<(u64, Vec<(ChunkId, u64)>), RpcError> {
+        let store = self.group.state().store();
+        let snapshot = store.snapshot();
+        let mut superuser = Caller::default();
+        let mut needed: BTreeMap<ChunkId, u64> = BTreeMap::new();
+        let version = loop {
+            let query = QueryKind::Extents(Extents {
+                location: Location {
+                    inode,
+                    path: Vec::new(),
+                },
+                offset,
+                length: u64::MAX - offset,
+                limit: extents_max.unwrap_or(SYNC_PAGE),
+                without_locations: true,
+            });
+            let mut result = namespace::query(&snapshot, &superuser, &query);
+            if let Err(OpError::Delegated(directory)) = result {
+                // A sync concerns committed data only, so it reads as the holder and recalls nothing.
+                let holder = namespace::kept_by(&snapshot, SessionId(0), directory);
+                superuser.session = holder.map_err(internal)?.map_or(0, |holder| holder.0);
+                result = namespace::query(&snapshot, &superuser, &query);
+            }
+            let QueryResult::LocatedExtents(page) = result.map_err(op_error)? else {
+                return Err(internal("unexpected reply to a query for extents"));
+            };
+            if page.more && extents_max.is_some() {
+                return Err(ErrorCode::TooLarge.into());
+            }
+            for one in &page.extents {
+                let end = one.extent.offset_in_chunk + one.extent.length;
+                let through = needed.entry(ChunkId(one.extent.chunk)).or_default();
+                *through = (*through).max(end);
+                offset = one.extent.offset_in_file + one.extent.length;
+            }
+            if !page.more || page.extents.is_empty() {
+                // All pages are of one snapshot.
+                break page.attributes.version;
+            }
+        };
+        let mut chunks = Vec::new();
+        for (id, through) in needed {
+            let record = CHUNKS.get(&snapshot, id).map_err(internal)?;
+            if record.is_none_or(|record| record.synced_length < through) {
+                chunks.push((id, through));
+            }
+        }
+        Ok((version, chunks))
+    }
+}
