@@ -1,5 +1,7 @@
 //! `dfs fsck`: checks the whole namespace and all chunks, or the files of one tree.
 
+mod gaps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::Write;
@@ -20,15 +22,20 @@ use crate::session::{Ending, Session, complain};
 
 /// Check that all stored data is consistent and fully replicated.
 ///
-/// This command changes nothing; the cluster repairs itself automatically. Only the superuser can
-/// run it. The exit status is 1 if data is lost or the metadata is inconsistent. Replicas that are
+/// Without `--zero-lost` this command changes nothing; the cluster repairs itself automatically. Only
+/// the superuser can run it. The exit status is 1 if data is lost or the metadata is inconsistent. Replicas that are
 /// being restored, or are in too few racks, are reported, but are not an error. Neither are
-/// erasure-coded stripes that are `degraded` (readable, but short of fragments) or `misplaced`.
+/// erasure-coded stripes that are `degraded` (readable, but short of fragments) or `misplaced`,
+/// nor files that a power loss has `shortened` in the last week.
 #[derive(Debug, Args)]
 pub(crate) struct Fsck {
     /// Print a JSON object.
     #[arg(long)]
     json: bool,
+    /// First replace the lost bytes of the file PATH with holes, so that the rest can be used. They
+    /// then read as zeros. Bytes that are only unavailable or damaged stay.
+    #[arg(long, requires = "path", conflicts_with = "json")]
+    zero_lost: bool,
     /// Check only this file or tree, and report by file. The trash and snapshots are left out,
     /// unless the path is `/` or leads into `.snapshot`.
     path: Option<OsString>,
@@ -44,6 +51,9 @@ const PAGE: u32 = 10_000;
 
 /// Files of a tree that are checked together.
 const BATCH: usize = 2048;
+
+/// The lost files for which other versions are looked up.
+const ADVISED_MAX: u64 = 100;
 
 /// Prints and counts the findings.
 struct Report {
@@ -144,6 +154,9 @@ impl Fsck {
             start = Some((part, attributes));
         }
         wait_for_datanodes(&session.fs).await?;
+        if let Some((part, file)) = start.as_ref().filter(|_| self.zero_lost) {
+            gaps::zero(session, &part.path, file).await?;
+        }
         let mut report = Report {
             totals: Totals::default(),
             array: self.json.then(JsonArray::default),
@@ -194,8 +207,17 @@ impl Fsck {
 }
 
 impl Report {
-    fn add(&mut self, session: &mut Session, problem: &FsckProblem) -> anyhow::Result<()> {
-        self.totals.problems += 1;
+    async fn add(&mut self, session: &mut Session, problem: &FsckProblem) -> anyhow::Result<()> {
+        let problem = &mut problem.clone();
+        if problem.kind == "lost"
+            && !problem.path.is_empty()
+            && self.totals.severe < ADVISED_MAX
+            && let Ok(version) = gaps::other_version(&session.fs, &problem.path).await
+        {
+            problem.message.extend(version.map(|it| format!("; {it}")));
+            problem.message += "; dfs fsck --zero-lost FILE gives the lost bytes up";
+        }
+        self.totals.problems += u64::from(problem.kind != "shortened");
         self.totals.severe += u64::from(problem.severe);
         match &mut self.array {
             Some(array) => array.element(&mut session.out, &as_json(problem))?,
@@ -213,7 +235,7 @@ impl Report {
         for mut found in session.fs.fsck_files(&files).await? {
             let path = paths.get(&InodeId(found.inode));
             found.problem.path = path.cloned().unwrap_or_default();
-            self.add(session, &found.problem)?;
+            self.add(session, &found.problem).await?;
         }
         Ok(session.out.flush()?)
     }
@@ -238,7 +260,7 @@ impl Report {
                 {
                     continue;
                 }
-                self.add(session, problem)?;
+                self.add(session, problem).await?;
             }
             session.out.flush()?;
             cursor = page.cursor;

@@ -50,7 +50,7 @@ pub(crate) struct Put {
     /// Replication factor of the new files; 0 inherits it from the directory.
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=16))]
     replication: u32,
-    /// Wait until each file is on disk on every replica.
+    /// Also wait for the repair of missing replicas. Files are on disk in any case.
     #[arg(long)]
     sync: bool,
     /// Remove the local files and directories once all of them are on disk in the cluster. Files

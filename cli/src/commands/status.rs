@@ -3,6 +3,7 @@
 mod background;
 mod maintenance;
 mod racks;
+mod shortened;
 mod storage;
 
 use std::io::{self, Write};
@@ -73,6 +74,7 @@ impl Status {
                 .and_then(Result::ok)
                 .filter(|it| !it.is_empty());
         }
+        let shortened = background.as_ref().map_or(&[][..], |it| &it.shortened);
         if self.json {
             let mut document = as_json(&status, background.as_ref(), space, &mirrors);
             if let Some(limits) = limits {
@@ -81,9 +83,13 @@ impl Status {
             if !expiry_warnings.is_empty() {
                 document["expiry_warnings"] = json!(expiry_warnings);
             }
+            if !shortened.is_empty() {
+                document["shortened_files"] = shortened::as_json(shortened);
+            }
             print_json(&mut session.out, &document)?;
         } else {
             print(&mut session.out, &status, background.as_ref(), space)?;
+            shortened::print(&mut session.out, shortened)?;
             for warning in expiry_warnings {
                 writeln!(session.out, "\n{warning}")?;
             }

@@ -2,6 +2,7 @@
 //! writers and open files need. The `FileSystem` methods of the same names document them.
 
 use cairn_protocol::Method;
+use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::{
@@ -10,7 +11,7 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::messages::query::{
     Extents, Freshness, LocatedExtents, QueryKind, QueryResult, Stat,
 };
-use cairn_protocol::messages::session::{SyncReply, SyncRequest};
+use cairn_protocol::messages::session::{SyncReply, SyncRequest, SyncRequestExtension};
 
 use super::Context;
 use crate::attribute_change::AttributeChange;
@@ -210,6 +211,29 @@ impl Context {
     /// not report one. It is idempotent, so it may wait for slow disks and be retried at another
     /// leader.
     pub(crate) async fn sync_inode(&self, subject: &Subject, inode: InodeId) -> Result<u64> {
+        self.sync_with(subject, inode, SyncRequestExtension::default())
+            .await
+    }
+
+    /// Syncs the bytes from `offset` on as a close does, without waiting for a repair.
+    pub(crate) async fn sync_from(
+        &self,
+        subject: &Subject,
+        inode: InodeId,
+        offset: u64,
+    ) -> Result<()> {
+        let mut extension = SyncRequestExtension::default();
+        extension.close_from = Some(offset);
+        self.sync_with(subject, inode, extension).await.map(drop)
+    }
+
+    pub(crate) async fn sync_with(
+        &self,
+        subject: &Subject,
+        inode: InodeId,
+        mut extension: SyncRequestExtension,
+    ) -> Result<u64> {
+        extension.appended_version.get_or_insert(u64::MAX);
         let namenode = &self.core().namenode;
         let patience = namenode.timeouts().patience;
         let request = SyncRequest {
@@ -217,7 +241,12 @@ impl Context {
             caller: self.asker(),
         };
         let reply: std::result::Result<SyncReply, _> = namenode
-            .call_within(Method::Sync, &request, patience / 2, patience)
+            .call_within(
+                Method::Sync,
+                &Extended::new(request, extension),
+                patience / 2,
+                patience,
+            )
             .await;
         reply
             .map(|reply| reply.version)

@@ -1,10 +1,10 @@
 //! Reads and writes of file contents: the entry points to `read`, `write` and `open_file`.
 
 use bytes::Bytes;
-use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{Commit, CommitExtent, CommitPlace, OperationKind};
+use cairn_protocol::{ErrorCode, Failure};
 
 use super::FileSystem;
 use crate::context::Acting;
@@ -14,7 +14,9 @@ use crate::path::Place;
 use crate::read::checksum::{FileChecksum, checksum};
 use crate::read::reader::Reader;
 use crate::write::commit::SHARED_FILE_BYTES_MAX;
+use crate::write::dedicated_chunk::Follower;
 use crate::write::options::WriteOptions;
+use crate::write::unsynced::UnsyncedAppends;
 use crate::write::writer::Writer;
 
 /// The mask of [`FileSystem::access`].
@@ -70,8 +72,8 @@ impl FileSystem {
     }
 
     /// Appends a record of at most 16 MiB to a file, at an offset that the cluster chooses and this
-    /// call returns: exactly once and in one piece, however many others do the same. Not
-    /// cancel-safe: the record may be there or not.
+    /// call returns: exactly once and in one piece, however many others do the same. It is then on
+    /// disk. Not cancel-safe: the record may be there or not.
     pub async fn record_append(&self, place: impl Into<Place>, record: Bytes) -> Result<u64> {
         let place = place.into();
         let (location, subject) = place.resolve()?;
@@ -79,10 +81,21 @@ impl FileSystem {
         let replication = self.context.wanted_replication(&place).await?;
         let outcome = self
             .context
-            .append_and_commit(&subject, replication, (0, &record, false), commit)
+            .append_and_commit(&subject, replication, (0, &record, true), commit)
             .await?;
         let replication = outcome.attributes.replication;
         self.context.learn_replication(&place, replication);
+        let unsynced = UnsyncedAppends::default();
+        unsynced.committed(0, &outcome);
+        let inode = outcome.attributes.inode.into();
+        let synced = unsynced.close(&self.context, &subject, inode).await;
+        synced.map_err(|error| Error::OutcomeUnknown {
+            subject,
+            failure: Failure::new(
+                error.code(),
+                format!("the record is not known to be on disk: {error}"),
+            ),
+        })?;
         Ok(outcome.offset_in_file)
     }
 
@@ -100,7 +113,7 @@ impl FileSystem {
         let replication = self.context.wanted_replication(&place).await?;
         let outcome = self
             .context
-            .append_and_commit(&subject, replication, (offset, &bytes, false), commit)
+            .append_and_commit(&subject, replication, (offset, &bytes, true), commit)
             .await?;
         let replication = outcome.attributes.replication;
         self.context.learn_replication(&place, replication);
@@ -195,11 +208,17 @@ impl FileSystem {
 }
 
 fn commit(location: Location, extents: Vec<CommitExtent>, place: CommitPlace) -> OperationKind {
+    let if_version = if place == CommitPlace::Append {
+        u64::MAX
+    } else {
+        0
+    };
     let place = place as i32;
     OperationKind::Commit(Commit {
         location,
         extents,
         place,
+        if_version,
         ..Commit::default()
     })
 }

@@ -42,8 +42,20 @@ impl FileSystem {
     ///
     /// # Errors
     /// `NotSupported` if the leader's software is too old, even without any file.
-    pub async fn fsck_files(&self, mut files: &[InodeId]) -> Result<Vec<FileProblem>> {
-        let (mut problems, mut seen, mut offset) = (Vec::new(), BTreeSet::new(), 0);
+    pub async fn fsck_files(&self, files: &[InodeId]) -> Result<Vec<FileProblem>> {
+        let mut seen = BTreeSet::new();
+        self.file_problems(files, |it| {
+            seen.insert((it.inode, it.problem.message.clone()))
+        })
+        .await
+    }
+
+    pub(super) async fn file_problems(
+        &self,
+        mut files: &[InodeId],
+        mut keep: impl FnMut(&FileProblem) -> bool,
+    ) -> Result<Vec<FileProblem>> {
+        let (mut problems, mut offset) = (Vec::new(), 0);
         loop {
             let inodes = files.iter().take(FILES_PER_REQUEST).map(|file| file.0);
             let request = FsckFilesRequest {
@@ -53,7 +65,7 @@ impl FileSystem {
             };
             let page: FsckFilesReply = self.ask_for_page(Method::FsckFiles, &request).await?;
             let found = page.problems.into_iter();
-            problems.extend(found.filter(|it| seen.insert((it.inode, it.problem.message.clone()))));
+            problems.extend(found.filter(&mut keep));
             match files.get(page.finished as usize..) {
                 Some([]) => return Ok(problems),
                 Some(rest) if page.finished > 0 || page.offset > offset => {

@@ -1,6 +1,6 @@
 //! Calls for Cairn's own crates, behind the feature `internal`. They may change in any release.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use cairn_protocol::ids::InodeId;
@@ -245,12 +245,35 @@ impl Internal<'_> {
         Ok(settings.is_some_and(|it| it.quota.is_some() || it.is_trash_exempt))
     }
 
-    /// Appends content to shared chunks. Cancel-safe.
+    /// Syncs what [`OpenFile::append`] has committed, as a close must. Cancel-safe.
+    pub async fn sync_appends(self, file: &OpenFile) -> Result<()> {
+        file.sync_appends().await
+    }
+
+    /// Whether [`Self::sync_appends`] has anything to do.
+    pub fn has_unsynced_appends(self, file: &OpenFile) -> bool {
+        file.has_unsynced_appends()
+    }
+
+    /// The ranges of a file that are lost for good. Only the superuser may ask.
+    pub async fn gaps(self, file: InodeId) -> Result<Vec<Range<u64>>> {
+        let found = self
+            .0
+            .file_problems(&[file], |it| it.gap_length > 0)
+            .await?;
+        Ok(Vec::from_iter(
+            found
+                .iter()
+                .map(|it| it.gap_offset..it.gap_offset + it.gap_length),
+        ))
+    }
+
+    /// Appends content to shared chunks, with a sync. Cancel-safe.
     pub async fn upload(self, content: &Bytes, replication: u32) -> Result<Upload> {
         let (chunks, subject) = (self.0.context.shared_chunks(), Subject::Cluster);
         let appends = (0..content.len()).step_by(PACKET_BYTES).map(|start| {
             let packet = Packet::new(content.slice(start..content.len().min(start + PACKET_BYTES)));
-            chunks.append(&subject, replication, packet, false)
+            chunks.append(&subject, replication, packet, true)
         });
         try_join_all(appends).await.map(Upload)
     }

@@ -62,7 +62,7 @@ pub(super) fn lost(status: &StatusReply, background: Option<&BackgroundStatus>) 
     }
     if counts.chunks_unavailable > 0 {
         let damaged = "the cluster salvages what is intact, and `dfs fsck` lists the lost files; \
-            restore or delete them, also in the trash and in snapshots";
+            restore or delete them, also in snapshots";
         // A datanode whose replicas were replaced still has them on its disks.
         let dead = status
             .datanodes

@@ -73,6 +73,19 @@ pub fn verdict_with_background(
         verdict.safety = verdict.safety.max(safety);
         verdict.text = format!("{} {text}", verdict.text);
     }
+    if let Some(count @ 1..) = background.map(|it| it.chunks_lost_in_trash) {
+        verdict.safety = verdict.safety.max(Safety::Warned);
+        verdict.text += &format!(
+            " Deleted files have lost data in {}, and cannot be restored in full; dfs fsck lists them.",
+            counted(count, "chunk", "chunks")
+        );
+    }
+    if let Some(count @ 1..) = background.map(|it| it.shortened_count) {
+        verdict.text += &format!(
+            " In the last week a power loss shortened {} with unsynced appends (see dfs fsck).",
+            counted(count, "file", "files")
+        );
+    }
     if status.time_ahead_ms > 0 {
         verdict.safety = verdict.safety.max(Safety::Warned);
         verdict.text = format!("{} {}", verdict.text, time_is_ahead(status));

@@ -23,12 +23,14 @@ use crate::read::reader::Reader;
 use crate::session::FilePin;
 use crate::write::context::WriteContext;
 use crate::write::dedicated_chunk::Follower;
+use crate::write::unsynced::UnsyncedAppends;
 
 /// Most bytes of one file that are written and not yet committed: enough for a stream that commits
 /// every 16 MiB to go on meanwhile.
 const FILE_BYTES_MAX: usize = 32 << 20;
 
 pub(super) struct OpenInode {
+    pub(super) unsynced: UnsyncedAppends,
     pub(super) context: WriteContext,
     pub(super) registry: Arc<OpenFiles>,
     pub(super) inode: InodeId,
@@ -67,7 +69,7 @@ impl Follower for OpenInode {
         lock(&self.state).written_ms()
     }
 
-    fn failed_version(&self) -> u64 {
+    fn if_version(&self) -> u64 {
         lock(&self.state).failed_version()
     }
 
@@ -113,6 +115,7 @@ impl OpenInode {
             room: Arc::new(Semaphore::new(room)),
             room_bytes: room,
             commits_for_room: room < FILE_BYTES_MAX,
+            unsynced: UnsyncedAppends::default(),
             custodian: Mutex::new(None),
             _pin: context.core().sessions.open_files.pin(inode.0),
             context,
@@ -127,7 +130,7 @@ impl OpenInode {
     }
 
     /// With `sync` bytes that are still to be sent go to disk on their way.
-    pub(super) async fn flush(self: &Arc<Self>, sync: bool) -> Result<Flushed> {
+    pub(super) async fn flush(self: &Arc<Self>) -> Result<Flushed> {
         let answered = {
             let mut state = lock(&self.state);
             if !state.is_dirty() {
@@ -135,7 +138,6 @@ impl OpenInode {
             }
             let (answer, answered) = oneshot::channel();
             state.flushes.push(answer);
-            state.sync_wanted |= sync;
             answered
         };
         Writeback::wake(self);

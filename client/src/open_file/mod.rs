@@ -9,6 +9,7 @@
 //! | `state` | the overlay with its memory, its waiters and its deadlines |
 //! | `backpressure` | makes writes wait for memory |
 //! | `writeback`, `encode` | the task that appends and commits dirty bytes; its packets |
+//! | `append` | atomic appends, which alone are committed before their sync |
 //! | `custody` | routes a commit to a custodian or to the namenode |
 //! | `in_doubt` | resolves a commit whose reply was lost |
 //! | `mtime` | the modification time of uncommitted writes |
@@ -18,6 +19,7 @@
 //! A write is buffered in memory, like `write(2)`; flush and sync report its result. Bytes stay in
 //! the overlay until they are committed.
 
+mod append;
 mod backpressure;
 mod custody;
 mod encode;
@@ -36,13 +38,12 @@ mod state;
 mod writeback;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Location};
-use cairn_protocol::messages::operation::{Commit, CommitPlace, OperationKind, Truncate};
+use cairn_protocol::messages::operation::{Commit, OperationKind, Truncate};
 
 pub use self::custody::{Custodian, InCustody};
 use self::handle::Handle;
@@ -132,36 +133,6 @@ impl OpenFile {
         Ok(())
     }
 
-    /// One atomic append at the end of the file as the cluster has it, of at most 16 MiB; returns
-    /// where. Committed when it returns. Not cancel-safe: the bytes may be there or not.
-    pub async fn append(&self, bytes: Bytes) -> Result<u64> {
-        let inner = self.inner();
-        let _order = inner.unless_cancelled(inner.order.write()).await?;
-        inner.flush(false).await?;
-        if bytes.is_empty() {
-            return Ok(self.size());
-        }
-        let commit = |extents| {
-            OperationKind::Commit(Commit {
-                location: Location::inode(inner.inode),
-                extents,
-                place: CommitPlace::Append as i32,
-                ..Commit::default()
-            })
-        };
-        let context = &inner.context;
-        let outcome = context
-            .append_and_commit(
-                &inner.subject,
-                inner.replication.load(Ordering::Relaxed),
-                (0, &bytes, false),
-                commit,
-            )
-            .await?;
-        inner.changed(&outcome.attributes);
-        Ok(outcome.offset_in_file)
-    }
-
     /// Up to `length` bytes from `offset`, fewer only at the end of the file. Sees all writes made
     /// through any clone before, also those not yet committed, and what others committed before the
     /// last [`OpenFile::invalidate`]: of each commit all or nothing. Cancel-safe.
@@ -194,12 +165,12 @@ impl OpenFile {
     /// the inode were discarded since it was opened or last notified: their writer is unknown, and
     /// a later success does not restore them. Cancel-safe.
     pub async fn flush(&self) -> Result<Option<Attributes>> {
-        let flushed = self.flush_and_report(false).await?;
+        let flushed = self.flush_and_report().await?;
         Ok(flushed.attributes)
     }
 
-    async fn flush_and_report(&self, sync: bool) -> Result<Flushed> {
-        let flushed = self.inner().flush(sync).await;
+    async fn flush_and_report(&self) -> Result<Flushed> {
+        let flushed = self.inner().flush().await;
         self.handle.report_loss(flushed)
     }
 
@@ -208,13 +179,14 @@ impl OpenFile {
     /// Sends nothing if they are known to be on disk. Cancel-safe.
     pub async fn sync(&self) -> Result<Option<Attributes>> {
         let inner = self.inner();
-        let flushed = self.flush_and_report(true).await?;
-        if !flushed.is_synced {
+        let flushed = self.flush_and_report().await?;
+        if !flushed.is_synced || self.has_unsynced_appends() {
             let unversioned = lock(&inner.state).unversioned();
             let version = inner
-                .context
-                .sync_inode(&inner.subject, inner.inode)
-                .await?;
+                .unsynced
+                .sync(&inner.context, &inner.subject, inner.inode)
+                .await;
+            let version = self.report_lost_appends(version)?;
             lock(&inner.state).synced_by_namenode(version, unversioned);
         }
         Ok(flushed.attributes)
@@ -253,7 +225,7 @@ impl OpenFile {
                     // The dirty bytes are older than another client's change. A flush discards and
                     // reports them, or finds nothing left to commit.
                     drop(held);
-                    inner.flush(false).await?;
+                    inner.flush().await?;
                     held = inner.pause_writeback().await?;
                 }
                 Err(error) => return Err(error),
@@ -270,7 +242,7 @@ impl OpenFile {
     pub async fn grow(&self, size: u64) -> Result<Attributes> {
         let inner = self.inner();
         let _order = inner.unless_cancelled(inner.order.write()).await?;
-        inner.flush(false).await?;
+        inner.flush().await?;
         let commit = OperationKind::Commit(Commit {
             location: Location::inode(inner.inode),
             size_at_least: size,
@@ -286,7 +258,7 @@ impl OpenFile {
     pub async fn punch_hole(&self, offset: u64, length: u64, extend: bool) -> Result<Attributes> {
         let inner = self.inner();
         let _order = inner.unless_cancelled(inner.order.write()).await?;
-        inner.flush(false).await?;
+        inner.flush().await?;
         let punched = inner
             .context
             .punch_hole(inner.inode, offset, length, extend);

@@ -97,7 +97,7 @@ impl OpenFile {
         let (inner, byte) = (self.inner(), Packet::new(Bytes::from_static(&[0])));
         let chunks = inner.context.shared_chunks();
         chunks
-            .append(&inner.subject, self.replication(), byte, false)
+            .append(&inner.subject, self.replication(), byte, true)
             .await
             .map(drop)
     }

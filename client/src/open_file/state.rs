@@ -101,8 +101,6 @@ pub(super) struct State {
     pub(super) custody_is_synced: bool,
 
     pub(super) flushes: Vec<Waiter>,
-    /// One of those who flush wants its bytes on disk: they go there on their way.
-    pub(super) sync_wanted: bool,
     /// Who waits for the next attempt to commit everything, and asks no questions about it.
     pub(super) attempts: Vec<oneshot::Sender<()>>,
     /// Who waits until nothing is sent.
@@ -169,7 +167,6 @@ impl State {
             commit_is_synced: false,
             custody_is_synced: false,
             flushes: Vec::new(),
-            sync_wanted: false,
             attempts: Vec::new(),
             settles: Vec::new(),
             paused: false,
@@ -649,7 +646,7 @@ impl State {
     }
 
     /// Bytes were given up: every open file is told once, as Linux does it since `errseq_t`.
-    fn lost(&mut self, error: &Error) {
+    pub(super) fn lost(&mut self, error: &Error) {
         // With its size the file would look complete.
         self.grown = 0;
         self.mtime.forget();

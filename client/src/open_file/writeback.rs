@@ -3,7 +3,8 @@
 //! A small amount goes to shared chunks, with one append per packet and one commit. A large amount
 //! streams to a dedicated chunk while the caller writes on. Units are committed in the order in
 //! which they were taken, and their bytes stay in the overlay until then, so that they can be
-//! retried. While a commit is in doubt no other is sent: see `in_doubt`.
+//! retried. While a commit is in doubt no other is sent: see `in_doubt`. All bytes are synced before
+//! their commit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -87,8 +88,6 @@ struct Work {
     /// Nothing else is on its way, and all of it is to be committed at once.
     alone: bool,
     commit: bool,
-    /// All of it is to be on disk before it is committed.
-    sync: bool,
     flushes: Vec<Waiter>,
     attempts: Vec<oneshot::Sender<()>>,
     settles: Vec<Waiter>,
@@ -192,7 +191,6 @@ impl Writeback {
             taken,
             size: if due.commit { state.take_size() } else { 0 },
             commit: due.commit,
-            sync: due.commit && std::mem::take(&mut state.sync_wanted),
             flushes: std::mem::take(&mut state.flushes),
             attempts: std::mem::take(&mut state.attempts),
             ..Work::default()
@@ -203,7 +201,7 @@ impl Writeback {
         let taken = std::mem::take(&mut work.taken);
         // Otherwise the committed bytes may predate the sync request, and other clients may have
         // changed the file since.
-        let synced_by_commit = work.sync && !taken.is_empty();
+        let synced_by_commit = !taken.is_empty();
         let result = if work.settle {
             self.settle_doubt().await
         } else {
@@ -335,7 +333,7 @@ impl Writeback {
             return Ok(());
         }
         if self.size_failed || lock(&self.file.state).committed_size < work.size {
-            let outcome = self.write_group(&[], work.size, false).await;
+            let outcome = self.write_group(&[], work.size).await;
             self.size_failed = outcome.is_err();
             self.file.committed(0, &outcome?);
         }
@@ -354,7 +352,7 @@ impl Writeback {
         }
         let bytes: usize = taken.iter().map(|taken| taken.length).sum();
         if work.alone && bytes <= STREAM_BYTES_MIN {
-            return self.write_small(taken, work.sync).await;
+            return self.write_small(taken).await;
         }
         self.file.end_custody().await?;
         let last = taken.last().map(|taken| taken.unit);
@@ -366,7 +364,7 @@ impl Writeback {
             } = encode(&taken);
             let stream = self.stream.get_or_insert_with(|| start(&self.file));
             // With the last packet everything before it in its chunk is on disk.
-            let sync = work.sync && Some(unit) == last;
+            let sync = work.commit && Some(unit) == last;
             let unit = Unit::scattered(unit, pieces, packet).synced(sync);
             stream.send(unit).await?;
             self.stream_until = Instant::now() + STREAM_IDLE;
@@ -378,7 +376,7 @@ impl Writeback {
     }
 
     /// One append for each packet, all at the same time, and one commit for as many as it takes.
-    async fn write_small(&mut self, taken: Vec<Taken>, sync: bool) -> Result<()> {
+    async fn write_small(&mut self, taken: Vec<Taken>) -> Result<()> {
         let mut encoded: Vec<EncodedUnit> = taken.iter().map(encode).collect();
         drop(taken);
         while !encoded.is_empty() {
@@ -389,7 +387,7 @@ impl Writeback {
             };
             let count = encoded.iter().take_while(fits).count().max(1);
             let group: Vec<EncodedUnit> = encoded.drain(..count).collect();
-            let outcome = self.write_group(&group, 0, sync).await?;
+            let outcome = self.write_group(&group, 0).await?;
             if let Some(last) = group.last() {
                 self.file.committed(last.unit, &outcome);
             }
@@ -402,7 +400,6 @@ impl Writeback {
         &mut self,
         group: &[EncodedUnit],
         size_at_least: u64,
-        sync: bool,
     ) -> Result<InodeOutcome> {
         let file = &self.file;
         let last = group.last().map_or(0, |last| last.unit);
@@ -410,7 +407,7 @@ impl Writeback {
             subject: &file.subject,
             packets: group.iter().map(|encoded| encoded.packet.clone()).collect(),
             replication: file.replication.load(Ordering::Relaxed),
-            sync,
+            sync: true,
             concurrent: true,
         };
         let commit = |appended: Vec<CommitExtent>| {
@@ -428,7 +425,7 @@ impl Writeback {
                 written_ms: file.written_ms(),
                 mtime_ns: file.mtime_ns(),
                 size_at_least,
-                if_version: file.failed_version(),
+                if_version: file.if_version(),
                 lease: 0,
             };
             file.send_commit(commit, last)

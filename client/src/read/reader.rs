@@ -10,7 +10,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::READ_RANGES_MAX;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::query::LocatedExtents;
-use cairn_protocol::{ErrorCode, Failure};
+use cairn_protocol::{ErrorCode, Failure, level};
 use futures::FutureExt;
 use futures::future::{BoxFuture, WeakShared};
 use tokio::task::coop::consume_budget;
@@ -539,6 +539,7 @@ impl Reader {
         let core = self.inner.fs.core();
         let patience = core.config.timeouts.patience / RETURN_PATIENCE_DIVISOR;
         let mut backoff = Backoff::new(&core.namenode.randomness, patience);
+        let mut may_be_shortened = core.namenode.feature_level() >= level::V0_5;
         loop {
             let page = self.fetch(offset).await?;
             let version = page.attributes.version;
@@ -554,6 +555,17 @@ impl Reader {
             match read.await {
                 Ok(bytes) => return Ok((bytes, version)),
                 Err(failure) if failure.code.is_retryable() && backoff.pause().await => {}
+                Err(failure)
+                    if !failure.code.is_retryable() && std::mem::take(&mut may_be_shortened) =>
+                {
+                    // This returns once the leader has removed a tail that a power loss destroyed.
+                    // Any other loss shows in the next attempt.
+                    let synced = self
+                        .inner
+                        .fs
+                        .sync_from(self.subject(), self.inode(), u64::MAX);
+                    let _ = Box::pin(tokio::time::timeout(patience, synced)).await;
+                }
                 Err(failure) => {
                     return Err(Error::DataLost {
                         subject: self.inner.subject.clone(),

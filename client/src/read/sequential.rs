@@ -7,7 +7,7 @@ use futures::stream::FuturesOrdered;
 
 use super::reader::Reader;
 use super::replica::READ_BYTES;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The bytes of a file in order. Memory is bounded by the read-ahead of [`crate::ClusterConfig`].
 ///
@@ -148,7 +148,7 @@ impl ReadStream {
     }
 }
 
-/// All of a range, or less only where the file has become shorter.
+/// All of a range, or less only where the file has become shorter or has a gap.
 async fn read_all(reader: Reader, start: u64, length: u64) -> Result<Bytes> {
     let first = reader.read_piece(start, length, true).await?;
     if first.len() as u64 == length || first.is_empty() {
@@ -158,10 +158,16 @@ async fn read_all(reader: Reader, start: u64, length: u64) -> Result<Bytes> {
     all.extend_from_slice(&first);
     while (all.len() as u64) < length {
         let left = length - all.len() as u64;
-        let piece = reader
+        let piece = match reader
             .read_piece(start + all.len() as u64, left, true)
-            .await?;
+            .await
+        {
+            // The next read begins at the gap, and reports it.
+            Err(Error::DataLost { .. }) => break,
+            piece => piece?,
+        };
         if piece.is_empty() {
+            all.truncate(reader.attributes().size.saturating_sub(start) as usize);
             break;
         }
         all.extend_from_slice(&piece);

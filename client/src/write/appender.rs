@@ -13,6 +13,7 @@ use cairn_protocol::buffer::{self, ALIGNMENT, Buffer};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, Location};
 use cairn_protocol::messages::operation::{Commit, CommitPlace, InodeOutcome, OperationKind};
+use cairn_protocol::messages::session::SyncRequestExtension;
 use cairn_protocol::{ErrorCode, Failure};
 use tokio::sync::watch;
 
@@ -67,14 +68,6 @@ struct Reporter(watch::Sender<Progress>);
 impl Follower for Reporter {
     fn version(&self) -> u64 {
         self.0.borrow().version
-    }
-
-    fn written_ms(&self) -> u64 {
-        0
-    }
-
-    fn mtime_ns(&self) -> u64 {
-        0
     }
 
     fn committed(&self, _last: u64, outcome: &InodeOutcome) {
@@ -202,8 +195,11 @@ impl Appender {
         if progress.synced.covers(progress.version) || self.synced == Some(self.sent) {
             return Ok(());
         }
+        let mut extension = SyncRequestExtension::default();
+        // The number of a lease is the version at which it was granted.
+        extension.appended_version = Some(self.lease);
         self.context
-            .sync_inode(&self.subject, InodeId(self.file.inode))
+            .sync_with(&self.subject, InodeId(self.file.inode), extension)
             .await?;
         self.synced = Some(self.sent);
         Ok(())

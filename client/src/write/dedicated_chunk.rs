@@ -3,6 +3,9 @@
 //!
 //! Bytes are, in order of the file: `acked` (all replicas have them; the first `committing` of them are in a commit that
 //! runs), `sent`, `unsent`. A failure moves them to the right, never loses or reorders them.
+//!
+//! Only appends are committed before their sync (ADR 53). Any other stream asks for a sync with an
+//! empty packet, goes on sending, and commits what that sync covers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -19,7 +22,7 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::commit::{Doubt, InDoubt};
-use super::packet::PACKET_BYTES;
+use super::packet::{PACKET_BYTES, Packet};
 use super::pipeline::{Pipeline, PipelineFailure, seal};
 use super::placement::{Placement, lost_the_chunk};
 use super::unit::{COMMIT_EXTENTS, ChunkEpoch, Unit, extents_of};
@@ -53,18 +56,24 @@ pub(crate) struct Target {
 /// Whoever keeps the bytes of a stream until they are committed. Units are committed in order.
 pub(crate) trait Follower: Send + Sync {
     /// The version of the file as last heard of.
-    fn version(&self) -> u64;
+    fn version(&self) -> u64 {
+        0
+    }
 
     /// When the first byte of the next commit was written: as [`Commit::written_ms`].
-    fn written_ms(&self) -> u64;
+    fn written_ms(&self) -> u64 {
+        0
+    }
 
-    /// The version at which these bytes failed to be written before, or 0: as [`Commit::if_version`].
-    fn failed_version(&self) -> u64 {
+    /// The next commit's [`Commit::if_version`].
+    fn if_version(&self) -> u64 {
         0
     }
 
     /// The modification time that the next commit is to leave: as [`Commit::mtime_ns`].
-    fn mtime_ns(&self) -> u64;
+    fn mtime_ns(&self) -> u64 {
+        0
+    }
 
     /// Units up to `last` are committed, and the file is as that left it.
     fn committed(&self, last: u64, outcome: &InodeOutcome);
@@ -175,7 +184,7 @@ pub(crate) fn start(
         version_before: 0,
         commit_now: false,
         pipeline: None,
-        synced: None,
+        is_sync_slow: false,
         retiring: Vec::new(),
         flushes: Vec::new(),
         failures: 0,
@@ -205,8 +214,8 @@ struct Stream {
     /// Commit at the next chance, however little it is.
     commit_now: bool,
     pipeline: Option<Pipeline>,
-    /// How far all replicas of the chunk that was last synced have fsynced it.
-    synced: Option<(ChunkEpoch, u64)>,
+    /// A pipeline has timed out during a sync. The leader syncs instead, until a chunk is full.
+    is_sync_slow: bool,
     /// Chunks that get nothing more, but have bytes that are not yet committed.
     retiring: Vec<Retiring>,
     flushes: Vec<oneshot::Sender<Result<()>>>,
@@ -262,6 +271,7 @@ impl Stream {
                 self.committed(result)?;
             }
             self.push_unsent().await?;
+            self.request_sync();
             if self.is_settled() {
                 for flush in self.flushes.drain(..) {
                     // A caller that has gone does not miss the answer.
@@ -288,7 +298,8 @@ impl Stream {
     /// Waits for whatever comes first.
     async fn event(&mut self) -> Event {
         let hungry = !self.closing && self.unsent.is_empty();
-        let idle = self.commit.is_none() && !self.acked.is_empty() && self.sent.is_empty();
+        let is_quiet = self.pipeline.as_ref().is_none_or(|it| it.in_flight() == 0);
+        let idle = self.commit.is_none() && !self.acked.is_empty() && is_quiet;
         let Self {
             pipeline,
             commit,
@@ -327,7 +338,7 @@ impl Stream {
     /// Sends what waits, as far as window and chunk allow; opens the next chunk when there is none with room.
     async fn push_unsent(&mut self) -> Result<()> {
         while let Some(unit) = self.unsent.front() {
-            let length = unit.packet.len();
+            let (length, syncs_first) = (unit.packet.len(), self.syncs_first());
             let Some(pipeline) = &mut self.pipeline else {
                 if self.commit.is_some() || !self.retiring.is_empty() {
                     // What is put aside keeps its window on its datanodes until it is committed: streams that asked for
@@ -338,13 +349,17 @@ impl Stream {
                 }
                 let subject = &self.target.subject;
                 let opened = self.placement.open(&self.core, subject, length).await?;
-                self.pipeline = Some(opened);
+                (self.pipeline, self.commit_now) = (Some(opened), false);
                 continue;
             };
             if !pipeline.has_room(length) {
+                if syncs_first && pipeline.bytes_without_sync() > 0 {
+                    pipeline.push(&Packet::default(), true);
+                }
                 if pipeline.in_flight() > 0 {
                     return Ok(());
                 }
+                self.is_sync_slow = false;
                 self.placement.forgive();
                 self.retire(None);
                 continue;
@@ -352,17 +367,51 @@ impl Stream {
             if !pipeline.has_credit(length) {
                 return Ok(());
             }
-            let offset = pipeline.push(&unit.packet, unit.sync);
+            let offset = pipeline.push(&unit.packet, unit.sync && !self.is_sync_slow);
             let place = ChunkEpoch {
                 chunk: pipeline.chunk,
                 epoch: pipeline.epoch,
             };
             if let Some(mut unit) = self.unsent.pop_front() {
-                unit.placed = Some((place, offset));
+                (unit.placed, unit.is_synced) = (Some((place, offset)), false);
                 self.sent.push_back(unit);
             }
         }
         Ok(())
+    }
+
+    /// Whether the pipeline must sync a unit before its commit.
+    fn syncs_first(&self) -> bool {
+        self.target.place == CommitPlace::At && self.target.lease == 0 && !self.is_sync_slow
+    }
+
+    /// Asks for the sync that the next commit needs, if it is time to.
+    fn request_sync(&mut self) {
+        let syncs_first = self.syncs_first();
+        let Some(pipeline) = self
+            .pipeline
+            .as_mut()
+            .filter(|it| syncs_first && it.bytes_without_sync() > 0)
+        else {
+            return;
+        };
+        let is_awaited = (!self.flushes.is_empty() || self.closing) && self.unsent.is_empty();
+        let is_urgent = self.commit_now || self.core.memory.is_short_of(PACKET_BYTES);
+        if pipeline.bytes_without_sync() >= COMMIT_BYTES
+            || is_awaited
+            || (is_urgent && !pipeline.is_syncing())
+        {
+            pipeline.push(&Packet::default(), true);
+            self.commit_now = false;
+        }
+    }
+
+    /// The acknowledged units that may be committed.
+    fn committable(&self) -> impl Iterator<Item = &Unit> {
+        let waits = self.syncs_first() && self.pipeline.is_some();
+        self.acked
+            .iter()
+            .take_while(move |unit| unit.is_synced || !waits)
     }
 
     fn acknowledge(&mut self, acked_to: u64) {
@@ -370,19 +419,26 @@ impl Stream {
             unit.placed
                 .is_some_and(|(_, offset)| offset + unit.packet.len() <= acked_to)
         }) {
-            self.placement.note_progress();
-            self.failures = 0;
-            self.acked_bytes += unit.packet.len();
-            if unit.sync {
-                // What is acknowledged of such a packet is that.
-                let end = |(place, offset)| (place, offset + unit.packet.len());
-                self.synced = unit.placed.map(end);
+            if !self.syncs_first() {
+                self.placement.note_progress();
+                self.failures = 0;
             }
+            self.acked_bytes += unit.packet.len();
             self.acked.push_back(unit);
+        }
+        // A pipeline opens only after all units of the one before it are committed or taken back.
+        let synced_to = self.pipeline.as_ref().map_or(0, Pipeline::synced_to);
+        for unit in self
+            .acked
+            .iter_mut()
+            .rev()
+            .take_while(|unit| !unit.is_synced)
+        {
+            unit.is_synced = unit.placed.is_some_and(|(_, offset)| offset < synced_to);
         }
     }
 
-    /// After a pipeline has failed: what is acknowledged will be committed, the rest goes into another chunk.
+    /// After a pipeline has failed: what may be committed will be, and the rest goes into another chunk.
     fn recover(&mut self, failure: PipelineFailure) -> Result<()> {
         let Some(pipeline) = &self.pipeline else {
             return Ok(());
@@ -391,9 +447,11 @@ impl Stream {
             chunk = pipeline.chunk, datanode = failure.datanode, error = %failure.failure,
             "pipeline failed"
         );
-        let acked_to = pipeline.acked_to();
+        let (acked_to, was_syncing) = (pipeline.acked_to(), pipeline.is_syncing());
         self.acknowledge(acked_to);
-        self.take_back_sent();
+        // An acknowledgement without a sync does not survive the datanode's restart.
+        self.take_back(self.committable().count());
+        self.is_sync_slow |= was_syncing && failure.may_be_slow_sync();
         self.placement.note_end(&failure);
         self.retire(Some(failure.datanode));
         self.commit_now = true;
@@ -409,12 +467,12 @@ impl Stream {
         }
     }
 
-    fn take_back_sent(&mut self) {
-        while let Some(mut unit) = self.sent.pop_back() {
-            // Perhaps a disk was too slow: the leader, who is asked then, waits longer.
-            unit.sync = false;
+    /// Has everything sent again but the first `kept` acknowledged units.
+    fn take_back(&mut self, kept: usize) {
+        for unit in self.acked.drain(kept..).chain(self.sent.drain(..)).rev() {
             self.unsent.push_front(unit);
         }
+        self.acked_bytes = self.acked.iter().map(|unit| unit.packet.len()).sum();
     }
 
     /// Starts a commit of what is acknowledged, if it is time to.
@@ -423,11 +481,12 @@ impl Stream {
         let all_acked = self.sent.is_empty() && self.unsent.is_empty();
         let memory_is_short = self.core.memory.is_short_of(PACKET_BYTES);
         let due = self.commit_now
+            || self.syncs_first()
             || self.target.lease != 0
             || self.acked_bytes >= COMMIT_BYTES
             || (waiting && all_acked)
             || memory_is_short;
-        if self.commit.is_some() || self.acked.is_empty() || !due {
+        if self.commit.is_some() || self.committable().next().is_none() || !due {
             return;
         }
         let (extents, count) = self.commit_extents();
@@ -441,7 +500,7 @@ impl Stream {
             lease: self.target.lease,
             written_ms: self.follower.as_ref().map_or(0, |told| told.written_ms()),
             mtime_ns: self.follower.as_ref().map_or(0, |told| told.mtime_ns()),
-            if_version: self.follower.as_ref().map_or(0, |it| it.failed_version()),
+            if_version: self.follower.as_ref().map_or(0, |it| it.if_version()),
             ..Commit::default()
         };
         let sessions = self.core.sessions.clone();
@@ -462,7 +521,7 @@ impl Stream {
         };
         let mut extents: Vec<CommitExtent> = Vec::new();
         let mut count = 0;
-        for unit in &self.acked {
+        for unit in self.committable() {
             let Some((place, offset_in_chunk)) = unit.placed else {
                 break;
             };
@@ -473,21 +532,17 @@ impl Stream {
             let ChunkEpoch { chunk, epoch } = place;
             for mut next in extents_of(&unit.pieces, chunk, epoch, offset_in_chunk) {
                 next.offset_in_file -= base;
+                next.synced = unit.is_synced;
                 match extents.last_mut() {
                     Some(last) if follows(last, &next) => {
                         last.crc32c = combine(last.crc32c, next.crc32c, next.length);
                         last.length += next.length;
+                        last.synced = next.synced;
                     }
                     _ => extents.push(next),
                 }
             }
             count += 1;
-        }
-        if let Some((place, synced_to)) = self.synced {
-            for extent in &mut extents {
-                let is_there = (extent.chunk, extent.epoch) == (place.chunk, place.epoch);
-                extent.synced = is_there && extent.offset_in_chunk + extent.length <= synced_to;
-            }
         }
         (extents, count)
     }
@@ -497,6 +552,7 @@ impl Stream {
         let count = std::mem::take(&mut self.committing);
         match result {
             Ok(outcome) => {
+                self.placement.note_progress();
                 self.failures = 0;
                 let mut last = None;
                 for unit in self.acked.drain(..count) {
@@ -511,11 +567,7 @@ impl Stream {
             }
             Err(MutateError { error, .. }) if lost_the_chunk(&error) => {
                 // Everything uncommitted goes into a new chunk, in order; whichever chunk it was, this is rare.
-                self.take_back_sent();
-                while let Some(unit) = self.acked.pop_back() {
-                    self.unsent.push_front(unit);
-                }
-                self.acked_bytes = 0;
+                self.take_back(0);
                 self.retire(Some(0));
                 self.finish_retiring(true);
                 Ok(self.count_failure(|_| error)?)

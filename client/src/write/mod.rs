@@ -14,6 +14,7 @@
 //! | `packet` | bytes cut into checksum blocks |
 //! | `context`, `replication` | the state that writers share; cached replication factors |
 //! | `options`, `synced_version` | options of a new file; the version known to be on disk |
+//! | `unsynced` | the appends that a close must sync |
 
 pub(crate) mod appender;
 pub(crate) mod commit;
@@ -30,4 +31,5 @@ pub(crate) mod replication;
 pub(crate) mod shared_chunk;
 pub(crate) mod synced_version;
 pub(crate) mod unit;
+pub(crate) mod unsynced;
 pub(crate) mod writer;

@@ -2,9 +2,10 @@
 //! writes. Each takes appends to a shared chunk and one log entry.
 
 use bytes::Bytes;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::{CommitExtent, Create, InodeOutcome, OperationKind};
-use cairn_protocol::{ErrorCode, Failure};
+use cairn_protocol::{ErrorCode, Failure, level};
 
 use super::commit::{Batch, CommitError, RECORD_BYTES_MAX};
 use super::context::WriteContext;
@@ -57,8 +58,7 @@ impl WriteContext {
             0 => self.wanted_replication(&parent).await.unwrap_or(0),
             asked => asked,
         };
-        let sync = options.sync || self.settings().sync_on_close;
-        let bytes = (0, content, sync);
+        let bytes = (0, content, true);
         let outcome = self
             .append_and_commit(&subject, replication, bytes, create)
             .await?;
@@ -66,9 +66,9 @@ impl WriteContext {
             let replication = outcome.attributes.replication;
             self.learn_replication(&parent, replication);
         }
-        if sync && outcome.synced_since != Some(0) {
+        if !content.is_empty() && outcome.synced_since != Some(0) {
             let inode = outcome.attributes.inode.into();
-            let synced = self.sync_inode(&subject, inode).await;
+            let synced = self.sync_new_file(&subject, inode, options).await;
             if synced.is_err() && orphan {
                 // The caller never learns the inode, so it could not release it.
                 let _ = self.release(inode).await;
@@ -76,6 +76,22 @@ impl WriteContext {
             synced?;
         }
         Ok(outcome.attributes)
+    }
+
+    /// Completes the sync of a new file whose bytes were sent with one.
+    pub(super) async fn sync_new_file(
+        &self,
+        subject: &Subject,
+        inode: InodeId,
+        options: &WriteOptions,
+    ) -> Result<()> {
+        if options.sync || self.settings().sync_on_close {
+            self.sync_inode(subject, inode).await?;
+        } else if self.core().namenode.feature_level() < level::V0_5 {
+            // Such a leader does not make up for a sync that timed out in the pipeline.
+            self.sync_from(subject, inode, 0).await?;
+        }
+        Ok(())
     }
 
     /// Reserves memory, appends all bytes to shared chunks, and applies the operation that commits

@@ -18,7 +18,7 @@ pub struct WriteOptions {
     pub if_exists: IfExists,
     /// Make missing directories above.
     pub parents: bool,
-    /// On disk on every replica before it is done; else when the cluster's settings say so.
+    /// A closed file is always on disk. With this, the close also waits for the repair of missing replicas, as a sync does.
     pub sync: bool,
     /// Time of the last change, in nanoseconds since 1970; 0 means now.
     pub mtime_ns: u64,

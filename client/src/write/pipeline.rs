@@ -16,7 +16,7 @@ use cairn_protocol::rpc::{FrameReceiver, FrameSender};
 use cairn_protocol::{ErrorCode, Failure, Method, trace};
 use futures::FutureExt;
 use prost::Message;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::monitor::Monitor;
 use super::packet::Packet;
@@ -40,6 +40,11 @@ pub(crate) struct PipelineFailure {
 }
 
 impl PipelineFailure {
+    /// Whether a slow sync may be the cause. The retry then leaves the sync to the leader, which waits longer.
+    pub(super) fn may_be_slow_sync(&self) -> bool {
+        self.failure.code == ErrorCode::TimedOut && !self.is_straggler
+    }
+
     fn straggler(datanode: u64) -> Self {
         let message = format!("datanode {datanode} is much slower than the rest of its pipeline");
         Self {
@@ -68,11 +73,13 @@ pub(crate) struct Pipeline {
     acked_to: u64,
     /// End of the last packet that all replicas have fsynced, with everything before it.
     synced_to: u64,
+    /// End of the last packet that asked for a sync.
+    sync_asked_to: u64,
     /// Packets that are pushed and not acknowledged.
     in_flight: VecDeque<InFlight>,
     unflushed: bool,
     /// Why nothing more can be written.
-    broken: Option<Failure>,
+    broken: Option<(Failure, Instant)>,
     progress_at: Instant,
     monitor: Monitor,
 }
@@ -227,6 +234,7 @@ impl Pipeline {
             sent_to: grant.start,
             acked_to: grant.start,
             synced_to: 0,
+            sync_asked_to: grant.start,
             in_flight: VecDeque::new(),
             unflushed: false,
             broken: None,
@@ -264,6 +272,16 @@ impl Pipeline {
         self.synced_to
     }
 
+    /// Whether a packet in flight asks for a sync.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.in_flight.iter().any(|packet| packet.sync)
+    }
+
+    /// The bytes that were pushed after the last request for a sync.
+    pub(crate) fn bytes_without_sync(&self) -> u64 {
+        self.sent_to - self.sync_asked_to
+    }
+
     /// Queues a packet, and returns where in the chunk it goes. With `sync` it is acknowledged once all replicas have fsynced
     /// through its end. The caller has asked for room and credit. If the connection is broken, [`Pipeline::progress`] tells.
     pub(crate) fn push(&mut self, packet: &Packet, sync: bool) -> u64 {
@@ -280,6 +298,9 @@ impl Pipeline {
         }
         self.last_sequence = header.sequence;
         self.sent_to += payload.len() as u64;
+        if header.sync {
+            self.sync_asked_to = self.sent_to;
+        }
         self.in_flight.push_back(InFlight {
             sequence: header.sequence,
             end: self.sent_to,
@@ -295,7 +316,7 @@ impl Pipeline {
         self.unflushed = true;
         // Polled once, to queue the frame: what is not written now is written by `progress`.
         if let Some(Err(failure)) = self.sender.feed(frame).now_or_never() {
-            self.broken = Some(failure);
+            self.broken = Some((failure, Instant::now()));
         }
     }
 
@@ -310,7 +331,7 @@ impl Pipeline {
                     return Err(self.connection_failed(failure));
                 }
                 Err(Refusal::Named(failure)) => return Err(failure),
-                Err(Refusal::Connection(failure)) => self.broken = Some(failure),
+                Err(Refusal::Connection(failure)) => self.broken = Some((failure, Instant::now())),
             }
         }
         self.last_words().await
@@ -341,15 +362,12 @@ impl Pipeline {
 
     /// The connection is broken. Perhaps an acknowledgement that says which datanode failed came before that.
     async fn last_words(&mut self) -> std::result::Result<u64, PipelineFailure> {
-        match timeout(LAST_WORDS_TIMEOUT, self.receiver.recv()).await {
+        let lost = || (ErrorCode::ConnectionLost.into(), Instant::now());
+        let (failure, since) = self.broken.clone().unwrap_or_else(lost);
+        // The deadline is fixed, because the caller may cancel and repeat this wait.
+        match timeout_at(since + LAST_WORDS_TIMEOUT, self.receiver.recv()).await {
             Ok(Ok(Some(frame))) => self.acknowledge(frame),
-            Ok(Ok(None) | Err(_)) | Err(_) => {
-                let failure = self
-                    .broken
-                    .clone()
-                    .unwrap_or(ErrorCode::ConnectionLost.into());
-                Err(self.connection_failed(failure))
-            }
+            Ok(Ok(None) | Err(_)) | Err(_) => Err(self.connection_failed(failure)),
         }
     }
 

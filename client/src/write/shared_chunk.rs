@@ -1,6 +1,6 @@
 //! Many small contents share a chunk and a pipeline: what several callers append at the same time travels as one packet.
 //!
-//! Appends that are to be on disk before they are acknowledged have streams and chunks of their own: nobody else waits for the
+//! One stream for each replication syncs every packet. The flushes of open logs have others, so that they do not wait for the
 //! disks.
 //!
 //! Each append is acknowledged to its caller alone, who then commits it. A chunk is given back or sealed only after every
@@ -27,19 +27,19 @@ use crate::context::Core;
 use crate::error::{Error, Result, Subject};
 use crate::mutex::lock;
 
-/// Streams of one kind: two, so that one may roll over to another chunk while the other goes on.
+/// Unsynced streams: two, so that a program's output and its errors each make one extent.
 const STREAMS: usize = 2;
-/// Packets in flight per stream: while two are on their way, appends gather for the next.
+/// Small packets in flight per stream. Meanwhile appends gather for the next. A synced stream has only
+/// one, because each costs every replica a sync.
 const GROUPS_IN_FLIGHT: usize = 2;
-/// A packet that is synced costs each replica two fsyncs, whatever is in it. So such appends take one stream, and wait for the packet before
-/// them unless they are this much.
-const SYNCED_BYTES_ENOUGH: usize = PACKET_BYTES / 2;
+/// From this size on a packet waits only for the window.
+const GROUP_BYTES_ENOUGH: usize = PACKET_BYTES / 2;
 /// Most appends in one packet: each has at least a checksum block of its own in the header.
 const GROUP_APPENDS_MAX: usize = 1024;
 /// Appends that wait in a stream's channel.
 const QUEUE: usize = 256;
-/// Window of a stream, which every datanode reserves.
-const WINDOW_BYTES: usize = 2 << 20;
+/// The bytes in flight in one stream.
+const WINDOW_BYTES: usize = 8 << 20;
 /// A stream without appends for this long gives its chunk back.
 const IDLE: Duration = Duration::from_secs(5);
 /// How often one append goes into another chunk before its caller hears of it.
@@ -104,6 +104,8 @@ struct ChunkUse {
 struct Append {
     packet: Packet,
     attempts: u32,
+    /// See [`PipelineFailure::may_be_slow_sync`].
+    has_timed_out: bool,
     answer: oneshot::Sender<Result<Placed>>,
 }
 
@@ -130,6 +132,7 @@ impl SharedChunks {
         let append = Append {
             packet,
             attempts: 0,
+            has_timed_out: false,
             answer,
         };
         let placed = async {
@@ -305,18 +308,16 @@ impl Stream {
                 }
             }
             let Some(open) = &mut self.open else { return };
-            let gathers = self.sync && self.waiting_bytes < SYNCED_BYTES_ENOUGH;
-            let in_flight_max = if gathers { 1 } else { GROUPS_IN_FLIGHT };
-            if open.pipeline.in_flight() >= in_flight_max || !open.pipeline.has_credit(first_length)
-            {
+            let in_flight_max = if self.sync { 1 } else { GROUPS_IN_FLIGHT };
+            let gathers = self.waiting_bytes < GROUP_BYTES_ENOUGH
+                && open.pipeline.in_flight() >= in_flight_max;
+            if gathers || !open.pipeline.has_credit(first_length) {
                 return;
             }
             let group = take_group(&mut self.waiting, &open.pipeline);
             let packet = join(&group);
             self.waiting_bytes -= packet.bytes.len();
-            // A pipeline that failed once may have waited for a slow disk. Whoever asked for a sync then has to ask the leader, who
-            // waits longer.
-            let sync = self.sync && group.iter().all(|append| append.attempts == 0);
+            let sync = self.sync && !group.iter().any(|append| append.has_timed_out);
             let offset_in_chunk = open.pipeline.push(&packet, sync);
             let end = offset_in_chunk + packet.len();
             let group = Group {
@@ -400,6 +401,7 @@ impl Stream {
             let mut again = Vec::new();
             for mut append in group.members {
                 append.attempts += u32::from(!failure.is_straggler);
+                append.has_timed_out |= failure.may_be_slow_sync();
                 if append.attempts < ATTEMPTS_MAX {
                     again.push(append);
                 } else {

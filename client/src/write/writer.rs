@@ -3,6 +3,8 @@
 //! A new file gets its name when the writer is closed, and not before: whatever interrupts it leaves nothing behind under
 //! that name. Contents of up to 1 MiB then cost one pipeline append, shared with others, and one entry of the log.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_protocol::buffer::Buffer;
 use cairn_protocol::checksum::crc32c;
@@ -14,12 +16,13 @@ use cairn_protocol::messages::operation::{
 use cairn_protocol::{ErrorCode, Failure, buffer};
 
 use super::context::WriteContext;
-use super::dedicated_chunk::{self, StreamHandle, Target};
+use super::dedicated_chunk::{self, Follower, StreamHandle, Target};
 use super::options::WriteOptions;
 use super::packet::{BLOCK_BYTES, PACKET_BYTES, Packet};
 use super::placement::Placement;
 use super::synced_version::SyncedVersion;
 use super::unit::Unit;
+use super::unsynced::UnsyncedAppends;
 use crate::attribute_change::AttributeChange;
 use crate::error::{Error, Result, Subject};
 use crate::path::Place;
@@ -63,6 +66,7 @@ pub struct Writer {
     ends_in_hole: bool,
     /// The version of the file of which all bytes are known to be on disk.
     synced: SyncedVersion,
+    unsynced: Arc<UnsyncedAppends>,
     /// The session to which the large file belongs while it has no name.
     session: u64,
     /// Once the content is known to be large.
@@ -137,6 +141,7 @@ impl Writer {
             streamed: 0,
             ends_in_hole: false,
             synced: SyncedVersion::default(),
+            unsynced: Arc::default(),
             session: 0,
             stream,
             failed,
@@ -227,6 +232,7 @@ impl Writer {
     }
 
     /// Makes everything written so far part of the file: visible to all who have it open. A new file still has no name.
+    /// A power loss can take appended bytes until the next sync or close, and the writer then fails.
     /// Not cancel-safe.
     pub async fn flush(&mut self) -> Result<()> {
         self.check()?;
@@ -246,13 +252,16 @@ impl Writer {
             (None, Kind::Append { inode, .. }) => *inode,
             (None, Kind::New { .. }) => return Ok(()),
         };
-        let synced = self.context.sync_inode(&self.subject, inode).await;
+        let synced = self
+            .unsynced
+            .sync(&self.context, &self.subject, inode)
+            .await;
         let version = self.explain(inode, synced).await?;
         self.synced.learn(version);
         Ok(())
     }
 
-    /// Flushes, syncs if the options or the cluster's settings say so, and gives a new file its name. Not cancel-safe: the
+    /// Flushes, waits until the bytes are on disk, and gives a new file its name. Not cancel-safe: the
     /// file may then have its name or not.
     pub async fn close(self) -> Result<Attributes> {
         self.finish(None, true).await
@@ -281,10 +290,13 @@ impl Writer {
         let (place, options) = match &self.kind {
             Kind::Append { inode, .. } => {
                 let inode = *inode;
-                let sync = self.context.settings().sync_on_close;
-                let flushed = self.flush_all(sync).await?;
-                if sync && !flushed.is_synced {
-                    self.context.sync_inode(&self.subject, inode).await?;
+                if self.context.settings().sync_on_close {
+                    self.sync().await?;
+                } else {
+                    self.flush_all(true).await?;
+                    self.unsynced
+                        .close(&self.context, &self.subject, inode)
+                        .await?;
                 }
                 let attributes = self.context.stat(inode).await;
                 return attributes.map_err(|error| error.about(self.subject.clone()));
@@ -389,9 +401,9 @@ impl Writer {
         };
         let changed = self.context.set_attributes(inode, change).await;
         let changed = changed.map_err(|error| error.about(self.subject.clone()))?;
-        if options.sync || self.context.settings().sync_on_close {
-            self.context.sync_inode(&self.subject, inode).await?;
-        }
+        self.context
+            .sync_new_file(&self.subject, inode, options)
+            .await?;
         Ok(changed)
     }
 
@@ -455,6 +467,7 @@ impl Writer {
                 location,
                 extents,
                 place,
+                if_version: self.unsynced.if_version(),
                 ..Commit::default()
             })
         };
@@ -465,6 +478,7 @@ impl Writer {
         self.failed = result.as_ref().err().cloned();
         self.streamed += length;
         let outcome = result?;
+        self.unsynced.committed(0, &outcome);
         let is_synced = self.synced.committed(&outcome);
         Ok(Flushed { is_synced })
     }
@@ -546,7 +560,13 @@ impl Writer {
         };
         let window = self.context.core().config.write_window_bytes;
         let placement = Placement::new(replication, self.wants_whole_chunk, window);
-        let handle = dedicated_chunk::start(self.context.core(), target, placement, None);
+        let follower: Arc<dyn Follower> = self.unsynced.clone();
+        let handle = dedicated_chunk::start(
+            self.context.core(),
+            target,
+            placement,
+            self.is_append().then_some(follower),
+        );
         Ok(Large {
             inode,
             handle,

@@ -65,19 +65,17 @@ async fn several_writes_before_a_sync_are_on_disk_together() {
 }
 
 #[tokio::test]
-async fn bytes_that_were_flushed_before_or_that_others_wrote_are_asked_for() {
+async fn bytes_that_were_appended_before_or_that_others_wrote_are_asked_for() {
     let cluster = FakeCluster::start(1, 3).await;
     let fs = cluster.connect().await;
     let file = synced_file(&fs, "/file").await;
     let syncs = cluster.state().syncs;
     // Nothing is left to be sent.
-    file.write(0, "flushed".into()).await.unwrap();
-    file.flush().await.unwrap();
+    file.append("appended".into()).await.unwrap();
     file.sync().await.unwrap();
     assert_eq!(cluster.state().syncs, syncs + 1);
     // Something is, and not all that others see.
-    file.write(0, "flushed".into()).await.unwrap();
-    file.flush().await.unwrap();
+    file.append("appended".into()).await.unwrap();
     file.write(9, "synced".into()).await.unwrap();
     file.sync().await.unwrap();
     assert_eq!(cluster.state().syncs, syncs + 2);
@@ -220,15 +218,13 @@ async fn a_stream_is_synced_with_its_last_packet_and_goes_on() {
     let file = synced_file(&fs, "/file").await;
     file.write(0, pattern(9 << 20, 1)).await.unwrap();
     file.sync().await.unwrap();
-    // What it has committed meanwhile may not have been on disk; nothing more is open.
     let syncs = cluster.state().syncs;
     for at in [77, 5 << 20, 20 << 20] {
         file.write(at, pattern(4096, 2)).await.unwrap();
         file.sync().await.unwrap();
     }
     assert_eq!(cluster.state().syncs, syncs);
-    file.write(3, "unsynced".into()).await.unwrap();
-    file.flush().await.unwrap();
+    file.append("unsynced".into()).await.unwrap();
     file.write(99, "synced".into()).await.unwrap();
     file.sync().await.unwrap();
     assert_eq!(cluster.state().syncs, syncs + 1);
@@ -266,12 +262,13 @@ async fn a_small_file_and_a_log_that_are_synced_ask_for_nothing_more() {
 }
 
 #[tokio::test]
-async fn after_a_pipeline_has_failed_the_leader_is_asked_who_waits_longer_for_slow_disks() {
+async fn after_a_pipeline_has_timed_out_the_leader_is_asked_who_waits_longer_for_slow_disks() {
     let cluster = FakeCluster::start(1, 4).await;
     let fs = cluster.connect().await;
     let file = synced_file(&fs, "/file").await;
     let syncs = cluster.state().syncs;
     cluster.state().faults.fail_at_packet = Some((0, 2));
+    cluster.state().faults.packet_failure = Some(ErrorCode::TimedOut);
     file.write(0, "bytes".into()).await.unwrap();
     file.sync().await.unwrap();
     assert_eq!(cluster.state().syncs, syncs + 1);

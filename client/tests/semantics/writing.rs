@@ -21,7 +21,6 @@ async fn a_small_file_is_one_append_and_one_entry() {
     let packets = cluster.state().packets;
     let applied = cluster.state().applied.len();
     let content = pattern(100_000, 3);
-    // Streams take turns: the second has no chunk yet.
     fs.write_file("/second", content.clone(), &options())
         .await
         .unwrap();
@@ -30,7 +29,7 @@ async fn a_small_file_is_one_append_and_one_entry() {
         .unwrap();
     let state = cluster.state();
     assert_eq!(state.packets, packets + 2);
-    assert_eq!(state.applied[applied..], ["allocate", "create", "create"]);
+    assert_eq!(state.applied[applied..], ["create", "create"]);
     assert_eq!(state.content("/third").unwrap(), content);
 }
 
@@ -153,10 +152,9 @@ async fn a_pipeline_that_fails_half_way_is_left_and_the_rest_goes_elsewhere() {
     assert_eq!(state.seals, [(first, vec![2])]);
     assert_eq!(state.chunks[&first].data.len(), 3 << 20);
     assert_eq!(state.chunks[&second].targets, [1, 3, 4]);
-    // What was acknowledged before was committed where it was.
+    // What was acknowledged without a sync was sent again.
     let file = &state.inodes[&state.names[b"/large".as_slice()]];
-    assert_eq!(file.extents[0].chunk, first);
-    assert_eq!(file.extents[0].length, 3 << 20);
+    assert!(file.extents.iter().all(|extent| extent.chunk == second));
 }
 
 #[tokio::test]
@@ -242,8 +240,8 @@ async fn a_writer_never_has_more_in_flight_than_its_window() {
             }
             acks.add_permits(1);
         }
-        // The clean end of the stream.
-        acks.add_permits(10);
+        // The rest, which the empty packets of syncs have made longer.
+        acks.add_permits(100);
     };
     let (written, ()) = tokio::join!(write, release);
     written.unwrap();

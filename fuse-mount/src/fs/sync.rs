@@ -73,12 +73,21 @@ impl MountedFs {
         }
     }
 
-    /// Syncs a writable file before it is closed, if the cluster has `sync_on_close` set.
+    /// Syncs a writable file before it is closed. Write-back syncs by itself, so only appends need
+    /// this, unless the cluster has `sync_on_close` set.
     pub async fn sync_before_close(&self, inode: InodeId, handle: u64) -> Outcome<()> {
-        if !self.client.settings().sync_on_close {
+        let client = self.client.internal();
+        let synced = if self.client.settings().sync_on_close {
+            Box::pin(self.sync_as(inode, handle)).await
+        } else if let Some(file) = self.inodes.file_of(inode, handle)
+            && client.has_unsynced_appends(&file)
+        {
+            let synced = Box::pin(self.while_answered(inode, client.sync_appends(&file))).await?;
+            self.invalidate_if_lost(inode, &synced).await;
+            synced.map_err(to_errno)
+        } else {
             return Ok(());
-        }
-        let synced = Box::pin(self.sync_as(inode, handle)).await;
+        };
         self.keep_close_error(inode, synced);
         synced.and(self.check_write_back_error(inode))
     }

@@ -7,8 +7,8 @@ use std::path::Path;
 use crate::mounted::{Mounted, can_mount, shell};
 use crate::program::{Cluster, eventually, free_ports, requests};
 
-/// What an append of less than a checksum block adds to the `.sum` files: a record on each of three replicas.
-const APPEND_SUM_BYTES: u64 = 3 * 16;
+/// What a synced append of less than a checksum block adds to the `.sum` files: two records on each of three replicas.
+const APPEND_SUM_BYTES: u64 = 3 * 2 * 16;
 
 fn write_in_pieces(path: &Path) {
     let mut file = File::create_new(path).expect("create");
@@ -230,7 +230,7 @@ fn files_that_another_client_made_are_read_again_and_changed_in_few_requests() {
 }
 
 #[test]
-fn an_fsync_in_a_delegated_directory_asks_the_leader_only_for_unsynced_bytes() {
+fn an_fsync_in_a_delegated_directory_does_not_ask_the_leader() {
     if !can_mount() {
         return;
     }
@@ -249,7 +249,7 @@ fn an_fsync_in_a_delegated_directory_asks_the_leader_only_for_unsynced_bytes() {
         requests(&port, "Sync") - before
     };
     eventually("a new file needs no request", || syncs("true") == 0);
-    assert!(syncs("echo a > f; sync .") > 0);
+    eventually("write-back has synced", || syncs("echo a > f; sync .") == 0);
     mounted.unmount();
 }
 

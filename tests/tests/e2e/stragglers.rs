@@ -33,14 +33,12 @@ async fn write(fs: &FileSystem, offset: u64, bytes: &[u8], syncs: bool) {
         .0
         .inode;
     let file = fs.open_file(inode.into()).await.expect("open");
-    file.write(offset, bytes.to_vec().into())
-        .await
-        .expect("write");
     let written = async {
         if syncs {
-            file.sync().await
+            file.write(offset, bytes.to_vec().into()).await?;
+            file.sync().await.map(drop)
         } else {
-            file.flush().await
+            file.append(bytes.to_vec().into()).await.map(drop)
         }
     };
     tokio::time::timeout(Duration::from_secs(90), written)
@@ -60,7 +58,7 @@ fn a_synced_write_goes_around_a_frozen_datanode_with_all_its_replicas() {
         runtime.block_on(write(&fs, 2000, &bytes[2000..3000], true));
         runtime.block_on(write(&fs, 3000, &bytes[3000..], true));
         let located = runtime
-            .block_on(fs.extents("/file", 1000, 6 << 20))
+            .block_on(fs.extents("/file", 2000, 6 << 20))
             .unwrap();
         let frozen = located
             .datanodes

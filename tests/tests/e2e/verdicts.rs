@@ -149,6 +149,54 @@ fn fsck_names_files_in_the_trash_and_in_every_snapshot() {
 }
 
 #[test]
+fn a_gap_is_read_up_to_and_can_be_replaced_with_a_hole() {
+    let mut nodes = single_replica();
+    nodes.found(1);
+    run(
+        &nodes,
+        "admin settings trash_retention=1h; mkdir /p; snapshot allow /p",
+    );
+    put(&nodes, "/p/file", 4096).ok();
+    run(&nodes, "snapshot create /p s; rm /p/file");
+    put(&nodes, "/p/file", 40_960).ok();
+    run(&nodes, "cp /p/file /copy");
+    // As if the disk had ignored the last sync: six of the ten blocks go, with their checksums.
+    nodes.kill("d1");
+    let replicas = nodes.replicas("d1").into_iter();
+    let sum = replicas
+        .max_by_key(|it| it.1)
+        .unwrap()
+        .0
+        .with_extension("sum");
+    fs::remove_file(sum.ancestors().nth(3).unwrap().join("JOURNAL")).unwrap();
+    let records = fs::read(&sum).unwrap();
+    fs::write(sum, &records[..records.len() - 7 * 16]).unwrap();
+    nodes.start("d1");
+    nodes.wait_verdict("DATA LOST");
+
+    let mut kept = content(1, 40_960)[..16_384].to_vec();
+    let cat = nodes.dfs(&["cat", "/p/file"]);
+    assert!(cat.status == Some(1) && cat.out == kept, "{}", cat.err);
+    let fsck = || String::from_utf8(nodes.dfs(&["fsck"]).out).unwrap();
+    eventually("fsck names the snapshot", || {
+        fsck().contains("an intact version is /p/.snapshot/s/file")
+    });
+    run(&nodes, "snapshot rm /p s");
+    assert!(fsck().contains("the trash has an older version"));
+    assert_eq!(nodes.dfs(&["fsck", "--zero-lost", "/p"]).status, Some(1));
+    run(&nodes, "fsck --zero-lost /p/file");
+    kept.resize(40_960, 0);
+    assert!(nodes.dfs(&["cat", "/p/file"]).ok() == kept);
+    nodes.wait_verdict("DATA LOST");
+    run(&nodes, "rm /copy");
+    assert!(
+        !nodes
+            .wait_verdict("Deleted files have lost data")
+            .contains("DATA")
+    );
+}
+
+#[test]
 fn the_loss_and_the_return_of_the_quorum_are_logged_once() {
     let mut nodes = Nodes::up(3, 0);
     nodes.make_leader("n1");

@@ -186,7 +186,7 @@ impl FakeDatanode {
             let ack = PacketAck {
                 sequence: header.sequence - 1,
                 failed_datanode: datanode,
-                code: ErrorCode::DiskFailed as u32,
+                code: state.faults.packet_failure.unwrap_or(ErrorCode::DiskFailed) as u32,
                 message: String::new(),
             };
             let end = state.chunks[&open.chunk].data.len() as u64;

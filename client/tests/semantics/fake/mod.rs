@@ -113,6 +113,8 @@ pub struct Faults {
     pub dead: BTreeSet<u64>,
     /// The pipeline fails at this datanode with the packet of this number, counted over all pipelines; once.
     pub fail_at_packet: Option<(usize, u64)>,
+    /// How it fails, unless its disk does.
+    pub packet_failure: Option<cairn_protocol::ErrorCode>,
     /// These datanodes never answer a read.
     pub silent: BTreeSet<u64>,
     /// These datanodes serve a flipped bit.

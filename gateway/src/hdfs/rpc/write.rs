@@ -283,9 +283,8 @@ pub(super) async fn fsync(call: &mut Call, request: FsyncRequest) -> Result<()> 
     if file.size == 0 || (1..fs.block_size(&file)).contains(&length) {
         return Ok(());
     }
-    fs.sync(InodeId(file.inode))
-        .await
-        .map_err(|error| call.user.fail(error))
+    let synced = async { fs.appender(file)?.sync().await };
+    synced.await.map_err(|error| call.user.fail(error))
 }
 
 pub(super) async fn complete(call: &mut Call, request: CompleteRequest) -> Result<BooleanReply> {
