@@ -55,12 +55,12 @@ impl Step {
     fn draw(rng: &mut StdRng, size: usize) -> Self {
         let bytes = content(rng.random(), rng.random_range(1..12_000));
         let offset = rng.random_range(0..size + 100);
-        match rng.random_range(0..12) {
-            0..5 => Self::Flush(bytes),
-            5..7 => Self::Record(bytes),
-            7..9 => Self::Overwrite(offset, bytes),
-            9 => Self::WriteBack(offset, bytes),
-            10 => Self::Grow(size + bytes.len()),
+        match rng.random_range(0..24) {
+            0..18 => Self::Flush(bytes),
+            18 => Self::Record(bytes),
+            19..21 => Self::Overwrite(offset, bytes),
+            21 => Self::WriteBack(offset, bytes),
+            22 => Self::Grow(size + bytes.len()),
             _ => Self::Sync,
         }
     }
@@ -113,7 +113,7 @@ impl Expectation {
         };
         if !has_succeeded {
             self.allow(&before);
-        } else if matches!(step, Step::Flush(_) | Step::Record(_)) {
+        } else if matches!(step, Step::Flush(_)) {
             self.fallbacks.extend(before.fallbacks);
             self.fallbacks.extend(before.current);
         } else if !is_cut {
@@ -189,7 +189,7 @@ async fn change(
     let Ok(mut writer) = fs.open_append(&file.path).await else {
         return false;
     };
-    for _ in 0..rng.random_range(1..10) {
+    for _ in 0..rng.random_range(1..20) {
         sleep(Duration::from_millis(rng.random_range(0..60))).await;
         let step = Step::draw(rng, file.size());
         let result = step.run(fs, &file.path, &mut writer).await;

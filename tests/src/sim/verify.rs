@@ -143,7 +143,7 @@ impl Verifier {
             let at = found.remove(record.as_slice());
             if let Some(offset) = acknowledged {
                 anyhow::ensure!(
-                    at == Some(*offset) || (at.is_none() && self.models.may_have_lost_since(0)),
+                    at == Some(*offset),
                     "I6: record of offset {offset} is at {at:?}"
                 );
             }

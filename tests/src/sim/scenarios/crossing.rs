@@ -6,7 +6,7 @@ use super::super::options::Options;
 use super::stage::Stage;
 use crate::harness::content;
 
-const STREAMS: u64 = 6;
+const STREAMS: u64 = 10;
 const BYTES: usize = (6 << 20) + 4_321;
 /// The smallest that there is: several fit into a chunk, so that they fill.
 const WINDOW: usize = 1 << 20;

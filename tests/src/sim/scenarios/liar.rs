@@ -19,7 +19,7 @@ use cairn_protocol::messages::session::{
 use cairn_protocol::rpc::{ConnectionOptions, Hello, Peers, RpcError};
 use cairn_protocol::{ErrorCode, Method};
 
-use super::replicas::{lose_the_end, write};
+use super::replicas::{flush, lose_the_end, write};
 use super::stage::Stage;
 use crate::sim::cluster::connect;
 use crate::sim::trace::Trace;
@@ -174,7 +174,7 @@ pub(super) fn lies(stage: &mut Stage) -> anyhow::Result<()> {
 /// A lie that nobody can see through: bytes in its own part of a chunk, which it has never written, and which it says to be on all
 /// disks. It loses them, and nobody else loses anything: what lies below was flushed by a neighbour, who syncs it now.
 pub(super) fn claims_what_it_never_wrote(stage: &mut Stage) -> anyhow::Result<()> {
-    let neighbour = write(stage, "/c0/neighbour", 1, 30_000)?;
+    let neighbour = flush(stage, "/c0/neighbour", 1, 30_000)?;
     // Its chunk waits for its next writer.
     stage.pass(200)?;
     let trace = stage.cluster.trace.clone();
@@ -259,6 +259,11 @@ async fn lie_in_commits(
         ..own
     };
     liar.lie("a commit at an epoch that is over", commit(loot, old))
+        .await?;
+    if fs.feature_level() < cairn_protocol::level::V0_5 {
+        return Ok(());
+    }
+    liar.lie("an overwrite that no replica can sync", commit(loot, own))
         .await
 }
 

@@ -13,12 +13,14 @@ mod lease;
 mod liar;
 mod mirror;
 mod outages;
+mod power;
 mod racks;
 mod readers;
 mod removed;
 mod replicas;
 mod scheduler;
 mod sealing;
+mod shortening;
 mod stage;
 mod write_leases;
 
@@ -72,7 +74,66 @@ const SCENARIOS: &[Scenario] = &[
         "power-loss-after-small-syncs",
         replicas::power_loss_after_small_syncs,
     ),
-    plain("end-lost-everywhere", replicas::end_lost_everywhere),
+    Scenario {
+        name: "changes-follow-the-tail",
+        options: power::options,
+        story: power::changes_follow_the_tail,
+    },
+    Scenario {
+        name: "leases-end-with-a-sync",
+        options: power::options,
+        story: power::leases_end_with_a_sync,
+    },
+    Scenario {
+        name: "writers-outlive-a-power-loss",
+        options: power::options,
+        story: power::writers_outlive_the_cut,
+    },
+    Scenario {
+        name: "snapshots-and-trash-stay-readable",
+        options: power::options,
+        story: power::snapshots_and_trash_stay_readable,
+    },
+    Scenario {
+        name: "mount-outlives-a-power-loss",
+        options: power::options,
+        story: power::mount_outlives_the_cut,
+    },
+    Scenario {
+        name: "close-waits-for-no-repair",
+        options: power::options,
+        story: power::close_waits_for_no_repair,
+    },
+    Scenario {
+        name: "shortening-keeps-whole-records",
+        options: shortening::options,
+        story: shortening::keeps_whole_records,
+    },
+    Scenario {
+        name: "tail-on-a-dead-datanode",
+        options: shortening::options,
+        story: shortening::replica_is_away,
+    },
+    Scenario {
+        name: "tail-on-an-absent-volume",
+        options: shortening::options,
+        story: shortening::volume_is_away,
+    },
+    Scenario {
+        name: "tail-on-a-replaced-disk",
+        options: shortening::options,
+        story: shortening::disk_is_replaced,
+    },
+    Scenario {
+        name: "tail-with-bit-rot",
+        options: shortening::options,
+        story: shortening::bits_rot,
+    },
+    Scenario {
+        name: "old-data-is-no-tail",
+        options: shortening::options,
+        story: shortening::old_data_is_lost,
+    },
     plain(
         "bit-rot-in-an-unsealed-replica",
         replicas::bit_rot_in_an_unsealed_replica,

@@ -73,7 +73,7 @@ async fn remove_and_sync(
 }
 
 /// Makes `/work`. Nothing is delegated to a mount before it hears of changes.
-async fn delegated_directory(mount: &MountedFs) -> io::Result<u64> {
+pub(super) async fn delegated_directory(mount: &MountedFs) -> io::Result<u64> {
     loop {
         sleep(10 * PAUSE).await;
         let made = os(mount.mkdir(PROGRAM, InodeId::ROOT, b"work", 0o755).await)?;
@@ -85,7 +85,11 @@ async fn delegated_directory(mount: &MountedFs) -> io::Result<u64> {
 }
 
 /// Makes a file with bytes and leaves it open: its inode and handle.
-async fn write(mount: &MountedFs, directory: u64, name: &[u8]) -> io::Result<(u64, u64)> {
+pub(super) async fn write(
+    mount: &MountedFs,
+    directory: u64,
+    name: &[u8],
+) -> io::Result<(u64, u64)> {
     let inode = os(mount
         .create(PROGRAM, InodeId(directory), name, 0o644, true)
         .await)?
@@ -97,6 +101,6 @@ async fn write(mount: &MountedFs, directory: u64, name: &[u8]) -> io::Result<(u6
     Ok((inode, handle))
 }
 
-fn os<T>(outcome: Result<T, Errno>) -> io::Result<T> {
+pub(super) fn os<T>(outcome: Result<T, Errno>) -> io::Result<T> {
     outcome.map_err(|errno| io::Error::from_raw_os_error(errno.0))
 }

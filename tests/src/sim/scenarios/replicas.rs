@@ -73,7 +73,7 @@ pub(super) fn stale_replica_returns(stage: &mut Stage) -> anyhow::Result<()> {
 
 /// A replica of an idle chunk loses its unsynced bytes. Before anybody misses it the chunk is handed on; then it comes back, too short.
 pub(super) fn short_replica_is_handed_on(stage: &mut Stage) -> anyhow::Result<()> {
-    write(stage, "/c0/first", 1, 30_000)?;
+    flush(stage, "/c0/first", 1, 30_000)?;
     // Until its writer has gone, and given the chunk back.
     stage.end()?;
     let idle = stage.chunk_of("/c0/first")?;
@@ -120,8 +120,7 @@ pub(super) fn power_loss_after_sync(stage: &mut Stage) -> anyhow::Result<()> {
         Ok(())
     })?;
     stage.expect("/c0/stream", &bytes);
-    let small = write_synced(stage, "/c0/small", 8, 4_000)?;
-    stage.expect("/c0/small", &small);
+    write(stage, "/c0/small", 8, 4_000)?;
     stage.cluster.stop_all(Stop::PowerLoss);
     stage.pass(200)?;
     stage.cluster.start_all();
@@ -176,8 +175,7 @@ pub(super) fn power_loss_after_retried_snapshot(stage: &mut Stage) -> anyhow::Re
 
 fn snapshot_and_power_loss(stage: &mut Stage, leader_dies: bool) -> anyhow::Result<()> {
     for (path, len) in [("/c0/small", 4_000), ("/c0/large", (2 << 20) + 77)] {
-        let bytes = write(stage, path, len as u64, len)?;
-        stage.expect(path, &bytes);
+        flush(stage, path, len as u64, len)?;
     }
     let (leader, limit) = (stage.leader()?, Duration::from_secs(30));
     let is_answered = Rc::new(Cell::new(false));
@@ -216,7 +214,7 @@ fn snapshot_and_power_loss(stage: &mut Stage, leader_dies: bool) -> anyhow::Resu
 /// Small writes, each synced on its way and acknowledged with its commit; then the power fails everywhere, at once. Others wrote to
 /// the same chunk before and did not sync, and one of them does so only now.
 pub(super) fn power_loss_after_small_syncs(stage: &mut Stage) -> anyhow::Result<()> {
-    let before = write(stage, "/c0/before", 3, 20_000)?;
+    let before = flush(stage, "/c0/before", 3, 20_000)?;
     // Its chunk waits for its next writer.
     stage.pass(6_000)?;
     let mut bytes = vec![0; 200_000];
@@ -249,15 +247,6 @@ pub(super) fn power_loss_after_small_syncs(stage: &mut Stage) -> anyhow::Result<
     stage.finish()
 }
 
-/// The power fails on all datanodes: what was only flushed is gone everywhere. What was synced in the same chunk is readable, and
-/// has all its replicas again; the rest is refused.
-pub(super) fn end_lost_everywhere(stage: &mut Stage) -> anyhow::Result<()> {
-    let synced = write_synced(stage, "/c0/synced", 8, 40_000)?;
-    stage.expect("/c0/synced", &synced);
-    write(stage, "/c0/flushed", 9, 10_000)?;
-    lose_the_end(stage, ("/c0/synced", synced), "/c0/flushed")
-}
-
 /// The power fails on all datanodes at once. Of one chunk the bytes of one file are left, and those of another nowhere.
 pub(super) fn lose_the_end(
     stage: &mut Stage,
@@ -266,22 +255,9 @@ pub(super) fn lose_the_end(
 ) -> anyhow::Result<()> {
     stage.taint(lost);
     stage.models.allows_gaps = true;
-    let names: Vec<String> = stage
-        .cluster
-        .datanodes
-        .iter()
-        .map(|machine| machine.name.clone())
-        .collect();
-    for (index, name) in names.iter().enumerate() {
-        let machine = &stage.cluster.datanodes[index];
-        machine.disk.crash_losing_everything_unsynced();
-        machine.running.borrow_mut().take();
-        stage.cluster.sim.crash(name.clone());
-        stage.cluster.power_losses.borrow_mut().push(index);
-    }
-    for name in &names {
-        stage.cluster.start_machine(name);
-    }
+    super::power::cut(stage, 0..stage.cluster.datanodes.len());
+    stage.cluster.power_losses.borrow_mut().extend([0, 1]);
+    stage.cluster.start_all();
     stage.act(move |fs| async move {
         ensure!(fs.read_file(kept).await? == content, "synced bytes differ");
         loop {
@@ -369,12 +345,21 @@ pub(super) fn write(stage: &mut Stage, path: &str, seed: u64, len: usize) -> any
     write_with(stage, path, content(seed, len), WriteOptions::default())
 }
 
-fn write_synced(stage: &mut Stage, path: &str, seed: u64, len: usize) -> anyhow::Result<Bytes> {
-    let options = WriteOptions {
-        sync: true,
-        ..WriteOptions::default()
-    };
-    write_with(stage, path, content(seed, len), options)
+/// Like [`write`], but the bytes are only flushed.
+pub(super) fn flush(
+    stage: &mut Stage,
+    path: &'static str,
+    seed: u64,
+    len: usize,
+) -> anyhow::Result<Bytes> {
+    stage.act(move |fs| async move {
+        fs.create(path, 0o644, Default::default()).await?;
+        let mut writer = fs.open_append(path).await?;
+        writer.write(&content(seed, len)).await?;
+        Ok(writer.flush().await?)
+    })?;
+    stage.expect(path, &content(seed, len));
+    Ok(content(seed, len))
 }
 
 pub(super) fn write_with(
