@@ -35,7 +35,7 @@ test-ci: ## What CI runs: test, the lints, and the tests that need root or other
 test-long: ## All tests, with the heavy drills and the release packages; before a release.
 	@export NEW_SEED=$${NEW_SEED:-$$((RANDOM << 15 | RANDOM))} && echo "NEW_SEED=$$NEW_SEED" && \
 		SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) doc tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
-		test-terasort test-hbase test-shares test-upgrade mount-proof test-release test-git-install test-pip-git
+		test-terasort test-hbase test-power test-shares test-upgrade mount-proof test-release test-git-install test-pip-git
 
 check: ## Formatting, lints and the quickest tests; while you work.
 	@scripts/steps debug -- fmt-check clippy lint tier-check
@@ -84,7 +84,7 @@ last-release: bootstrap-debug
 	@scripts/test-upgrade --build $(LAST_RELEASE)
 
 # These prove nothing without their tools, so a missing one fails them.
-test-long test-guest test-deploy test-csi test-hbase test-shares mount-proof: export CAIRN_TOOLS ?= required
+test-long test-guest test-deploy test-csi test-hbase test-power test-shares mount-proof: export CAIRN_TOOLS ?= required
 
 test-release: package
 	@scripts/test-install dist/*.deb dist/*.tar.gz
@@ -133,6 +133,10 @@ test-package: debug # Packs the debug build, then installs and uses the package 
 
 test-csi: debug # csi-sanity and the other tests of the CSI driver; needs root and Go.
 	@tests/csi/run
+
+test-power: debug # Real power cuts under databases and uploads; needs root: make test-power CUTS=5
+	@scripts/test-upgrade --build 9906d3cb
+	@tests/power/run
 
 test-shares: debug # Samba and Ganesha on a mount, with the settings of the guide; needs root.
 	@tests/shares/run
