@@ -17,6 +17,7 @@ import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 
@@ -68,9 +69,10 @@ public final class HadoopOps {
   }
 
   private void work(String operation, int first, int count, int stride) {
-    // Random reads keep one stream per thread.
-    try (FSDataInputStream large = operation.equals("pread") ? fs.open(LARGE) : null) {
-      Step step = step(operation, large);
+    // Random reads and logs keep one stream per thread.
+    try (FSDataInputStream large = operation.equals("pread") ? fs.open(LARGE) : null;
+        FSDataOutputStream log = operation.matches("hflush|hsync") ? fs.create(path(operation, first)) : null) {
+      Step step = step(operation, large, log);
       for (int index = first; index < count; index += stride) {
         step.run(index);
       }
@@ -79,11 +81,13 @@ public final class HadoopOps {
     }
   }
 
-  private Step step(String operation, FSDataInputStream large) {
+  private Step step(String operation, FSDataInputStream large, FSDataOutputStream log) {
     long pages = source.length() / PAGE;
     return switch (operation) {
       case "warm-up" -> index -> warmUp(path("warm-up", index));
       case "write" -> index -> write();
+      case "hflush" -> index -> withRecord(log).hflush();
+      case "hsync" -> index -> withRecord(log).hsync();
       case "scan" -> index -> scan();
       case "pread" -> index -> large.readFully(ThreadLocalRandom.current().nextLong(pages) * PAGE, new byte[PAGE]);
       case "create" -> index -> create(path("small", index));
@@ -95,6 +99,11 @@ public final class HadoopOps {
           check(fs.rename(new Path("/java/names"), new Path("/java/names-" + System.nanoTime())), operation);
       default -> throw new IllegalArgumentException("no such operation: " + operation);
     };
+  }
+
+  private static FSDataOutputStream withRecord(FSDataOutputStream log) throws IOException {
+    log.write(new byte[200]);
+    return log;
   }
 
   private static Path path(String directory, int index) {

@@ -21,7 +21,7 @@ SYSTEMS: dict[str, type[System]] = {
     "hdfs": Hdfs,
     "garage": Garage,
 }
-# Only the suite `goals` runs these.
+# Only the suites `goals` and `durability` run these.
 VARIANTS: dict[str, type[System]] = {
     "cairn-single": Single,
     "cairn-no-journal": NoJournal,
