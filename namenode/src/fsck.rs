@@ -43,6 +43,8 @@ pub(crate) struct Evidence {
     pub failed: BTreeSet<Incarnation>,
     /// Of those, the ones that their datanodes do not have, each with whether it may be on a volume that is out of service.
     pub missing: BTreeMap<Incarnation, bool>,
+    /// Of the failed ones, those on live datanodes that only end too early, with their lengths.
+    pub short: BTreeMap<Incarnation, u64>,
     /// Damaged chunks out of which what can be read is still being moved.
     pub rescued: BTreeSet<ChunkId>,
     pub places: BTreeMap<DatanodeId, (DatanodeAdminState, Place)>,
@@ -52,6 +54,15 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
+    /// How far a chunk can be read from replicas that a power loss has cut short.
+    fn readable_length(&self, record: &ChunkRecord) -> u64 {
+        let lengths = record
+            .replicas
+            .iter()
+            .filter_map(|it| self.short.get(&Incarnation(it.incarnation)));
+        lengths.copied().max().unwrap_or(0)
+    }
+
     fn redundancy(&self, record: &ChunkRecord) -> Redundancy {
         Redundancy::of(record, record.replicas.iter().map(|it| self.condition(it)))
     }
@@ -189,6 +200,9 @@ fn replica_problem(id: ChunkId, record: &ChunkRecord, evidence: &Evidence) -> Op
             ("unavailable", true, MAY_RETURN)
         }
         0 if missing().all(|found| found.is_some()) => ("lost", true, "no replica is left"),
+        0 if reachable < record.replicas.len() && evidence.readable_length(record) > 0 => {
+            ("unavailable", true, MAY_RETURN)
+        }
         0 if reachable > 0 && reachable < record.replicas.len() => (
             "unavailable",
             true,

@@ -72,9 +72,10 @@ class Power(unittest.TestCase):
         dfs("put", "-", "/file", input="old")
         for content in ("new", "large" * 999_999):
             run(os.environ["RELEASED"], "put", "-f", "-", "/file", input=content)
+            run(os.environ["RELEASED"], "append", "-", "/file", input=content)
             room.cut()
             room.power_on()
-            self.assertTrue(dfs("cat", "/file").stdout == content)
+            self.assertTrue(dfs("cat", "/file").stdout == content * 2)
             room.await_safety()
 
     def test_slow_syncs_fail_no_write_and_no_datanode(self):

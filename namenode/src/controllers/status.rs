@@ -164,6 +164,8 @@ pub(super) fn fsck_evidence(leader: &Leader) -> Evidence {
             let lacks_volume = datanode.volumes().any(|(_, volume)| volume.failed);
             for (incarnation, fault) in datanode.evidence().faults() {
                 evidence.failed.insert(*incarnation);
+                let length = fault.short_length.filter(|_| datanode.is_alive());
+                evidence.short.extend(length.map(|it| (*incarnation, it)));
                 if matches!(fault.code, ErrorCode::NoReplica | ErrorCode::DiskFailed) {
                     evidence.missing.insert(*incarnation, lacks_volume);
                 }

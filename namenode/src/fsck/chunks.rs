@@ -135,7 +135,16 @@ impl<R: Read> Page<'_, R> {
         if let Some(problem) = replica_problem(id, record, self.evidence) {
             // During a salvage it is not yet known which files are lost.
             if self.name_files || (problem.severe && !self.evidence.rescued.contains(&id)) {
-                return self.report_per_file(id, |_| true, problem);
+                let readable = if problem.severe {
+                    self.evidence.readable_length(record)
+                } else {
+                    0
+                };
+                let is_done =
+                    self.report_per_file(id, |range| range.end > readable, problem.clone())?;
+                if !is_done || readable == 0 || self.position.named > 0 {
+                    return Ok(is_done);
+                }
             }
             self.report(problem);
         }

@@ -124,6 +124,16 @@ impl<R: Read> Page<'_, R> {
             self.report_gap(file, problem, extent, held);
         }
         match replica_problem(id, &record, self.evidence) {
+            Some(mut problem)
+                if problem.severe && end <= self.evidence.readable_length(&record) =>
+            {
+                (problem.kind, problem.severe) = ("under-replicated".to_owned(), false);
+                problem.message = format!(
+                    "this file is readable, but not the end of {}",
+                    problem.message
+                );
+                self.report(file, problem);
+            }
             Some(problem) if problem.kind == "lost" => self.report_gap(file, problem, extent, 0),
             Some(problem) => self.report(file, problem),
             None => {}

@@ -18,14 +18,6 @@ use crate::store::records::InodeRecord;
 use crate::store::tail::{COMMITS, Shortening, Tail, TailCommit};
 use crate::store::{self, Pair, Read, StoreError, Txn};
 
-const RELEASED_FENCE_MS: u64 = 10 * 60_000;
-
-/// A released client does not say whether it has unsynced appends, so all its appends and syncs
-/// fail while this holds.
-pub(crate) fn is_recent(cut: &Shortening, now_ms: u64) -> bool {
-    now_ms <= cut.time_ms + RELEASED_FENCE_MS
-}
-
 /// Records an append from `start` to the file's end. The caller then stores the inode.
 pub(super) fn append(txn: &mut Txn, node: &mut Node, start: u64, is_synced: bool) {
     let (end, version) = (node.inode.size, node.inode.version);
@@ -67,7 +59,7 @@ pub(super) fn check_commit(ctx: &Context, file: &InodeRecord, cmd: &Commit) -> R
     let is_stale = ctx.session.0 < cut.next_session;
     if cmd.place() == CommitPlace::Append {
         return match cmd.if_version {
-            0 if !is_stale || !is_recent(cut, ctx.stamp.time_ms()) => Ok(()),
+            0 => Ok(()),
             version => check_intact(cut, version),
         };
     }

@@ -47,7 +47,10 @@ impl Need {
     /// What an operation needs after it is applied: an append by another client may have preceded it.
     pub(super) fn afterwards(operation: &Operation) -> Option<Self> {
         match operation.kind.as_ref()? {
-            Kind::Commit(it) if it.place() == CommitPlace::Append && is_synced(it) => {
+            Kind::Commit(it)
+                if it.place() == CommitPlace::Append
+                    && (is_synced(it) || !may_stay_unsynced(it)) =>
+            {
                 Some(Self::Always)
             }
             Kind::CloneRange(_) | Kind::Concat(_) => Some(Self::Always),
@@ -55,6 +58,11 @@ impl Need {
             _ => None,
         }
     }
+}
+
+/// A released client names no version. It does not sync its appends when it closes the file.
+fn may_stay_unsynced(commit: &Commit) -> bool {
+    commit.lease != 0 || (commit.place() == CommitPlace::Append && commit.if_version != 0)
 }
 
 fn is_synced(commit: &Commit) -> bool {
@@ -109,6 +117,7 @@ impl<R: Read> Planner<'_, R> {
             }
             Kind::PunchHole(it) => self.add_tail(&it.location, Need::Always)?,
             Kind::EndLease(it) if it.holder != 0 => self.add_tail(&it.location, Need::Intact)?,
+            Kind::EndLease(it) => self.add_tail(&it.location, Need::Always)?,
             Kind::Link(it) => self.add_name(&it.source, &it.location)?,
             Kind::Rename(it) => {
                 self.add_name(&it.source, &it.target)?;
@@ -136,7 +145,7 @@ impl<R: Read> Planner<'_, R> {
     }
 
     fn add_commit(&mut self, commit: &Commit) -> Result<(), StoreError> {
-        let is_append = commit.lease != 0 || commit.place() == CommitPlace::Append;
+        let is_append = may_stay_unsynced(commit);
         self.add_extents(&commit.extents, is_append);
         if !is_append || is_synced(commit) {
             return self.add_tail(&commit.location, Need::Always);
@@ -231,12 +240,17 @@ impl NamenodeService {
                 .sync_uncommitted(command.session, plan.uncommitted),
         )
         .await?;
+        // A mount would hold up its whole batch, and its kernel the whole directory.
+        let must_not_wait = is_write_behind
+            || matches!(
+                command.operation.kind,
+                Some(Kind::Rename(_) | Kind::Link(_))
+            );
         let synced = &plan.synced;
         let sync = |(file, need): (InodeId, Need)| async move {
             let durability = self.controllers.sync_tail(file, synced).await?;
             need.check(file, durability).map_err(|mut error| {
-                if is_write_behind && durability == Durability::Unreachable {
-                    // The mount retries this file alone after a refusal, but its whole batch after a delay.
+                if must_not_wait && durability == Durability::Unreachable {
                     error.failure.code = ErrorCode::DataLost;
                 }
                 error

@@ -48,8 +48,8 @@ impl NamenodeService {
             self.controllers.sync_tail(file, &BTreeMap::new()).await?;
         }
         if let Some(cut) = self.shortening(file)? {
-            // A released client does not say whether the lost appends were its own.
-            let assumed = if tail::is_recent(&cut, self.clock.now_ns() / 1_000_000) {
+            // A released gateway does not say whether the lost appends were under its own lease.
+            let assumed = if cut.lease_holder != 0 && cut.version >= version {
                 0
             } else {
                 version

@@ -203,7 +203,12 @@ fn decide_sealed(
 ) -> Decision {
     let may_lose_all =
         circumstances.may_lose_all && record.synced_length == 0 && record.lost_bytes == 0;
-    if let Some(held) = longest_of_all_short(replicas).filter(|&held| held > 0 || may_lose_all) {
+    let held = longest_of_all_short(replicas).or_else(|| {
+        (circumstances.may_lose_all && replicas.iter().any(is_written_off)).then_some(())?;
+        let awaited = Vec::from_iter(replicas.iter().copied().filter(|it| !is_written_off(it)));
+        longest_of_all_short(&awaited).filter(|&held| held >= record.synced_length)
+    });
+    if let Some(held) = held.filter(|&held| held > 0 || may_lose_all) {
         return Decision {
             health: Health::Unavailable,
             is_misplaced: false,
@@ -245,6 +250,13 @@ fn decide_sealed(
         is_misplaced,
         actions,
     }
+}
+
+/// The operator ends the wait for an absent replica of an unsynced tail by decommissioning its datanode.
+fn is_written_off(replica: &ReplicaView) -> bool {
+    replica.condition.admin == DatanodeAdminState::Decommissioning
+        && replica.short_length.is_none()
+        && (replica.is(Standing::Away) || replica.empty)
 }
 
 pub(super) fn health_of_readable(redundancy: &Redundancy) -> Health {

@@ -70,6 +70,11 @@ pub(crate) async fn run(sessions: &Sessions) -> Result<Infallible, StoreError> {
 }
 
 async fn expire(sessions: &Sessions, lease: ExpireLease) {
+    // A file that may yet be shortened must not count as closed.
+    let file = crate::store::inode::get(&sessions.term.store().snapshot(), InodeId(lease.inode));
+    if file.is_ok_and(|it| it.is_some_and(|it| it.tail.is_some())) {
+        return;
+    }
     match sessions.term.propose(CommandKind::ExpireLease(lease)).await {
         Ok(_) => tracing::info!(inode = lease.inode, "write lease expired"),
         // The next scan finds it again.

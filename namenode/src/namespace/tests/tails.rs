@@ -139,12 +139,6 @@ fn an_older_session_cannot_continue_behind_the_lost_bytes() {
     for (offset, result) in [(30, refused), (35, refused), (10, None), (30, refused)] {
         assert_eq!(log.write(log.file, offset, CommitPlace::At), result);
     }
-    // Like a released client, this one names no version.
-    assert_eq!(
-        log.write(log.file, 0, CommitPlace::Append),
-        Some(ErrorCode::DataLost)
-    );
-    log.cluster.world.now_ns += 11 * 60_000_000_000;
     assert_eq!(log.write(log.file, 0, CommitPlace::Append), None);
 }
 

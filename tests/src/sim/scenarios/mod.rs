@@ -115,6 +115,11 @@ const SCENARIOS: &[Scenario] = &[
         story: shortening::replica_is_away,
     },
     Scenario {
+        name: "tail-is-written-off",
+        options: shortening::options,
+        story: shortening::replica_is_written_off,
+    },
+    Scenario {
         name: "tail-on-an-absent-volume",
         options: shortening::options,
         story: shortening::volume_is_away,

@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use cairn_daemon::disk::sim::SimDisk;
 use cairn_daemon::disk::{Caching, Disk, OpenMode};
+use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::admin::DatanodeAdminState;
 
 use super::super::cluster::Stop;
 use super::super::faults::data_files;
@@ -113,6 +115,50 @@ pub(super) fn replica_is_away(stage: &mut Stage) -> anyhow::Result<()> {
     })?;
     stage.expect(LOG, &content(1, LOG_BYTES));
     stage.finish()
+}
+
+/// The dead datanode never returns. A closed file shares the chunk.
+pub(super) fn replica_is_written_off(stage: &mut Stage) -> anyhow::Result<()> {
+    const CLOSED: &str = "/c0/closed";
+    stage.act(|fs| async move {
+        fs.write_file(CLOSED, "closed".into(), &Default::default())
+            .await?;
+        Ok(())
+    })?;
+    stage.end()?;
+    write_log(stage)?;
+    ensure!(stage.chunk_of(LOG)? == stage.chunk_of(CLOSED)?);
+    cut(stage, 0..3);
+    stage.cluster.start_machine("datanode-1");
+    stage.cluster.start_machine("datanode-2");
+    expect_full_size(stage)?;
+    stage.act(|fs| async move {
+        for path in [CLOSED, LOG] {
+            let found = fs.fsck_files(&[fs.stat(path).await?.inode.into()]).await?;
+            ensure!(
+                found[0].problem.severe == (path == LOG),
+                "fsck has {found:?}"
+            );
+        }
+        let renamed = fs.rename(LOG, CLOSED, Default::default()).await;
+        ensure!(renamed.is_err_and(|it| it.code() == ErrorCode::DataLost));
+        ensure!(
+            fs.release_lease(LOG, 0, 0, None).await.is_err(),
+            "it counts as closed"
+        );
+        for dead in fs.status().await?.datanodes.iter().filter(|it| !it.alive) {
+            fs.set_datanode_state(
+                dead.address.datanode.into(),
+                DatanodeAdminState::Decommissioning,
+            )
+            .await?;
+        }
+        while fs.stat(LOG).await?.size > 0 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        ensure!(fs.read_file(CLOSED).await? == "closed");
+        Ok(())
+    })
 }
 
 /// The datanode starts without the volume that has the tail.
