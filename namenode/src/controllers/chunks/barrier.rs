@@ -172,9 +172,16 @@ async fn sync_if_responsive(
 ) -> bool {
     let attempt = || sync_replica(chunks, id, replica, through, is_committed);
     let mut synced = pin!(async {
-        attempt().await || {
+        let mut has_failed = false;
+        loop {
+            match attempt().await {
+                Ok(()) => return true,
+                // The sync goes on, and the datanode only limits the time of its reply.
+                Err(ErrorCode::Overloaded) => {}
+                Err(_) if has_failed => return false,
+                Err(_) => has_failed = true,
+            }
             sleep(SECOND_ATTEMPT_AFTER).await;
-            attempt().await
         }
     });
     loop {

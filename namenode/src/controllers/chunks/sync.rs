@@ -308,7 +308,8 @@ async fn sync_or_replace(
     through: u64,
     any_synced: &AtomicBool,
 ) -> bool {
-    let sync = sync_replica(chunks, chunk, (datanode, incarnation), through, true);
+    let sync =
+        sync_replica(chunks, chunk, (datanode, incarnation), through, true).map(|it| it.is_ok());
     let mut sync = pin!(
         sync.inspect(|&ok| {
             any_synced.fetch_or(ok, Ordering::Relaxed);
@@ -346,7 +347,7 @@ async fn sync_or_replace(
     }
 }
 
-/// True if the replica is durable through there. A refusal that is a verdict, or that comes of a disk that hangs, is remembered, so that
+/// Succeeds if the replica is durable through there. A refusal that is a verdict, or that comes of a disk that hangs, is remembered, so that
 /// the chunk is repaired. An uncommitted length is only a client's claim, and condemns no replica.
 pub(super) async fn sync_replica(
     chunks: &Chunks,
@@ -354,7 +355,7 @@ pub(super) async fn sync_replica(
     (datanode, incarnation): Replica,
     through: u64,
     is_committed: bool,
-) -> bool {
+) -> Result<(), ErrorCode> {
     let sync = InstructionKind::Sync(SyncReplica { through });
     let replica = ReplicaId {
         chunk,
@@ -362,23 +363,24 @@ pub(super) async fn sync_replica(
         incarnation,
     };
     let Some(result) = chunks.datanodes.instruct_one(replica, sync).await else {
-        return false;
+        return Err(ErrorCode::Unavailable);
     };
     let Some(failure) = result.failure.clone().map(Failure::from) else {
-        return true;
+        return Ok(());
     };
     let found = result.state.as_ref();
     let found = found.filter(|state| state.chunk == chunk.0);
     if result.hanging {
         tracing::warn!(%chunk, %datanode, %incarnation, error = %failure, "disk of a replica to be synced does not answer");
         chunks.with(|inventory, registry| inventory.mark_hanging(registry, replica));
+        return Err(ErrorCode::DiskFailed);
     } else if is_committed && is_verdict(failure.code) {
         tracing::warn!(%chunk, %datanode, %incarnation, error = %failure, "replica cannot sync");
         chunks.with(|inventory, registry| {
             inventory.mark_failed(registry, replica, failure.code, found)
         });
     }
-    false
+    Err(failure.code)
 }
 
 /// Records that the whole set confirmed. False if the set is another one by now.

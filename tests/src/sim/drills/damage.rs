@@ -45,6 +45,7 @@ enum Phase {
     Damaged {
         id: NamenodeId,
         exits: u32,
+        directory: PathBuf,
         running_since: Duration,
     },
     /// The flag is set once the operator has replaced it.
@@ -72,6 +73,7 @@ impl Damage {
             Phase::Damaged {
                 id,
                 exits,
+                directory,
                 running_since,
             } => {
                 let machine = cluster.namenodes[self.namenode].clone();
@@ -80,8 +82,16 @@ impl Damage {
                 }
                 let name = &machine.name;
                 let is_due = now > *running_since + EXITS_WITHIN;
-                ensure!(!is_due, "{name} keeps running with a damaged table");
-                if !machine.has_exited.take() {
+                // A snapshot from the leader may have replaced the damaged state.
+                let is_replaced = is_due
+                    && cluster
+                        .store(self.namenode)
+                        .is_some_and(|it| it.path() != directory);
+                ensure!(
+                    !is_due || is_replaced,
+                    "{name} keeps running with a damaged table"
+                );
+                if !machine.has_exited.take() && !is_replaced {
                     return Ok(());
                 }
                 cluster.trace.event(format!("{name} exits: it is damaged"));
@@ -122,6 +132,7 @@ impl Damage {
         self.phase = Phase::Damaged {
             id,
             exits: 0,
+            directory,
             running_since: now,
         };
         Ok(())

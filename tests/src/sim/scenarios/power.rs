@@ -111,6 +111,7 @@ pub(super) fn changes_follow_the_tail(stage: &mut Stage) -> anyhow::Result<()> {
         ("close", "log", "synced tail"),
         ("record", "log", "synced tail!"),
         ("overwrite", "log", "Synced tail"),
+        ("overwrite-synced", "other", "Old"),
         ("grow", "log", "synced tail\0\0"),
         ("fill-hole", "log", "synced tail!\0"),
         ("punch", "log", "\0ynced tail"),
@@ -130,6 +131,7 @@ pub(super) fn changes_follow_the_tail(stage: &mut Stage) -> anyhow::Result<()> {
                 "close" => _ = writer.close().await?,
                 "record" => _ = fs.record_append(log, "!".into()).await?,
                 "overwrite" => _ = fs.write_at(log, 0, "S".into()).await?,
+                "overwrite-synced" => _ = fs.write_at(other, 0, "O".into()).await?,
                 "grow" => _ = fs.truncate(log, 13).await?,
                 "fill-hole" => {
                     let file = fs
