@@ -215,9 +215,12 @@ fn a_role_that_was_started_by_hand_is_named_when_the_others_stop() {
     let work = tempdir().unwrap();
     let cluster = Cluster::up(&work, &["--processes"]);
     cluster.kill("datanode-2");
+    let lock = cluster.directory().join("datanode-2/LOCK");
+    eventually("the killed process has released its volume", || {
+        std::fs::File::open(&lock).unwrap().try_lock().is_ok()
+    });
     let by_hand = Running::start(&mut cluster.role("datanode-2"));
     let pid = by_hand.id().to_string();
-    let lock = cluster.directory().join("datanode-2/LOCK");
     eventually("it has its volume", || {
         std::fs::read_to_string(&lock).is_ok_and(|held| held.trim() == pid)
     });

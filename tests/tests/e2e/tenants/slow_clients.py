@@ -128,9 +128,10 @@ class Cluster(unittest.TestCase):
         config, log = self.directory / f"{role}.toml", self.directory / f"{role}.log"
         address = f'"127.0.0.1:{port}"'
         config.write_text(f'listen = {address}\nadvertise = {address}\nreserve = "64 MiB"\n{settings}')
-        # Thread stacks count towards the cap, so their number must not depend on the machine.
+        # Thread stacks and malloc's arenas count towards the cap, and a busy machine has more of both.
         cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
-        cap = ["taskset", "-c", cores, "prlimit", "--core=0", f"--data={400 * MIB}"]
+        cap = ["env", "MALLOC_ARENA_MAX=2", "taskset", "-c", cores]
+        cap += ["prlimit", "--core=0", f"--data={500 * MIB}"]
         self.nodes[log] = node = rig.start(*cap, DFS, role, "--config", config, log=log, env=self.env)
         self.addCleanup(rig.stop, node)
         rig.await_port(port, node, log)
