@@ -25,6 +25,8 @@ pub mod net;
 pub mod per_process;
 pub mod repoll;
 pub mod rpc;
+#[doc(hidden)]
+pub mod rules;
 pub mod s3_key;
 pub mod snapshot;
 pub mod space;

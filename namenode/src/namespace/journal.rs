@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::inode_handle::NamesInodes;
-use cairn_protocol::messages::common::Location;
-use cairn_protocol::messages::journal::{JournalBatch, JournalStep};
-use cairn_protocol::messages::operation::{OperationKind, SetAttributes};
+
+use cairn_protocol::messages::journal::JournalBatch;
+use cairn_protocol::messages::operation::{OperationKind, Step};
 use cairn_protocol::{ErrorCode, level};
 
 use super::command::ClientCommand;
 use super::context::Context;
 use super::error::OpError;
 use super::{chunks, delegation, inode};
-use crate::store::records::{InodeRecord, SessionRecord};
+use crate::store::records::SessionRecord;
 use crate::store::{self, StoreError, Txn};
 
 /// How long after the end of its session a journal can be replayed.
@@ -49,6 +49,11 @@ pub(super) fn keep_ended(
         reserved_next: session.reserved_next,
         reserved_end: session.reserved_end,
         journal_position: session.journal_position,
+        silenced_ms: if txn.cluster().feature_level >= level::V0_5 {
+            ctx.stamp.time_ms()
+        } else {
+            0
+        },
         ..SessionRecord::default()
     };
     let now_ms = ctx.stamp.time_ms();
@@ -115,7 +120,14 @@ pub(super) fn begin_replay(
         );
         return Err(OpError::new(ErrorCode::Unauthenticated, message));
     }
-    chunks::seal_all_of(txn, ctx, ctx.session)?;
+    let is_complete = ctx
+        .journal
+        .iter()
+        .flat_map(|it| &it.steps)
+        .all(|it| it.position <= session.journal_position);
+    if !(may_be_copy(ctx) && is_complete) {
+        chunks::seal_all_of(txn, ctx, ctx.session)?;
+    }
     if !session.ended && ctx.journal.as_ref().is_some_and(|it| it.retires) {
         delegation::revoke_all(txn, &mut session);
         session.is_retired = true;
@@ -123,81 +135,48 @@ pub(super) fn begin_replay(
     Ok(session)
 }
 
-/// Fails if a late step would remove or overwrite anything that its mount did not see.
-pub(super) fn check_late(
-    txn: &Txn,
-    ctx: &Context,
-    step: &OperationKind,
-    expected: JournalStep,
-) -> Result<(), OpError> {
-    let check = |place, inode, keeps_link| check_name(txn, ctx, place, InodeId(inode), keeps_link);
-    match step {
-        OperationKind::Unlink(it) => check(&it.location, expected.source, expected.keeps_link),
-        OperationKind::Rmdir(it) => check(&it.location, expected.source, false),
-        OperationKind::Rename(it) => {
-            check(&it.source, expected.source, false)?;
-            check(&it.target, expected.target, expected.keeps_link)
-        }
-        OperationKind::Truncate(it) => match store::inode::get(txn, InodeId(it.location.inode))? {
-            Some(file) => check_content(ctx, &file),
-            None => Ok(()),
-        },
-        OperationKind::SetAttributes(it) => {
-            match store::inode::get(txn, InodeId(it.location.inode))? {
-                Some(found) if inode::ctime_ns(&found) > ctx.stamp.at_ns => {
-                    check_attributes(it, &found, expected)
-                }
-                _ => Ok(()),
-            }
-        }
-        _ => Ok(()),
-    }
+fn may_be_copy(ctx: &Context) -> bool {
+    ctx.stamp.level >= level::V0_5 && ctx.journal.as_ref().is_some_and(|it| it.may_be_copy)
 }
 
-/// Checks an inode that has changed since. A new entry or new content must not keep a `chmod` from
-/// protecting the files that follow it.
-fn check_attributes(
-    set: &SetAttributes,
-    found: &InodeRecord,
-    expected: JournalStep,
-) -> Result<(), OpError> {
-    let sets_times = set.mtime_now || set.atime_now || set.mtime_ns.or(set.atime_ns).is_some();
-    if sets_times
-        || (found.mode, found.uid, found.gid) != (expected.mode, expected.uid, expected.gid)
-    {
-        return conflict("it has changed since");
+/// Whether, from level 16, other clients may have used the directories since the running step.
+pub(super) fn is_revoked(ctx: &Context, session: &SessionRecord) -> bool {
+    ctx.stamp.level >= level::V0_5
+        && (session.ended || session.silenced_ms > ctx.stamp.at_ns / 1_000_000)
+}
+
+/// Fails if the mount that acknowledged the running step may still be committing it.
+pub(super) fn check_owner_is_gone(ctx: &Context, session: &SessionRecord) -> Result<(), OpError> {
+    if may_be_copy(ctx) && !session.is_retired && !is_revoked(ctx, session) {
+        let message = format!(
+            "session {} is alive, so this journal may be a copy of a running mount's",
+            ctx.session
+        );
+        return Err(OpError::new(ErrorCode::WouldBlock, message));
     }
     Ok(())
 }
 
-fn check_name(
-    txn: &Txn,
-    ctx: &Context,
-    place: &Location,
-    expected: InodeId,
-    keeps_link: bool,
-) -> Result<(), OpError> {
-    let Some(dirent) = store::dirent::get(txn, InodeId(place.inode), &place.path)? else {
-        return Ok(());
+/// Fails if a replay has used a step's position without giving the step its effect.
+pub(super) fn check_skipped(txn: &Txn, ctx: &Context, step: &Step) -> Result<(), OpError> {
+    let file = |id| store::inode::get(txn, InodeId(id));
+    let message = match &step.operation.kind {
+        _ if ctx.stamp.level < level::V0_5 => return Ok(()),
+        Some(OperationKind::Create(it))
+            if it.size > 0
+                && file(step.inode)?
+                    .is_some_and(|it| it.nlink > 0 && it.size == 0 && it.changed_by == 0) =>
+        {
+            "a copy of the journal has created the file without its content"
+        }
+        Some(OperationKind::Truncate(it))
+            if file(it.location.inode)?.is_some_and(|it| {
+                it.size > 0 && inode::changed_ms(&it) < step.at_ns / 1_000_000
+            }) =>
+        {
+            "an earlier replay has left the file's old content in place"
+        }
+        _ => return Ok(()),
     };
-    if dirent.inode != expected.0 {
-        return conflict("the name belongs to another file now");
-    }
-    match store::inode::get(txn, expected)? {
-        Some(file) if keeps_link && file.nlink < 2 => conflict("it is the file's last name now"),
-        Some(file) => check_content(ctx, &file),
-        None => Ok(()),
-    }
-}
-
-fn check_content(ctx: &Context, file: &InodeRecord) -> Result<(), OpError> {
-    let is_by_other = ![0, ctx.session.0].contains(&file.changed_by);
-    if is_by_other && inode::changed_ms(file) > ctx.stamp.at_ns / 1_000_000 {
-        return conflict("another client has written to the file since");
-    }
-    Ok(())
-}
-
-fn conflict(cause: &str) -> Result<(), OpError> {
-    Err(OpError::new(ErrorCode::PreconditionFailed, cause))
+    Err(OpError::new(ErrorCode::PreconditionFailed, message))
 }

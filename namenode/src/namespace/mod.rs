@@ -44,6 +44,7 @@ mod inode;
 mod internal;
 pub mod invariants;
 mod journal;
+mod late_steps;
 mod lease;
 mod links;
 pub mod locks;

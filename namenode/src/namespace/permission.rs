@@ -1,6 +1,8 @@
 //! Mode bits and access control lists: who may read, write, search, delete and change what. uid 0 may all that Linux lets it.
 
 use cairn_protocol::messages::common::{Caller, InodeKind};
+use cairn_protocol::rules;
+pub(super) use cairn_protocol::rules::in_group;
 
 use super::acl;
 use crate::store::Directory;
@@ -24,14 +26,9 @@ pub(super) const STICKY: u32 = 0o1000;
 const GROUP_EXECUTE: u32 = 0o010;
 const ANY_EXECUTE: u32 = 0o111;
 
-/// Whether the caller is in a group.
-pub(super) fn in_group(caller: &Caller, gid: u32) -> bool {
-    caller.gid == gid || caller.groups.contains(&gid)
-}
-
 /// Whether the caller owns the inode or is the superuser.
 pub(super) fn owns(caller: &Caller, inode: &InodeRecord) -> bool {
-    caller.uid == 0 || caller.uid == inode.uid
+    rules::owns(caller, inode.uid)
 }
 
 /// Whether mode and access control list give the caller all bits of `mask`. The first class that fits decides (POSIX): an owner
@@ -44,7 +41,7 @@ pub(super) fn allows(caller: &Caller, inode: &InodeRecord, mask: u32) -> bool {
     }
     let owner = (inode.uid, inode.gid);
     if inode.acl.is_empty() {
-        class_bits(caller, inode.mode, owner) & mask == mask
+        rules::mode_allows(caller, inode.mode, owner, mask)
     } else {
         acl::allows(&inode.acl, caller, owner, mask)
     }
@@ -53,19 +50,7 @@ pub(super) fn allows(caller: &Caller, inode: &InodeRecord, mask: u32) -> bool {
 /// Whether the caller may look names up in a directory.
 pub(super) fn may_search(caller: &Caller, directory: &Directory) -> bool {
     let Directory { mode, uid, gid, .. } = *directory;
-    caller.uid == 0 || class_bits(caller, mode, (uid, gid)) & EXECUTE != 0
-}
-
-/// The bits of the class that the caller belongs to.
-fn class_bits(caller: &Caller, mode: u32, (uid, gid): (u32, u32)) -> u32 {
-    let shift = if caller.uid == uid {
-        6
-    } else if in_group(caller, gid) {
-        3
-    } else {
-        0
-    };
-    mode >> shift
+    caller.uid == 0 || rules::mode_allows(caller, mode, (uid, gid), EXECUTE)
 }
 
 /// Whether a sticky directory forbids the caller to remove or rename this entry.

@@ -34,6 +34,10 @@ pub struct JournalBatch {
     /// and keeps its locks.
     #[prost(bool, tag = "4")]
     pub retires: bool,
+    /// The journal may be a copy, whose original is in use. From level 16, a step that is not yet
+    /// applied fails with `WouldBlock` until the cluster has revoked the session's delegations.
+    #[prost(bool, tag = "5")]
+    pub may_be_copy: bool,
 }
 
 /// A step's place in the journal, and what the mount saw when it acknowledged the step.
@@ -85,6 +89,7 @@ mod tests {
             steps,
             is_late: true,
             retires: true,
+            may_be_copy: false,
         });
         assert_eq!(
             MutateRequestExtension {

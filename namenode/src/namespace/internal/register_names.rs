@@ -2,7 +2,8 @@
 
 use cairn_protocol::limits::TABLE_NAMES_MAX;
 use cairn_protocol::messages::names::{NameEntry, NameKind};
-use cairn_protocol::names::{UNREGISTERED_ID, check_name, is_table_id};
+use cairn_protocol::names::{UNREGISTERED_ID, check_name};
+use cairn_protocol::rules;
 use cairn_protocol::{ErrorCode, level};
 
 use super::done;
@@ -67,7 +68,7 @@ pub(in crate::namespace) fn check_assigned(
             let message = "a user whose name is not in the name table cannot own files";
             return Err(OpError::new(ErrorCode::PermissionDenied, message));
         }
-        if is_table_id(id) && id - UNREGISTERED_ID > cluster.name_count {
+        if !rules::is_assigned(id, cluster.name_count) {
             let message = format!("id {id} is reserved for the name table, and has no name");
             return Err(OpError::new(ErrorCode::InvalidArgument, message));
         }

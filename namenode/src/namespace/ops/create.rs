@@ -5,6 +5,7 @@ use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::{
     CommitPlace, Create, IfExists, OutcomeKind, OutcomeValue,
 };
+use cairn_protocol::rules;
 
 use super::commit;
 use crate::namespace::context::Context;
@@ -77,7 +78,7 @@ fn check(cmd: &Create, ctx: &Context) -> Result<(InodeKind, IfExists), OpError> 
     let if_exists = if_exists.map_err(|_| invalid(format!("if_exists {}", cmd.if_exists)))?;
     match kind {
         InodeKind::File | InodeKind::Fifo | InodeKind::Socket => {}
-        InodeKind::CharDevice | InodeKind::BlockDevice if ctx.caller.uid == 0 => {}
+        InodeKind::CharDevice | InodeKind::BlockDevice if rules::may_create(&ctx.caller, kind) => {}
         InodeKind::CharDevice | InodeKind::BlockDevice => {
             return Err(path::failure(ErrorCode::NotPermitted, &cmd.location));
         }

@@ -12,7 +12,7 @@ use cairn_protocol::messages::operation::{
 use super::transaction::{self, ITEMS_MAX};
 use crate::namespace::context::{Context, Stamp};
 use crate::namespace::error::OpError;
-use crate::namespace::{delegation, journal, quota};
+use crate::namespace::{delegation, journal, late_steps, quota};
 use crate::store::records::SessionRecord;
 use crate::store::{self, Txn};
 
@@ -35,16 +35,17 @@ pub(super) fn apply(
         session = journal::begin_replay(txn, ctx, &session)?;
     }
     let mut outcome = OutcomeKind::Done(Done {}).into();
-    let mut extents = 0;
+    let (mut extents, mut budget) = (0, late_steps::ENTRIES_MAX);
     for (index, step) in cmd.steps.iter().enumerate() {
         if let Some(JournalStep { position, .. }) = journal_step(ctx, index) {
             if position <= session.journal_position {
+                journal::check_skipped(txn, ctx, step)?;
                 continue;
             }
             session.journal_position = position;
         }
         let before = txn.extents_counted();
-        let done = take(txn, (index, step), ctx, &mut session);
+        let done = take(txn, (index, step), ctx, &mut session, &mut budget);
         outcome = done.map_err(|error| error.within(&format!("step {index}")))?;
         if is_counted(step, count, ctx) {
             extents += txn.extents_counted() - before;
@@ -85,6 +86,7 @@ fn take(
     (step_index, step): (usize, &Step),
     ctx: &Context,
     session: &mut SessionRecord,
+    budget: &mut usize,
 ) -> Result<OutcomeValue, OpError> {
     let ctx = Context {
         stamp: Stamp {
@@ -97,10 +99,14 @@ fn take(
         ..ctx.clone()
     };
     let is_replay = ctx.session != ctx.sender;
-    let is_late = is_replay || ctx.journal.as_ref().is_some_and(|it| it.is_late);
+    journal::check_owner_is_gone(&ctx, session)?;
+    let is_late = is_replay
+        || journal::is_revoked(&ctx, session)
+        || ctx.journal.as_ref().is_some_and(|it| it.is_late);
     let expected = journal_step(&ctx, step_index).filter(|_| is_late);
     if let (Some(kind), Some(expected)) = (&step.operation.kind, expected) {
-        journal::check_late(txn, &ctx, kind, expected)?;
+        late_steps::check_late(txn, &ctx, kind, expected)?;
+        late_steps::check_untouched(txn, &ctx, session, (kind, expected), budget)?;
     } else if let Some(kind) = &step.operation.kind {
         delegation::check_late(txn, &ctx, kind)?;
         delegation::check_late_link(txn, &ctx, session, kind)?;
