@@ -19,6 +19,7 @@
 //! | `locks` | the state behind the locks of programs |
 //! | `coherence` | what the kernel and the mount cache, and its invalidation |
 //! | `inode` | the inode table, open files and open directories |
+//! | `ledger` | what is owed to each written file, and the write-back errors |
 //! | `caller` | the process behind a request |
 //! | `link`, `record` | messages and records for a successor or a holder |
 //! | `errno`, `config`, `sys` | error numbers; settings; raw system calls |
@@ -32,6 +33,7 @@ mod fuse;
 mod holder;
 mod inode;
 mod journal;
+mod ledger;
 mod link;
 mod locks;
 mod mount;

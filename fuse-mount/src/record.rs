@@ -266,4 +266,10 @@ pub(crate) struct ErrorRecord {
     pub(crate) is_unplaced: bool,
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) failed: Vec<u64>,
+    /// The open files whose truncation was refused.
+    #[prost(uint64, repeated, tag = "5")]
+    pub(crate) fenced: Vec<u64>,
+    /// The inodes whose loss is to fail the next new name, each with its directory.
+    #[prost(btree_map = "uint64, uint64", tag = "6")]
+    pub(crate) lost: std::collections::BTreeMap<u64, u64>,
 }

@@ -239,11 +239,20 @@ impl Mount {
         }
         let log = background::log(self.log.as_deref().or(options.log.as_deref()))?;
         let runtime = tokio::runtime::Handle::current();
+        // With a holder, a mount knows whether it needs the journal.
+        let lost = match self.succession.takeover {
+            true => Ok(()),
+            false => journal::check_not_lost(&mountpoint),
+        };
+        let lost = lost.inspect_err(|error| complain(format!("{error:#}")));
         let mut mounted = spawn_blocking(move || Mounted::start(fs, config, runtime))
             .await
             .context("mount")??;
+        if lost.is_err() {
+            mounted.report_lost_journal();
+        }
         if let Some(directory) = &journals {
-            journal_links::record(&mountpoint, directory);
+            journal::remember(&mountpoint, directory);
         }
         if let Some(log) = log {
             let parent = parent_id();

@@ -7,7 +7,7 @@ use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
 use tokio::time::Instant;
 
 use super::invalidate::Invalidation;
-use super::tracker::{Key, Part};
+use super::key::{Key, Part};
 
 /// Invalidations to send a second time, each with its due time.
 #[derive(Debug, Default)]
@@ -85,7 +85,9 @@ pub(crate) fn inodes_of(forget: &[Invalidation]) -> impl Iterator<Item = InodeId
         Invalidation::Pages { inode, .. }
         | Invalidation::PagesOf { inode, .. }
         | Invalidation::Attributes { inode } => Some(*inode),
-        Invalidation::Name { .. } | Invalidation::SmallerSize { .. } => None,
+        Invalidation::Name { .. }
+        | Invalidation::RemovedName { .. }
+        | Invalidation::SmallerSize { .. } => None,
     })
 }
 

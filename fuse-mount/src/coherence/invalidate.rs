@@ -73,8 +73,15 @@ pub enum Invalidation {
         /// The inode.
         inode: InodeId,
     },
-    /// A directory entry or negative lookup, and the attributes of the directory.
+    /// A directory entry, and the attributes of the directory.
     Name {
+        /// The directory.
+        parent: InodeId,
+        /// The name.
+        name: Box<[u8]>,
+    },
+    /// A name that no longer exists, and the entries below it. This detaches the mounts there.
+    RemovedName {
         /// The directory.
         parent: InodeId,
         /// The name.

@@ -6,9 +6,11 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 
 use super::MountedFs;
+use super::barrier::Clearance;
 use super::permissions::{SET_IDS, is_in_group, without_set_ids};
-use crate::caller::Requester;
+use crate::caller::{Requester, Thread};
 use crate::errno::{Errno, Outcome, to_errno};
+use crate::ledger::Publication;
 use crate::write_behind::LocalCreate;
 
 /// Files up to this size are stored in one piece. Larger ones are streamed.
@@ -39,20 +41,20 @@ impl MountedFs {
                 Box::pin(self.admit_rewrite(inode)).await?;
             }
             // The content that lost data is being replaced.
-            self.write_behind.take_close_error(inode);
+            self.ledger.note_replaced(inode);
         }
         if new.change.atime_ns.is_some() || new.change.atime_now {
             self.forget_read(inode).await;
         }
         self.inodes.changes(inode);
         if new.size == Some(0) && is_only_modified(&new.change) && self.needs_space() {
-            Box::pin(self.downgrade(inode)).await?;
+            let clearance = self.barrier_for_space(Some(inode)).await?;
             // The truncation sets the time too.
             let new = NewAttributes {
                 change: AttributeChange::default(),
                 ..new
             };
-            return Box::pin(self.set_attributes_in_cluster(who, inode, new)).await;
+            return Box::pin(self.set_attributes_in_cluster(clearance, who, inode, new)).await;
         }
         if self.can_change_file(inode).await? {
             let set = match new.size {
@@ -69,15 +71,15 @@ impl MountedFs {
                 self.inodes.times_are(&set);
                 return Ok(set);
             }
-            Box::pin(self.downgrade(inode)).await?;
         }
-        self.flush_log().await?;
-        Box::pin(self.set_attributes_in_cluster(who, inode, new)).await
+        let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
+        Box::pin(self.set_attributes_in_cluster(clearance, who, inode, new)).await
     }
 
     /// Changes attributes and size in the cluster.
     pub(super) async fn set_attributes_in_cluster(
         &self,
+        clearance: Clearance,
         who: Requester,
         inode: InodeId,
         mut new: NewAttributes,
@@ -85,17 +87,18 @@ impl MountedFs {
         let file = self.inodes.file(inode);
         let mut attributes = None;
         if let Some(size) = new.size {
-            if !new.is_open {
+            // An open with `O_TRUNC` has already checked its path.
+            if !new.is_open && !self.is_opened_by_caller(inode) {
                 self.expect_name(inode).await?;
             }
-            let cut = match &file {
-                Some(file) => file.truncate(size).await,
-                None => self.client.truncate(inode, size).await,
+            let cut = async {
+                let cut = match &file {
+                    Some(file) => file.truncate(size).await,
+                    None => self.client.truncate(inode, size).await,
+                };
+                cut.map_err(to_errno)
             };
-            let cut = cut.map_err(to_errno);
-            self.note_cluster_change(inode);
-            self.doubt_if_unknown(&cut);
-            let cut = cut?;
+            let cut = self.change_inode(clearance, inode, cut).await?;
             // A truncation clears the set-ID bits, as a write does.
             if who.uid != 0 && new.change.mode.is_none() {
                 new.change.mode = without_set_ids(cut.mode, || is_in_group(who, cut.gid));
@@ -111,7 +114,7 @@ impl MountedFs {
                 let changed = self.client.set_attributes(inode, new.change).await;
                 changed.map_err(to_errno)
             };
-            let changed = self.change_inode(inode, change).await;
+            let changed = self.change_inode(clearance, inode, change).await;
             // The kernel does not say whether the change came through a descriptor. An open file
             // may be changed even if it has no name.
             let is_gone = match &changed {
@@ -122,7 +125,11 @@ impl MountedFs {
             if is_gone && file.is_none() && self.is_stale(inode) {
                 return Err(Errno::ESTALE);
             }
-            attributes = Some(changed?);
+            if is_gone && self.inodes.last_attributes(inode).is_some() {
+                // The directory was removed just after its lookup.
+                return self.attributes_or_remains(inode).await;
+            }
+            attributes = Some(changed.inspect(|it| self.write_behind.note_owner(it))?);
         }
         match attributes {
             Some(attributes) => self.seen(attributes).await,
@@ -156,7 +163,8 @@ impl MountedFs {
             inode: inode.0,
             path: Vec::new(),
         });
-        match self.write_behind.set_attributes(set) {
+        let permit = self.permit(Publication::NOTHING).await?;
+        match self.write_behind.set_attributes(permit, set) {
             LocalCreate::Done(changed, receipt) => {
                 self.note_local_change(inode, None);
                 let shown = self.own_attributes(inode).unwrap_or(changed);
@@ -207,6 +215,10 @@ impl MountedFs {
         Ok(())
     }
 
+    fn is_opened_by_caller(&self, inode: InodeId) -> bool {
+        self.openers.of(inode).contains(&Thread::current())
+    }
+
     /// Empties an open exclusive file, as `O_TRUNC` does. Returns `None` if that cannot be done
     /// locally.
     async fn truncate_locally(&self, inode: InodeId) -> Outcome<Option<Attributes>> {
@@ -223,8 +235,12 @@ impl MountedFs {
         }
         let _flush = file.is_dirty().then(|| self.write_behind.flush_now());
         let mut applied = None;
+        let (permit, awaits_content) = (
+            self.permit(Publication::NOTHING).await?,
+            self.is_opened_by_caller(inode),
+        );
         let truncated = file.truncate_deferred(|| {
-            applied = self.write_behind.truncate(inode);
+            applied = self.write_behind.truncate(permit, inode, awaits_content);
             applied.as_ref().map(|it| it.0.clone())
         });
         self.while_answered(inode, truncated)
@@ -233,6 +249,9 @@ impl MountedFs {
         let Some((emptied, receipt)) = applied else {
             return Ok(None);
         };
+        if awaits_content {
+            self.ledger.note_emptied(inode, Thread::current());
+        }
         self.small_files.begin(inode);
         self.note_local_change(inode, None);
         self.acknowledge_change(inode, receipt).await?;

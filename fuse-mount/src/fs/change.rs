@@ -1,5 +1,4 @@
-//! Sends a change to the cluster in order with pending operations, and records its effect on
-//! caches.
+//! Sends a change to the cluster once it has passed the barrier, and records its effect on caches.
 
 use std::future::Future;
 
@@ -7,7 +6,8 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 
 use super::MountedFs;
-use crate::coherence::directories::{Effect, attributes_after};
+use super::barrier::Clearance;
+use crate::coherence::attributes::{Effect, attributes_after};
 use crate::coherence::listings::NameChange;
 use crate::coherence::tracker::FeedSeq;
 use crate::errno::{Errno, Outcome};
@@ -16,11 +16,11 @@ impl MountedFs {
     /// Creates or removes a name. The directory's new attributes are derived from the reply.
     pub(super) async fn change_name(
         &self,
+        _: Clearance,
         (directory, name): (InodeId, &[u8]),
         effect: Effect,
         work: impl Future<Output = Outcome<Attributes>>,
     ) -> Outcome<Attributes> {
-        self.flush_log().await?;
         let seq = self.tracker.seq();
         let before = self.tracker.begin_change(directory);
         let named = work.await;
@@ -39,10 +39,10 @@ impl MountedFs {
     /// Changes an inode whose new attributes must be fetched afterwards.
     pub(super) async fn change_inode<T>(
         &self,
+        _: Clearance,
         inode: InodeId,
         work: impl Future<Output = Outcome<T>>,
     ) -> Outcome<T> {
-        self.flush_log().await?;
         self.tracker.begin_change(inode);
         let changed = work.await;
         self.doubt_if_unknown(&changed);

@@ -1,49 +1,14 @@
 //! Closes files. A successful close has committed the file's data, or written it to the journal.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::lock::LockSpace;
 
 use super::MountedFs;
+use crate::caller::Thread;
 use crate::errno::{Errno, Outcome};
-
-/// The files whose close failed, and whose data may still be retried. The lock is held briefly.
-#[derive(Debug, Default)]
-pub(super) struct FailedCloses(Mutex<BTreeMap<InodeId, Errno>>);
-
-impl FailedCloses {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<InodeId, Errno>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+use crate::ledger::{Observation, Publication, Receipt};
 
 impl MountedFs {
-    /// Commits the files below a directory whose close failed. Call this before adding a name there:
-    /// a shell ignores that failure, and goes on to create a marker or to rename the file.
-    pub(super) async fn store_failed_closes(&self, directory: InodeId) -> Outcome<()> {
-        let failed = self.failed_closes.lock().clone();
-        for (inode, errno) in failed {
-            // A lack of space can last for days, so it affects only the file's own directory.
-            let depth = if errno == Errno::EIO { usize::MAX } else { 1 };
-            if !self.client.is_dirty(inode) || self.write_behind.is_gone(inode) {
-                self.failed_closes.lock().remove(&inode);
-            } else if self
-                .known_ancestors(inode)
-                .skip(1)
-                .take(depth)
-                .any(|it| it == directory)
-            {
-                match Box::pin(self.store(inode)).await {
-                    Ok(()) | Err(Errno::ENOENT) => self.failed_closes.lock().remove(&inode),
-                    Err(errno) => return Err(errno),
-                };
-            }
-        }
-        Ok(())
-    }
-
     /// Closes one handle. Commits what was written through memory maps.
     pub async fn release(&self, inode: InodeId) -> Outcome<()> {
         let flushed = self.flush(inode).await;
@@ -56,7 +21,6 @@ impl MountedFs {
         let was_claimed = self.inodes.close(inode);
         if !self.inodes.is_open(inode) {
             self.write_behind.end_hold(inode);
-            self.new_files.remove(inode);
         }
         if was_claimed {
             Box::pin(self.release_claim(inode)).await;
@@ -70,16 +34,11 @@ impl MountedFs {
             false => Box::pin(self.flush_as(inode, handle)).await,
         };
         let flushed = self.acknowledge_deferred(inode, flushed).await;
-        if let Err(errno) = flushed
-            && errno != Errno::EINTR
-            && self.client.is_dirty(inode)
-        {
-            self.failed_closes.lock().insert(inode, errno);
-        }
-        self.keep_close_error(inode, flushed);
+
+        self.note_close(inode, flushed);
         self.end_locks(inode, |it, _| it == (LockSpace::Posix, owner))
             .await;
-        flushed.and(self.check_inherited_error(inode, handle))
+        flushed.and(self.ledger.report_to_handle(inode, handle))
     }
 
     /// Handles the last close of an open file, and releases the locks that were taken through it.
@@ -100,12 +59,13 @@ impl MountedFs {
             true => Ok(()),
             false => Box::pin(self.flush_as(inode, handle)).await,
         };
-        self.keep_close_error(inode, flushed);
+        self.note_close(inode, flushed);
         if was_dirty && flushed.is_err_and(|it| it != Errno::ENOENT) && !self.client.is_dirty(inode)
         {
             // No program gets the result of a release.
-            Box::pin(self.record_loss([inode].into())).await;
+            Box::pin(self.record_loss([inode].into(), true)).await;
         }
+        let flushed = self.acknowledge_release(inode, flushed).await;
         self.inodes.close_as(handle);
         self.close_handle(inode).await;
         if self.local_locks.has_file(inode) && !self.inodes.is_open(inode) {
@@ -115,6 +75,44 @@ impl MountedFs {
         self.inodes
             .with_open_list(|list| list.remove_locker(handle));
         flushed
+    }
+
+    /// Journals what only a release can: data from a memory map, and that an emptied file stays empty.
+    async fn acknowledge_release(&self, inode: InodeId, flushed: Outcome<()>) -> Outcome<()> {
+        flushed?;
+        if self.ledger.take_emptied(inode, &self.openers.of(inode))
+            && self
+                .inodes
+                .file(inode)
+                .is_some_and(|it| it.size() == 0 && it.losses() == 0)
+        {
+            let permit = Box::pin(self.permit(Publication::NOTHING)).await?;
+            if let Some(receipt) = self.write_behind.confirm_empty(permit, inode) {
+                self.ledger.note_journaled(inode, receipt);
+            }
+        }
+        match self
+            .ledger
+            .end_deferral(inode)
+            .pop()
+            .filter(Receipt::is_journaled)
+        {
+            Some(content) => self.acknowledge(content).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn note_close(&self, inode: InodeId, closed: Outcome<()>) {
+        let Err(errno) = closed else {
+            return self.ledger.note_committed(inode);
+        };
+        let file = Observation {
+            is_dirty: self.client.is_dirty(inode),
+            has_lost: self.inodes.file(inode).is_some_and(|it| it.losses() > 0),
+            directory: self.inodes.parent(inode).unwrap_or(inode),
+            user: Thread::current().user(),
+        };
+        self.ledger.note_failed_close(inode, errno, file);
     }
 
     /// Moves the data of a new file to the journal. Returns false if the close must commit it.
@@ -130,7 +128,12 @@ impl MountedFs {
         if !log.is_journaling() || !log.is_bare(inode) {
             return false;
         }
-        let journal = |bytes, size| log.add_content(inode, bytes, size);
+        let journal = |bytes, size| {
+            let receipt = log.add_content(inode, bytes, size);
+            receipt
+                .map(|it| self.ledger.note_journaled(inode, it))
+                .is_some()
+        };
         let is_journaled =
             !log.has_appends(inode) && self.client.internal().hand_over(&file, journal);
         log.end_hold(inode);

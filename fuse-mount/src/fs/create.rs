@@ -6,12 +6,12 @@ use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
 use cairn_protocol::messages::operation::{IfExists, Mkdir, OperationKind, OutcomeKind, Step};
 use cairn_protocol::messages::query::Listing;
 
-use super::MountedFs;
-use super::entry;
-use crate::caller::Requester;
-use crate::coherence::directories::Effect;
-use crate::coherence::tracker::Key;
+use super::{MountedFs, NewAttributes, entry};
+use crate::caller::{Requester, Thread};
+use crate::coherence::attributes::Effect;
+use crate::coherence::key::Key;
 use crate::errno::{Errno, Outcome, to_errno};
+use crate::ledger::Publication;
 use crate::write_behind::{Dirent, LocalCreate, NewInode};
 
 impl MountedFs {
@@ -37,14 +37,8 @@ impl MountedFs {
             let place = entry(parent, name);
             fs.make_node(place, kind, mode, rdev.into()).await
         };
-        let made = self.change_name(
-            (parent, name),
-            Effect::Made,
-            self.on_behalf(who, parent, mode, make),
-        );
-        let made = made.await?;
-        self.note_made(parent, name, &made);
-        Ok(made)
+        let made = self.create_in_cluster((parent, name), self.on_behalf(who, parent, mode, make));
+        made.await
     }
 
     pub(super) fn new_in<'a>(
@@ -64,6 +58,20 @@ impl MountedFs {
             is_covered: self.covers_files(),
             opens: false,
         }
+    }
+
+    async fn create_in_cluster(
+        &self,
+        (parent, name): (InodeId, &[u8]),
+        create: impl Future<Output = Outcome<Attributes>>,
+    ) -> Outcome<Attributes> {
+        let clearance = self.barrier(Publication::name_in(&parent), &[]).await?;
+        let made = self
+            .change_name(clearance, (parent, name), Effect::Made, create)
+            .await?;
+        self.write_behind.note_owner(&made);
+        self.note_made(parent, name, &made);
+        Ok(made)
     }
 
     /// Records an inode that the cluster has created or linked, possibly in a delegated directory.
@@ -103,8 +111,7 @@ impl MountedFs {
             is_empty = self.tracker.is_unchanged(asked, InodeId(made.inode));
             Ok(made)
         };
-        let made = self.change_name((parent, name), Effect::Made, made).await?;
-        self.note_made(parent, name, &made);
+        let made = self.create_in_cluster((parent, name), made).await?;
         let (guard, inode) = (self.tracker.change_guard(asked), InodeId(made.inode));
         guard.remember(&made);
         if is_empty && guard.unchanged(&Key::attributes(inode)) {
@@ -136,30 +143,28 @@ impl MountedFs {
             return Ok(made);
         }
         let make = |fs: FileSystem| async move { fs.symlink(target, entry(parent, name)).await };
-        let made = self.change_name(
-            (parent, name),
-            Effect::Made,
-            self.on_behalf(who, parent, 0o777, make),
-        );
-        let made = made.await?;
-        self.note_made(parent, name, &made);
-        Ok(made)
+        let made = self.create_in_cluster((parent, name), self.on_behalf(who, parent, 0o777, make));
+        made.await
     }
 
     /// Creates a hard link.
     pub async fn link(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
-        self.store_failed_closes(parent).await?;
-        if let Some(linked) = self.link_locally(inode, parent, name).await? {
+        let change = Publication {
+            directories: &[parent],
+            named: &[inode],
+        };
+        if let Some(linked) = self.link_locally(change, inode, parent, name).await? {
             return Ok(linked);
         }
-        self.flush_log().await?;
-        self.store_and_downgrade(inode).await?;
+        let clearance = self.barrier(change, &[]).await?;
         self.expect_name(inode).await?;
         let link = async {
             let linked = self.client.link(inode, entry(parent, name)).await;
             linked.map_err(to_errno)
         };
-        let linked = self.change_name((parent, name), Effect::Made, link).await;
+        let linked = self
+            .change_name(clearance, (parent, name), Effect::Made, link)
+            .await;
         // The file's directory may have been adopted while it still had one name.
         self.write_behind.uncover(inode);
         self.note_cluster_change(inode);
@@ -203,13 +208,101 @@ impl MountedFs {
             made.map(|(attributes, _)| attributes)
         };
         let made = Box::pin(self.on_behalf(who, parent, mode, make));
-        let made = Box::pin(self.change_name((parent, name), Effect::Made, made)).await;
+        let made = Box::pin(self.create_in_cluster((parent, name), made)).await;
         let attributes = made.map_err(stale)?;
-        self.note_made(parent, name, &attributes);
         // The file is new, so the mount cannot have newer attributes.
         self.inodes.open(&self.client, &attributes);
         self.attach_custodian_if_adopted(InodeId(attributes.inode));
         Ok(attributes)
+    }
+
+    /// Like [`Self::create`], for `open(2)` with these flags. The kernel retries only once, so a
+    /// retry opens a file that another client has just created.
+    pub(crate) async fn create_or_open(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        name: &[u8],
+        mode: u32,
+        flags: i32,
+    ) -> Outcome<Attributes> {
+        self.refuse_if_moved(parent)?;
+        let thread = Thread(who.pid);
+        let is_retry = self.paths.is_retrying(thread);
+        let opened = loop {
+            match self
+                .create(who, parent, name, mode, flags & libc::O_EXCL != 0)
+                .await
+            {
+                Err(Errno::ESTALE) if !is_retry && self.paths.refuse_path(thread) => {
+                    return Err(Errno::ESTALE);
+                }
+                Err(Errno::ESTALE) => {}
+                created => break created,
+            }
+            match Box::pin(self.open_existing(who, parent, name, flags)).await {
+                Err(Errno::ENOENT) => {}
+                opened => break opened,
+            }
+        };
+        self.paths.end_retry(thread);
+        opened
+    }
+
+    /// The kernel takes the file for a new one, so it neither checks permissions nor truncates.
+    async fn open_existing(
+        &self,
+        who: Requester,
+        parent: InodeId,
+        name: &[u8],
+        flags: i32,
+    ) -> Outcome<Attributes> {
+        let found = self.lookup(parent, name).await?;
+        let inode = match found.kind() {
+            InodeKind::File => InodeId(found.inode),
+            InodeKind::Directory => return Err(Errno::EISDIR),
+            // Only the kernel can follow a link or open a special file.
+            _ => return Err(Errno::EEXIST),
+        };
+        let (access, truncates) = (flags & libc::O_ACCMODE, flags & libc::O_TRUNC != 0);
+        let read = if access == libc::O_WRONLY {
+            0
+        } else {
+            libc::R_OK
+        };
+        let write = if access == libc::O_RDONLY && !truncates {
+            0
+        } else {
+            libc::W_OK
+        };
+        let caller = self
+            .client
+            .with_caller(self.maker(who, who.visible_groups()));
+        caller
+            .access(inode, (read | write) as u32)
+            .await
+            .map_err(to_errno)?;
+        let (_, newest) = self.open_newest(inode).await?;
+        self.attach_custodian_if_adopted(inode);
+        let opened = match truncates {
+            true => {
+                self.set_attributes(
+                    who,
+                    inode,
+                    NewAttributes {
+                        size: Some(0),
+                        is_open: true,
+                        ..NewAttributes::default()
+                    },
+                )
+                .await
+            }
+            false => self.seen(newest).await,
+        };
+        if opened.is_err() {
+            self.close_handle(inode).await;
+        }
+        opened
     }
 
     /// Creates an unnamed file and opens it. The file is deleted on close, unless
@@ -230,8 +323,7 @@ impl MountedFs {
         Ok(made)
     }
 
-    /// Creates an inode in a delegated directory. If that cannot be done locally, flushes all
-    /// pending operations and returns `None`.
+    /// Creates an inode in a delegated directory. Returns `None` if that cannot be done locally.
     pub(super) async fn create_locally(
         &self,
         who: Requester,
@@ -241,30 +333,39 @@ impl MountedFs {
             mode: new.mode & !who.umask,
             ..new.clone()
         };
-        self.store_failed_closes(new.parent).await?;
+
         loop {
             if new.opens {
                 self.write_behind.wait_for_group().await;
             }
             // In this order: a refresh may take long, and the delegation is checked after it.
-            if !self.expects_names_to_fit().await || !self.can_change(new.parent).await? {
-                self.flush_log().await?;
+            if !self.expects_names_to_fit().await {
                 return Ok(None);
             }
-            let directory = self.local_attributes(new.parent).await?;
+            let Some(permit) = self
+                .local_barrier(Publication::name_in(&new.parent), &[new.parent])
+                .await?
+            else {
+                return Ok(None);
+            };
+            let directory = self.write_behind.attributes(new.parent);
             // The kernel may have admitted the caller as a member of the directory's group.
             let group = directory.filter(|it| who.uid != 0 && it.mode & 0o030 == 0o030);
             let caller = match self.write_behind.actor() {
                 Some(actor) if actor.is_bound => actor.caller,
                 _ => self.maker(who, group.map(|it| it.gid).into_iter().collect()),
             };
-            match self.write_behind.make(&caller, &new) {
+            match self.write_behind.make(permit, &caller, &new) {
                 LocalCreate::Done(attributes, receipt) => {
                     self.inodes
                         .note_parent(InodeId(attributes.inode), new.parent);
                     self.note_local_change(new.parent, Some(InodeId(attributes.inode)));
-                    match new.opens {
-                        true => self.new_files.insert(InodeId(attributes.inode), receipt),
+                    match new.opens && !receipt.is_journaled() {
+                        true => self.ledger.defer_creation(
+                            InodeId(attributes.inode),
+                            Thread::current(),
+                            receipt,
+                        ),
                         false => self.acknowledge(receipt).await?,
                     }
                     return Ok(Some(attributes));
@@ -272,10 +373,7 @@ impl MountedFs {
                 LocalCreate::Exists => return Err(Errno::EEXIST),
                 LocalCreate::NoNumber => Box::pin(self.reserve_numbers()).await?,
                 LocalCreate::Busy => {}
-                LocalCreate::NotLocal => {
-                    self.flush_log().await?;
-                    return Ok(None);
-                }
+                LocalCreate::NotLocal => return Ok(None),
             }
         }
     }
@@ -284,6 +382,7 @@ impl MountedFs {
     /// locally.
     pub(super) async fn link_locally(
         &self,
+        change: Publication<'_>,
         inode: InodeId,
         parent: InodeId,
         name: &[u8],
@@ -293,10 +392,9 @@ impl MountedFs {
             return Ok(None);
         }
         while self.is_local(parent, true).await?
-            && let Some(actor) = self.write_behind.actor()
+            && let Some(permit) = self.local_barrier(change, &[parent]).await?
         {
-            self.local_attributes(parent).await?;
-            match self.write_behind.link(&actor.caller, inode, parent, name) {
+            match self.write_behind.link(permit, inode, parent, name) {
                 LocalCreate::Done(linked, receipt) => {
                     self.note_local_change(parent, Some(inode));
                     self.acknowledge(receipt).await?;

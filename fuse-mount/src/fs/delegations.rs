@@ -16,6 +16,7 @@ use super::FILES_MAX;
 use super::MountedFs;
 use super::PAUSE;
 use crate::errno::Outcome;
+use crate::ledger::Fence;
 use crate::write_behind::{Authority, Dirent};
 
 /// Most directories that are returned in one request.
@@ -115,8 +116,15 @@ impl MountedFs {
             .for_each_concurrent(FILES_MAX, |file| self.commit_for_return(file, began));
         stored.await;
         drop(hurry);
-        self.write_behind
-            .abandon_appends(|inode| self.client.is_dirty(inode));
+        // Another client may append next.
+        for inode in self
+            .write_behind
+            .take_appended()
+            .into_iter()
+            .filter(|&it| self.client.is_dirty(it))
+        {
+            self.ledger.fence(inode, Fence::NextCommit);
+        }
         self.write_behind.invalidate(session);
         self.write_behind.wait_all_flushed().await;
         self.publish_all_locks().await;

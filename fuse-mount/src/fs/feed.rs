@@ -199,8 +199,7 @@ impl MountedFs {
             named_before.retain(|it| named.contains(it) && polled_at.elapsed() < BUSY_GAP);
             watch.extension_mut().batched = self.tracker.batch(named_before);
             (named_before, polled_at) = (named, Instant::now());
-            // Only after the invalidation: the kernel may have had a negative lookup for the new
-            // name.
+            // Only after the invalidation, which may drop the old name.
             if self.names_known_directory(&sets) {
                 self.directory_moved.notify_one();
             }
@@ -228,6 +227,7 @@ impl MountedFs {
             }
             Invalidation::PagesOf { .. }
             | Invalidation::Name { .. }
+            | Invalidation::RemovedName { .. }
             | Invalidation::SmallerSize { .. } => false,
         }
     }
@@ -238,6 +238,7 @@ impl MountedFs {
         sets: &[ChangeSet],
         again: &mut RepeatQueue,
     ) -> Vec<Invalidation> {
+        let mut forget = self.note_removed_names(sets);
         let changed = RemoteChanges::of(sets.iter());
         for &inode in &changed.pages {
             // No other client can change an exclusive inode.
@@ -258,7 +259,7 @@ impl MountedFs {
             self.small_files.evict_fetched(Some(inode));
         }
         let now = Instant::now();
-        let mut forget = Vec::with_capacity(cached.len());
+
         for (key, at) in cached {
             let what = invalidation_of(key);
             if now < at + SETTLING && !self.knows_itself(&what) {

@@ -64,7 +64,7 @@ impl MountedFs {
         }
         self.count_open_miss(inode).await;
         let (unchanged, newest) = match self.open_newest(inode).await {
-            Err(Errno::ENOENT) => return Err(Errno::ESTALE),
+            Err(Errno::ENOENT) if self.is_stale(inode) => return Err(Errno::ESTALE),
             opened => opened?,
         };
         self.attach_custodian_if_adopted(inode);
@@ -78,6 +78,10 @@ impl MountedFs {
             self.inodes.mark_mode_stale(inode);
         }
         let reached = self.catch_up().await;
+        if !reached && self.tracker.is_subscribed() {
+            // Any name in its path may have changed.
+            self.paths.note_moved(inode);
+        }
         self.prepare_kernel(&newest, reached).await;
         let watched = self.tracker.guard(asked).pages(inode);
         Ok(unchanged || (reached && watched))
@@ -104,9 +108,11 @@ impl MountedFs {
     /// another file may just have replaced it. If the kernel retries with the same inode it needs
     /// no name, as with `/proc/self/fd`.
     pub(super) fn is_stale(&self, inode: InodeId) -> bool {
+        if self.inodes.last_attributes(inode).is_some() {
+            return self.paths.refuse_path(Thread::current());
+        }
         // No name can have led to it, and overlayfs does not retry.
-        !self.inodes.is_temporary(inode)
-            && self.inodes.is_first_stale_open(inode, Thread::current())
+        !self.inodes.is_temporary(inode) && self.paths.refuse_file(Thread::current(), inode)
     }
 
     /// Fails with `ESTALE` if the file lost its last name while it was closed, because its data is
@@ -119,6 +125,7 @@ impl MountedFs {
         if opened {
             self.close_handle(inode).await;
         }
+        self.paths.refuse_file(Thread::current(), inode);
         Err(Errno::ESTALE)
     }
 
@@ -253,6 +260,7 @@ impl MountedFs {
         self.downgrade(inode).await?;
         for _ in 0..ASKS_MAX {
             let attributes = self.client.stat_link(inode).await.map_err(to_errno)?;
+            self.tracker.attributes().evict(inode);
             if attributes.kind != InodeKind::File as i32 {
                 return Err(Errno::EINVAL);
             }

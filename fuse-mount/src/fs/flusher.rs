@@ -21,8 +21,9 @@ use crate::errno::{Outcome, to_errno};
 use crate::journal::format::Owner;
 use crate::journal::store::JournalStore;
 use crate::journal::writer::JournalWriter;
+use crate::ledger::{Fence, FlushError, Ledger};
 use crate::write_behind::sender::Sender;
-use crate::write_behind::{Blocker, FlushError, PendingOp, WriteBehind, size_after};
+use crate::write_behind::{Blocker, PendingOp, WriteBehind, size_after};
 
 /// How long a pending operation waits for others to join its batch, unless a caller waits for it.
 pub(super) const LINGER: Duration = Duration::from_millis(20);
@@ -35,16 +36,22 @@ pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct LogCustodian {
     client: FileSystem,
     write_behind: Arc<WriteBehind>,
+    ledger: Arc<Ledger>,
     inode: InodeId,
 }
 
 impl LogCustodian {
-    /// Fails with a non-retryable error if the file's local appends were abandoned.
-    fn check_appends(&self) -> Result<(), Error> {
-        if !self.write_behind.take_abandoned(self.inode) {
-            return Ok(());
-        }
-        let message = "appended data could not be committed before another client needed the file";
+    /// Fails with a non-retryable error if the ledger forbids the commit.
+    fn check_fence(&self) -> Result<(), Error> {
+        let message = match self.ledger.check_commit(self.inode) {
+            None => return Ok(()),
+            Some(Fence::NextCommit) => {
+                "appended data could not be committed before another client needed the file"
+            }
+            Some(Fence::UntilRewritten) => {
+                "the file could not be emptied, and keeps its old content"
+            }
+        };
         let failure = Failure::new(ErrorCode::PreconditionFailed, message);
         Err(Error::Refused {
             subject: Subject::Inode(self.inode),
@@ -66,7 +73,7 @@ impl LogCustodian {
 impl Custodian for LogCustodian {
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Option<InCustody>> {
         Box::pin(async move {
-            if let Err(error) = self.check_appends() {
+            if let Err(error) = self.check_fence() {
                 return Some(InCustody::Failed(error));
             }
             let size = size_after(&commit);
@@ -85,7 +92,7 @@ impl Custodian for LogCustodian {
             }
             // Earlier operations, which may include the file's create, are committed first.
             self.write_behind.wait_all_flushed().await;
-            None
+            self.check_fence().err().map(InCustody::Failed)
         })
     }
 
@@ -93,7 +100,7 @@ impl Custodian for LogCustodian {
         Box::pin(async move {
             self.write_behind.release_inode(self.inode).await;
             self.write_behind.wait_all_flushed().await;
-            self.check_appends()
+            self.check_fence()
         })
     }
 }
@@ -132,8 +139,14 @@ impl MountedFs {
     pub async fn run_write_behind(&self) {
         let expires_at_ms = self.refresh_actor(0).await;
         let _working = FlusherGuard(&self.write_behind);
+        let journal = async {
+            if let Some(journal) = self.write_behind.journal() {
+                journal.run().await;
+            }
+        };
         tokio::join!(
             self.run_flusher(),
+            journal,
             self.run_returns(),
             self.follow_token(expires_at_ms)
         );
@@ -224,8 +237,18 @@ impl MountedFs {
             let lost = done
                 .iter()
                 .filter(|it| it.has_conflict || (it.entry.opens && result.is_err()));
-            self.record_loss(lost.flat_map(PendingOp::inodes).collect())
+            self.record_loss(lost.flat_map(PendingOp::inodes).collect(), true)
                 .await;
+            for inode in done
+                .iter()
+                .filter(|it| it.has_conflict)
+                .filter_map(PendingOp::truncated)
+            {
+                if self.inodes.file(inode).is_some() {
+                    self.ledger.fence(inode, Fence::UntilRewritten);
+                }
+            }
+            self.write_behind.checkpoint(&done).await;
             self.write_behind.complete(done, &result, !batch.is_empty());
         }
         if !self.client.session_may_live(session) {
@@ -255,13 +278,13 @@ impl MountedFs {
             file.entrust(Arc::new(LogCustodian {
                 client: self.client.clone(),
                 write_behind,
+                ledger: self.ledger.clone(),
                 inode,
             }));
         }
     }
 
-    /// Waits until all pending operations are flushed. Call this before changing anything in the
-    /// cluster, so that the cluster never has a later change without an earlier one.
+    /// Waits until all pending operations are flushed. A change uses [`Self::barrier`] instead.
     pub(super) async fn flush_log(&self) -> Outcome<()> {
         match self.write_behind.has_unflushed() {
             true => Box::pin(self.await_log(self.write_behind.wait_all_flushed())).await,

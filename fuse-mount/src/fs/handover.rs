@@ -17,8 +17,9 @@ use super::feed::FeedState;
 use crate::caller::Thread;
 use crate::coherence::changes::invalidation_of;
 use crate::coherence::invalidate::Invalidation;
-use crate::coherence::tracker::{Key, SETTLING};
-use crate::errno::{Errno, Outcome};
+use crate::coherence::key::Key;
+use crate::coherence::tracker::SETTLING;
+
 use crate::record::{CacheRecord, FORMAT, FileRecord, LockTables, MountState};
 
 /// Stops the change feed between two events.
@@ -100,7 +101,6 @@ impl MountedFs {
         let (frozen, session) = self.client.export_session().await;
         let (files, mut handles) = self.inodes.export_files();
         for it in &mut handles {
-            it.has_error |= self.new_files.has_failed(InodeId(it.inode));
             it.writer = self
                 .openers
                 .lock()
@@ -130,7 +130,7 @@ impl MountedFs {
             cache: self
                 .export_cache(&feed.0)
                 .context("the change feed was interrupted")?,
-            errors: self.write_behind.export_errors(),
+            errors: self.ledger.export(),
         };
         Ok((frozen, state))
     }
@@ -141,7 +141,9 @@ impl MountedFs {
         cache.follows_own_changes |= feed.follows_own_changes;
         cache.needs_reset |= !self.invalidator.is_idle();
         let repeats = feed.again.0.iter().map(|(_, what)| match what {
-            Invalidation::Name { parent, name } => Key::name(*parent, name),
+            Invalidation::Name { parent, name } | Invalidation::RemovedName { parent, name } => {
+                Key::name(*parent, name)
+            }
             Invalidation::Attributes { inode } => Key::attributes(*inode),
             Invalidation::Pages { inode, .. }
             | Invalidation::PagesOf { inode, .. }
@@ -194,7 +196,10 @@ impl MountedFs {
             .import(state.last_directory_handle, state.directories);
         self.locks.import(&state.locks);
         self.shared_memory.import(&state.locks.shared_memory);
-        self.write_behind.import_errors(state.errors);
+        for &inode in &state.errors.fenced {
+            self.attach_custodian(InodeId(inode));
+        }
+        self.ledger.import(state.errors);
         self.import_cache(&state.cache);
         Ok(())
     }
@@ -225,14 +230,5 @@ impl MountedFs {
         };
         self.inodes.import_file(&self.client, file, &attributes);
         Ok(())
-    }
-
-    /// Fails once if the previous process had not yet reported lost data to this handle.
-    pub(super) fn check_inherited_error(&self, inode: InodeId, handle: u64) -> Outcome<()> {
-        if !self.inodes.take_inherited_error(handle) {
-            return Ok(());
-        }
-        self.write_behind.record_close_error(inode, Errno::EIO);
-        Err(Errno::EIO)
     }
 }

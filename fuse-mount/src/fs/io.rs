@@ -7,6 +7,7 @@ use super::MountedFs;
 use super::admission::Admission;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
+use crate::ledger::Publication;
 
 /// Most uncommitted bytes with which an append is still local. More would start a stream, whose
 /// commits do not go through the log.
@@ -184,12 +185,9 @@ impl MountedFs {
     pub(super) async fn put_at_end(&self, inode: InodeId, bytes: Bytes) -> Outcome<u64> {
         self.check_locks(inode).await?;
 
-        self.downgrade(inode).await?;
-        self.flush_log().await?;
-        let appended = self.file(inode)?.append(bytes).await.map_err(to_errno);
-        self.note_cluster_change(inode);
-        self.doubt_if_unknown(&appended);
-        let appended = appended?;
+        let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
+        let append = async { self.file(inode)?.append(bytes).await.map_err(to_errno) };
+        let appended = self.change_inode(clearance, inode, append).await?;
         self.inodes.changes(inode);
         Ok(appended)
     }

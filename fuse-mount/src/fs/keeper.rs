@@ -47,8 +47,6 @@ impl MountedFs {
 
     /// Records lost data and drops closed files. Returns the files that remain.
     pub(super) async fn sweep(&self) -> Vec<OpenSummary> {
-        self.write_behind
-            .retain_abandoned(|inode| self.client.is_dirty(inode));
         let Sweep {
             kept,
             claimed,
@@ -60,7 +58,7 @@ impl MountedFs {
             .copied()
             .filter(|&it| !self.inodes.is_open(it))
             .collect();
-        self.record_loss(closed).await;
+        self.record_loss(closed, true).await;
         for inode in lost {
             self.small_files.evict(inode);
             // Do not wait: whatever blocks the kernel must not block the keeper.
@@ -108,6 +106,7 @@ impl MountedFs {
     /// Claims an inode that can never be linked again if it is open on this mount, and drops it
     /// otherwise.
     pub(super) async fn keep_unlinked(&self, inode: InodeId) {
+        self.ledger.note_replaced(inode);
         // The uncommitted data of a closed file is no longer needed, and its space should be freed.
         if let Some(claimed) = self.inodes.drop_closed(inode) {
             if claimed {

@@ -14,6 +14,7 @@ use cairn_protocol::messages::query::Listing;
 use tokio::time::timeout;
 
 use super::MountedFs;
+use crate::caller::Thread;
 use crate::coherence::listings::{CachedName, PageRequest};
 use crate::errno::{Errno, Outcome};
 
@@ -52,7 +53,10 @@ impl MountedFs {
         }
         let cached = self.tracker.listings().lookup(parent, name);
         match cached {
-            CachedName::File(attributes, is_covered) if is_first || is_covered => {
+            CachedName::File(attributes, is_covered)
+                if (is_shared && is_covered)
+                    || (is_first && self.is_checked_by_open(&attributes)) =>
+            {
                 return self.inodes.see(*attributes).map(Ok);
             }
             CachedName::Directory(inode) => match self.shared_directory(inode) {
@@ -64,6 +68,14 @@ impl MountedFs {
             CachedName::File(..) | CachedName::Unknown => self.count_miss(parent, false).await,
         }
         None
+    }
+
+    /// Whether an open would notice that another client has just changed this inode's name.
+    fn is_checked_by_open(&self, named: &Attributes) -> bool {
+        let thread = Thread::current();
+        named.kind() == InodeKind::File
+            && !self.paths.is_retrying(thread)
+            && self.paths.is_cacheable(thread, InodeId(named.inode))
     }
 
     /// The current attributes of a file that a shared delegation covers.

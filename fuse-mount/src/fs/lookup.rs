@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::MountedFs;
 use super::{ASKS_MAX, entry};
-use crate::coherence::tracker::{FeedSeq, ReplyGuard};
+use crate::coherence::tracker::ReplyGuard;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::inode::add_dirty;
 use crate::write_behind::{Authority, Dirent};
@@ -62,7 +62,12 @@ impl MountedFs {
                 .await
                 .map_err(to_errno)?;
             asks += 1;
-            self.inodes.note_fetched(&attributes, seq.0);
+            if attributes.kind() != InodeKind::Directory {
+                self.tracker.attributes().evict(InodeId(attributes.inode));
+                if self.client.is_dirty(InodeId(attributes.inode)) {
+                    self.tracker.remember(&attributes, seq);
+                }
+            }
             match self.inodes.see(attributes.clone()) {
                 Some(seen) => return Ok(seen),
                 None if asks == ASKS_MAX => return Ok(self.inodes.see_old(attributes)),
@@ -218,16 +223,8 @@ impl MountedFs {
         let asked = self.tracker.seq();
         self.downgrade(inode).await?;
         self.decide_times(inode).await;
-        // The kernel cannot cache these while a program writes, but they are as current as its cache.
-        if let Some((fetched, seq)) = self.inodes.fetched_while_dirty(inode)
-            && !self.tracker.is_in_doubt()
-            && self.tracker.is_unchanged(FeedSeq(seq), inode)
-            && let Some(seen) = self.inodes.see(fetched)
-        {
-            return Ok(seen);
-        }
-        if let Some(pushed) = self.take_pushed(inode) {
-            return Ok(pushed);
+        if let Some(cached) = self.cached_file(inode) {
+            return Ok(cached);
         }
         let attributes = self.ask(inode.into()).await?;
         if attributes.kind == InodeKind::Directory as i32 {

@@ -10,6 +10,8 @@ mod actor;
 mod admission;
 mod atime;
 mod attr;
+mod barrier;
+mod cached;
 mod change;
 mod close;
 mod create;
@@ -30,9 +32,9 @@ mod locks;
 mod lookup;
 mod maps;
 mod orphan_locks;
+mod paths;
 mod permissions;
 mod prefetch;
-mod pushed;
 mod ranges;
 mod readdir;
 mod recovery;
@@ -66,11 +68,13 @@ pub(crate) use self::handover::FeedPause;
 pub(crate) use self::readdir::GONE;
 use crate::caller::{Activity, IdMap};
 use crate::coherence::invalidate::Invalidator;
+use crate::coherence::paths::StalePaths;
 use crate::coherence::tracker::CacheTracker;
 use crate::config::AccessTimes;
 use crate::errno::{Outcome, to_errno};
 use crate::inode::InodeTable;
 use crate::inode::listing::Directories;
+use crate::ledger::Ledger;
 use crate::locks::mmap::Openers;
 use crate::locks::owners::Locks;
 use crate::locks::sqlite_shm::SharedMemory;
@@ -112,16 +116,14 @@ pub struct MountedFs {
     pub(crate) invalidator: Invalidator,
     pub(crate) tracker: CacheTracker,
     pub(crate) write_behind: Arc<WriteBehind>,
-    new_files: acknowledge::NewFiles,
-    failed_closes: close::FailedCloses,
+    pub(crate) ledger: Arc<Ledger>,
     free_space: FreeSpace,
     write_budgets: WriteBudgets,
     small_files: SmallFileCache,
     shared: SharedDelegations,
     /// The inodes whose changes the mount subscribes to.
     scope: CacheScope,
-    /// The files of the feed's last event. The lock is held briefly.
-    pushed: std::sync::Mutex<Vec<pushed::PushedFile>>,
+    pub(crate) paths: StalePaths,
     walk: std::sync::Mutex<Walk>,
     /// Held while listings are fetched ahead, so that parallel walkers share a batch.
     listing_ahead: tokio::sync::Mutex<()>,
@@ -158,12 +160,14 @@ impl MountedFs {
         cache_bytes: usize,
     ) -> Self {
         // Each divisor is the size of an entry over that table's share of the memory.
+        let inodes = InodeTable::new(cache_bytes / 2048);
         Self {
             shared: SharedDelegations::new(client.clone()),
             scope: CacheScope::new(&client),
-            pushed: std::sync::Mutex::default(),
+            paths: StalePaths::default(),
             client,
-            inodes: InodeTable::new(cache_bytes / 2048),
+            ledger: inodes.ledger(),
+            inodes,
             directories: Directories::default(),
             directory_moved: tokio::sync::Notify::new(),
             invalidator,
@@ -178,8 +182,7 @@ impl MountedFs {
             feed: tokio::sync::Mutex::default(),
             tracker: CacheTracker::new(keep, cache_bytes / 512),
             write_behind: Arc::new(WriteBehind::new(cache_bytes / 2048)),
-            new_files: acknowledge::NewFiles::default(),
-            failed_closes: close::FailedCloses::default(),
+
             free_space: FreeSpace::default(),
             write_budgets: WriteBudgets::default(),
             small_files: SmallFileCache::new(cache_bytes / 4),

@@ -18,6 +18,7 @@ use super::xattr::ACCESS_LIST;
 use crate::caller::Requester;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Outcome, to_errno};
+use crate::ledger::Publication;
 
 pub(super) const SET_IDS: u32 = libc::S_ISUID | libc::S_ISGID;
 
@@ -110,7 +111,7 @@ impl MountedFs {
 
     /// Changes a mode without a request from the kernel.
     async fn set_mode(&self, inode: InodeId, mode: u32) -> Outcome<()> {
-        self.downgrade(inode).await?;
+        let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
         let change = AttributeChange {
             mode: Some(mode),
             ..AttributeChange::default()
@@ -119,7 +120,8 @@ impl MountedFs {
             let changed = self.client.set_attributes(inode, change).await;
             changed.map_err(to_errno)
         };
-        self.inodes.see(self.change_inode(inode, change).await?);
+        self.inodes
+            .see(self.change_inode(clearance, inode, change).await?);
         self.invalidator
             .invalidate_soon(Invalidation::Attributes { inode });
         Ok(())

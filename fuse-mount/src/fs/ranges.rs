@@ -8,6 +8,7 @@ use tokio::time::sleep_until;
 use super::MountedFs;
 use crate::caller::Requester;
 use crate::errno::{Errno, Outcome, to_errno};
+use crate::ledger::Publication;
 
 /// Most bytes that one request copies.
 pub(super) const COPY_BYTES_MAX: u64 = 1 << 30;
@@ -47,18 +48,20 @@ impl MountedFs {
             self.inodes.reaches(inode, end);
             return Ok(());
         }
-        self.downgrade(inode).await?;
-        self.flush_log().await?;
-        let changed = match mode & !libc::FALLOC_FL_KEEP_SIZE {
-            0 => file.grow(end).await,
-            libc::FALLOC_FL_PUNCH_HOLE if keep_size => file.punch_hole(offset, length, false).await,
-            libc::FALLOC_FL_ZERO_RANGE => file.punch_hole(offset, length, !keep_size).await,
-            _ => return Err(Errno::EOPNOTSUPP),
+        let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
+        let change = async {
+            let changed = match mode & !libc::FALLOC_FL_KEEP_SIZE {
+                0 => file.grow(end).await,
+                libc::FALLOC_FL_PUNCH_HOLE if keep_size => {
+                    file.punch_hole(offset, length, false).await
+                }
+                libc::FALLOC_FL_ZERO_RANGE => file.punch_hole(offset, length, !keep_size).await,
+                _ => return Err(Errno::EOPNOTSUPP),
+            };
+            changed.map_err(to_errno)
         };
-        let changed = changed.map_err(to_errno);
-        self.note_cluster_change(inode);
-        self.doubt_if_unknown(&changed);
-        self.inodes.see(changed?);
+        self.inodes
+            .see(self.change_inode(clearance, inode, change).await?);
         if !keep_size {
             self.inodes.reaches(inode, end);
         }
@@ -131,9 +134,9 @@ impl MountedFs {
             }
             return Ok(copied);
         }
-        self.downgrade(source).await?;
-        self.downgrade(target).await?;
-        self.flush_log().await?;
+        let clearance = self
+            .barrier(Publication::NOTHING, &[source, target])
+            .await?;
         self.flush(source).await?;
         target_file.flush().await.map_err(to_errno)?;
         let length = length.min(COPY_BYTES_MAX);
@@ -146,15 +149,16 @@ impl MountedFs {
         let shared = self
             .client
             .clone_range(from, source_offset, length, to, target_offset);
-        let shared = shared.await;
-        target_file.invalidate();
-        self.note_cluster_change(target);
-        let shared = shared.map_err(|error| match error.code() {
-            // The kernel then copies by itself.
-            ErrorCode::InvalidArgument => Errno::EOPNOTSUPP,
-            _ => to_errno(error),
-        });
-        self.doubt_if_unknown(&shared);
+        let share = async {
+            let shared = shared.await;
+            target_file.invalidate();
+            shared.map_err(|error| match error.code() {
+                // The kernel then copies by itself.
+                ErrorCode::InvalidArgument => Errno::EOPNOTSUPP,
+                _ => to_errno(error),
+            })
+        };
+        let shared = self.change_inode(clearance, target, share).await;
         if let Ok(length @ 1..) = shared {
             self.inodes
                 .reaches(target, target_offset.saturating_add(length));

@@ -83,10 +83,7 @@ impl MountedFs {
         list.note_crash();
         let is_missing = |id| replayed.iter().all(|it| it.id() != id);
         if list.flags().has_loss || list.flags().needed_journal.is_some_and(is_missing) {
-            tracing::error!(
-                "changes from before the crash are missing; the next fsync of each directory fails"
-            );
-            self.write_behind.record_unplaced_loss();
+            self.record_unplaced_loss();
         }
         for inode in list.generations().into_keys() {
             lock(&self.lineage.stale_pages).insert(inode);
@@ -98,6 +95,7 @@ impl MountedFs {
     /// Starts to list the open files. Call this before the first request.
     pub(crate) fn keep_open_list(&self, list: OpenList) -> std::io::Result<()> {
         self.write_behind.keep_crash_flags(list.flag_writer()?);
+        self.write_behind.publish_loss(&self.ledger);
         self.lineage.generations.get_or_init(|| list.generations());
         self.inodes.set_open_list(Some(list));
         Ok(())
@@ -121,7 +119,7 @@ impl MountedFs {
     pub(super) async fn revalidate_after_crash(&self, inode: InodeId) -> Outcome<()> {
         let is_suspect =
             self.lineage.generation(inode) != 0 || !lock(&self.lineage.looked_up).contains(&inode);
-        if is_suspect && self.inodes.is_first_stale_open(inode, Thread::current()) {
+        if is_suspect && self.paths.refuse_file(Thread::current(), inode) {
             // The kernel repeats the lookup, and so learns of a new generation or a rename.
             return Err(Errno::ESTALE);
         }

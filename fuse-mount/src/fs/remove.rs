@@ -5,9 +5,10 @@ use cairn_protocol::messages::trash::DeletionOrigin;
 
 use super::MountedFs;
 use super::entry;
-use crate::coherence::directories::Effect;
+use crate::coherence::attributes::Effect;
 use crate::errno::{Errno, Outcome, to_errno};
-use crate::write_behind::{Dirent, LocalChange};
+use crate::ledger::Publication;
+use crate::write_behind::LocalChange;
 
 impl MountedFs {
     /// Removes a name of anything but a directory.
@@ -25,13 +26,16 @@ impl MountedFs {
         if self.needs_space() {
             return Box::pin(self.unlink_for_space(origin, parent, name)).await;
         }
-        while self.can_change(parent).await? {
-            self.local_attributes(parent).await?;
+        while let Some(permit) = self.local_barrier(Publication::NOTHING, &[parent]).await? {
             let is_open = |inode| self.inodes.is_open(inode);
-            match self.write_behind.unlink(origin, parent, name, is_open) {
+            match self
+                .write_behind
+                .unlink(permit, origin, parent, name, is_open)
+            {
                 LocalChange::Done(inode, receipt) => {
                     if self.write_behind.attributes(inode).is_none() {
                         self.small_files.evict(inode);
+                        self.ledger.note_replaced(inode);
                     }
                     self.note_local_change(parent, Some(inode));
                     return self.acknowledge(receipt).await;
@@ -41,10 +45,12 @@ impl MountedFs {
                 LocalChange::NotLocal => break,
             }
         }
-        self.flush_log().await?;
-        if let Some(Some(Dirent { inode, .. })) = self.write_behind.find(parent, name) {
-            self.downgrade(inode).await?;
-        }
+        let known = self
+            .write_behind
+            .find(parent, name)
+            .flatten()
+            .map(|it| it.inode);
+        let clearance = self.barrier(Publication::NOTHING, known.as_slice()).await?;
         let unlink = async {
             let removed = self
                 .client
@@ -54,7 +60,12 @@ impl MountedFs {
             removed.map_err(to_errno)
         };
         let removed = self
-            .change_name((parent, name), Effect::Unlinked, Box::pin(unlink))
+            .change_name(
+                clearance,
+                (parent, name),
+                Effect::Unlinked,
+                Box::pin(unlink),
+            )
             .await?;
         self.write_behind.note_name(parent, name, None);
         if removed.nlink == 0 {
@@ -71,19 +82,23 @@ impl MountedFs {
         name: &[u8],
     ) -> Outcome<()> {
         let log = &self.write_behind;
-        if let Some(found) = log.find(parent, name) {
-            let inode = found.ok_or(Errno::ENOENT)?.inode;
+        let known = log
+            .find(parent, name)
+            .map(|it| it.ok_or(Errno::ENOENT))
+            .transpose()?
+            .map(|it| it.inode);
+        if let Some(inode) = known {
+            let permit = self.permit(Publication::NOTHING).await?;
             if log.pending_step(inode).is_some()
                 && let LocalChange::Done(_, receipt) =
-                    log.unlink(origin, parent, name, |it| self.inodes.is_open(it))
+                    log.unlink(permit, origin, parent, name, |it| self.inodes.is_open(it))
             {
                 log.discard_if_gone(inode);
                 self.note_local_change(parent, Some(inode));
                 return self.acknowledge(receipt).await;
             }
-            // After this, no pending operation refers to the name.
-            self.downgrade(inode).await?;
         }
+        self.barrier_for_space(known).await?;
         let removed = self
             .client
             .deleting_from(origin)
@@ -111,9 +126,8 @@ impl MountedFs {
         parent: InodeId,
         name: &[u8],
     ) -> Outcome<()> {
-        while self.can_change(parent).await? {
-            self.local_attributes(parent).await?;
-            match self.write_behind.rmdir(origin, parent, name) {
+        while let Some(permit) = self.local_barrier(Publication::NOTHING, &[parent]).await? {
+            match self.write_behind.rmdir(permit, origin, parent, name) {
                 LocalChange::Done(inode, receipt) => {
                     self.inodes.note_removed(inode);
                     self.note_local_change(parent, Some(inode));
@@ -124,8 +138,7 @@ impl MountedFs {
                 LocalChange::NotLocal => break,
             }
         }
-        // Operations in the directory may still be pending.
-        self.flush_log().await?;
+        let clearance = self.barrier(Publication::NOTHING, &[]).await?;
         let remove = async {
             let removed = self
                 .client
@@ -134,7 +147,7 @@ impl MountedFs {
                 .await;
             removed.map_err(to_errno)
         };
-        let removed = self.change_inode(parent, remove).await?;
+        let removed = self.change_inode(clearance, parent, remove).await?;
         self.write_behind.note_name(parent, name, None);
         self.write_behind.forget_directory(InodeId(removed.inode));
         self.inodes.note_removed(InodeId(removed.inode));

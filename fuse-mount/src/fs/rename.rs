@@ -11,9 +11,11 @@ use cairn_protocol::messages::trash::DeletionOrigin;
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::MountedFs;
+use super::barrier::Clearance;
 use super::entry;
 use crate::coherence::listings::CachedName;
 use crate::errno::{Outcome, to_errno};
+use crate::ledger::Publication;
 use crate::write_behind::{Dirent, LocalChange};
 
 impl MountedFs {
@@ -35,22 +37,29 @@ impl MountedFs {
         (new_parent, new_name): (InodeId, &[u8]),
         mode: RenameMode,
     ) -> Outcome<()> {
-        self.store_failed_closes(parent).await?;
+        let (from, to, directories) = (
+            (parent, name),
+            (new_parent, new_name),
+            &[parent, new_parent],
+        );
         while self.can_change(parent).await? && self.can_change(new_parent).await? {
-            self.store_before_rename((parent, name), (new_parent, new_name))
-                .await?;
-            self.local_attributes(parent).await?;
-            self.local_attributes(new_parent).await?;
+            let named = &self.prepare_rename(from, to, mode).await?;
+            let Some(permit) = self
+                .local_barrier(Publication { directories, named }, directories)
+                .await?
+            else {
+                break;
+            };
             let is_open = |inode| self.inodes.is_open(inode);
-            let target = (new_parent, new_name);
+
             match self
                 .write_behind
-                .rename(origin, (parent, name), target, mode, is_open)
+                .rename(permit, origin, from, to, mode, is_open)
             {
                 LocalChange::Done(inode, receipt) => {
                     self.note_local_change(inode, None);
                     self.note_local_change(parent, None);
-                    self.inodes.note_parent(inode, new_parent);
+                    self.inodes.note_place(inode, new_parent, new_name);
                     self.note_local_change(new_parent, None);
                     return self.acknowledge(receipt).await;
                 }
@@ -59,7 +68,6 @@ impl MountedFs {
                 LocalChange::NotLocal => break,
             }
         }
-        let (from, to) = ((parent, name), (new_parent, new_name));
         let client = self.client.deleting_from(origin);
         let rename = client.rename(entry(parent, name), entry(new_parent, new_name), mode);
         Box::pin(self.rename_in_cluster(from, to, mode, rename)).await
@@ -122,22 +130,31 @@ impl MountedFs {
         mode: RenameMode,
         rename: impl Future<Output = Result<Attributes, Error>>,
     ) -> Outcome<()> {
-        self.flush_log().await?;
-        if let Some(Some(source)) = self.write_behind.find(parent, name) {
-            self.store_and_downgrade(source.inode).await?;
-        }
-        match self.write_behind.find(new_parent, new_name).flatten() {
-            Some(target) if mode == RenameMode::Exchange => {
-                self.store_and_downgrade(target.inode).await?;
-            }
-            Some(target) => self.downgrade(target.inode).await?,
-            None => {}
-        }
-        let (from, to) = ((parent, name), (new_parent, new_name));
-        self.store_before_cluster_rename(from, to).await?;
-        if mode == RenameMode::Exchange {
-            self.store_before_cluster_rename(to, from).await?;
-        }
+        let (from, to, directories) = (
+            (parent, name),
+            (new_parent, new_name),
+            &[parent, new_parent],
+        );
+        let named = &self.prepare_rename(from, to, mode).await?;
+        let target = self
+            .write_behind
+            .find(new_parent, new_name)
+            .flatten()
+            .map(|it| it.inode);
+        let clearance = self
+            .barrier(Publication { directories, named }, target.as_slice())
+            .await?;
+        self.send_rename(clearance, from, to, mode, rename).await
+    }
+
+    async fn send_rename(
+        &self,
+        _: Clearance,
+        (parent, name): (InodeId, &[u8]),
+        to @ (new_parent, new_name): (InodeId, &[u8]),
+        mode: RenameMode,
+        rename: impl Future<Output = Result<Attributes, Error>>,
+    ) -> Outcome<()> {
         let moved = self.write_behind.find(parent, name).flatten();
         let replaced = match self.write_behind.find(new_parent, new_name) {
             None if mode == RenameMode::Replace => self.replaced_directory(parent, to).await,
@@ -145,7 +162,6 @@ impl MountedFs {
         };
         // The replaced file may be open on this mount. The keeper claims it well before the cluster
         // reclaims it.
-        self.flush_log().await?;
         let (seq, directories) = (self.tracker.seq(), BTreeSet::from([parent, new_parent]));
         for &directory in &directories {
             self.tracker.begin_change(directory);
@@ -176,9 +192,15 @@ impl MountedFs {
             replaced,
         );
         self.note_cluster_change(InodeId(renamed.inode));
+        self.inodes
+            .note_place(InodeId(renamed.inode), new_parent, new_name);
         if mode == RenameMode::Exchange {
             match self.client.stat_link(entry(parent, name)).await {
-                Ok(exchanged) => self.note_cluster_change(InodeId(exchanged.inode)),
+                Ok(exchanged) => {
+                    self.note_cluster_change(InodeId(exchanged.inode));
+                    self.inodes
+                        .note_place(InodeId(exchanged.inode), parent, name);
+                }
                 // Another rename has moved it since, and reports that change itself.
                 Err(error) if error.code() == ErrorCode::NotFound => {}
                 // The exchanged inode is unknown, so no cached attributes can be trusted.
@@ -188,55 +210,42 @@ impl MountedFs {
         Ok(())
     }
 
-    /// Commits the data of an open file before it replaces another file.
-    pub(super) async fn store_before_rename(
+    /// Returns the inodes that a rename gives new names, as far as they may have pending work. It
+    /// commits the data of an open file before that replaces another file.
+    async fn prepare_rename(
         &self,
         from: (InodeId, &[u8]),
         to: (InodeId, &[u8]),
-    ) -> Outcome<()> {
-        let found = |(parent, name)| self.write_behind.find(parent, name).flatten();
-        match (found(from), found(to)) {
-            (Some(source), Some(_)) => self.store(source.inode).await,
-            _ => Ok(()),
+        mode: RenameMode,
+    ) -> Outcome<Vec<InodeId>> {
+        let mut named = Vec::new();
+        for (from, to) in [(from, to), (to, from)]
+            .into_iter()
+            .take(1 + usize::from(mode == RenameMode::Exchange))
+        {
+            if let Some(source) = self.find_for_rename(from).await? {
+                if self.client.is_dirty(source) && self.find_for_rename(to).await?.is_some() {
+                    Box::pin(self.store(source)).await?;
+                }
+                named.push(source);
+            }
         }
+        Ok(named)
     }
 
-    /// Like [`Self::store_before_rename`], for a rename in the cluster. It looks the names up
-    /// there, because the mount may have dropped them since the file was written.
-    pub(super) async fn store_before_cluster_rename(
-        &self,
-        from: (InodeId, &[u8]),
-        to: (InodeId, &[u8]),
-    ) -> Outcome<()> {
-        if !self.inodes.is_anything_dirty() {
-            return Ok(());
+    /// Asks the cluster only if some file has pending work.
+    async fn find_for_rename(&self, (parent, name): (InodeId, &[u8])) -> Outcome<Option<InodeId>> {
+        if let Some(found) = self.write_behind.find(parent, name) {
+            return Ok(found.map(|it| it.inode));
         }
-        let found = async |(parent, name)| match self.client.stat_link(entry(parent, name)).await {
-            Ok(attributes) => Ok(Some(attributes.inode)),
+        if !self.inodes.is_anything_dirty() && self.ledger.is_settled() {
+            return Ok(None);
+        }
+        match Box::pin(self.client.stat_link(entry(parent, name))).await {
+            Ok(attributes) => Ok(Some(InodeId(attributes.inode))),
             Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
             Err(error) => Err(to_errno(error)),
-        };
-        let Some(source) = found(from).await? else {
-            // The rename itself reports the missing source.
-            return Ok(());
-        };
-        if self.client.is_dirty(InodeId(source)) && found(to).await?.is_some() {
-            self.store(InodeId(source)).await?;
         }
-        Ok(())
-    }
-
-    /// Commits a file's data and downgrades it. Call this before the file gets a name that other
-    /// clients can see.
-    pub(super) async fn store_and_downgrade(&self, inode: InodeId) -> Outcome<()> {
-        self.write_behind.uncover(inode);
-        self.publish_locks(inode).await?;
-        // An append in progress has passed its check of the coverage.
-        drop(self.with_timeout(self.appends.write()).await?);
-        if self.write_behind.has_appends(inode) {
-            self.store(inode).await?;
-        }
-        self.downgrade(inode).await
     }
 
     /// Finds the directory that a rename is about to replace in an undelegated one.

@@ -53,7 +53,7 @@ impl MountedFs {
                 failure: Failure::new(ErrorCode::OutcomeUnknown, message),
             })
         };
-        if let Some(path) = self.write_behind.close_journal() {
+        if let Some(path) = self.write_behind.close_journal().await {
             // The session stays, so that other clients keep waiting for these changes.
             return unflushed(format!(
                 "the last changes could not be flushed to the cluster, and wait in the journal {path:?}; mount again, or run `dfs mount --replay`"

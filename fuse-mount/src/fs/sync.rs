@@ -25,7 +25,12 @@ impl MountedFs {
         if flushed.is_err() {
             self.small_files.evict(inode);
         }
-        if flushed.is_err() && self.inodes.loses(inode) {
+        if flushed.is_err()
+            && self
+                .inodes
+                .file(inode)
+                .is_some_and(|it| self.ledger.note_losses(inode, it.losses()))
+        {
             self.invalidator.invalidate_pages(inode, 0).await;
         }
     }
@@ -34,7 +39,7 @@ impl MountedFs {
     pub async fn sync(&self, inode: InodeId) -> Outcome<()> {
         // No handle has the number 0, so the mount's own gets the errors.
         let synced = self.sync_as(inode, 0).await;
-        synced.and(self.check_write_back_error(inode))
+        synced.and(self.ledger.report_unreported(inode))
     }
 
     /// Commits buffered data, and reports write-back errors to this handle.
@@ -50,27 +55,8 @@ impl MountedFs {
     /// handle.
     pub async fn sync_for(&self, inode: InodeId, handle: u64) -> Outcome<()> {
         let synced = self.sync_as(inode, handle).await;
-        let synced = synced.and(self.check_inherited_error(inode, handle));
-        let closed = self
-            .write_behind
-            .take_close_error(inode)
-            .map_or(Ok(()), Err);
-        synced.and(closed).and(self.check_write_back_error(inode))
-    }
-
-    /// If a close failed because data was discarded, the file's next fsync fails too. Shells ignore
-    /// the result of `close`, and the kernel ignores that of a release.
-    pub(super) fn keep_close_error(&self, inode: InodeId, closed: Outcome<()>) {
-        self.inodes.note_close(inode, closed.is_err());
-        if let Err(errno) = closed
-            && errno != Errno::EINTR
-            && self
-                .inodes
-                .file(inode)
-                .is_some_and(|file| file.losses() > 0)
-        {
-            self.write_behind.record_close_error(inode, errno);
-        }
+        let synced = synced.and(self.ledger.report_to_handle(inode, handle));
+        synced.and(self.ledger.report_to_file(inode))
     }
 
     /// Syncs a writable file before it is closed. Write-back syncs by itself, so only appends need
@@ -88,8 +74,10 @@ impl MountedFs {
         } else {
             return Ok(());
         };
-        self.keep_close_error(inode, synced);
-        synced.and(self.check_write_back_error(inode))
+        if synced.is_err() {
+            self.note_close(inode, synced);
+        }
+        synced.and(self.ledger.report_unreported(inode))
     }
 
     /// Implements fsync(2) of a directory. A flushed operation is on the disks of a majority of
@@ -97,10 +85,9 @@ impl MountedFs {
     pub async fn sync_directory(&self, inode: InodeId) -> Outcome<()> {
         let stored = self.store_closed(inode).await;
         self.flush_log().await?;
-        match self.write_behind.take_error(inode, true) {
-            true => Err(Errno::EIO),
-            false => stored,
-        }
+        let reported = self.ledger.report_to_directory(inode);
+        self.write_behind.publish_loss(&self.ledger);
+        reported.and(stored)
     }
 
     /// Syncs the root, which reports the write-back errors of the whole mount.
@@ -111,7 +98,7 @@ impl MountedFs {
     /// Tries to commit the files below a directory whose close failed, or that were written through
     /// a memory map after it.
     pub(super) async fn store_closed(&self, directory: InodeId) -> Outcome<()> {
-        let mut left = self.inodes.left();
+        let mut left = self.ledger.files_in_memory();
         left.retain(|&file| {
             let path = Vec::from_iter(self.known_ancestors(file));
             path.contains(&directory) || !path.contains(&InodeId::ROOT)
@@ -139,11 +126,24 @@ impl MountedFs {
             .map_err(to_errno)
     }
 
-    /// Records a write-back error for these inodes and all directories above them.
-    pub(crate) async fn record_loss(&self, mut inodes: BTreeSet<InodeId>) {
+    /// Records that changes from before a crash may be missing, and that their place is unknown.
+    pub(crate) fn record_unplaced_loss(&self) {
+        tracing::error!(
+            "changes from before the crash are missing; the next fsync of each directory fails"
+        );
+        self.ledger.record_unplaced_loss();
+        self.write_behind.publish_loss(&self.ledger);
+    }
+
+    /// Records a write-back error for these inodes and all directories above them. With
+    /// `fails_names`, the next new name in each fails too, so that a running job publishes no marker.
+    pub(crate) async fn record_loss(&self, mut inodes: BTreeSet<InodeId>, fails_names: bool) {
+        let is_in_root = inodes.contains(&InodeId::ROOT);
         let mut unvisited = Vec::from_iter(inodes.iter().copied());
         while let Some(inode) = unvisited.pop() {
-            self.write_behind.record_errors([inode]);
+            self.ledger
+                .record_error(inode, fails_names && (inode != InodeId::ROOT || is_in_root));
+            self.write_behind.publish_loss(&self.ledger);
             let parent = match self.inodes.parent(inode) {
                 None if inode != InodeId::ROOT => self
                     .client
@@ -154,14 +154,6 @@ impl MountedFs {
                 known => known,
             };
             unvisited.extend(parent.filter(|&it| it.0 != 0 && inodes.insert(it)));
-        }
-    }
-
-    /// Fails once if a change to this file was lost.
-    pub(super) fn check_write_back_error(&self, inode: InodeId) -> Outcome<()> {
-        match self.write_behind.take_error(inode, false) {
-            true => Err(Errno::EIO),
-            false => Ok(()),
         }
     }
 

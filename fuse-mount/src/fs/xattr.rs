@@ -12,10 +12,12 @@ use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::XattrMode;
 
+use super::barrier::Clearance;
 use super::{MountedFs, NewAttributes};
 use crate::caller::Requester;
 use crate::coherence::invalidate::Invalidation;
 use crate::errno::{Errno, Outcome, to_errno};
+use crate::ledger::Publication;
 
 const SELINUX_LABEL: &[u8] = b"security.selinux";
 
@@ -102,11 +104,11 @@ impl MountedFs {
                 .invalidate_soon(Invalidation::Attributes { inode });
             return Ok(());
         }
-        self.prepare_xattr(inode, name).await?;
+        let clearance = self.prepare_xattr(inode, name).await?;
         if !is_acl(name) {
             let set = self.client.set_xattr(inode, name, value, mode, false);
             let set = async { set.await.map_err(to_errno) };
-            return self.change_inode(inode, set).await;
+            return self.change_inode(clearance, inode, set).await;
         }
         // A caller outside the file's group cannot keep set-group-ID.
         let fs = self
@@ -114,7 +116,7 @@ impl MountedFs {
             .with_caller(self.maker(who, who.visible_groups()));
         let set = fs.set_xattr(inode, name, value, mode, false);
         let set = async { set.await.map_err(to_errno) };
-        self.change_inode(inode, set).await?;
+        self.change_inode(clearance, inode, set).await?;
         // Setting the ACL has also changed the mode.
         self.ask(inode.into()).await.map(drop)
     }
@@ -145,15 +147,15 @@ impl MountedFs {
 
     /// Downgrades an inode before one of its attributes changes. New inodes inherit from their
     /// directory's ACL, so an ACL change on a delegated directory first returns the delegations.
-    async fn prepare_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<()> {
+    async fn prepare_xattr(&self, inode: InodeId, name: &[u8]) -> Outcome<Clearance> {
         if is_acl(name) && self.write_behind.is_delegated(inode) {
             self.return_all().await?;
         }
-        self.downgrade(inode).await?;
+        let clearance = self.barrier(Publication::NOTHING, &[inode]).await?;
         if self.inodes.file(inode).is_none() {
             self.expect_name(inode).await?;
         }
-        Ok(())
+        Ok(clearance)
     }
 
     /// Removes an attribute.
@@ -164,7 +166,7 @@ impl MountedFs {
         if is_acl(name) && self.write_behind.is_bare(inode) {
             return Ok(());
         }
-        self.prepare_xattr(inode, name).await?;
+        let clearance = self.prepare_xattr(inode, name).await?;
         let removed = async {
             let removed = self.client.remove_xattr(inode, name, false).await;
             match removed {
@@ -173,7 +175,7 @@ impl MountedFs {
                 removed => removed.map_err(to_errno),
             }
         };
-        self.change_inode(inode, removed).await
+        self.change_inode(clearance, inode, removed).await
     }
 }
 

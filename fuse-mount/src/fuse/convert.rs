@@ -17,7 +17,20 @@ use fuser::{LockOwner, Request};
 
 /// The inode that the kernel knows by this number. The two differ in a snapshot.
 pub(super) fn inode_id(number: INodeNo) -> InodeId {
-    InodeId(import_inode(number.0))
+    let is_unpacked = number.0 >> 63 != 0;
+    InodeId(import_inode(if is_unpacked {
+        number.0
+    } else {
+        number.0 % ALIAS_UNIT
+    }))
+}
+
+/// Bits 53 to 62 of a live inode's number are free.
+const ALIAS_UNIT: u64 = 1 << 53;
+
+/// A further number for a live inode, which the kernel takes for another inode.
+pub(super) fn alias(inode: u64, place_hash: u32) -> INodeNo {
+    INodeNo(inode + (1 + u64::from(place_hash) % 1023) * ALIAS_UNIT)
 }
 
 /// The number by which the kernel and programs know an inode.

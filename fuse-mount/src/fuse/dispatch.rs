@@ -5,6 +5,7 @@ use std::task::{Context, Waker};
 
 use super::Adapter;
 use super::convert::{inode_id, is_writable, new_handle};
+use super::journaling::WaitingRequests;
 use super::reply::reply_created;
 use crate::caller::Thread;
 use crate::errno::Outcome;
@@ -64,7 +65,21 @@ impl Adapter {
         ));
         // A pending future is polled again as a task, which registers the real waker.
         let mut context = Context::from_waker(Waker::noop());
-        if answered.as_mut().poll(&mut context).is_pending() {
+        let mut is_pending = answered.as_mut().poll(&mut context).is_pending();
+        if is_pending
+            && let Some(journal) = self
+                .fs
+                .write_behind
+                .journal()
+                .filter(|it| WaitingRequests::is_write_due(it))
+        {
+            let Some(resumed) = self.waiting.write(&journal, answered) else {
+                return;
+            };
+            answered = resumed;
+            is_pending = answered.as_mut().poll(&mut context).is_pending();
+        }
+        if is_pending {
             self.tasks.spawn(repolled(answered));
         } else {
             drop(answered);

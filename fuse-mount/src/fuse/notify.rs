@@ -29,7 +29,9 @@ pub(crate) fn pass_on(mut forgets: InvalidationQueue, notify: impl Fn(Invalidati
         while let Some(forget) = forgets.next_blocking() {
             // The receiving threads outlive these senders, so a send cannot fail.
             match forget.what {
-                Invalidation::Name { .. } => drop(names.send(forget)),
+                Invalidation::Name { .. } | Invalidation::RemovedName { .. } => {
+                    drop(names.send(forget))
+                }
                 Invalidation::SmallerSize { .. } => drop(sizes.send(forget)),
                 Invalidation::Pages { .. }
                 | Invalidation::PagesOf { .. }
@@ -60,7 +62,8 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
         Invalidation::Attributes { inode } => notifier.inval_inode(kernel_inode(inode.0), -1, 0),
         // Expire the entry, so that its next use looks it up again. Dropping it would take the path
         // away from a program whose working directory it is, even if the name still refers to the
-        // same inode. Kernels before 6.2 can only drop it.
+        // same inode. Kernels before 6.2 can only drop it, so they get this only for the names that an
+        // older version has given them.
         Invalidation::Name { parent, name } => {
             let (parent, name) = (kernel_inode(parent.0), OsStr::from_bytes(name));
             match notifier.expire_entry(parent, name) {
@@ -69,6 +72,9 @@ pub(crate) fn notify(forget: InvalidationRequest, notifier: &Notifier, device: &
                 }
                 sent => sent,
             }
+        }
+        Invalidation::RemovedName { parent, name } => {
+            notifier.inval_entry(kernel_inode(parent.0), OsStr::from_bytes(name))
         }
         // This mount may have truncated the file by now.
         Invalidation::SmallerSize { .. } if !forget.is_wanted() => Ok(()),

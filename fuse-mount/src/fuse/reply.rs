@@ -3,22 +3,20 @@
 use std::ffi::OsStr;
 use std::future::Future;
 use std::os::unix::ffi::OsStrExt;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::query::ListingEntry;
 use fuser::Generation;
-use fuser::{
-    FileAttr, FileHandle, FileType, INodeNo, ReplyAttr, ReplyCreate, ReplyDirectoryPlus,
-    ReplyEntry, Request,
-};
+use fuser::{FileHandle, INodeNo, ReplyAttr, ReplyCreate, ReplyDirectoryPlus, ReplyEntry, Request};
 
 use super::Adapter;
-use super::convert::{cookie, entry_index, file_attr, inode_id, kernel_inode, open_flags};
+use super::convert::{alias, cookie, entry_index, file_attr, inode_id, kernel_inode, open_flags};
 use super::dispatch::Refuse;
 use crate::coherence::tracker::{CacheTracker, FeedSeq, ReplyGuard};
 use crate::errno::{Errno, Outcome};
 use crate::fs::{GONE, MountedFs};
+use crate::inode::place_hash;
 use cairn_protocol::ids::InodeId;
 
 /// Most entries in one reply whose attributes are fetched individually.
@@ -79,15 +77,32 @@ fn reply_entry(
     (parent, name): (INodeNo, &OsStr),
     attributes: &Attributes,
 ) {
-    let keep_name = answer.name(inode_id(parent), name.as_bytes());
+    let keep_name = fs.keep_name(answer, (inode_id(parent), name.as_bytes()), attributes);
     let keep = fs.keep_attributes(answer, attributes);
     fs.inodes.note_named(attributes);
+    if name != "." && name != ".." {
+        fs.inodes
+            .note_place(InodeId(attributes.inode), inode_id(parent), name.as_bytes());
+    }
     reply.entry_with_ttls(
         &keep,
         &keep_name,
         &file_attr(fs, attributes),
         generation(fs, attributes),
     );
+}
+
+/// Replies with an inode that only the current call uses, because the kernel does not cache its name.
+pub(super) fn reply_alias(
+    reply: ReplyEntry,
+    fs: &MountedFs,
+    (parent, name): (InodeId, &[u8]),
+    attributes: &Attributes,
+) {
+    let mut attr = file_attr(fs, attributes);
+    attr.ino = alias(attributes.inode, place_hash(parent, name));
+    fs.inodes.note_named(attributes);
+    reply.entry(&Duration::ZERO, &attr, GENERATION);
 }
 
 /// Replies with a new file that is open as this handle. `name` is `None` for an unnamed file.
@@ -100,18 +115,20 @@ pub(super) fn reply_created(
     name: Option<(InodeId, &[u8])>,
 ) {
     fs.opened_as(InodeId(attributes.inode), handle.0);
-    // The file is new, so the kernel has no pages of it.
+    // This open drops any pages that the kernel has.
     answer.pages(InodeId(attributes.inode));
     let mut keep = fs.keep_attributes(answer, attributes);
     if let Some((parent, name)) = name {
-        keep = keep.min(answer.name(parent, name));
+        keep = keep.min(fs.keep_name(answer, (parent, name), attributes));
+        fs.inodes
+            .note_place(InodeId(attributes.inode), parent, name);
     }
     let (attr, open) = (file_attr(fs, attributes), open_flags(handle, false));
     fs.inodes.note_named(attributes);
     reply.created(&keep, &attr, generation(fs, attributes), handle, open);
 }
 
-/// Replies to a lookup. The kernel caches a negative lookup too.
+/// Replies to a lookup. The kernel does not cache an error, so only the mount caches missing names.
 pub(super) fn reply_lookup(
     reply: ReplyEntry,
     fs: &MountedFs,
@@ -122,48 +139,10 @@ pub(super) fn reply_lookup(
     let answer = fs.tracker.guard(asked);
     match found {
         Ok(attributes) => reply_entry(reply, fs, &answer, (parent, name), &attributes),
-        Err(Errno::ENOENT) => {
-            let keep = answer.absent_name(inode_id(parent), name.as_bytes());
-            reply.entry_with_ttls(&Duration::ZERO, &keep, &NOTHING, GENERATION);
-        }
+
         Err(errno) => reply.refuse(fuser::Errno::from_i32(errno.0)),
     }
 }
-
-/// Replies at once if the name is known to be absent. Otherwise returns the unused reply.
-pub(super) fn reply_if_nothing(
-    reply: ReplyEntry,
-    fs: &MountedFs,
-    asked: FeedSeq,
-    (parent, name): (INodeNo, &OsStr),
-) -> Option<ReplyEntry> {
-    if !fs.is_known_absent(inode_id(parent), name.as_bytes()) {
-        return Some(reply);
-    }
-    let answer = fs.tracker.guard(asked);
-    let keep = answer.absent_name(inode_id(parent), name.as_bytes());
-    reply.entry_with_ttls(&Duration::ZERO, &keep, &NOTHING, GENERATION);
-    None
-}
-
-/// Inode number 0 marks a negative lookup.
-const NOTHING: FileAttr = FileAttr {
-    ino: INodeNo(0),
-    size: 0,
-    blocks: 0,
-    atime: UNIX_EPOCH,
-    mtime: UNIX_EPOCH,
-    ctime: UNIX_EPOCH,
-    crtime: UNIX_EPOCH,
-    kind: FileType::RegularFile,
-    perm: 0,
-    nlink: 0,
-    uid: 0,
-    gid: 0,
-    rdev: 0,
-    blksize: 0,
-    flags: 0,
-};
 
 /// Fetches the attributes of the entries that lack them. Entries that were removed since the
 /// listing stay without. The list is cut after [`ASKED_MAX`] fetches, and the kernel continues from
@@ -239,7 +218,7 @@ pub(super) fn add_entries(
             continue;
         };
         let attr = file_attr(fs, attributes);
-        let keep = answer.name(inode_id(directory), &entry.name);
+        let keep = fs.keep_name(answer, (inode_id(directory), &entry.name), attributes);
         let keep = keep.min(fs.keep_attributes(answer, attributes));
         let (name, cookie) = (OsStr::from_bytes(&entry.name), cookie(first + count));
         if reply.add(
@@ -254,7 +233,7 @@ pub(super) fn add_entries(
         }
         fs.inodes.note_named(attributes);
         fs.inodes
-            .note_parent(InodeId(attributes.inode), inode_id(directory));
+            .note_place(InodeId(attributes.inode), inode_id(directory), &entry.name);
     }
     Some((entries.len(), false))
 }

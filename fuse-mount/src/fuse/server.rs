@@ -19,10 +19,12 @@ use fuser::{Config, MountOption, Notifier, Session, SessionACL};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 use tokio::process::Command;
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
 use super::convert::{kernel_inode, lock_type};
+use super::journaling::WaitingRequests;
 use super::notify::{notify, pass_on};
 use super::pause::{Gate, PARK};
 use super::workers::THREADS;
@@ -73,6 +75,7 @@ pub(crate) struct Server {
     descriptor: RawFd,
     notifier: Notifier,
     thread: thread::JoinHandle<()>,
+    _rescuer: JoinSet<()>,
 }
 
 /// A session in which only waits for locks are in progress. It continues when this is dropped.
@@ -110,7 +113,11 @@ impl Standby {
             thread::available_parallelism().map_or(1, usize::from),
         ));
         let (tasks, gate) = (TaskTracker::new(), Arc::<Gate>::default());
+        let (waiting, mut rescuer) = (Arc::<WaitingRequests>::default(), JoinSet::new());
+        let (requests, tracker) = (waiting.clone(), tasks.clone());
+        rescuer.spawn_on(async move { requests.rescue(&tracker).await }, runtime);
         let adapter = Adapter {
+            waiting,
             fs: fs.clone(),
             runtime: runtime.clone(),
             tasks: tasks.clone(),
@@ -160,6 +167,7 @@ impl Standby {
             descriptor,
             notifier,
             thread,
+            _rescuer: rescuer,
         };
         Ok(Self {
             init_reply,

@@ -8,4 +8,4 @@ mod sizes;
 mod table;
 
 pub(crate) use self::open::{OpenResult, OpenSummary, Sweep, add_dirty};
-pub(crate) use self::table::{InodeTable, PageCheck};
+pub(crate) use self::table::{InodeTable, PageCheck, place_hash};

@@ -57,8 +57,6 @@ pub(super) struct OpenInode {
     since: Instant,
     /// How many handles it has had.
     opens: u64,
-    /// The cluster's last attributes, and the feed sequence number at which they were requested.
-    fetched: Option<(Attributes, u64)>,
     claimed: bool,
     /// It was created with `O_TMPFILE` and has never had a name.
     is_temporary: bool,
@@ -67,12 +65,8 @@ pub(super) struct OpenInode {
     mode_doubted: bool,
     times: Times,
     cached: u64,
-    /// The file's loss count when its pages were last invalidated for lost data.
-    losses: u64,
     /// How many of the kernel's writes have failed.
     refused: u64,
-    /// Its last close failed. The kernel releases the handle later, so it may still count as open.
-    has_failed_close: bool,
     /// The offset from which a cached page may hold zeros that only pad the end of the file.
     padded_from: Option<u64>,
     /// How many reads have reached the end of the file.
@@ -115,47 +109,17 @@ pub(crate) struct Sweep {
     pub(crate) lost: Vec<InodeId>,
 }
 
-impl OpenInode {
-    fn has_lost(&self) -> bool {
-        self.losses != self.file.losses()
-    }
-
-    /// Whether data was lost since the last call.
-    fn loses(&mut self) -> bool {
-        let losses = self.file.losses();
-        std::mem::replace(&mut self.losses, losses) != losses
-    }
-}
-
 impl InodeTable {
     /// Whether an open file has had only one handle.
     pub(crate) fn is_opened_once(&self, inode: InodeId) -> bool {
         self.lock().open.get(&inode).is_some_and(|it| it.opens == 1)
     }
 
-    /// Keeps the cluster's attributes of a file, if it is open.
-    pub(crate) fn note_fetched(&self, attributes: &Attributes, seq: u64) {
-        if let Some(open) = self.lock().open.get_mut(&InodeId(attributes.inode)) {
-            open.fetched = Some((attributes.clone(), seq));
-        }
-    }
-
-    /// The last [`Self::note_fetched`] of a file that has uncommitted data.
-    pub(crate) fn fetched_while_dirty(&self, inode: InodeId) -> Option<(Attributes, u64)> {
-        let state = self.lock();
-        state
-            .open
-            .get(&inode)
-            .filter(|it| it.file.is_dirty())?
-            .fetched
-            .clone()
-    }
-
     /// Adds a handle to an inode with these attributes. Returns `None` if they are older than the
     /// version known at the last close. The caller must then fetch them again.
     pub(crate) fn open(&self, fs: &FileSystem, attributes: &Attributes) -> Option<OpenResult> {
         let (inode, version) = (InodeId(attributes.inode), attributes.version);
-        let mut state = self.lock();
+        let state = &mut *self.lock();
         let before = match state.closed(inode) {
             Some(closed) if closed.newest > version => return None,
             Some(closed) => closed.cached,
@@ -172,21 +136,22 @@ impl InodeTable {
         let times = Times::of(&shown);
         let open = state.open.entry(inode).or_insert_with(|| {
             let file = fs.open_file_known(attributes);
+            // The kernel has no pages from before these losses. See `look`.
+            state.ledger.note_losses(inode, file.losses());
             OpenInode {
                 handles: 0,
                 since: Instant::now(),
                 opens: 0,
-                fetched: None,
+
                 claimed: false,
                 is_temporary: false,
                 mode: attributes.mode,
                 mode_doubted: false,
                 times,
                 cached: before,
-                // The kernel has no pages from before these losses. See `look`.
-                losses: file.losses(),
+
                 refused: 0,
-                has_failed_close: false,
+
                 // The kernel may have kept pages from an earlier open.
                 padded_from: Some(file.size()).filter(|&size| size > 0),
                 ends: Ends::default(),
@@ -264,13 +229,6 @@ impl InodeTable {
         }
     }
 
-    /// Records the result of a close.
-    pub(crate) fn note_close(&self, inode: InodeId, has_failed: bool) {
-        if let Some(open) = self.lock().open.get_mut(&inode) {
-            open.has_failed_close = has_failed;
-        }
-    }
-
     /// Returns how many writes have failed since the file was opened.
     pub(crate) fn refused(&self, inode: InodeId) -> u64 {
         self.lock().open.get(&inode).map_or(0, |open| open.refused)
@@ -281,28 +239,22 @@ impl InodeTable {
     /// A file with uncommitted data stays until the data is committed or discarded. This keeps the
     /// file from counting as committed, and keeps later writes from overtaking earlier ones.
     pub(crate) fn close(&self, inode: InodeId) -> bool {
-        let mut state = self.lock();
+        let state = &mut *self.lock();
         let Some(open) = state.open.get_mut(&inode) else {
             return false;
         };
         open.handles = open.handles.saturating_sub(1);
+        if open.handles > 0 {
+            return false;
+        }
         // The order matters: data that is no longer dirty may be lost, and the keeper must see
         // that.
-        if open.handles > 0 || open.file.is_dirty() || open.has_lost() {
+        let is_dirty = open.file.is_dirty();
+        state.ledger.note_release(inode, is_dirty);
+        if is_dirty || state.ledger.has_new_loss(inode, open.file.losses()) {
             return false;
         }
         state.forget(inode)
-    }
-
-    /// Returns the closed files that still have uncommitted data.
-    pub(crate) fn left(&self) -> Vec<InodeId> {
-        let state = self.lock();
-        let open = state.open.iter();
-        open.filter(|(_, open)| {
-            (open.handles == 0 || open.has_failed_close) && open.file.is_dirty()
-        })
-        .map(|(inode, _)| *inode)
-        .collect()
     }
 
     /// Merges this mount's uncommitted writes and access times into attributes from the cluster.
@@ -419,14 +371,6 @@ impl InodeTable {
         }
     }
 
-    /// Whether data of a file was lost since the last call. The kernel's pages may still hold it.
-    pub(crate) fn loses(&self, inode: InodeId) -> bool {
-        self.lock()
-            .open
-            .get_mut(&inode)
-            .is_some_and(OpenInode::loses)
-    }
-
     /// Invalidates the client's cached state of an open file whose content another client changed.
     pub(crate) fn invalidate(&self, inode: InodeId) {
         if let Some(file) = self.file(inode) {
@@ -516,7 +460,7 @@ impl InodeTable {
             handle,
             inode: file.inode().0,
             writer: None,
-            has_error: file.has_unreported_loss() || state.inherited_errors.contains(&handle),
+            has_error: file.has_unreported_loss() || state.ledger.owes_error(file.inode(), handle),
         });
         (files.collect(), handles.collect())
     }
@@ -534,13 +478,10 @@ impl InodeTable {
     pub(crate) fn import_handle(&self, from: &HandleRecord) {
         self.open_as(InodeId(from.inode), from.handle);
         if from.has_error {
-            self.lock().inherited_errors.insert(from.handle);
+            self.lock()
+                .ledger
+                .inherit_error(InodeId(from.inode), from.handle);
         }
-    }
-
-    /// Returns true, once, if the previous process had a write-back error for this handle.
-    pub(crate) fn take_inherited_error(&self, handle: u64) -> bool {
-        self.lock().inherited_errors.remove(&handle)
     }
 
     /// All open files.
@@ -600,10 +541,13 @@ impl InodeTable {
         let mut state = self.lock();
         let mut looked = Sweep::default();
         let mut gone = Vec::new();
-        for (&inode, open) in &mut state.open {
+        for (&inode, open) in &state.open {
             // The order matters: data that is no longer dirty may be lost.
             let dirty = open.file.is_dirty();
-            let lost = open.loses();
+            let lost = state.ledger.note_losses(inode, open.file.losses());
+            if !dirty && !lost {
+                state.ledger.note_clean(inode);
+            }
             // A file that lost data stays until the next sweep, when the loss has been recorded
             // everywhere.
             if open.handles == 0 && !dirty && !lost {
@@ -638,6 +582,7 @@ impl State {
         if let Some(open_list) = &mut self.open_list {
             open_list.set_open(inode, false);
         }
+        self.ledger.forget(inode);
         let record = self.records.update(inode);
         record.is_open = false;
         record.versions = Some(Versions {

@@ -230,6 +230,10 @@ pub(crate) struct FlagWriter {
 }
 
 impl FlagWriter {
+    pub(crate) fn get(&self) -> CrashFlags {
+        self.flags
+    }
+
     pub(crate) fn set(&mut self, flags: CrashFlags) {
         if std::mem::replace(&mut self.flags, flags) != flags {
             write_word(

@@ -4,12 +4,12 @@
 //! inode with a handle. The least recently used of the others are evicted at the table's capacity.
 //! Losing such a record costs a request or the file's cached pages.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use cairn_client::OpenFile;
+use cairn_protocol::checksum::crc32c;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use tokio::time::Instant;
@@ -18,13 +18,11 @@ use super::atime::AtimeUpdates;
 use super::open::{OpenInode, Versions};
 use super::open_list::OpenList;
 use super::sizes::KernelSize;
-use crate::caller::Thread;
+
+use crate::ledger::Ledger;
 use crate::record::InodeRecord;
 
-/// The kernel retries an open within this time after `ESTALE`.
-const RETRY_WITHIN: Duration = Duration::from_secs(5);
-
-/// The per-inode state. The lock is held briefly, and no other mount lock is taken under it.
+/// The per-inode state. The lock is held briefly, and only that of the ledger is taken under it.
 #[derive(Debug)]
 pub(crate) struct InodeTable(Mutex<State>);
 
@@ -34,8 +32,7 @@ pub(super) struct State {
     pub(super) open: BTreeMap<InodeId, OpenInode>,
     /// By the kernel's file handle.
     pub(super) handles: BTreeMap<u64, OpenFile>,
-    /// File handles whose write-back error the previous process had not reported.
-    pub(super) inherited_errors: BTreeSet<u64>,
+    pub(super) ledger: Arc<Ledger>,
     /// Kept only for a mount with a holder.
     pub(super) open_list: Option<OpenList>,
     pub(super) reads: AtimeUpdates,
@@ -74,8 +71,10 @@ pub(super) struct Record {
     acl: Option<(u64, bool)>,
     page_check: Option<PageCheck>,
     pub(super) size: Option<KernelSize>,
-    /// The threads whose calls failed with `ESTALE` because the file has no name, and when.
-    stale_calls: Vec<(Thread, Instant)>,
+    /// The name by which the kernel knows a directory in `parent`.
+    name: Option<Box<[u8]>>,
+    /// The [`place_hash`] of the name that the kernel got last.
+    place_hash: Option<u32>,
 }
 
 /// A moment at which the kernel had no stale pages of a file.
@@ -84,6 +83,11 @@ pub(crate) struct PageCheck {
     pub(crate) version: u64,
     /// The subscription to the change feed that was unbroken at that moment, if any.
     pub(crate) subscription: Option<u64>,
+}
+
+/// Distinguishes the names of one inode.
+pub(crate) fn place_hash(parent: InodeId, name: &[u8]) -> u32 {
+    crc32c(name) ^ crc32c(&parent.0.to_le_bytes())
 }
 
 impl Record {
@@ -143,6 +147,10 @@ impl InodeTable {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn ledger(&self) -> Arc<Ledger> {
+        self.lock().ledger.clone()
     }
 
     pub(crate) fn set_open_list(&self, list: Option<OpenList>) {
@@ -236,6 +244,7 @@ impl InodeTable {
             record.lookups = record.lookups.saturating_sub(lookups);
             if record.lookups == 0 {
                 (record.directory, record.handle) = (None, Bytes::new());
+                record.name = None;
                 record.is_removed = false;
             }
         }
@@ -262,19 +271,6 @@ impl InodeTable {
         acl.is_some_and(|(_, has_acl)| !has_acl)
     }
 
-    /// Whether an open of a file without a name is to fail with `ESTALE`: true except for the
-    /// retry, which the kernel makes on the same thread.
-    pub(crate) fn is_first_stale_open(&self, inode: InodeId, thread: Thread) -> bool {
-        let mut state = self.lock();
-        let calls = &mut state.records.update(inode).stale_calls;
-        calls.retain(|(_, at)| at.elapsed() < RETRY_WITHIN);
-        let is_first = calls.iter().all(|(earlier, _)| *earlier != thread);
-        if is_first {
-            calls.push((thread, Instant::now()));
-        }
-        is_first
-    }
-
     /// Whether the kernel's pages are still valid: the file is unchanged, or no change was missed.
     /// This mount's own writes went through the pages.
     pub(crate) fn has_valid_pages(&self, inode: InodeId, now: PageCheck) -> bool {
@@ -291,6 +287,35 @@ impl InodeTable {
 
     pub(crate) fn note_parent(&self, inode: InodeId, parent: InodeId) {
         self.lock().records.update(inode).parent = Some(parent);
+    }
+
+    /// Like [`Self::note_parent`], and keeps the name of a directory that the kernel knows.
+    pub(crate) fn note_place(&self, inode: InodeId, parent: InodeId, name: &[u8]) {
+        let mut state = self.lock();
+        let record = state.records.update(inode);
+        record.parent = Some(parent);
+        record.place_hash = Some(place_hash(parent, name));
+        if let Some(directory) = &mut record.directory {
+            (directory.parent, record.name) = (parent.0, Some(name.into()));
+        }
+    }
+
+    /// Whether the kernel last got this inode under another name.
+    pub(crate) fn has_other_place(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> bool {
+        let known = self.lock().records.get(inode).and_then(|it| it.place_hash);
+        known.is_some_and(|it| it != place_hash(parent, name))
+    }
+
+    pub(crate) fn place(&self, directory: InodeId) -> Option<(InodeId, Box<[u8]>)> {
+        let state = self.lock();
+        let record = state.records.get(directory)?;
+        record.parent.zip(record.name.clone())
+    }
+
+    pub(crate) fn forget_name(&self, directory: InodeId, name: &[u8]) {
+        if let Some(record) = self.lock().records.get_mut(directory) {
+            record.name.take_if(|it| **it == *name);
+        }
     }
 
     /// The directory in which a file was last found. It may have moved since.

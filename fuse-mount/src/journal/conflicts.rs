@@ -2,18 +2,19 @@
 //! take under any name. Everything is on disk when a call returns, so the journal may then go.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use cairn_daemon::disk::{Caching, DiskFile, OpenMode, parent_of};
 use cairn_protocol::limits::NAME_BYTES_MAX;
 use cairn_protocol::messages::common::Location;
 
 use super::format::Content;
-use super::store::{
-    Journal, JournalStore, RECOVERED_SUFFIX, append_private, create_private_directory,
-};
+use super::store::{Journal, JournalStore, RECOVERED_SUFFIX};
+
+const FIRST_CONFLICT: &str = ".position";
 
 /// Where an inode goes if it cannot take its place. A later step finds it there by the same rule.
 pub(crate) fn recovery_place(place: &Location, inode: u64) -> Location {
@@ -45,11 +46,33 @@ impl ConflictReport {
         self.store.show(&self.name)
     }
 
-    /// Adds a line to the log and to the report.
+    /// Whether it has any line.
+    pub(crate) fn exists(&self) -> bool {
+        self.store
+            .read(&self.store.locate(&self.name).join("report.txt"))
+            .is_ok()
+    }
+
+    /// Records the position from which steps are held back, for a replay that has to start again.
+    pub(crate) fn set_first_conflict(&self, position: u64) {
+        // A disk that refuses this has refused the report too, which is logged.
+        let _ = self.write(Path::new(FIRST_CONFLICT), |it| {
+            it.write_all_at(&position.to_le_bytes(), 0)
+        });
+    }
+
+    pub(crate) fn first_conflict(&self) -> Option<u64> {
+        let bytes = self
+            .store
+            .read(&self.store.locate(&self.name).join(FIRST_CONFLICT))
+            .ok()?;
+        bytes.try_into().ok().map(u64::from_le_bytes)
+    }
+
+    /// Adds a line to the report.
     pub(crate) fn add(&self, line: &str) {
-        tracing::error!("{line}");
-        let written = self.write(Path::new("report.txt"), |mut file| {
-            file.write_all(format!("{line}\n").as_bytes())
+        let written = self.write(Path::new("report.txt"), |file| {
+            file.write_all_at(format!("{line}\n").as_bytes(), file.len()?)
         });
         if let Err(error) = written {
             tracing::warn!(%error, path = ?self.path(), "cannot write the report");
@@ -58,9 +81,9 @@ impl ConflictReport {
 
     /// Keeps a file's content, and returns where.
     pub(crate) fn keep(&self, place: &Location, content: &Content) -> io::Result<PathBuf> {
-        self.write(&relative(place, content.inode), |mut file| {
+        self.write(&relative(place, content.inode), |file| {
             file.set_len(0)?;
-            file.write_all(&content.bytes)?;
+            file.write_all_at(&content.bytes, 0)?;
             // A hole may exceed what this disk allows, and holds no data.
             let _ = file.set_len(content.size);
             Ok(())
@@ -72,7 +95,11 @@ impl ConflictReport {
         let top = self.store.locate(&self.name);
         let (source, target) = (top.join(relative(from, inode)), relative(to, inode));
         fs::metadata(&source).ok()?;
-        create_private_directory(top.join(&target).parent()?).ok()?;
+        self.store
+            .writable()
+            .ok()?
+            .create_dir_all(top.join(&target).parent()?)
+            .ok()?;
         fs::hard_link(source, top.join(&target)).ok()?;
         Some(self.path().join(target))
     }
@@ -81,9 +108,9 @@ impl ConflictReport {
     pub(crate) fn keep_segments(&self, journal: &Journal) -> io::Result<()> {
         for segment in journal.segments()? {
             let name = segment.file_name().unwrap_or_default();
-            self.write(name.as_ref(), |mut file| {
-                file.set_len(0)
-                    .and_then(|()| file.write_all(&fs::read(&segment)?))
+            self.write(name.as_ref(), |file| {
+                file.set_len(0)?;
+                file.write_all_at(&self.store.read(&segment)?, 0)
             })?;
         }
         Ok(())
@@ -92,14 +119,23 @@ impl ConflictReport {
     fn write(
         &self,
         relative: &Path,
-        fill: impl FnOnce(&File) -> io::Result<()>,
+        fill: impl FnOnce(&dyn DiskFile) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
-        let path = self.store.locate(&self.name).join(relative);
-        path.parent().map_or(Ok(()), create_private_directory)?;
-        fill(&append_private(&path)?)?;
-        // The file, and each directory up to the store.
-        for synced in path.ancestors().take(relative.components().count() + 2) {
-            File::open(synced)?.sync_all()?;
+        let (disk, path) = (
+            self.store.writable()?,
+            self.store.locate(&self.name).join(relative),
+        );
+        disk.create_dir_all(parent_of(&path))?;
+        let file = disk.open(&path, OpenMode::CreateOrOpen, Caching::Buffered)?;
+        fill(&*file)?;
+        file.sync_data()?;
+        // Each directory up to the store.
+        for directory in path
+            .ancestors()
+            .skip(1)
+            .take(relative.components().count() + 1)
+        {
+            disk.sync_dir(directory)?;
         }
         Ok(self.path().join(relative))
     }

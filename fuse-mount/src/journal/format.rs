@@ -34,6 +34,11 @@ pub(crate) struct Owner {
     /// The kernel's id of the boot in which it was written.
     #[prost(bytes = "vec", tag = "4")]
     pub(crate) boot: Vec<u8>,
+    /// The device and the inode of its directory, which a copy does not share.
+    #[prost(uint64, tag = "5")]
+    pub(crate) device: u64,
+    #[prost(uint64, tag = "6")]
+    pub(crate) inode: u64,
 }
 
 /// Begins each segment, and follows each commit.
@@ -69,6 +74,10 @@ pub(crate) struct Entry {
     /// Set by the close of a new file, whose step sets the modification time.
     #[prost(message, optional, tag = "6")]
     pub(crate) content: Option<Content>,
+    /// The step empties a file for the program that has it open. A replay applies it only if an
+    /// empty `SetAttributes` follows, which says that the program closed the file empty.
+    #[prost(bool, tag = "7")]
+    pub(crate) awaits_content: bool,
 }
 
 impl Entry {

@@ -12,6 +12,7 @@
 
 pub(crate) mod conflicts;
 pub(crate) mod format;
+mod segments;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;

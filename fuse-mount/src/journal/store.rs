@@ -1,22 +1,27 @@
 //! Finds, creates, locks and reads the journals of one user.
 
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, Write};
+use std::fs::{self, File, TryLockError};
+use std::io;
 use std::num::NonZeroU32;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_daemon::Clock;
+use cairn_daemon::disk::{Caching, Disk, OpenMode, RealDisk, read_file};
 use cairn_protocol::checksum::crc32c;
 
 use super::format::{self, Backlog, Field, Owner, PREAMBLE};
 
 pub(super) const RECOVERED_SUFFIX: &str = ".recovered";
 pub(super) const SEGMENT_EXTENSION: &str = "log";
+
+/// A disk that takes longer for a small write counts as hanging.
+pub(crate) const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `statfs` magic of FUSE, NFS, SMB, SMB2, CephFS, Lustre and 9P, which machines may share.
 const REMOTE_FILE_SYSTEMS: [u32; 7] = [
@@ -30,11 +35,22 @@ const REMOTE_FILE_SYSTEMS: [u32; 7] = [
 ];
 
 /// A user's private directory of journals.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct JournalStore {
-    /// All access goes through this, so that the parent's owner cannot swap the directory.
-    directory: Arc<File>,
+    disk: Arc<dyn Disk>,
+    /// All access goes through this, so that the parent's owner cannot swap the directory. A
+    /// simulated disk has none, and no locks.
+    directory: Option<Arc<File>>,
     path: PathBuf,
+    boot: Vec<u8>,
+    /// Why nothing may be written, if the disk is read-only or hangs.
+    defect: Option<Arc<io::Error>>,
+}
+
+impl std::fmt::Debug for JournalStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.path.fmt(f)
+    }
 }
 
 impl JournalStore {
@@ -43,9 +59,58 @@ impl JournalStore {
     /// # Errors
     /// It is not writable, not private, or not on a local file system.
     pub fn create(parent: &Path) -> io::Result<Self> {
-        fs::create_dir_all(parent)?;
-        create_private_directory(&Self::path_below(parent))?;
+        let (above, path) = (parent.to_owned(), Self::path_below(parent));
+        within_timeout(move || match path.exists() {
+            true => Ok(()),
+            false => fs::create_dir_all(above).and_then(|()| RealDisk.create_dir_all(&path)),
+        })?;
         Self::open(parent)
+    }
+
+    /// A store in the directory `path` of a simulated machine, during the boot with this number.
+    pub fn simulated(disk: Arc<dyn Disk>, path: &Path, boot: u64) -> Self {
+        Self {
+            disk,
+            directory: None,
+            path: path.into(),
+            boot: boot.to_le_bytes().into(),
+            defect: None,
+        }
+    }
+
+    /// Tests the disk. If it is read-only or hangs, all later writes fail at once.
+    #[must_use]
+    pub fn probed(mut self) -> Self {
+        if let Some(directory) = self.directory.clone() {
+            let touch = move || directory.set_permissions(directory.metadata()?.permissions());
+            self.defect = within_timeout(touch).err().map(Arc::new);
+        }
+        self
+    }
+
+    /// Distinguishes this store from one that is created in its place.
+    pub fn identity(&self) -> io::Result<String> {
+        let found = fs::metadata(self.locate(""))?;
+        let born = found
+            .created()
+            .ok()
+            .and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
+        Ok(format!(
+            "{} {}",
+            found.ino(),
+            born.unwrap_or_default().as_nanos()
+        ))
+    }
+
+    pub(super) fn writable(&self) -> io::Result<&dyn Disk> {
+        match &self.defect {
+            Some(defect) => Err(io::Error::new(defect.kind(), defect.clone())),
+            None => Ok(&*self.disk),
+        }
+    }
+
+    pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        read_file(&*self.disk, path, u64::MAX)
     }
 
     /// Like [`Self::create`], but fails with `NotFound` if there is no store.
@@ -63,8 +128,11 @@ impl JournalStore {
             return Err(io::Error::other("it is not on a local file system"));
         }
         Ok(Self {
-            directory: Arc::new(directory),
+            disk: Arc::new(RealDisk),
+            directory: Some(Arc::new(directory)),
             path,
+            boot: boot_id(),
+            defect: None,
         })
     }
 
@@ -77,7 +145,10 @@ impl JournalStore {
 
     /// The path by which to access an entry.
     pub(super) fn locate(&self, name: &str) -> PathBuf {
-        format!("/proc/self/fd/{}/{name}", self.directory.as_raw_fd()).into()
+        match &self.directory {
+            Some(directory) => format!("/proc/self/fd/{}/{name}", directory.as_raw_fd()).into(),
+            None => self.show(name),
+        }
     }
 
     /// The path by which messages name an entry.
@@ -87,8 +158,30 @@ impl JournalStore {
 
     /// All entries, oldest first.
     fn names(&self) -> io::Result<impl Iterator<Item = String>> {
-        let paths = list(&self.locate(""))?.into_iter();
-        Ok(paths.filter_map(|it| Some(it.file_name()?.to_str()?.to_owned())))
+        Ok(self
+            .disk
+            .list(&self.locate(""))?
+            .into_iter()
+            .map(|it| it.name))
+    }
+
+    fn segments(&self, journal: &str) -> io::Result<Vec<PathBuf>> {
+        let directory = self.locate(journal);
+        let paths = self
+            .disk
+            .list(&directory)?
+            .into_iter()
+            .map(|it| directory.join(it.name));
+        Ok(paths
+            .filter(|it| it.extension().is_some_and(|it| it == SEGMENT_EXTENSION))
+            .collect())
+    }
+
+    fn open_directory(&self, name: &str) -> io::Result<Option<File>> {
+        self.directory
+            .as_ref()
+            .map(|_| File::open(self.locate(name)))
+            .transpose()
     }
 
     /// The directories with reports of conflicts. They stay until the user removes them.
@@ -103,7 +196,7 @@ impl JournalStore {
         let open = |name: String| match self.open_journal(&name) {
             Ok(journal) => Some(Ok(journal)),
             // A process is creating or removing it.
-            Err(_) if segments(&self.locate(&name)).unwrap_or_default().is_empty() => None,
+            Err(_) if self.segments(&name).unwrap_or_default().is_empty() => None,
             Err(error) => Some(Err(io::Error::other(format!(
                 "cannot read the journal {:?}: {error}",
                 self.show(&name)
@@ -114,8 +207,8 @@ impl JournalStore {
 
     fn open_journal(&self, name: &str) -> io::Result<Journal> {
         Ok(Journal {
-            directory: File::open(self.locate(name))?,
-            owner: format::decode_owner(fs::read(self.locate(name).join("owner"))?.into())?,
+            directory: self.open_directory(name)?,
+            owner: format::decode_owner(self.read(&self.locate(name).join("owner"))?.into())?,
             store: self.clone(),
             name: name.to_owned(),
         })
@@ -123,16 +216,27 @@ impl JournalStore {
 
     /// Creates an empty journal, and locks it.
     pub(crate) fn create_journal(&self, mut owner: Owner) -> io::Result<Journal> {
-        owner.boot = boot_id();
+        let disk = self.writable()?;
+        owner.boot.clone_from(&self.boot);
         let name = format!("{}-{}", Clock::system().now_ns(), std::process::id());
-        DirBuilder::new().mode(0o700).create(self.locate(&name))?;
-        let directory = File::open(self.locate(&name))?;
-        directory.lock()?;
+        disk.create_dir_all(&self.locate(&name))?;
+        let directory = self.open_directory(&name)?;
+        if let Some(directory) = &directory {
+            directory.lock()?;
+            let found = directory.metadata()?;
+            (owner.device, owner.inode) = (found.dev(), found.ino());
+        }
         let mut bytes = PREAMBLE.to_vec();
         format::encode(Field::Owner, &owner, &mut bytes);
-        let mut file = append_private(&self.locate(&name).join("owner"))?;
-        file.write_all(&bytes)?;
-        file.sync_all()?;
+        let file = disk.open(
+            &self.locate(&name).join("owner"),
+            OpenMode::CreateNew,
+            Caching::Buffered,
+        )?;
+        file.write_all_at(&bytes, 0)?;
+        file.sync_data()?;
+        disk.sync_dir(&self.locate(&name))?;
+        disk.sync_dir(&self.locate(""))?;
         Ok(Journal {
             store: self.clone(),
             name,
@@ -148,7 +252,7 @@ pub struct Journal {
     pub(super) store: JournalStore,
     pub(super) name: String,
     /// Carries the lock.
-    directory: File,
+    directory: Option<File>,
     pub(crate) owner: Owner,
 }
 
@@ -175,11 +279,24 @@ impl Journal {
 
     /// Locks it until this value is dropped. Returns false if another process uses it.
     pub fn try_lock(&self) -> io::Result<bool> {
-        match self.directory.try_lock() {
+        match self.directory.as_ref().map_or(Ok(()), File::try_lock) {
             Ok(()) => Ok(true),
             Err(TryLockError::WouldBlock) => Ok(false),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn has_rebooted(&self) -> bool {
+        self.owner.boot.is_empty() || self.owner.boot != self.store.boot
+    }
+
+    /// Whether its process may be running although the lock is free, as on the original of a cloned
+    /// machine. Version 0.4.0 did not record the directory.
+    pub(crate) fn may_be_copy(&self) -> bool {
+        let is_same =
+            |it: fs::Metadata| (it.dev(), it.ino()) == (self.owner.device, self.owner.inode);
+        let directory = self.directory.as_ref().filter(|_| self.owner.inode != 0);
+        self.has_rebooted() || directory.is_some_and(|it| !it.metadata().is_ok_and(is_same))
     }
 
     /// How many operations may be uncommitted. A damaged part counts as one.
@@ -189,7 +306,7 @@ impl Journal {
     }
 
     pub(crate) fn segments(&self) -> io::Result<Vec<PathBuf>> {
-        unless_missing(segments(&self.store.locate(&self.name)))
+        unless_missing(self.store.segments(&self.name))
     }
 
     pub(crate) fn read(&self) -> io::Result<Backlog> {
@@ -197,23 +314,45 @@ impl Journal {
         let files = self
             .segments()?
             .into_iter()
-            .map(|it| unless_missing(fs::read(it)).map(Into::into));
+            .map(|it| unless_missing(self.store.read(&it)).map(Into::into));
         Ok(Backlog::decode(
             files.collect::<io::Result<Vec<_>>>()?,
-            self.owner.boot.is_empty() || self.owner.boot != boot_id(),
+            self.has_rebooted(),
         ))
     }
 
     /// Deletes the segments, newest first, so that an interruption leaves no gap.
     pub(crate) fn clear(&self) -> io::Result<()> {
-        self.segments()?.iter().rev().try_for_each(fs::remove_file)
+        self.segments()?
+            .iter()
+            .rev()
+            .try_for_each(|it| self.store.writable()?.remove_file(it))
     }
 
     /// Deletes the journal. The caller has locked it, and needs nothing in it.
     pub fn remove(&self) -> io::Result<()> {
         self.clear()?;
-        unless_missing(fs::remove_dir_all(self.store.locate(&self.name)))
+        let path = self.store.locate(&self.name);
+        unless_missing(self.store.writable()?.remove_file(&path.join("owner")))?;
+        self.directory
+            .as_ref()
+            .map_or(Ok(()), |_| unless_missing(fs::remove_dir_all(path)))
     }
+}
+
+/// Runs `work` on a thread that is abandoned if the disk hangs.
+fn within_timeout(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+    std::thread::Builder::new().spawn(move || sender.send(work()))?;
+    let timed_out = |_| {
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "its disk does not respond",
+        ))
+    };
+    receiver
+        .recv_timeout(DISK_TIMEOUT)
+        .unwrap_or_else(timed_out)
 }
 
 fn boot_id() -> Vec<u8> {
@@ -225,29 +364,4 @@ fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         result => result,
     }
-}
-
-fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
-    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
-    paths.sort();
-    Ok(paths)
-}
-
-fn segments(journal: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = list(journal)?;
-    paths.retain(|it| it.extension().is_some_and(|it| it == SEGMENT_EXTENSION));
-    Ok(paths)
-}
-
-pub(super) fn create_private_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
-pub(super) fn append_private(path: &Path) -> io::Result<File> {
-    File::options()
-        .append(true)
-        .create(true)
-        .mode(0o600)
-        .open(path)
 }

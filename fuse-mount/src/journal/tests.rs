@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_protocol::messages::common::Location;
@@ -11,13 +12,14 @@ use tempfile::TempDir;
 
 use super::conflicts::recovery_place;
 use super::format::{self, Backlog, Checkpoint, Content, Entry, Field, Owner, PREAMBLE};
+use super::segments::SEGMENT_BYTES;
 use super::store::JournalStore;
-use super::writer::{JournalWriter, SEGMENT_BYTES};
+use super::writer::JournalWriter;
 
-fn writer() -> (TempDir, JournalWriter) {
+fn writer() -> (TempDir, Arc<JournalWriter>) {
     let parent = TempDir::new().unwrap();
     let store = JournalStore::create(parent.path()).unwrap();
-    let mut writer = JournalWriter::new(store.create_journal(Owner::default()).unwrap());
+    let writer = JournalWriter::new(store.create_journal(Owner::default()).unwrap());
     writer.begin(7, 1);
     (parent, writer)
 }
@@ -83,16 +85,20 @@ proptest! {
     }
 
     #[test]
-    fn a_reader_finds_exactly_the_uncommitted_entries(commits in vec(any::<bool>(), 0..30)) {
-        let (_parent, mut writer) = writer();
+    fn a_reader_finds_exactly_the_uncommitted_entries(steps in vec(any::<(bool, bool)>(), 0..40)) {
+        let (_parent, writer) = writer();
         let mut pending: Vec<Entry> = Vec::new();
-        for commits in commits {
+        for (commits, stalls) in steps {
             if commits && !pending.is_empty() {
                 writer.commit(pending.remove(0).expected.position);
             } else {
                 pending.push(entry("data"));
                 writer.append(pending.last_mut().unwrap());
             }
+            if stalls {
+                continue;
+            }
+            writer.take_turn().unwrap().write();
             let found = writer.journal().read().unwrap();
             assert_eq!((found.session, &found.entries, found.is_damaged), (7, &pending, false));
         }
@@ -107,10 +113,14 @@ fn the_format_has_these_bytes() {
 
 #[test]
 fn committed_segments_are_deleted_and_a_missing_one_strands_the_rest() {
-    let (_parent, mut writer) = writer();
+    let (_parent, writer) = writer();
     let mut entries = vec![entry(vec![1; SEGMENT_BYTES as usize]); 5];
-    entries.iter_mut().for_each(|it| writer.append(it));
+    for entry in &mut entries {
+        writer.append(entry);
+        writer.take_turn().unwrap().write();
+    }
     writer.commit(entries[1].expected.position);
+    writer.take_turn().unwrap().write();
     let segments = writer.journal().segments().unwrap();
     assert_eq!(segments.len(), 3);
     fs::remove_file(&segments[1]).unwrap();
@@ -141,6 +151,18 @@ fn a_journal_is_private_and_has_one_process_at_a_time() {
             .to_string()
             .contains("mode 700")
     );
+}
+
+#[test]
+fn a_journal_that_was_deleted_accepts_no_more_entries() {
+    let (parent, writer) = writer();
+    let mut entry = entry("data");
+    writer.append(&mut entry);
+    writer.take_turn().unwrap().write();
+    drop(parent);
+    writer.commit(entry.expected.position);
+    writer.take_turn().unwrap().write();
+    assert!(!writer.accepts_entries());
 }
 
 #[test]

@@ -1,44 +1,74 @@
-//! Appends to this process's journal, without fsync, and deletes segments that are committed.
+//! Queues records for this process's journal. One thread at a time writes them, without any lock,
+//! so a disk that hangs blocks only that thread.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use super::format::{self, Checkpoint, Entry, Field, PREAMBLE};
-use super::store::{Journal, SEGMENT_EXTENSION, append_private};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
-/// A new segment begins beyond this size.
-pub(super) const SEGMENT_BYTES: u64 = 4 << 20;
+use super::format::{self, Checkpoint, Entry, Field};
+use super::segments::Segments;
+use super::store::Journal;
+
 /// More than one entry of the Raft log can commit. Positions that start at a multiple of its index
 /// therefore exceed those of a session's earlier processes.
-const POSITIONS_PER_INDEX: u64 = 1 << 20;
+pub(crate) const POSITIONS_PER_INDEX: u64 = 1 << 20;
+
+/// Once a write has taken this long, callers wait for their commits instead.
+pub(crate) const STALL: Duration = Duration::from_secs(1);
 
 /// After the first error it accepts no more entries.
-#[derive(Debug)]
 pub(crate) struct JournalWriter {
     journal: Journal,
+    /// Held briefly, and never during I/O.
+    queue: Mutex<Queue>,
+    /// Notified at the end of each turn.
+    turn_ended: Notify,
+    /// Wakes [`Self::run`].
+    due: Notify,
+}
+
+#[derive(Default)]
+struct Queue {
     state: Checkpoint,
-    /// The newest segment and its length. `None` while no entries are accepted.
-    tail: Option<(File, u64)>,
-    /// Each segment, with the position of its last entry.
-    segments: VecDeque<(PathBuf, u64)>,
-    segment_count: u64,
+    /// The state that the files have reached.
+    written: Checkpoint,
+    /// The encoded entries that no turn has taken. They end at `state.last`.
+    entries: VecDeque<Vec<u8>>,
+    /// The mount holds delegations.
+    is_open: bool,
+    /// Something has changed since the last turn began.
+    is_dirty: bool,
     has_failed: bool,
-    buffer: Vec<u8>,
+    has_stalled: bool,
+    /// The running turn has taken these.
+    segments: Segments,
+    turn_since: Option<Instant>,
+}
+
+/// The right to write what is queued.
+pub(crate) struct Turn(Arc<JournalWriter>);
+
+impl std::fmt::Debug for JournalWriter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.journal.fmt(f)
+    }
 }
 
 impl JournalWriter {
-    pub(crate) fn new(journal: Journal) -> Self {
-        Self {
+    pub(crate) fn new(journal: Journal) -> Arc<Self> {
+        Arc::new(Self {
             journal,
-            state: Checkpoint::default(),
-            tail: None,
-            segments: VecDeque::new(),
-            segment_count: 0,
-            has_failed: false,
-            buffer: Vec::new(),
-        }
+            queue: Mutex::default(),
+            turn_ended: Notify::new(),
+            due: Notify::new(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn journal(&self) -> &Journal {
@@ -46,111 +76,187 @@ impl JournalWriter {
     }
 
     pub(crate) fn accepts_entries(&self) -> bool {
-        self.tail.is_some()
+        let queue = self.lock();
+        queue.is_open && !queue.has_failed
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.state.committed < self.state.last
+        let state = self.lock().state;
+        state.committed < state.last
     }
 
     /// Starts to accept the entries of a session, which got a delegation at or before this index.
-    pub(crate) fn begin(&mut self, session: u64, log_index: u64) {
+    pub(crate) fn begin(&self, session: u64, log_index: u64) {
         assert!(
             !self.has_pending(),
             "a journal holds the operations of one session"
         );
-        let last = self.state.last.max(log_index * POSITIONS_PER_INDEX);
-        self.state = Checkpoint {
+        let mut queue = self.lock();
+        let last = queue.state.last.max(log_index * POSITIONS_PER_INDEX);
+        queue.state = Checkpoint {
             session,
             committed: last,
             last,
         };
-        if !self.has_failed {
-            self.start_segment();
-        }
+        (queue.is_open, queue.is_dirty) = (true, true);
+        self.due.notify_one();
     }
 
-    /// Deletes all segments, because the mount has committed everything and holds no delegations.
-    pub(crate) fn end(&mut self) {
-        self.tail = None;
-        self.delete_committed();
+    /// Has all segments deleted, because the mount has committed everything and holds no delegations.
+    pub(crate) fn end(&self) {
+        let mut queue = self.lock();
+        (queue.is_open, queue.is_dirty) = (false, true);
+        self.due.notify_one();
     }
 
-    /// Writes an entry and sets its position. The position stays 0 if the entry is not accepted.
-    pub(crate) fn append(&mut self, entry: &mut Entry) {
-        if self.tail.as_ref().is_some_and(|it| it.1 > SEGMENT_BYTES) {
-            self.start_segment();
-        }
-        entry.expected.position = self.state.last + 1;
-        if !self.write(Field::Entry, entry) {
-            entry.expected.position = 0;
-        } else if let Some((_, last)) = self.segments.back_mut() {
-            self.state.last += 1;
-            *last = self.state.last;
+    /// Queues an entry and sets its position. The position stays 0 if the entry is not accepted.
+    pub(crate) fn append(&self, entry: &mut Entry) {
+        let mut queue = self.lock();
+        if queue.is_open && !queue.has_failed {
+            queue.state.last += 1;
+            entry.expected.position = queue.state.last;
+            let mut record = Vec::with_capacity(256 + entry.content_bytes());
+            format::encode(Field::Entry, entry, &mut record);
+            queue.entries.push_back(record);
+            queue.is_dirty = true;
         }
     }
 
     /// Records that the entries up to this position are no longer needed.
-    pub(crate) fn commit(&mut self, position: u64) {
-        self.state.committed = position;
-        let state = self.state;
-        // Without the checkpoint, a missing segment would look like a gap.
-        if self.write(Field::Checkpoint, &state) || !self.has_pending() {
-            self.delete_committed();
-        }
+    pub(crate) fn commit(&self, position: u64) {
+        let queue = &mut *self.lock();
+        let pending = (queue.state.last - position) as usize;
+        queue
+            .entries
+            .drain(..queue.entries.len().saturating_sub(pending));
+        (queue.state.committed, queue.is_dirty) = (position, true);
+        self.due.notify_one();
     }
 
-    fn delete_committed(&mut self) {
-        let committed = self.state.committed;
-        while self.segments.len() > usize::from(self.accepts_entries())
-            && let Some((path, _)) = self.segments.pop_front_if(|it| it.1 <= committed)
-        {
-            if let Err(error) = fs::remove_file(path) {
-                self.fail(&error);
+    pub(crate) fn has_written(&self, position: u64) -> bool {
+        self.lock().written.last >= position
+    }
+
+    /// Whether an entry awaits its write, and the disk has not been busy for longer than `limit`.
+    pub(crate) fn expects_write(&self, limit: Duration) -> bool {
+        let queue = self.lock();
+        !queue.has_failed
+            && queue.written.last.max(queue.state.committed) < queue.state.last
+            && queue.turn_since.is_none_or(|it| it.elapsed() < limit)
+    }
+
+    /// Returns `None` if there is nothing to write, or if another thread is writing.
+    pub(crate) fn take_turn(self: &Arc<Self>) -> Option<Turn> {
+        let mut queue = self.lock();
+        (queue.is_dirty && queue.turn_since.is_none()).then(|| {
+            queue.turn_since = Some(Instant::now());
+            Turn(self.clone())
+        })
+    }
+
+    async fn write_until(self: &Arc<Self>, is_done: impl Fn(&Queue) -> bool) {
+        loop {
+            let turn_ended = self.turn_ended.notified();
+            if is_done(&self.lock()) {
+                return;
+            }
+            match self.take_turn() {
+                Some(turn) => cairn_daemon::blocking(move || turn.write()).await,
+                None => turn_ended.await,
             }
         }
     }
 
-    fn start_segment(&mut self) {
-        self.segment_count += 1;
-        let name = format!("{:012}.{SEGMENT_EXTENSION}", self.segment_count);
-        let path = self.journal.store.locate(&self.journal.name).join(name);
-        match append_private(&path) {
-            Ok(file) => {
-                let state = self.state;
-                self.tail = Some((file, 0));
-                self.segments.push_back((path, state.last));
-                self.write(Field::Checkpoint, &state);
-            }
-            Err(error) => self.fail(&error),
-        }
+    /// Returns true once this entry is written, and false if it never will be. Cancel-safe.
+    pub(crate) async fn wait_written(self: &Arc<Self>, position: u64) -> bool {
+        self.write_until(|it| it.has_failed || it.written.last >= position)
+            .await;
+        self.has_written(position)
     }
 
-    /// Returns whether the record is in the journal.
-    fn write(&mut self, field: Field, value: &impl prost::Message) -> bool {
-        let Some((file, length)) = &mut self.tail else {
-            return false;
+    /// Writes what is queued now, unless the disk stalls or has failed. Cancel-safe.
+    pub(crate) async fn flush(self: &Arc<Self>) {
+        let (state, since) = {
+            let queue = self.lock();
+            (queue.state, queue.turn_since.unwrap_or_else(Instant::now))
         };
-        self.buffer.clear();
-        if *length == 0 {
-            self.buffer.extend(PREAMBLE);
+        let is_done = |it: &Queue| {
+            it.has_failed
+                || (it.written.last >= state.last && it.written.committed >= state.committed)
+        };
+        if timeout_at(since + STALL, self.write_until(is_done))
+            .await
+            .is_err()
+            && !std::mem::replace(&mut self.lock().has_stalled, true)
+        {
+            let path = self.journal.path();
+            tracing::warn!(
+                ?path,
+                "the journal's disk does not respond; meanwhile each call waits for its commit"
+            );
         }
-        format::encode(field, value, &mut self.buffer);
-        if let Err(error) = file.write_all(&self.buffer) {
-            // If this fails too, a replay reports the partial record as damage.
-            let _ = file.set_len(*length);
-            self.fail(&error);
-            return false;
-        }
-        *length += self.buffer.len() as u64;
-        true
     }
 
-    fn fail(&mut self, error: &io::Error) {
-        self.tail = None;
-        if !std::mem::replace(&mut self.has_failed, true) {
-            let path = self.journal.path();
-            tracing::warn!(%error, ?path, "cannot write the journal; from now on the mount commits at each close");
+    /// Writes what no caller waits for, until the future is dropped.
+    pub(crate) async fn run(self: &Arc<Self>) {
+        loop {
+            self.due.notified().await;
+            let (state, is_open) = {
+                let queue = self.lock();
+                (queue.state, queue.is_open)
+            };
+            self.write_until(|it| {
+                !it.is_dirty || (is_open && it.written.committed >= state.committed)
+            })
+            .await;
         }
+    }
+
+    /// Deletes the journal, in which nothing is pending. The next mount deletes what is left.
+    pub(crate) async fn remove(self: Arc<Self>) {
+        self.end();
+        self.write_until(|it| !it.is_dirty && it.turn_since.is_none())
+            .await;
+        let _ = cairn_daemon::blocking(move || self.journal.remove()).await;
+    }
+}
+
+impl Turn {
+    /// Blocks.
+    pub(crate) fn write(self) {
+        let (journal, mut queue) = (&self.0.journal, self.0.lock());
+        let (state, is_open) = (queue.state, queue.is_open && !queue.has_failed);
+        let (entries, mut segments) = (
+            std::mem::take(&mut queue.entries),
+            std::mem::take(&mut queue.segments),
+        );
+        queue.is_dirty = false;
+        drop(queue);
+        let result = match is_open {
+            true => segments.write(journal, state, &entries),
+            false if state.committed == state.last => segments.clear(journal),
+            false => Ok(()),
+        };
+        let mut queue = self.0.lock();
+        queue.segments = segments;
+        if queue.has_failed {
+            return;
+        }
+        match result {
+            Ok(()) => queue.written = state,
+            Err(error) => {
+                queue.has_failed = true;
+                drop(queue);
+                let path = journal.path();
+                tracing::warn!(%error, ?path, "cannot write the journal; from now on the mount commits at each close");
+            }
+        }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.lock().turn_since = None;
+        self.0.turn_ended.notify_waiters();
     }
 }

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use anyhow::Context;
+use cairn_protocol::ids::InodeId;
 use cairn_protocol::level;
 use tokio::runtime::Handle;
 
@@ -22,7 +23,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(30);
 pub(super) fn start(
     fs: &MountedFs,
     config: &MountConfig,
-    is_takeover: bool,
+    (is_takeover, is_recovery): (bool, bool),
     runtime: &Handle,
 ) -> anyhow::Result<Vec<Journal>> {
     let Some(parent) = &config.journal else {
@@ -38,7 +39,7 @@ pub(super) fn start(
         JournalStore::open(parent)
     };
     let store = match opened {
-        Ok(store) => store,
+        Ok(store) => store.probed(),
         Err(error) => {
             if writes || error.kind() != ErrorKind::NotFound {
                 warn(error);
@@ -56,7 +57,11 @@ pub(super) fn start(
         let replayed = runtime.block_on(replay(&fs.client, journal)).with_context(|| {
             format!("replay the journal {:?}, where the changes of an earlier mount still wait (-o journal=none mounts without them)", journal.path())
         })?;
-        runtime.block_on(fs.record_loss(replayed.failed));
+        // Only the programs of a recovered mount can still be running.
+        runtime.block_on(fs.record_loss(replayed.failed, is_recovery));
+        if replayed.report.is_some() {
+            fs.ledger.record_error(InodeId::ROOT, false);
+        }
     }
     for path in store.reports()? {
         tracing::warn!(
@@ -103,7 +108,7 @@ fn find_earlier(
             }
         } else if journal.try_lock()? {
             if journal.pending_count()? == 0 {
-                remove_if_unused(&journal)?;
+                remove_if_unused(&journal);
             } else if is_related || is_here {
                 tracing::warn!(
                     ?path,
@@ -126,12 +131,10 @@ fn lock_patiently(journal: &Journal) -> io::Result<bool> {
 }
 
 /// Removes a locked journal with nothing pending, unless the recovery of its mount will look for it.
-///
-/// # Errors
-/// Those of the local disk.
-pub fn remove_if_unused(journal: &Journal) -> io::Result<()> {
-    match is_listed(journal.mountpoint()) {
-        true => Ok(()),
-        false => journal.remove(),
+pub fn remove_if_unused(journal: &Journal) {
+    if !is_listed(journal.mountpoint())
+        && let Err(error) = journal.remove()
+    {
+        tracing::debug!(%error, "an empty journal stays");
     }
 }

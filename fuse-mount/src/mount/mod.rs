@@ -145,6 +145,11 @@ impl Mount {
         })
     }
 
+    /// Makes the next fsync of each directory fail, because the previous mount's journal is gone.
+    pub fn report_lost_journal(&self) {
+        self.fs.record_unplaced_loss();
+    }
+
     /// Tells systemd that this process serves the mount, and lets the previous one exit. Blocks.
     pub fn announce(&mut self) {
         if let Some(Err(error)) = self.peers.systemd.as_ref().map(|it| it.become_main()) {
@@ -229,7 +234,7 @@ impl Mount {
             }
             self.keepers.kill();
             self.flusher.kill();
-            self.fs.write_behind.close_journal();
+            self.fs.write_behind.close_journal().await;
             if let Some(exit_socket) = &self.exit_socket {
                 exit_socket.say("");
             }
@@ -290,7 +295,7 @@ fn serve(
         .with_access_times(access_times, config.strict_access_times, Clock::system());
     runtime.block_on(fs.map_ids(config, found.as_ref().map(|(it, _)| &it.identity)))?;
     let is_takeover = matches!(found, Some((_, Some(_))));
-    let replayed = journals::start(&fs, config, is_takeover, runtime)?;
+    let replayed = journals::start(&fs, config, (is_takeover, found.is_some()), runtime)?;
     let (fs, connection, standby) = match found {
         Some((mut connection, snapshot)) => {
             connection

@@ -11,9 +11,6 @@ use super::{Phase, WriteBehind};
 pub(super) struct Appends {
     /// Files with appends whose offsets this mount chose. They are committed before a return.
     pub(super) appended: BTreeSet<InodeId>,
-    /// Appended files that were still uncommitted at the return. Another client may have appended
-    /// since, so their next commit fails.
-    abandoned: BTreeSet<InodeId>,
     /// Files whose background commit has not begun.
     due: BTreeSet<InodeId>,
 }
@@ -48,25 +45,8 @@ impl WriteBehind {
         self.lock().appends.appended.contains(&inode)
     }
 
-    /// Fails the uncommitted local appends, before the delegations are returned.
-    pub(crate) fn abandon_appends(&self, is_dirty: impl Fn(InodeId) -> bool) {
-        let files = &mut self.lock().appends;
-        let appended = std::mem::take(&mut files.appended);
-        files
-            .abandoned
-            .extend(appended.into_iter().filter(|&inode| is_dirty(inode)));
-    }
-
-    /// Returns true, once, if a file's uncommitted data was abandoned.
-    pub(crate) fn take_abandoned(&self, inode: InodeId) -> bool {
-        self.lock().appends.abandoned.remove(&inode)
-    }
-
-    /// Forgets abandoned files whose commit was already in the log.
-    pub(crate) fn retain_abandoned(&self, is_dirty: impl Fn(InodeId) -> bool) {
-        self.lock()
-            .appends
-            .abandoned
-            .retain(|&inode| is_dirty(inode));
+    /// Takes the files with local appends, before the delegations are returned.
+    pub(crate) fn take_appended(&self) -> BTreeSet<InodeId> {
+        std::mem::take(&mut self.lock().appends.appended)
     }
 }

@@ -2,57 +2,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use cairn_client::{Error, Upload};
+use cairn_client::Upload;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::journal::JournalBatch;
 use cairn_protocol::messages::operation::{OperationKind, Step};
 use cairn_protocol::messages::trash::DeletionOrigin;
-use futures::future::Shared;
+
 use tokio::sync::oneshot;
 
 use crate::journal::format::Entry;
+use crate::ledger::FlushError;
 
 /// Most operations in one batch, and in one group.
 pub(super) const BATCH_MAX: usize = 512;
 /// A batch with this much content takes no further group.
 pub(super) const BYTES_ENOUGH: usize = 8 << 20;
-
-/// Why the flush of an operation failed that is not in the journal.
-#[derive(Clone, Debug)]
-pub(crate) enum FlushError {
-    /// The namenode refused the operation.
-    Refused(Error),
-    /// The session ended before the operation was sent.
-    NotSent,
-    /// The session ended after the operation was sent. If it was applied, its Raft log index is
-    /// greater than `after`.
-    Unknown { after: u64 },
-}
-
-/// What a caller gets for an operation that it has applied locally.
-#[derive(Clone, Debug)]
-#[must_use = "without a journal, the operation may be acknowledged only after its commit"]
-pub(crate) struct Receipt {
-    pub(crate) seq: u64,
-    /// `None` if the operation is in the journal.
-    pub(super) result: Option<Shared<oneshot::Receiver<Result<(), FlushError>>>>,
-}
-
-impl Receipt {
-    pub(crate) fn is_journaled(&self) -> bool {
-        self.result.is_none()
-    }
-
-    /// Waits for the flush, unless the operation is in the journal. Cancel-safe.
-    pub(crate) async fn result(self) -> Result<(), FlushError> {
-        match self.result {
-            Some(result) => result
-                .await
-                .unwrap_or(Err(FlushError::Unknown { after: 0 })),
-            None => Ok(()),
-        }
-    }
-}
 
 /// An operation that was applied locally and is not yet committed.
 #[derive(Debug, Default)]
@@ -79,6 +43,14 @@ impl PendingOp {
             queued_bytes: entry.content_bytes(),
             entry,
             ..Self::default()
+        }
+    }
+
+    /// The file that it empties.
+    pub(crate) fn truncated(&self) -> Option<InodeId> {
+        match &self.entry.step.operation.kind {
+            Some(OperationKind::Truncate(it)) => Some(InodeId(it.location.inode)),
+            _ => None,
         }
     }
 

@@ -43,7 +43,7 @@ impl WriteBehind {
         }
         if state.tenure.session == 0 {
             state.tenure = tenure;
-            if let Some((journal, log_index)) = state.log.journal.as_mut().zip(log_index) {
+            if let Some((journal, log_index)) = state.log.journal.as_ref().zip(log_index) {
                 journal.begin(tenure.session, log_index);
             }
         }
@@ -56,6 +56,7 @@ impl WriteBehind {
             return false;
         }
         state.set_clock(made.ctime_ns);
+        state.note_ids(made.uid, made.gid);
         let own = ExclusiveInode {
             attributes: made.clone(),
             committed: false,
@@ -321,7 +322,7 @@ impl State {
 
     /// Drops all delegations. No operation is pending.
     pub(super) fn forget(&mut self) {
-        if let Some(journal) = &mut self.log.journal {
+        if let Some(journal) = &self.log.journal {
             journal.end();
         }
         self.returns += 1;

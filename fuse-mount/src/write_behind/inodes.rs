@@ -8,8 +8,9 @@ use cairn_protocol::messages::operation::Truncate;
 use cairn_protocol::messages::operation::{Commit, OperationKind, ReadNote, SetAttributes};
 
 use super::log::entry;
-use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, Receipt, State, WriteBehind};
+use super::{ExclusiveInode, LOCAL_VERSION, LocalCreate, Phase, State, WriteBehind};
 use crate::journal::format::Content;
+use crate::ledger::{Permit, Receipt};
 
 /// Most non-exclusive inodes whose last operation is tracked. Beyond that, the mount returns its
 /// delegations.
@@ -39,9 +40,17 @@ impl WriteBehind {
     }
 
     /// Empties an exclusive file, and returns its new attributes.
-    pub(crate) fn truncate(&self, inode: InodeId) -> Option<(Attributes, Receipt)> {
+    pub(crate) fn truncate(
+        &self,
+        permit: Permit,
+        inode: InodeId,
+        awaits_content: bool,
+    ) -> Option<(Attributes, Receipt)> {
         let mut state = self.lock();
-        let (now, is_active) = (state.now(), state.phase == Phase::Active);
+        let (now, is_active) = (
+            state.now(),
+            state.phase == Phase::Active && state.may_truncate(inode),
+        );
         let own = state.own.get_mut(&inode).filter(|_| is_active)?;
         let attributes = &mut own.attributes;
         (attributes.size, attributes.allocated) = (0, 0);
@@ -54,25 +63,24 @@ impl WriteBehind {
             // If this arrives late, it must not remove what another client has written since.
             written_ms: now / 1_000_000,
         };
-        let receipt = state.push(entry(OperationKind::Truncate(truncate), now), Vec::new());
+        let mut entry = entry(OperationKind::Truncate(truncate), now);
+        entry.awaits_content = awaits_content;
+        let receipt = state.push(permit, entry, Vec::new());
         state.note_step(inode, receipt.seq);
         drop(state);
         self.work.notify_one();
         Some((attributes, receipt))
     }
 
-    /// Journals the whole content of a held file. Returns false if its close must commit it.
-    pub(crate) fn add_content(&self, inode: InodeId, bytes: Bytes, size: u64) -> bool {
+    /// Journals the whole content of a held file. Returns `None` if its close must commit it.
+    pub(crate) fn add_content(&self, inode: InodeId, bytes: Bytes, size: u64) -> Option<Receipt> {
         let state = &mut *self.lock();
         let is_accepted =
             state.phase == Phase::Active && state.log.accepts_content(inode, bytes.len());
-        let Some(own) = state
+        let own = state
             .own
             .get_mut(&inode)
-            .filter(|it| is_accepted && !it.committed)
-        else {
-            return false;
-        };
+            .filter(|it| is_accepted && !it.committed)?;
         let Attributes {
             mtime_ns,
             ctime_ns,
@@ -93,13 +101,29 @@ impl WriteBehind {
         });
         state.log.write(&mut entry);
         if !entry.is_journaled() {
-            return false;
+            return None;
         }
         own.committed = true;
         (own.attributes.size, own.attributes.allocated) = (size, entry.content_bytes() as u64);
         let receipt = state.enqueue(entry, Vec::new());
         state.note_step(inode, receipt.seq);
-        true
+        Some(receipt)
+    }
+
+    /// Journals that a file whose truncation awaits content is to stay empty.
+    pub(crate) fn confirm_empty(&self, permit: Permit, inode: InodeId) -> Option<Receipt> {
+        self.pending_step(inode)?;
+        let mut state = self.lock();
+        let file = &state.own.get(&inode)?.attributes;
+        let nothing = SetAttributes {
+            location: Location::inode(inode),
+            ..SetAttributes::default()
+        };
+        let mut entry = entry(OperationKind::SetAttributes(nothing), file.ctime_ns);
+        (entry.expected.mode, entry.expected.uid, entry.expected.gid) =
+            (file.mode, file.uid, file.gid);
+        self.work.notify_one();
+        Some(state.push(permit, entry, Vec::new()))
     }
 
     /// Returns the sequence number of the last operation on an inode, unless it is flushed.
@@ -270,30 +294,19 @@ impl WriteBehind {
     }
 
     /// Changes the attributes of an exclusive inode.
-    pub(crate) fn set_attributes(&self, set: SetAttributes) -> LocalCreate {
+    pub(crate) fn set_attributes(&self, permit: Permit, set: SetAttributes) -> LocalCreate {
         let mut state = self.lock();
         if state.phase == Phase::Returning {
             return LocalCreate::Busy;
         }
         let now = state.now();
-        let is_superuser = state.works.as_ref().is_some_and(|it| it.caller.uid == 0);
+        let is_accepted = state.may_set(&set);
         let inode = set.location.inode;
-        let Some(own) = state.own.get_mut(&InodeId(inode)) else {
+        let Some(own) = state.own.get_mut(&InodeId(inode)).filter(|_| is_accepted) else {
             return LocalCreate::NotLocal;
         };
         let attributes = &mut own.attributes;
-        const SET_IDS: u32 = libc::S_ISUID | libc::S_ISGID;
-        let owner = set.uid.is_some() || set.gid.is_some();
-        let is_link = attributes.kind == InodeKind::Symlink as i32;
-        // The result of these changes depends on more than the mount knows.
-        if set.mode.unwrap_or(0) & SET_IDS != 0
-            || (owner && attributes.mode & SET_IDS != 0)
-            || set.replication.is_some()
-            || is_link && set.mode.is_some()
-            || owner && !is_superuser
-        {
-            return LocalCreate::NotLocal;
-        }
+
         let before = (attributes.mode, attributes.uid, attributes.gid);
         attributes.mode = set.mode.unwrap_or(attributes.mode);
         attributes.uid = set.uid.unwrap_or(attributes.uid);
@@ -308,7 +321,7 @@ impl WriteBehind {
         let changed = attributes.clone();
         let mut entry = entry(OperationKind::SetAttributes(set), now);
         (entry.expected.mode, entry.expected.uid, entry.expected.gid) = before;
-        let receipt = state.push(entry, Vec::new());
+        let receipt = state.push(permit, entry, Vec::new());
         state.note_step(InodeId(inode), receipt.seq);
         if let Some(directory) = state.delegated.get_mut(&InodeId(inode)) {
             directory.changes += 1;

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,12 +16,14 @@ use futures::FutureExt;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::batch::{self, BATCH_MAX, FlushError, PendingOp, Receipt};
+use super::batch::{self, BATCH_MAX, PendingOp};
 use super::{State, WriteBehind};
 use crate::errno::Errno;
+use crate::inode::open_list::{CrashFlags, FlagWriter};
 use crate::journal::conflicts::ConflictReport;
 use crate::journal::format::Entry;
-use crate::journal::writer::JournalWriter;
+use crate::journal::writer::{JournalWriter, STALL};
+use crate::ledger::{FlushError, Ledger, Permit, Receipt};
 
 /// Most queued operations. Beyond that, local changes wait until some are flushed.
 const PENDING_MAX: usize = 8192;
@@ -45,7 +48,7 @@ pub(super) struct Log {
     /// When the flusher took the batch in flight, or last made progress with it.
     in_flight_since: Option<Instant>,
     blocker: Option<Blocker>,
-    pub(super) journal: Option<JournalWriter>,
+    pub(super) journal: Option<Arc<JournalWriter>>,
 }
 
 /// The newest group, while it holds files.
@@ -101,9 +104,7 @@ impl Log {
     }
 
     fn is_journaling(&self) -> bool {
-        self.journal
-            .as_ref()
-            .is_some_and(JournalWriter::accepts_entries)
+        self.journal.as_ref().is_some_and(|it| it.accepts_entries())
     }
 
     /// Whether this much content of a file can still join its creation.
@@ -117,10 +118,10 @@ impl Log {
             && !self.is_overdue()
     }
 
-    /// Writes an entry to the journal, if there is one.
+    /// Queues an entry for the journal, if there is one.
     pub(super) fn write(&mut self, entry: &mut Entry) {
         entry.starts_group = self.group.is_none();
-        if let Some(journal) = &mut self.journal {
+        if let Some(journal) = &self.journal {
             journal.append(entry);
         }
     }
@@ -149,8 +150,18 @@ impl Log {
 }
 
 impl State {
+    fn update_crash_flags(&mut self) {
+        if let Some(flags) = &mut self.crash_flags {
+            let journal = self.log.journal.as_ref().filter(|it| it.has_pending());
+            flags.set(CrashFlags {
+                needed_journal: journal.map(|it| it.journal().id()),
+                ..flags.get()
+            });
+        }
+    }
+
     /// Journals and queues an operation. See [`PendingOp::sources`].
-    pub(super) fn push(&mut self, mut entry: Entry, sources: Vec<InodeId>) -> Receipt {
+    pub(super) fn push(&mut self, _: Permit, mut entry: Entry, sources: Vec<InodeId>) -> Receipt {
         self.log.write(&mut entry);
         self.enqueue(entry, sources)
     }
@@ -159,7 +170,7 @@ impl State {
     pub(super) fn enqueue(&mut self, mut entry: Entry, sources: Vec<InodeId>) -> Receipt {
         let log = &mut self.log;
         log.last += 1;
-        let seq = log.last;
+        let (seq, position) = (log.last, entry.expected.position);
         entry.starts_group = log.group.is_none();
         if entry.opens {
             let group = log.group.get_or_insert_with(|| OpenGroup {
@@ -191,13 +202,14 @@ impl State {
         self.touch();
         Receipt {
             seq,
+            position,
             result: result.map(FutureExt::shared),
         }
     }
 }
 
 impl WriteBehind {
-    pub(crate) fn set_journal(&self, journal: JournalWriter) {
+    pub(crate) fn set_journal(&self, journal: Arc<JournalWriter>) {
         self.lock().log.journal = Some(journal);
     }
 
@@ -212,16 +224,44 @@ impl WriteBehind {
     }
 
     /// Returns the journal's path if operations wait in it, and deletes it otherwise.
-    pub(crate) fn close_journal(&self) -> Option<PathBuf> {
-        let mut state = self.lock();
-        let writer = state.log.journal.as_mut()?;
+    pub(crate) async fn close_journal(&self) -> Option<PathBuf> {
+        let writer = self.journal()?;
         if writer.has_pending() {
             return Some(writer.journal().path());
         }
-        // The next mount deletes what is left.
-        let _ = writer.journal().remove();
-        state.log.journal = None;
+        self.lock().log.journal = None;
+        let _ = timeout_at(Instant::now() + STALL, writer.remove()).await;
         None
+    }
+
+    pub(crate) fn journal(&self) -> Option<Arc<JournalWriter>> {
+        self.lock().log.journal.clone()
+    }
+
+    /// Drops these operations from the journal. Call this before [`Self::complete`].
+    pub(crate) async fn checkpoint(&self, operations: &[PendingOp]) {
+        if let Some(last) = operations.iter().rfind(|it| it.entry.is_journaled())
+            && let Some(journal) = self.journal()
+        {
+            journal.commit(last.entry.expected.position);
+            journal.flush().await;
+        }
+    }
+
+    pub(crate) fn keep_crash_flags(&self, flags: FlagWriter) {
+        let mut state = self.lock();
+        state.crash_flags = Some(flags);
+        state.update_crash_flags();
+    }
+
+    /// Lets the next process know whether a loss is unreported.
+    pub(crate) fn publish_loss(&self, ledger: &Ledger) {
+        if let Some(flags) = &mut self.lock().crash_flags {
+            flags.set(CrashFlags {
+                has_loss: ledger.has_loss(),
+                ..flags.get()
+            });
+        }
     }
 
     /// Stops waiting for the content of a new file.
@@ -309,11 +349,7 @@ impl WriteBehind {
         let log = &mut state.log;
         (log.in_flight_since, log.blocker) = (has_rest.then(Instant::now), None);
         log.content_bytes -= operations.iter().map(|it| it.queued_bytes).sum::<usize>();
-        if let Some(last) = operations.iter().rfind(|it| it.entry.is_journaled())
-            && let Some(journal) = &mut log.journal
-        {
-            journal.commit(last.entry.expected.position);
-        }
+
         state.update_crash_flags();
         drop(state);
         if let Some(last) = operations.last() {

@@ -18,10 +18,13 @@
 
 mod appends;
 mod batch;
+mod checks;
 mod delegations;
+mod dependence;
 mod describe;
-mod errors;
+
 pub(crate) mod free_space;
+mod holdback;
 mod inodes;
 mod log;
 mod namespace;
@@ -46,13 +49,14 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::appends::Appends;
-pub(crate) use self::batch::{FlushError, PendingOp, Receipt};
-use self::errors::Errors;
+pub(crate) use self::batch::PendingOp;
+
 pub(crate) use self::inodes::size_after;
 pub(crate) use self::log::Blocker;
 use self::log::Log;
 pub(crate) use self::namespace::{LocalChange, LocalCreate, NewInode};
 use self::policy::Policy;
+use crate::inode::open_list::FlagWriter;
 
 /// Whether the delegations are in use or being returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,7 +146,10 @@ struct State {
     clock: Option<(u64, Instant)>,
     latest_ns: u64,
     phase: Phase,
-    errors: Errors,
+    /// Only a mount with a holder has one.
+    crash_flags: Option<FlagWriter>,
+    /// The name table has at least this many names.
+    name_count: u32,
     appends: Appends,
     /// Directories that may be delegated to this session although the mount has no record of them.
     /// They must be returned.
@@ -207,7 +214,11 @@ impl WriteBehind {
 
     /// Sets the identity for flushes when the flusher starts, or clears it when the flusher stops.
     pub(crate) fn set_actor(&self, works: Option<Actor>) {
-        self.lock().works = works;
+        let mut state = self.lock();
+        if let Some(actor) = &works {
+            state.note_ids(actor.caller.uid, actor.caller.gid);
+        }
+        state.works = works;
     }
 
     /// Whether the mount accepts delegations of new directories.

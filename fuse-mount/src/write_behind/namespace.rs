@@ -10,8 +10,9 @@ use cairn_protocol::messages::query::ListingEntry;
 use cairn_protocol::messages::trash::DeletionOrigin;
 
 use super::log::entry;
-use super::{Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, Receipt, State, WriteBehind};
+use super::{Directory, Dirent, ExclusiveInode, LOCAL_VERSION, Phase, State, WriteBehind};
 use crate::errno::Errno;
+use crate::ledger::{Permit, Receipt};
 
 /// Most deleted files that are remembered. The data of any other is committed needlessly.
 const GONE_MAX: usize = 65_536;
@@ -100,7 +101,7 @@ impl WriteBehind {
     }
 
     /// Creates an inode in a delegated directory.
-    pub(crate) fn make(&self, who: &Caller, new: &NewInode<'_>) -> LocalCreate {
+    pub(crate) fn make(&self, permit: Permit, who: &Caller, new: &NewInode<'_>) -> LocalCreate {
         let mut state = self.lock();
         if state.phase == Phase::Returning {
             return LocalCreate::Busy;
@@ -119,9 +120,7 @@ impl WriteBehind {
         if !fits || above.has_acl || new.mode & (libc::S_ISGID | libc::S_ISUID) != 0 {
             return LocalCreate::NotLocal;
         }
-        // The kernel may have allowed this because of a capability, which the cluster does not know
-        // about. The program must get the cluster's refusal.
-        if !may_make(who, &above) {
+        if !state.may_create(who, new) {
             return LocalCreate::NotLocal;
         }
         let Some(caller) = state.caller(who) else {
@@ -137,7 +136,7 @@ impl WriteBehind {
         let attributes = new.attributes(who, &above, InodeId(inode), now);
         let mut entry = entry(new.operation(), now);
         (entry.step.inode, entry.step.caller, entry.opens) = (inode, caller, new.opens);
-        let receipt = state.push(entry, Vec::new());
+        let receipt = state.push(permit, entry, Vec::new());
         let step = receipt.seq;
         let named = Dirent {
             inode: InodeId(inode),
@@ -164,10 +163,9 @@ impl WriteBehind {
     }
 
     /// Links a locally created exclusive inode, other than a directory, into a delegated directory.
-    /// `who` is the mount's identity, under which the link is flushed.
     pub(crate) fn link(
         &self,
-        who: &Caller,
+        permit: Permit,
         inode: InodeId,
         parent: InodeId,
         name: &[u8],
@@ -176,15 +174,15 @@ impl WriteBehind {
         if state.phase == Phase::Returning {
             return LocalCreate::Busy;
         }
-        let (Some(file), Some(above)) = (state.own.get(&inode), state.own.get(&parent)) else {
+        let Some(file) = state.own.get(&inode) else {
             return LocalCreate::NotLocal;
         };
-        let (kind, above) = (file.attributes.kind, &above.attributes);
+        let kind = file.attributes.kind;
         let is_plain = kind != InodeKind::Directory as i32
             && file.made_here
             && file.attributes.nlink < LINKS_MAX;
         let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
-        let here = state.delegated.contains_key(&parent) && !above.has_acl && may_make(who, above);
+        let here = state.may_change_names(parent) && state.owned(inode).is_some();
         if !is_plain || !fits || !here {
             return LocalCreate::NotLocal;
         }
@@ -198,7 +196,7 @@ impl WriteBehind {
         };
         let (mut attributes, sources) = (file.attributes.clone(), file.directories.clone());
         let now = state.now();
-        let receipt = state.push(entry(OperationKind::Link(link), now), sources);
+        let receipt = state.push(permit, entry(OperationKind::Link(link), now), sources);
         let step = receipt.seq;
         state.add(parent, name, Dirent { inode, kind }, (now, step));
         attributes.nlink += 1;
@@ -216,6 +214,7 @@ impl WriteBehind {
     /// Removes an entry other than a directory. `is_open` says whether a program has an inode open.
     pub(crate) fn unlink(
         &self,
+        permit: Permit,
         origin: DeletionOrigin,
         parent: InodeId,
         name: &[u8],
@@ -231,7 +230,7 @@ impl WriteBehind {
         if named.kind == InodeKind::Directory as i32 {
             return LocalChange::Refused(Errno::EISDIR);
         }
-        if is_open(named.inode) || !state.own.contains_key(&parent) {
+        if is_open(named.inode) || !state.may_change_names(parent) {
             return LocalChange::NotLocal;
         }
         let location = location(parent, name);
@@ -239,7 +238,7 @@ impl WriteBehind {
         let mut entry = entry(OperationKind::Unlink(Unlink { location }), now);
         (entry.origin, entry.expected.source) = (Some(origin), named.inode.0);
         entry.expected.keeps_link = state.has_other_link(named.inode);
-        let receipt = state.push(entry, vec![parent]);
+        let receipt = state.push(permit, entry, vec![parent]);
         let step = receipt.seq;
         state.remove(parent, name, (now, step));
         state.drop_link(named.inode, (now, step));
@@ -251,6 +250,7 @@ impl WriteBehind {
     /// Removes an empty directory.
     pub(crate) fn rmdir(
         &self,
+        permit: Permit,
         origin: DeletionOrigin,
         parent: InodeId,
         name: &[u8],
@@ -270,14 +270,14 @@ impl WriteBehind {
             Some(directory) if !directory.names.is_empty() => {
                 return LocalChange::Refused(Errno::ENOTEMPTY);
             }
-            Some(_) if !state.own.contains_key(&parent) => return LocalChange::NotLocal,
+            Some(_) if !state.may_change_names(parent) => return LocalChange::NotLocal,
             Some(_) => {}
         }
         let location = location(parent, name);
         let now = state.now();
         let mut entry = entry(OperationKind::Rmdir(Rmdir { location }), now);
         (entry.origin, entry.expected.source) = (Some(origin), named.inode.0);
-        let receipt = state.push(entry, Vec::new());
+        let receipt = state.push(permit, entry, Vec::new());
         let step = receipt.seq;
         state.remove(parent, name, (now, step));
         state.take(named.inode);
@@ -291,6 +291,7 @@ impl WriteBehind {
     /// locally only to a free name in the same parent.
     pub(crate) fn rename(
         &self,
+        permit: Permit,
         origin: DeletionOrigin,
         (parent, name): (InodeId, &[u8]),
         (new_parent, new_name): (InodeId, &[u8]),
@@ -302,9 +303,7 @@ impl WriteBehind {
             return LocalChange::Busy;
         }
         let both = [parent, new_parent];
-        let here = both.iter().all(|directory| {
-            state.delegated.contains_key(directory) && state.own.contains_key(directory)
-        });
+        let here = both.iter().all(|&it| state.may_change_names(it));
         let fits = !new_name.is_empty() && new_name.len() <= NAME_BYTES_MAX;
         if !here || !fits || mode == RenameMode::Exchange {
             return LocalChange::NotLocal;
@@ -318,7 +317,9 @@ impl WriteBehind {
         }
         let directory = InodeKind::Directory as i32;
         // A move to another parent could form a cycle with another client's move.
-        let is_plain_rename = parent == new_parent && target.is_none();
+        // A directory that is not delegated may be the target of a mirror.
+        let is_plain_rename =
+            parent == new_parent && target.is_none() && state.delegated.contains_key(&source.inode);
         if (source.kind == directory && !is_plain_rename)
             || target.is_some_and(|target| target.kind == directory)
         {
@@ -337,7 +338,7 @@ impl WriteBehind {
         (entry.origin, entry.expected.source) = (Some(origin), source.inode.0);
         entry.expected.target = target.map_or(0, |it| it.inode.0);
         entry.expected.keeps_link = target.is_some_and(|it| state.has_other_link(it.inode));
-        let receipt = state.push(entry, both.to_vec());
+        let receipt = state.push(permit, entry, both.to_vec());
         let step = receipt.seq;
         if let Some(target) = target {
             state.remove(new_parent, new_name, (now, step));
@@ -553,18 +554,6 @@ impl NewInode<'_> {
             }),
         }
     }
-}
-
-/// Whether a directory's mode grants the caller write and search permission.
-fn may_make(who: &Caller, directory: &Attributes) -> bool {
-    let needed = if who.uid == directory.uid {
-        0o300
-    } else if who.gid == directory.gid || who.groups.contains(&directory.gid) {
-        0o030
-    } else {
-        0o003
-    };
-    who.uid == 0 || directory.mode & needed == needed
 }
 
 fn location(parent: InodeId, name: &[u8]) -> Location {

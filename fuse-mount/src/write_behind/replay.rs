@@ -12,6 +12,7 @@ use cairn_protocol::ids::InodeId;
 use tokio::time::{sleep, timeout};
 
 use super::batch::{self, PendingOp};
+use super::holdback::Holdback;
 use super::rescue::to_recovery_name;
 use super::sender::Sender;
 use crate::journal::conflicts::ConflictReport;
@@ -45,6 +46,12 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
     let report = ConflictReport::of(journal);
     let mut sender = Sender::new(client, session, Some(report.clone()));
     sender.is_late = true;
+    sender.may_be_copy = journal.may_be_copy();
+    sender.holdback = Holdback::for_replay(&entries, report.first_conflict());
+    // The session of a copy must expire by itself, or stay as it is.
+    let orphan = Some(session).filter(|&it| it != 0 && !sender.may_be_copy);
+    let expiry = Duration::from_millis(orphan.map_or(2 * client.settings().session_ttl_ms, |_| 0));
+    let has_loss = is_damaged || !stranded.is_empty();
     let mut failed = BTreeSet::new();
     let mut cause = "earlier operations are missing from the journal";
     // A recovered cluster may have given these inode numbers to other files.
@@ -55,17 +62,19 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
         sender.names.client = None;
     }
     if is_damaged {
-        report.add("the journal is cut short or damaged, as after a power loss; the changes after that point are lost");
-        report.keep_segments(journal).context("keep a copy of it")?;
+        sender.report_line("the journal is cut short or damaged, as after a power loss; the changes after that point are lost".to_owned()).await;
+        if let Err(error) = report.keep_segments(journal) {
+            tracing::warn!(%error, "cannot keep a copy of the journal");
+        }
         mark_incomplete(&mut sender, &mut entries).await;
     }
-    let mut renewal = std::pin::pin!(keep_alive(client, session));
+    let mut renewal = std::pin::pin!(keep_alive(client, orphan));
     for mut batch in batches(entries) {
         while !batch.is_empty() {
             let done = tokio::select! {
                 biased;
                 never = &mut renewal => match never {},
-                done = advance(&mut sender, &mut batch, client.patience()) => done?,
+                done = advance(&mut sender, &mut batch, client.patience().saturating_add(expiry)) => done?,
             };
             failed.extend(
                 done.iter()
@@ -79,14 +88,16 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
         sender.report_failure(&entry, cause).await;
         sender.keep_locally(entry).await.context("keep a file")?;
     }
-    if is_same_cluster && session != 0 {
+    if is_same_cluster && orphan.is_some() {
         // After a failure the delegations expire.
         let _ = timeout(client.patience(), client.internal().retire_orphan(session)).await;
     }
-    journal.clear().context("empty it")?;
+    if let Err(error) = journal.clear() {
+        tracing::warn!(%error, path = ?journal.path(), "cannot empty the journal; its next replay will change nothing");
+    }
     // The report may also be from the dead process, or from an interrupted replay.
-    let has_report = !failed.is_empty() || report.path().exists();
-    failed.extend(has_report.then_some(InodeId::ROOT));
+    let has_report = has_loss || !failed.is_empty() || report.exists();
+
     Ok(Replay {
         report: has_report.then(|| report.path()),
         failed,
@@ -94,7 +105,10 @@ pub async fn replay(client: &FileSystem, journal: &Journal) -> anyhow::Result<Re
 }
 
 /// Keeps the dead process's locks and delegations from expiring during a long replay.
-async fn keep_alive(client: &FileSystem, session: u64) -> Infallible {
+async fn keep_alive(client: &FileSystem, orphan: Option<u64>) -> Infallible {
+    let Some(session) = orphan else {
+        return std::future::pending().await;
+    };
     loop {
         // It may have ended already.
         let _ = client.internal().renew_orphan(session).await;

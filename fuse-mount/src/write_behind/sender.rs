@@ -3,13 +3,19 @@
 //! An operation in the journal is never dropped silently. The sender retries it, in another session
 //! if necessary, until the cluster either applies it or refuses it for a conflict (`rescue`).
 
+use std::sync::Arc;
+
 use cairn_client::{Error, FileSystem, Upload};
 use cairn_protocol::ErrorCode;
 use futures::future::try_join_all;
+use tokio::sync::Semaphore;
 
-use super::batch::{BATCH_MAX, FlushError, PendingOp, Request};
+use super::batch::{BATCH_MAX, PendingOp, Request};
+use super::dependence::boundaries;
 use super::describe::PathNames;
+use super::holdback::Holdback;
 use crate::journal::conflicts::ConflictReport;
+use crate::ledger::FlushError;
 
 /// Operations that need no further attempt, and their result.
 pub(crate) type Progress = (Vec<PendingOp>, Result<(), FlushError>);
@@ -26,6 +32,11 @@ pub(crate) struct Sender {
     /// Set if any operation is in a journal.
     pub(super) report: Option<ConflictReport>,
     pub(super) names: PathNames,
+    /// Held while the report is written, which may hang.
+    pub(super) report_turn: Arc<Semaphore>,
+    pub(super) holdback: Holdback,
+    /// See [`crate::Journal::may_be_copy`].
+    pub(super) may_be_copy: bool,
 }
 
 /// Whether the state of the namespace caused a refusal. Any other cause may pass.
@@ -71,17 +82,41 @@ impl Sender {
             window: BATCH_MAX,
             report,
             names,
+            report_turn: Arc::new(Semaphore::new(1)),
+            holdback: Holdback::default(),
+            may_be_copy: false,
         }
     }
 
     /// Completes at least the first operation of a batch. After an error the caller may try again.
     pub(crate) async fn advance(&mut self, batch: &mut Vec<PendingOp>) -> Result<Progress, Error> {
+        // Dependent steps are sent apart only if they exceed a limit together.
+        let mut is_divisible = false;
         let (count, result) = loop {
+            if let Some(hold) = self.holdback.judge(&batch[0].entry) {
+                let held = Box::pin(self.hold_back(&mut batch[0], hold)).await;
+                break (1, held.inspect_err(|error| abandon_sealed(batch, error))?);
+            }
             let is_alive = self.client.session_may_live(self.session);
+            let ends_anywhere = self.window >= batch.len()
+                || is_divisible
+                || self.holdback.first_conflict.is_some();
+            let lengths = if ends_anywhere {
+                Vec::new()
+            } else {
+                boundaries(batch)
+            };
+            let window = lengths
+                .iter()
+                .rfind(|&&it| it <= self.window)
+                .or(lengths.first());
             let sendable = batch
                 .iter()
-                .take(self.window)
-                .take_while(|it| is_alive || it.entry.is_journaled());
+                .take(*window.unwrap_or(&self.window))
+                .take_while(|it| {
+                    (is_alive || it.entry.is_journaled())
+                        && self.holdback.judge(&it.entry).is_none()
+                });
             let count = sendable.count();
             if count == 0 {
                 let after = batch[0].sent_after;
@@ -114,13 +149,18 @@ impl Sender {
                 }
                 // The ordinary rules refuse after any change in the directory. The late ones are exact.
                 [_] => self.is_late = true,
-                _ => {}
+                _ if lengths.first() != Some(&count) => {}
+                _ if !is_conflict(&error) || code == ErrorCode::TooLarge => is_divisible = true,
+                [first, ..] if self.is_late => {
+                    Box::pin(self.refuse_together(&first.entry, &error)).await
+                }
+                _ => self.is_late = true,
             }
         };
         Ok((batch.drain(..count).collect(), result))
     }
 
-    async fn upload(&self, operations: &mut [PendingOp]) -> Result<(), Error> {
+    pub(super) async fn upload(&self, operations: &mut [PendingOp]) -> Result<(), Error> {
         let mut uploads = Vec::new();
         for PendingOp { entry, upload, .. } in operations {
             if let Some(content) = entry.content.as_ref().filter(|_| upload.is_none()) {
@@ -170,6 +210,7 @@ impl Sender {
                 .await;
         }
         (journal.session, journal.is_late) = (self.session, self.is_late);
+        journal.may_be_copy = self.may_be_copy;
         // Only its own session keeps any other step from being applied twice.
         let session = (journaled < steps.len()).then_some(self.session);
         self.client

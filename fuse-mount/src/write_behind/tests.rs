@@ -12,6 +12,7 @@ use super::policy::WORKED_IN_MAX;
 use super::{Actor, Dirent, LocalChange, LocalCreate, NewInode, WriteBehind};
 use crate::journal::store::JournalStore;
 use crate::journal::writer::JournalWriter;
+use crate::ledger::{Decision, Fence, Ledger, Permit, Publication};
 
 const CAPACITY: usize = 1 << 15;
 const NAMES_MAX: usize = 4 * CAPACITY;
@@ -24,6 +25,13 @@ const TENURE: (Tenure, Option<u64>) = (
     Some(1),
 );
 const TOP: InodeId = InodeId(100);
+
+fn permit() -> Permit {
+    match Ledger::default().decide(Publication::NOTHING, std::iter::once, None) {
+        Decision::Proceed(permit) => permit,
+        other => panic!("{other:?}"),
+    }
+}
 
 fn directory(inode: InodeId) -> Attributes {
     Attributes {
@@ -66,7 +74,7 @@ fn make(write_behind: &WriteBehind, name: &str) -> InodeId {
         is_covered: true,
         opens: name.starts_with("open"),
     };
-    match write_behind.make(&Default::default(), &new) {
+    match write_behind.make(permit(), &Default::default(), &new) {
         LocalCreate::Done(made, _) => InodeId(made.inode),
         other => panic!("{other:?}"),
     }
@@ -80,10 +88,17 @@ fn names_are_counted_and_when_there_are_too_many_all_are_given_back() {
     assert_eq!(names(), 4);
     let open = |_| false;
     let (a, b) = ((TOP, &b"a"[..]), (TOP, &b"b"[..]));
-    let moved = write_behind.rename(Default::default(), a, b, RenameMode::Replace, open);
+    let moved = write_behind.rename(
+        permit(),
+        Default::default(),
+        a,
+        b,
+        RenameMode::Replace,
+        open,
+    );
     assert!(matches!(moved, LocalChange::Done(it, _) if it == InodeId(1)));
     assert!(
-        matches!(write_behind.unlink(Default::default(), TOP, b"c", open), LocalChange::Done(it, _) if it == InodeId(3))
+        matches!(write_behind.unlink(permit(), Default::default(), TOP, b"c", open), LocalChange::Done(it, _) if it == InodeId(3))
     );
     assert_eq!(names(), 2);
     let kind = InodeKind::File as i32;
@@ -147,7 +162,7 @@ fn a_change_to_a_shared_inode_is_pending_until_it_is_flushed() {
     let write_behind = delegate(&[("a", 50)]);
     assert!(!write_behind.has_pending(InodeId(50)));
     assert!(
-        matches!(write_behind.unlink(Default::default(), TOP, b"a", |_| false), LocalChange::Done(it, _) if it == InodeId(50))
+        matches!(write_behind.unlink(permit(), Default::default(), TOP, b"a", |_| false), LocalChange::Done(it, _) if it == InodeId(50))
     );
     assert!(write_behind.has_pending(InodeId(50)));
     flush(&write_behind);
@@ -155,7 +170,7 @@ fn a_change_to_a_shared_inode_is_pending_until_it_is_flushed() {
 }
 
 fn link(write_behind: &WriteBehind, inode: InodeId, parent: InodeId, name: &str) -> LocalCreate {
-    write_behind.link(&Default::default(), inode, parent, name.as_bytes())
+    write_behind.link(permit(), inode, parent, name.as_bytes())
 }
 
 #[test]
@@ -175,15 +190,22 @@ fn a_file_goes_with_its_last_name_however_it_loses_them() {
     ));
     assert_eq!(links(), Some(3));
     assert!(
-        matches!(write_behind.unlink(Default::default(), TOP, b"a", |_| false), LocalChange::Done(it, _) if it == file)
+        matches!(write_behind.unlink(permit(), Default::default(), TOP, b"a", |_| false), LocalChange::Done(it, _) if it == file)
     );
     make(&write_behind, "other");
     let (from, to) = ((TOP, &b"other"[..]), (TOP, &b"b"[..]));
-    write_behind.rename(Default::default(), from, to, RenameMode::Replace, |_| false);
+    write_behind.rename(
+        permit(),
+        Default::default(),
+        from,
+        to,
+        RenameMode::Replace,
+        |_| false,
+    );
     assert_eq!(links(), Some(1));
     assert!(!write_behind.is_gone(file));
     assert!(
-        matches!(write_behind.unlink(Default::default(), TOP, b"c", |_| false), LocalChange::Done(it, _) if it == file)
+        matches!(write_behind.unlink(permit(), Default::default(), TOP, b"c", |_| false), LocalChange::Done(it, _) if it == file)
     );
     assert!(links().is_none() && write_behind.is_gone(file));
 }
@@ -222,7 +244,14 @@ fn a_link_knows_where_the_other_names_are_by_then() {
     }
     let file = make(&write_behind, "a");
     let (from, to) = ((TOP, &b"a"[..]), (InodeId(TOP.0 + 1), &b"a"[..]));
-    write_behind.rename(Default::default(), from, to, RenameMode::Replace, |_| false);
+    write_behind.rename(
+        permit(),
+        Default::default(),
+        from,
+        to,
+        RenameMode::Replace,
+        |_| false,
+    );
     link(&write_behind, file, InodeId(TOP.0 + 2), "b");
     flush(&write_behind);
     link(&write_behind, file, InodeId(TOP.0 + 3), "c");
@@ -241,9 +270,13 @@ fn an_append_that_is_uncommitted_at_a_return_is_abandoned() {
     }
     write_behind.request_return();
     assert_eq!(write_behind.begin_append(dirty), None);
-    write_behind.abandon_appends(|file| file == dirty);
-    assert!(!write_behind.take_abandoned(committed));
-    assert!(write_behind.take_abandoned(dirty) && !write_behind.take_abandoned(dirty));
+    assert_eq!(write_behind.take_appended(), [committed, dirty].into());
+    let ledger = Ledger::default();
+    ledger.fence(dirty, Fence::NextCommit);
+    assert_eq!(
+        [committed, dirty, dirty].map(|it| ledger.check_commit(it).is_some()),
+        [false, true, false]
+    );
 }
 
 /// Completes the next batch, and returns its length.
@@ -257,14 +290,16 @@ fn flush(write_behind: &WriteBehind) -> usize {
 fn with_journal() -> (tempfile::TempDir, WriteBehind) {
     let (parent, write_behind) = (tempfile::tempdir().unwrap(), delegate(&[]));
     let store = JournalStore::create(parent.path()).unwrap();
-    let mut writer = JournalWriter::new(store.create_journal(Default::default()).unwrap());
+    let writer = JournalWriter::new(store.create_journal(Default::default()).unwrap());
     writer.begin(SESSION, 1);
     write_behind.set_journal(writer);
     (parent, write_behind)
 }
 
 fn close(write_behind: &WriteBehind, inode: InodeId, length: usize) -> bool {
-    let is_journaled = write_behind.add_content(inode, vec![1; length].into(), length as u64);
+    let is_journaled = write_behind
+        .add_content(inode, vec![1; length].into(), length as u64)
+        .is_some();
     write_behind.end_hold(inode);
     is_journaled
 }

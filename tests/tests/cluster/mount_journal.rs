@@ -201,8 +201,14 @@ async fn a_replay_completes_everything_once_whether_or_not_the_session_has_ended
         scene.holder.put(scene.sub, "consumed", "x").await;
         mount.unlink(top, b"b").await.unwrap();
         let images = [scene.crash_image(), scene.crash_image()];
-        if has_ended {
-            scene.end_session().await;
+        match has_ended {
+            true => scene.end_session().await,
+            false => scene
+                .other
+                .internal()
+                .retire_orphan(scene.own.session())
+                .await
+                .unwrap(),
         }
         assert_eq!(images[0].replay(&scene.other).await, "");
         let found = scene.other.stat("/top/a").await.unwrap();
@@ -242,7 +248,7 @@ async fn newer_work_wins_and_displaced_files_get_recovery_names() {
     let scene = Scene::new(true).await;
     let (mount, top) = (&scene.holder.mount, scene.top);
     let saved = scene.save(top, "a", "new a").await;
-    scene.save(top, "c", "new c").await;
+    let marker = scene.save(top, "c", "new c").await;
     mount.unlink(top, b"b").await.unwrap();
     mount
         .set_attributes(SUPERUSER, scene.sub, mode(0o777))
@@ -281,10 +287,10 @@ async fn newer_work_wins_and_displaced_files_get_recovery_names() {
         report.contains(&a) && report.contains(&d) && report.contains("cannot remove"),
         "{report}"
     );
-    let inside = format!("{d}/in");
+    let (inside, c) = (format!("{d}/in"), format!("c.recovered-{marker}"));
     let mut expected = vec![
         (a.as_str(), "new a"),
-        ("c", "new c"),
+        (&c, "new c"),
         (&d, ""),
         (&inside, "inside"),
         ("sub", ""),
@@ -309,7 +315,11 @@ async fn a_removed_directory_loses_no_file() {
     assert!(kept.ends_with(format!("result.recovered-{saved}")));
     assert_eq!(fs::read(kept).unwrap(), b"precious");
     scene
-        .expect(&[("a", "old a"), ("b", "old b"), ("linked", "stays")])
+        .expect(&[
+            ("a", "old a"),
+            ("b", "old b"),
+            (&format!("linked.recovered-{linked}"), "stays"),
+        ])
         .await;
 }
 
@@ -373,6 +383,7 @@ async fn a_torn_tail_is_reported_and_leaves_no_short_file_in_place() {
     let segment = files.map(|it| it.unwrap().path()).min().unwrap();
     let bytes = fs::read(&segment).unwrap();
     fs::write(segment, &bytes[..bytes.len() - 1]).unwrap();
+    scene.end_session().await;
     assert!(
         image
             .replay(&scene.other)
@@ -393,8 +404,9 @@ async fn a_torn_tail_is_reported_and_leaves_no_short_file_in_place() {
 async fn a_running_mount_outlives_its_session_and_reports_a_conflict_to_no_bystander() {
     let mut scene = Scene::new(true).await;
     let mount = scene.holder.mount.clone();
-    let displaced = scene.holder.put(scene.top, "taken", "mine").await;
+
     let bystander = scene.save(scene.sub, "fine", "also mine").await;
+    let displaced = scene.holder.put(scene.top, "taken", "mine").await;
     scene.end_session().await;
     scene.intrude("/top/taken").await;
     let syncs = Box::pin(async {
@@ -526,6 +538,72 @@ async fn a_new_entry_does_not_undo_a_chmod_and_a_missed_removal_is_reported() {
             .starts_with(r#"cannot remove "/top/a""#)
     );
     assert_eq!(scene.other.stat(scene.sub).await.unwrap().mode, 0o700);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_change_by_another_client_is_a_conflict_and_no_marker_follows_it() {
+    for change in ["mode", "attribute", "contents", "swap", "directory"] {
+        let scene = Scene::new(true).await;
+        let (mount, top, other) = (&scene.holder.mount, scene.top, &scene.other);
+        match change {
+            "mode" => drop(scene.save(top, "a", "new a").await),
+            "attribute" => mount.unlink(top, b"a").await.unwrap(),
+            "directory" => drop(scene.holder.put(scene.sub, "part", "data").await),
+            "swap" => {
+                for (from, to) in [("a", "a.old"), ("sub", "a")] {
+                    mount
+                        .rename(
+                            (top, from.as_bytes()),
+                            (top, to.as_bytes()),
+                            RenameMode::Replace,
+                        )
+                        .await
+                        .unwrap();
+                }
+            }
+            _ => mount
+                .rename((top, b"sub"), (top, b"sub.old"), RenameMode::Replace)
+                .await
+                .unwrap(),
+        }
+        scene.holder.put(top, "_SUCCESS", "").await;
+        scene.holder.put(top, "b.old", "").await;
+        mount
+            .rename((top, b"b"), (top, b"b.old"), RenameMode::Replace)
+            .await
+            .unwrap();
+        mount.unlink(top, b"b.old").await.unwrap();
+        let images = [scene.crash_image(), scene.crash_image()];
+        scene.end_session().await;
+        match change {
+            "mode" => drop(
+                other
+                    .set_attributes("/top/a", mode(0o600).change)
+                    .await
+                    .unwrap(),
+            ),
+            "attribute" => other
+                .set_xattr("/top/a", b"user.keep", b"yes", Default::default(), true)
+                .await
+                .unwrap(),
+            "directory" => drop(
+                other
+                    .rename("/top/sub", "/top/failed", RenameMode::Replace)
+                    .await
+                    .unwrap(),
+            ),
+            _ => scene.intrude("/top/sub/index").await,
+        }
+        let expected = tree(other, "/top").await;
+        assert!(
+            images[0].replay(other).await.contains("_SUCCESS"),
+            "{change}"
+        );
+        images[1].replay(other).await;
+        let mut found = tree(other, "/top").await;
+        found.retain(|path, _| !path.contains(".recovered-"));
+        assert_eq!(found, expected, "{change}");
+    }
 }
 
 /// As SQLite commits a transaction.

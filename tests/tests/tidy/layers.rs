@@ -103,6 +103,7 @@ const CRATES: &[Crate] = &[
             &["locks"],
             &["coherence"],
             &["inode"],
+            &["ledger"],
             &["caller"],
             &["link", "record"],
             &["config", "errno", "sys"],

@@ -146,9 +146,40 @@ fn directory_of(
     }
 }
 
+/// Remembers the directory of a mount's journal, if it has one there.
+pub(super) fn remember(mountpoint: &Path, directory: &Path) {
+    if let Ok(identity) = JournalStore::open(directory).and_then(|it| it.identity()) {
+        journal_links::record(mountpoint, directory, &identity);
+    }
+}
+
+/// Fails, once, if the last mount here did not end cleanly, and its journals can no longer be opened.
+pub(super) fn check_not_lost(mountpoint: &Path) -> anyhow::Result<()> {
+    let check = |directory: &Path| {
+        let found = JournalStore::open(directory)?.identity()?;
+        ensure!(
+            journal_links::identity(mountpoint).is_none_or(|it| it == found),
+            "the directory was replaced"
+        );
+        Ok(())
+    };
+    if let Some(directory) = journal_links::find(mountpoint)
+        && let Err(error) = check(&directory)
+    {
+        journal_links::forget(mountpoint);
+        bail!(
+            "the last changes of {} may be lost, because its journal in {} is gone: {error}",
+            shown(mountpoint),
+            shown(&directory)
+        );
+    }
+    Ok(())
+}
+
 /// Fails if a process that served this mount point has left uncommitted changes.
 pub(crate) fn check_nothing_waits(mountpoint: &Path) -> anyhow::Result<()> {
     let mountpoint = absolute(mountpoint)?;
+    check_not_lost(&mountpoint)?;
     let Ok(store) =
         directory_of(None, Some(&mountpoint)).and_then(|it| Ok(JournalStore::open(&it)?))
     else {
@@ -177,9 +208,13 @@ pub(super) async fn list_or_replay(
     global: Option<&Global>,
 ) -> anyhow::Result<Ending> {
     let mountpoint = mountpoint.map(absolute).transpose()?;
+    mountpoint
+        .as_deref()
+        .filter(|_| global.is_some())
+        .map_or(Ok(()), check_not_lost)?;
     let parent = directory_of(option, mountpoint.as_deref())?;
     let (journals, reports) = match JournalStore::open(&parent) {
-        Ok(store) => (store.journals()?, store.reports()?),
+        Ok(store) => (store.clone().probed().journals()?, store.reports()?),
         // A named directory without journals may be mistyped.
         Err(error)
             if error.kind() == ErrorKind::NotFound
@@ -286,7 +321,7 @@ async fn visit(
     let replayed = cairn_fuse_mount::replay(client, journal)
         .await
         .context("its changes still wait")?;
-    remove_if_unused(journal)?;
+    remove_if_unused(journal);
     if let Some(report) = replayed.report {
         bail!(
             "not all changes took effect: see {}",

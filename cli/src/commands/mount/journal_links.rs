@@ -22,16 +22,22 @@ fn link_of(mountpoint: &Path) -> Option<PathBuf> {
 }
 
 /// Best effort, because the mount works without it.
-pub(super) fn record(mountpoint: &Path, directory: &Path) {
+pub(super) fn record(mountpoint: &Path, directory: &Path, identity: &str) {
     if let Some((links, link)) = links().zip(link_of(mountpoint)) {
         let _ = DirBuilder::new().mode(0o700).create(links);
         forget(mountpoint);
+        let _ = fs::write(link.with_extension("id"), identity);
         let _ = symlink(directory, link);
     }
 }
 
 pub(super) fn forget(mountpoint: &Path) {
-    let _ = link_of(mountpoint).map(fs::remove_file);
+    let _ = link_of(mountpoint).map(|it| [it.with_extension("id"), it].map(fs::remove_file));
+}
+
+/// That of the store when it was recorded. Version 0.4.0 left none.
+pub(super) fn identity(mountpoint: &Path) -> Option<String> {
+    fs::read_to_string(link_of(mountpoint)?.with_extension("id")).ok()
 }
 
 pub(super) fn find(mountpoint: &Path) -> Option<PathBuf> {

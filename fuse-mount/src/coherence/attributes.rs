@@ -1,4 +1,5 @@
-//! Caches the attributes of the directories that this mount changes.
+//! Caches attributes that the kernel will request again: one entry for each inode, whether it was
+//! fetched, came with the change feed, or was derived. Any other change of the inode invalidates it.
 //!
 //! The kernel drops a directory's attributes whenever it creates or removes an entry there, and
 //! requests them again before the next change. The mount derives the new attributes from the reply
@@ -11,12 +12,12 @@ use cairn_protocol::messages::common::Attributes;
 
 use super::tracker::FeedSeq;
 
-/// Most directories. Beyond that, all are evicted and must be fetched again.
-const DIRECTORIES_MAX: usize = 16_384;
+/// Most inodes. Beyond that, all are evicted and must be fetched again.
+const INODES_MAX: usize = 16_384;
 
 /// Attributes, and the feed position at which they were fetched. They include this mount's later
 /// changes, but not those of other clients.
-pub(crate) type CachedDirectory = (Attributes, FeedSeq);
+pub(crate) type CachedAttributes = (Attributes, FeedSeq);
 
 /// How a change by this mount affected the parent directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,23 +51,23 @@ pub(crate) fn attributes_after(
     directory
 }
 
-/// The cached attributes, by directory.
+/// The cached attributes, by inode.
 #[derive(Debug, Default)]
-pub(super) struct Directories {
-    remembered: BTreeMap<InodeId, CachedDirectory>,
+pub(crate) struct AttributeCache {
+    remembered: BTreeMap<InodeId, CachedAttributes>,
     /// The number of this mount's changes in flight in each directory.
     busy: BTreeMap<InodeId, u32>,
 }
 
-impl Directories {
+impl AttributeCache {
     /// Records that a change is in flight. Evicts and returns the cached attributes.
-    pub(super) fn begin(&mut self, directory: InodeId) -> Option<CachedDirectory> {
+    pub(super) fn begin(&mut self, directory: InodeId) -> Option<CachedAttributes> {
         *self.busy.entry(directory).or_default() += 1;
         self.remembered.remove(&directory)
     }
 
     /// Records that a change has ended. `after` is the new attributes, if they could be derived.
-    pub(super) fn end(&mut self, directory: InodeId, after: Option<CachedDirectory>) {
+    pub(super) fn end(&mut self, directory: InodeId, after: Option<CachedAttributes>) {
         let last = match self.busy.get_mut(&directory) {
             Some(count) if *count > 1 => {
                 *count -= 1;
@@ -82,18 +83,18 @@ impl Directories {
         }
     }
 
-    pub(super) fn remember(&mut self, remembered: CachedDirectory) {
+    pub(super) fn remember(&mut self, remembered: CachedAttributes) {
         let directory = remembered.0.inode;
         if self.busy.contains_key(&InodeId(directory)) {
             return;
         }
-        if self.remembered.len() >= DIRECTORIES_MAX {
+        if self.remembered.len() >= INODES_MAX {
             self.remembered.clear();
         }
         self.remembered.insert(InodeId(directory), remembered);
     }
 
-    pub(super) fn get(&self, directory: InodeId) -> Option<&CachedDirectory> {
+    pub(super) fn get(&self, directory: InodeId) -> Option<&CachedAttributes> {
         self.remembered.get(&directory)
     }
 
@@ -101,7 +102,7 @@ impl Directories {
         self.remembered.clear();
     }
 
-    pub(super) fn evict(&mut self, directory: InodeId) {
+    pub(crate) fn evict(&mut self, directory: InodeId) {
         self.remembered.remove(&directory);
     }
 }
@@ -111,7 +112,7 @@ mod tests {
     use cairn_protocol::ids::InodeId;
     use cairn_protocol::messages::common::{Attributes, InodeKind};
 
-    use super::{Directories, Effect, FeedSeq, attributes_after};
+    use super::{AttributeCache, Effect, FeedSeq, attributes_after};
 
     fn directory(size: u64) -> Attributes {
         Attributes {
@@ -145,10 +146,10 @@ mod tests {
 
     #[test]
     fn nothing_is_known_while_a_change_is_on_its_way() {
-        let mut directories = Directories::default();
+        let mut directories = AttributeCache::default();
         directories.remember((directory(3), FeedSeq(1)));
         let size =
-            |directories: &Directories| directories.get(InodeId(1)).map(|known| known.0.size);
+            |directories: &AttributeCache| directories.get(InodeId(1)).map(|known| known.0.size);
         assert_eq!(size(&directories), Some(3));
         let first = directories.begin(InodeId(1));
         assert_eq!(first.map(|known| known.0.size), Some(3));

@@ -1,0 +1,154 @@
+//! Decides when a call by path fails with `ESTALE`, so that the kernel resolves the path again (ADR 55).
+//!
+//! The kernel retries only once, on the same thread, so the retry must never fail in that way. It
+//! does not mark a retry. Instead the mount answers that thread's lookups with current names that
+//! the kernel does not cache, and no call that uses such a name needs a retry.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cairn_protocol::ids::InodeId;
+use tokio::time::Instant;
+
+use crate::caller::Thread;
+use crate::inode::place_hash;
+
+/// How long after a change a call may arrive whose path was resolved before it.
+const WALK_WITHIN: Duration = Duration::from_secs(2);
+/// The longest pause between two requests of a retry.
+const RETRY_WITHIN: Duration = Duration::from_secs(5);
+/// A lookup that takes longer has waited for the cluster, and does not count towards that.
+const SLOW_LOOKUP: Duration = Duration::from_millis(100);
+
+/// Stands for all threads outside the mount's PID namespace.
+const ANY_THREAD: Thread = Thread(0);
+
+/// The lock is held briefly, and no other is taken under it.
+#[derive(Debug, Default)]
+pub(crate) struct StalePaths(Mutex<State>);
+
+/// Each value is the time at which the entry expires.
+#[derive(Debug, Default)]
+struct State {
+    /// Inodes that have lost a name which the kernel may have cached.
+    moved: BTreeMap<InodeId, Instant>,
+    retrying: BTreeMap<Thread, Instant>,
+    /// The files that a retry may have found.
+    found: BTreeMap<(InodeId, Thread), Instant>,
+    /// The [`place_hash`] of a name that a retry did not find. Only its creation can follow.
+    missed: BTreeMap<Thread, u32>,
+    next_expiry: Option<Instant>,
+}
+
+impl StalePaths {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_empty =
+            state.moved.is_empty() && state.retrying.is_empty() && state.found.is_empty();
+        if !is_empty && state.next_expiry.is_none_or(|it| it <= Instant::now()) {
+            let now = Instant::now();
+            state.moved.retain(|_, until| now < *until);
+            state.retrying.retain(|_, until| now < *until);
+            state.found.retain(|_, until| now < *until);
+            let State {
+                missed, retrying, ..
+            } = &mut *state;
+            missed.retain(|thread, _| retrying.contains_key(thread));
+            state.next_expiry = Some(now + WALK_WITHIN / 4);
+        }
+        state
+    }
+
+    pub(crate) fn note_moved(&self, inode: InodeId) {
+        self.lock()
+            .moved
+            .insert(inode, Instant::now() + WALK_WITHIN);
+    }
+
+    /// Whether a path through any of these inodes may be out of date.
+    pub(crate) fn has_moved(&self, mut inodes: impl Iterator<Item = InodeId>) -> bool {
+        let is_empty = self.lock().moved.is_empty();
+        !is_empty && inodes.any(|it| self.lock().moved.contains_key(&it))
+    }
+
+    pub(crate) fn is_retrying(&self, thread: Thread) -> bool {
+        self.lock().retrying.contains_key(&thread)
+    }
+
+    /// Whether a lookup belongs to a retry.
+    pub(crate) fn continues_retry(&self, thread: Thread, parent: InodeId, name: &[u8]) -> bool {
+        let mut state = self.lock();
+        if state
+            .missed
+            .remove(&thread)
+            .is_some_and(|it| it != place_hash(parent, name))
+        {
+            state.retrying.remove(&thread);
+        }
+        state.retrying.contains_key(&thread)
+    }
+
+    pub(crate) fn note_missed(&self, thread: Thread, parent: InodeId, name: &[u8]) {
+        if thread != ANY_THREAD {
+            self.lock().missed.insert(thread, place_hash(parent, name));
+        }
+    }
+
+    /// Whether an open belongs to a retry, which cannot have taken the file from the kernel's cache.
+    pub(crate) fn is_retry_of(&self, thread: Thread, file: InodeId) -> bool {
+        let state = self.lock();
+        state.retrying.contains_key(&thread) && state.found.contains_key(&(file, thread))
+    }
+
+    /// Whether a call with a stale directory in its path may fail. Its retry then begins.
+    pub(crate) fn refuse_path(&self, thread: Thread) -> bool {
+        let retrying = &mut self.lock().retrying;
+        !retrying.contains_key(&thread)
+            && retrying
+                .insert(thread, Instant::now() + RETRY_WITHIN)
+                .is_none()
+    }
+
+    /// Whether a call on a file that has lost its name may fail. Its retry then begins, which may
+    /// reach the same file without a lookup, as through `/proc/self/fd`.
+    pub(crate) fn refuse_file(&self, thread: Thread, file: InodeId) -> bool {
+        let (mut state, until) = (self.lock(), Instant::now() + RETRY_WITHIN);
+        let is_first = !state.found.contains_key(&(file, thread));
+        if is_first {
+            state.found.insert((file, thread), until);
+            state.missed.remove(&thread);
+            state.retrying.insert(thread, until);
+        }
+        is_first
+    }
+
+    /// Records a request of a retry, which began at `began` and may have found a file.
+    pub(crate) fn note_retry(&self, thread: Thread, began: Instant, file: Option<InodeId>) {
+        let (mut state, until) = (self.lock(), Instant::now() + RETRY_WITHIN);
+        state.found.extend(file.map(|it| ((it, thread), until)));
+        if began.elapsed() > SLOW_LOOKUP {
+            state.retrying.insert(thread, until);
+        }
+    }
+
+    /// Whether the kernel may cache a name of this inode that a thread has looked up.
+    pub(crate) fn is_cacheable(&self, thread: Thread, inode: InodeId) -> bool {
+        let state = self.lock();
+        (thread == ANY_THREAD || !state.retrying.contains_key(&thread))
+            && state
+                .found
+                .range((inode, Thread(0))..=(inode, Thread(u32::MAX)))
+                .next()
+                .is_none()
+    }
+
+    /// Records that a call has got past its path.
+    pub(crate) fn end_retry(&self, thread: Thread) {
+        if thread != ANY_THREAD {
+            let mut state = self.lock();
+            state.retrying.remove(&thread);
+            state.missed.remove(&thread);
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Makes an open see every change of its path that was complete before it began (ADR 55).
+//!
+//! The kernel resolves a path from its cache before the mount learns of the call. It caches no
+//! missing name and no symbolic link. The names of files and directories are checked here.
+
+use std::time::Duration;
+
+use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::feed::{ChangeKind, ChangeSet};
+use cairn_protocol::snapshot::is_read_only;
+use futures::future::join_all;
+use tokio::time::{Instant, timeout};
+
+use super::file::CHANGES_WAIT;
+use super::{MountedFs, entry};
+use crate::caller::Thread;
+use crate::coherence::invalidate::Invalidation;
+use crate::coherence::tracker::ReplyGuard;
+use crate::errno::{Errno, Outcome};
+
+/// How long a lookup waits for the kernel to drop a directory's old name, which may need a lock
+/// that the caller holds.
+const MOVE_WAIT: Duration = Duration::from_millis(100);
+
+impl MountedFs {
+    /// Chooses the TTL of a name.
+    pub(crate) fn keep_name(
+        &self,
+        answer: &ReplyGuard<'_>,
+        (parent, name): (InodeId, &[u8]),
+        named: &Attributes,
+    ) -> Duration {
+        match named.kind() != InodeKind::Symlink
+            && self
+                .paths
+                .is_cacheable(Thread::current(), InodeId(named.inode))
+        {
+            true => answer.name(parent, name),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Like [`Self::lookup`], for a component of a path.
+    pub(crate) async fn lookup_in_path(&self, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
+        let thread = Thread::current();
+        let retry = self
+            .paths
+            .continues_retry(thread, parent, name)
+            .then(Instant::now);
+        let found = self.lookup(parent, name).await;
+        if let Some(began) = retry {
+            let file = found
+                .as_ref()
+                .ok()
+                .filter(|it| it.kind() != InodeKind::Directory);
+            self.paths
+                .note_retry(thread, began, file.map(|it| InodeId(it.inode)));
+            if matches!(found, Err(Errno::ENOENT)) {
+                self.paths.note_missed(thread, parent, name);
+            }
+        } else if matches!(found, Err(Errno::ENOENT)) && !matches!(name, b"." | b"..") {
+            self.verify_directories(parent).await;
+            // The kernel does not retry `mkdir` or `link` after a failed lookup of the new name.
+            if self.paths.has_moved(self.known_ancestors(parent))
+                && Box::pin(thread.is_opening()).await
+            {
+                self.refuse_if_moved(parent)?;
+            }
+        }
+        found
+    }
+
+    /// Whether a lookup must reply with an alias. If a rename finds one inode under both names, the
+    /// kernel reports success without a request, although another client has moved it there.
+    pub(crate) async fn needs_alias(
+        &self,
+        (parent, name): (InodeId, &[u8]),
+        found: &Attributes,
+    ) -> bool {
+        let (inode, is_directory) = (InodeId(found.inode), found.kind() == InodeKind::Directory);
+        if is_read_only(found.inode)
+            || matches!(name, b"." | b"..")
+            || (!is_directory && found.nlink > 1)
+        {
+            return false;
+        }
+        let is_new_name = self.inodes.has_other_place(inode, parent, name);
+        if is_new_name && !is_directory {
+            // The kernel moves a directory's old name, but keeps a file's until its invalidation.
+            self.paths.note_moved(inode);
+        }
+        let may_have_old_name =
+            is_new_name || (!is_directory && self.paths.has_moved([inode].into_iter()));
+        if may_have_old_name && Box::pin(Thread::current().is_renaming()).await {
+            return true;
+        }
+        if is_directory
+            && self
+                .inodes
+                .last_attributes(inode)
+                .is_some_and(|it| it.parent != found.parent)
+        {
+            // During a rename the kernel cannot move its entry here, and would fail with `ESTALE`.
+            let _ = Box::pin(timeout(MOVE_WAIT, self.catch_up())).await;
+        }
+        false
+    }
+
+    /// Like [`Self::open`], for the end of a path.
+    pub(crate) async fn open_in_path(&self, inode: InodeId, writes: bool) -> Outcome<bool> {
+        let (thread, parent) = (Thread::current(), self.inodes.parent(inode));
+        let is_retry = self.paths.is_retry_of(thread, inode);
+        // Any other open catches up with the change feed.
+        if let Some(parent) = parent.filter(|&it| !is_retry && self.is_shared(it)) {
+            self.verify_directories(parent).await;
+        }
+        let unchanged = match writes {
+            true => self.open_for_writing(inode).await?,
+            false => self.open(inode).await?,
+        };
+        let is_above = !is_retry && self.paths.has_moved(self.known_ancestors(inode).skip(1));
+        if (is_above || self.paths.has_moved([inode].into_iter()))
+            && !self.inodes.is_temporary(inode)
+            && !thread.is_of_kernel()
+            && (self.paths.refuse_file(thread, inode)
+                || (is_above && self.paths.refuse_path(thread)))
+        {
+            self.close_handle(inode).await;
+            return Err(Errno::ESTALE);
+        }
+        self.paths.end_retry(thread);
+        Ok(unchanged)
+    }
+
+    /// Fails with `ESTALE` if another client has just moved a directory or one above it.
+    pub(crate) async fn check_directories(&self, directory: InodeId) -> Outcome<()> {
+        let thread = Thread::current();
+        if self.paths.is_retrying(thread) {
+            return Ok(());
+        }
+        self.verify_directories(directory).await;
+        self.refuse_if_moved(directory)
+    }
+
+    /// Like [`Self::check_directories`], with only what the mount already knows.
+    pub(super) fn refuse_if_moved(&self, directory: InodeId) -> Outcome<()> {
+        let thread = Thread::current();
+        match self.paths.has_moved(self.known_ancestors(directory))
+            && !thread.is_of_kernel()
+            && self.paths.refuse_path(thread)
+        {
+            true => Err(Errno::ESTALE),
+            false => Ok(()),
+        }
+    }
+
+    /// Looks up those names of a path that another client could have changed without a recall. A
+    /// directory that is delegated exclusively must work without the cluster, and is not checked.
+    async fn verify_directories(&self, directory: InodeId) {
+        if self.write_behind.is_delegated(directory)
+            || !self.tracker.is_subscribed()
+            || is_read_only(directory.0)
+        {
+            return;
+        }
+        let unprotected = self
+            .known_ancestors(directory)
+            .filter(|&it| it != InodeId::ROOT && !self.is_shared(it));
+        let places = unprotected.filter_map(|it| Some((it, self.inodes.place(it)?)));
+        let lookups = Vec::from_iter(
+            places
+                .filter(|(_, (parent, _))| {
+                    !self.is_shared(*parent) && !self.write_behind.is_delegated(*parent)
+                })
+                .map(|(inode, (parent, name))| async move {
+                    self.shared.request(parent);
+                    let has_moved = match self.client.stat_link(entry(parent, &name)).await {
+                        Ok(found) => found.inode != inode.0,
+                        Err(error) => error.code() == ErrorCode::NotFound,
+                    };
+                    if has_moved {
+                        self.inodes.forget_name(inode, &name);
+                        self.paths.note_moved(inode);
+                    }
+                }),
+        );
+        if !lookups.is_empty() {
+            let _ = Box::pin(timeout(CHANGES_WAIT, join_all(lookups))).await;
+        }
+    }
+
+    /// Records the names that other clients have removed, before the caches are invalidated.
+    /// Returns those that the kernel must drop at once instead of looking them up again.
+    pub(super) fn note_removed_names(&self, sets: &[ChangeSet]) -> Vec<Invalidation> {
+        let mut dropped = Vec::new();
+        for set in sets.iter().filter(|it| !self.client.is_own_change(it)) {
+            for change in set
+                .changes
+                .iter()
+                .filter(|it| it.kind() == ChangeKind::Unnamed)
+            {
+                let (inode, parent) = (InodeId(change.inode), InodeId(change.parent));
+                let is_cached = self.tracker.has_name(parent, &change.name);
+                let is_directory = self.inodes.last_attributes(inode).is_some();
+                let is_listed = self.tracker.listings().directory_of(inode).is_some();
+                if is_cached || is_directory || is_listed || change.name.is_empty() {
+                    self.paths.note_moved(inode);
+                }
+                let leaves_parent = || {
+                    set.changes.iter().any(|it| {
+                        it.kind() == ChangeKind::Named
+                            && it.inode == change.inode
+                            && it.parent != change.parent
+                    })
+                };
+                if (is_cached && self.tracker.has_brief_names())
+                    || (is_directory && !change.name.is_empty() && leaves_parent())
+                {
+                    dropped.push(Invalidation::RemovedName {
+                        parent,
+                        name: change.name[..].into(),
+                    });
+                }
+            }
+        }
+        dropped
+    }
+}

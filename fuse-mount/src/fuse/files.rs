@@ -1,0 +1,146 @@
+//! Opens, reads, writes and closes files, as the flags of their handles require.
+
+use bytes::Bytes;
+use cairn_protocol::snapshot::is_read_only;
+use fuser::{
+    FileHandle, INodeNo, LockOwner, OpenFlags, ReplyData, ReplyEmpty, ReplyOpen, ReplyWrite,
+    Request, WriteFlags,
+};
+
+use super::Adapter;
+use super::convert::{bypasses_cache, inode_id, is_writable, new_handle, open_flags, requester};
+use crate::caller::{Target, Thread};
+
+impl Adapter {
+    pub(super) fn open_file(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        flags: OpenFlags,
+        reply: ReplyOpen,
+    ) {
+        // Writes are buffered, so the cluster's refusal would come only at the close.
+        if is_read_only(inode_id(inode).0) && flags.0 & libc::O_ACCMODE != libc::O_RDONLY {
+            return reply.error(fuser::Errno::EROFS);
+        }
+        let (fs, handle) = (
+            self.fs.clone(),
+            new_handle(&self.fs, flags.0, self.maps_direct),
+        );
+        let thread = Thread(request.pid());
+        let work = async move {
+            let unchanged = fs
+                .open_in_path(inode_id(inode), is_writable(handle))
+                .await?;
+            fs.opened_as(inode_id(inode), handle.0);
+            if is_writable(handle) {
+                fs.openers.note(inode_id(inode), handle.0, thread);
+                fs.activity.note_write(thread, Target::Inode(inode.0));
+            }
+            if unchanged && flags.0 & libc::O_ACCMODE != libc::O_WRONLY {
+                fs.note_read_in_cache(inode_id(inode));
+            }
+            Ok(unchanged)
+        };
+        self.answer(request, reply, work, move |reply, unchanged| {
+            reply.opened(handle, open_flags(handle, unchanged));
+        });
+    }
+
+    pub(super) fn read_file(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        reply: ReplyData,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        if let Some(bytes) = self.read_here(inode, offset, size as usize) {
+            return reply.data(&bytes);
+        }
+        let fs = self.fs.clone();
+        let work = async move {
+            match bypasses_cache(handle) {
+                true => Box::pin(fs.read(inode_id(inode), offset, size as usize)).await,
+                false => fs.read_pages(inode_id(inode), offset, size as usize).await,
+            }
+        };
+        self.answer(request, reply, work, |reply, bytes| reply.data(&bytes));
+    }
+
+    pub(super) fn write_file(
+        &self,
+        request: &Request,
+        (inode, handle): (INodeNo, FileHandle),
+        offset: u64,
+        data: &[u8],
+        (write_flags, flags): (WriteFlags, OpenFlags),
+        reply: ReplyWrite,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let (fs, bytes) = (self.fs.clone(), Bytes::copy_from_slice(data));
+        // Never more than REQUEST_BYTES_MAX.
+        let length = data.len() as u32;
+        // Mapped pages are written at their own offset, however the file was opened.
+        let from_cache = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        if from_cache {
+            fs.openers.note_mapped(inode_id(inode));
+        }
+        let append = flags.0 & libc::O_APPEND != 0 && !from_cache;
+        let drop_set_ids = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
+        let direct = bypasses_cache(handle);
+        // After any other write the kernel sends an fsync.
+        let sync = direct && flags.0 & libc::O_DSYNC != 0;
+        let who = requester(&self.fs, request);
+        let work = async move {
+            if drop_set_ids {
+                fs.drop_set_ids(who, inode_id(inode)).await?;
+            }
+            match (append, direct) {
+                (true, true) => {
+                    Box::pin(fs.append(inode_id(inode), offset, bytes)).await?;
+                }
+                (true, false) => Box::pin(fs.append_cached(inode_id(inode), offset, bytes)).await?,
+                (false, true) if !from_cache => {
+                    Box::pin(fs.write_uncached(inode_id(inode), offset, bytes)).await?;
+                }
+                (false, _) => fs.write(inode_id(inode), offset, bytes).await?,
+            }
+            if sync {
+                Box::pin(fs.sync_for(inode_id(inode), handle.0)).await?;
+            }
+            Ok(())
+        };
+        self.answer(request, reply, work, move |reply, ()| reply.written(length));
+    }
+
+    pub(super) fn close_descriptor(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        self.note_use(request, inode, handle);
+        let fs = self.fs.clone();
+        let work = async move {
+            let synced = match is_writable(handle) {
+                true => fs.sync_before_close(inode_id(inode), handle.0).await,
+                false => Ok(()),
+            };
+            // Flush even if the sync failed, because the close releases locks.
+            synced.and(fs.flush_for(inode_id(inode), handle.0, owner.0).await)
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+}

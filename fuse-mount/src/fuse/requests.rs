@@ -1,0 +1,723 @@
+//! Maps each of the kernel's requests to a call. Rust requires a trait's methods in one block, so
+//! those with logic of their own only pass the request on.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use cairn_client::AttributeChange;
+use cairn_protocol::file_time;
+use cairn_protocol::messages::common::InodeKind;
+use cairn_protocol::messages::lock::LockSpace;
+use cairn_protocol::messages::operation::XattrMode;
+use fuser::{
+    BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
+    KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags,
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite,
+    ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
+};
+
+use super::convert::{
+    NOBODY, file_attr, inode_id, lock_call, lock_type, maker, reply_xattr, requester,
+};
+use super::{Adapter, pause};
+use crate::caller::Thread;
+use crate::coherence::tracker::CacheTracker;
+use crate::fs::NewAttributes;
+
+impl Filesystem for Adapter {
+    fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        self.negotiate(config)
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.look_up(request, parent, name, reply);
+    }
+
+    fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
+        // No call of `rest`, because one request may name thousands of inodes.
+        self.fs.inodes.forget_lookups(inode_id(inode), lookups);
+    }
+
+    fn getattr(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        let asked = self.fs.tracker.seq();
+        if let Some(known) = self.fs.tracker.cached_directory(inode_id(inode))
+            && !self.fs.inodes.is_removed(inode_id(inode))
+        {
+            self.fs.inodes.note_attributes(&known);
+            let answer = self.fs.tracker.guard(asked);
+            let keep = self.fs.keep_attributes(&answer, &known);
+            reply.attr(&keep, &file_attr(&self.fs, &known));
+            drop(answer);
+            return self.workers.rest();
+        }
+        let fs = self.fs.clone();
+        self.answer_attr(request, reply, CacheTracker::guard, async move {
+            let attributes = fs.attributes_or_remains(inode_id(inode)).await?;
+            fs.before_reply(&attributes).await;
+            Ok(attributes)
+        });
+    }
+
+    /// Not supported. It would add the creation time, which every Rust program requests with the
+    /// other attributes, and which the kernel does not cache. After this refusal the kernel serves
+    /// `statx` from its attribute cache.
+    fn statx(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        _handle: Option<FileHandle>,
+        _flags: u32,
+        _mask: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        reply.error(fuser::Errno::ENOSYS);
+    }
+
+    fn setattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        mode: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        size: Option<u64>,
+        atime: Option<TimeOrNow>,
+        mtime: Option<TimeOrNow>,
+        _ctime: Option<SystemTime>,
+        handle: Option<FileHandle>,
+        _crtime: Option<SystemTime>,
+        _chgtime: Option<SystemTime>,
+        _bkuptime: Option<SystemTime>,
+        _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
+        reply: ReplyAttr,
+    ) {
+        if handle.is_some_and(|it| self.is_lost(it)) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let specific = |time: Option<TimeOrNow>| match time {
+            Some(TimeOrNow::SpecificTime(time)) => Some(file_time::from_system_time(time)),
+            Some(TimeOrNow::Now) | None => None,
+        };
+        let change = AttributeChange {
+            mode: mode.map(|mode| mode & 0o7777),
+            uid,
+            gid,
+            atime_ns: specific(atime),
+            mtime_ns: specific(mtime),
+            atime_now: matches!(atime, Some(TimeOrNow::Now)),
+            mtime_now: matches!(mtime, Some(TimeOrNow::Now)),
+            ..AttributeChange::default()
+        };
+        let mut new = NewAttributes {
+            change,
+            size,
+            is_open: handle.is_some(),
+        };
+        let (fs, who) = (self.fs.clone(), requester(&self.fs, request));
+        self.answer_attr(request, reply, CacheTracker::change_guard, async move {
+            fs.owner_from_kernel(inode_id(inode), &mut new.change)
+                .await?;
+            let attributes = fs.set_attributes(who, inode_id(inode), new).await?;
+            fs.paths.end_retry(Thread(who.pid));
+            match size {
+                // The kernel suspends write-back during a resize, so it could not drop a dirty
+                // page.
+                Some(_) => fs.note_resized(inode_id(inode), attributes.size),
+                None => fs.before_reply(&attributes).await,
+            }
+            Ok(attributes)
+        });
+    }
+
+    fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
+        let fs = self.fs.clone();
+        let work = async move { fs.readlink(inode_id(inode)).await };
+        self.answer(request, reply, work, |reply, target| reply.data(&target));
+    }
+
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        rdev: u32,
+        _owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        self.note_new_name(request, parent, name);
+        let kind = match mode & libc::S_IFMT {
+            libc::S_IFREG | 0 => InodeKind::File,
+            libc::S_IFIFO => InodeKind::Fifo,
+            libc::S_IFSOCK => InodeKind::Socket,
+            libc::S_IFCHR => InodeKind::CharDevice,
+            libc::S_IFBLK => InodeKind::BlockDevice,
+            _ => return reply.error(fuser::Errno::EINVAL),
+        };
+        let (fs, who, bytes) = (
+            self.fs.clone(),
+            maker(&self.fs, request, umask),
+            name.as_bytes().to_vec(),
+        );
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.make_node(who, inode_id(parent), &bytes, kind, mode & 0o7777, rdev)
+                .await
+        });
+    }
+
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        _owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        self.note_new_name(request, parent, name);
+        let (fs, who, bytes) = (
+            self.fs.clone(),
+            maker(&self.fs, request, umask),
+            name.as_bytes().to_vec(),
+        );
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.mkdir(who, inode_id(parent), &bytes, mode & 0o7777).await
+        });
+    }
+
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let (who, parent) = (requester(&self.fs, request), inode_id(parent));
+        let work = async move {
+            let origin = fs.origin(who, parent, &name).await;
+            fs.unlink_from(origin, parent, &name).await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let (who, parent) = (requester(&self.fs, request), inode_id(parent));
+        let work = async move {
+            let origin = fs.origin(who, parent, &name).await;
+            fs.rmdir_from(origin, parent, &name).await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        self.note_new_name(request, parent, name);
+        let (fs, who, bytes) = (
+            self.fs.clone(),
+            requester(&self.fs, request),
+            name.as_bytes().to_vec(),
+        );
+        let target = target.as_os_str().as_bytes().to_vec();
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.symlink(who, inode_id(parent), &bytes, &target).await
+        });
+    }
+
+    fn rename(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        _owner: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        self.move_name(
+            request,
+            (parent, name),
+            (new_parent, new_name),
+            flags,
+            reply,
+        );
+    }
+
+    fn link(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        parent: INodeNo,
+        name: &OsStr,
+        reply: ReplyEntry,
+    ) {
+        self.note_new_name(request, parent, name);
+        let (fs, bytes) = (self.fs.clone(), name.as_bytes().to_vec());
+        self.answer_entry(request, reply, (parent, name), async move {
+            fs.link(inode_id(inode), inode_id(parent), &bytes).await
+        });
+    }
+
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        self.note_new_name(request, parent, name);
+        let (fs, name, who) = (
+            self.fs.clone(),
+            name.as_bytes().to_vec(),
+            maker(&self.fs, request, umask),
+        );
+
+        self.answer_created(request, reply, flags, async move {
+            let made = fs.create_or_open(who, inode_id(parent), &name, mode & 0o7777, flags);
+            Ok((made.await?, Some((inode_id(parent), name))))
+        });
+    }
+
+    /// Implements `O_TMPFILE`. A program's `linkat(2)` names the file through `link`.
+    fn tmpfile(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let (fs, who) = (self.fs.clone(), maker(&self.fs, request, umask));
+        self.answer_created(request, reply, flags, async move {
+            let made = fs.create_unnamed(who, inode_id(parent), mode & 0o7777);
+            Ok((made.await?, None))
+        });
+    }
+
+    fn open(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        flags: OpenFlags,
+        _kill_suid_gid: bool,
+        reply: ReplyOpen,
+    ) {
+        self.open_file(request, inode, flags, reply);
+    }
+
+    fn read(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.read_file(request, inode, handle, offset, size, reply);
+    }
+
+    fn write(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        data: &[u8],
+        write_flags: WriteFlags,
+        flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        self.write_file(
+            request,
+            (inode, handle),
+            offset,
+            data,
+            (write_flags, flags),
+            reply,
+        );
+    }
+
+    fn flush(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        self.close_descriptor(request, inode, handle, owner, reply);
+    }
+
+    fn release(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        _flags: OpenFlags,
+        _owner: Option<LockOwner>,
+        _flush: bool,
+        reply: ReplyEmpty,
+    ) {
+        if self.is_lost(handle) {
+            self.fs.release_lost(handle.0);
+            return reply.error(fuser::Errno::EIO);
+        }
+        let fs = self.fs.clone();
+        let work = async move { fs.release_for(inode_id(inode), handle.0).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn getlk(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        _pid: u32,
+        reply: ReplyLock,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let pid = request.pid();
+        let owner = (LockSpace::Posix, owner);
+        let call = lock_call((inode, handle), owner, (start, end), kind, pid);
+        let fs = self.fs.clone();
+        let work = async move { fs.get_lock(call?).await };
+        self.answer(request, reply, work, move |reply, holder| match holder {
+            Some(holder) => {
+                let kind = lock_type(holder.mode());
+                reply.locked(holder.start, holder.end, kind, holder.pid);
+            }
+            None => reply.locked(start, end, libc::F_UNLCK, 0),
+        });
+    }
+
+    fn setlk(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        start: u64,
+        end: u64,
+        kind: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        self.note_use(request, inode, handle);
+        let owner = (LockSpace::Posix, owner);
+        let call = lock_call((inode, handle), owner, (start, end), kind, pid);
+        self.answer_lock(request, reply, call, sleep);
+    }
+
+    fn flock(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        kind: i32,
+        pid: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        self.note_use(request, inode, handle);
+        let owner = (LockSpace::Flock, owner);
+        let call = lock_call((inode, handle), owner, (0, u64::MAX), kind, pid);
+        self.answer_lock(request, reply, call, sleep);
+    }
+
+    fn interrupt(&self, _request: &Request, interrupted: RequestId) -> Result<(), fuser::Errno> {
+        self.interrupts.interrupt(interrupted);
+        Ok(())
+    }
+
+    fn fsync(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let fs = self.fs.clone();
+        let work = async move { fs.sync_for(inode_id(inode), handle.0).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn opendir(&self, request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+        let fs = self.fs.clone();
+        let work = async move {
+            fs.check_directories(inode_id(inode)).await?;
+            fs.paths.end_retry(Thread::current());
+            Ok(FileHandle(fs.open_directory(inode_id(inode))))
+        };
+        self.answer(request, reply, work, |reply, handle| {
+            reply.opened(handle, FopenFlags::empty())
+        });
+    }
+
+    fn readdir(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        reply: ReplyDirectory,
+    ) {
+        self.list(request, inode, handle, offset, reply);
+    }
+
+    fn readdirplus(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        reply: ReplyDirectoryPlus,
+    ) {
+        self.list_with_attributes(request, inode, handle, offset, reply);
+    }
+
+    fn releasedir(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        handle: FileHandle,
+        _flags: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
+        self.fs.close_directory(handle.0);
+        reply.ok();
+        self.workers.rest();
+    }
+
+    fn fsyncdir(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        if self.fs.lineage.is_lost(handle.0) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let fs = self.fs.clone();
+        let work = async move { fs.sync_directory(inode_id(inode)).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn statfs(&self, request: &Request, inode: INodeNo, reply: ReplyStatfs) {
+        self.report_space(request, inode, reply);
+    }
+
+    fn setxattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _position: u32,
+        reply: ReplyEmpty,
+    ) {
+        let mode = match flags {
+            0 => XattrMode::Set,
+            libc::XATTR_CREATE => XattrMode::Create,
+            libc::XATTR_REPLACE => XattrMode::Replace,
+            _ => return reply.error(fuser::Errno::EINVAL),
+        };
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let value = fs.xattr_from_kernel(&name, value);
+        let who = requester(&self.fs, request);
+        let work = async move {
+            fs.set_xattr(who, inode_id(inode), &name, &value, mode)
+                .await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn getxattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        name: &OsStr,
+        size: u32,
+        reply: ReplyXattr,
+    ) {
+        if name == pause::PARK_XATTR {
+            reply.error(fuser::Errno::ENODATA);
+            return self.gate.pass();
+        }
+        if let Some(errno) = self.fs.get_xattr_at_once(inode_id(inode), name.as_bytes()) {
+            reply.error(fuser::Errno::from_i32(errno.0));
+            return self.workers.rest();
+        }
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let work = async move { fs.xattr_for_kernel(inode_id(inode), &name).await };
+        self.answer(request, reply, work, move |reply, value| {
+            reply_xattr(reply, &value, size)
+        });
+    }
+
+    fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
+        let fs = self.fs.clone();
+        let uid = request.uid().unwrap_or(NOBODY);
+        let work = async move { fs.list_xattrs(uid, inode_id(inode)).await };
+        self.answer(request, reply, work, move |reply, names| {
+            reply_xattr(reply, &names, size)
+        });
+    }
+
+    fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (fs, name) = (self.fs.clone(), name.as_bytes().to_vec());
+        let work = async move { fs.remove_xattr(inode_id(inode), &name).await };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    fn fallocate(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let (fs, who) = (self.fs.clone(), requester(&self.fs, request));
+        let work = async move {
+            fs.allocate(who, inode_id(inode), (offset, length), mode)
+                .await
+        };
+        self.answer(request, reply, work, |reply, ()| reply.ok());
+    }
+
+    /// Refuses every ioctl without logging, because programs test most files they open for a
+    /// terminal.
+    fn ioctl(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        _handle: FileHandle,
+        _flags: IoctlFlags,
+        _command: u32,
+        _data: &[u8],
+        _size: u32,
+        reply: ReplyIoctl,
+    ) {
+        reply.error(fuser::Errno::ENOTTY);
+    }
+
+    /// Files are always ready. After this refusal the kernel does not ask again.
+    fn poll(
+        &self,
+        _request: &Request,
+        _inode: INodeNo,
+        _handle: FileHandle,
+        _notifier: PollNotifier,
+        _events: PollEvents,
+        _flags: PollFlags,
+        reply: ReplyPoll,
+    ) {
+        reply.error(fuser::Errno::ENOSYS);
+    }
+
+    fn lseek(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
+        if self.is_lost(handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let data = match whence {
+            libc::SEEK_DATA => true,
+            libc::SEEK_HOLE => false,
+            _ => return reply.error(fuser::Errno::EINVAL),
+        };
+        let Ok(offset) = u64::try_from(offset) else {
+            return reply.error(fuser::Errno::ENXIO);
+        };
+        let fs = self.fs.clone();
+        let work = async move { fs.seek(inode_id(inode), offset, data).await };
+        self.answer(request, reply, work, |reply, found| {
+            match i64::try_from(found) {
+                Ok(found) => reply.offset(found),
+                Err(_) => reply.error(fuser::Errno::EOVERFLOW),
+            }
+        });
+    }
+
+    fn copy_file_range(
+        &self,
+        request: &Request,
+        source: INodeNo,
+        source_handle: FileHandle,
+        source_offset: u64,
+        target: INodeNo,
+        target_handle: FileHandle,
+        target_offset: u64,
+        length: u64,
+        _flags: CopyFileRangeFlags,
+        reply: ReplyWrite,
+    ) {
+        if self.is_lost(source_handle) || self.is_lost(target_handle) {
+            return reply.error(fuser::Errno::EIO);
+        }
+        let (fs, who) = (self.fs.clone(), requester(&self.fs, request));
+        let (from, to) = (
+            (inode_id(source), source_offset),
+            (inode_id(target), target_offset),
+        );
+        let work = async move { fs.copy_range(who, from, to, length).await };
+        self.answer(request, reply, work, |reply, copied| {
+            // At most COPY_BYTES_MAX.
+            reply.written(u32::try_from(copied).unwrap_or(u32::MAX));
+        });
+    }
+}
