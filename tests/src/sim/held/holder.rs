@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore};
 use tokio::time::sleep;
 
-use super::mounted::{Mounted, PROGRAM};
+use super::mounted::{Mode, Mounted, PROGRAM};
 use super::names::{Hand, Round, act};
 use super::tree::{Content, State, Thing, Tree, join, split, thing_of};
 use super::{Held, ROOT};
@@ -57,7 +57,12 @@ impl Holder {
         while !self.stop.get() {
             // Another process: it must not be taken for the one before.
             self.config.seed = Some(self.rng.next_u64());
-            let mounted = Mounted::start(&self.config, self.rng.random_bool(0.7)).await?;
+            let mode = if self.rng.random_bool(0.7) {
+                Mode::Journal
+            } else {
+                Mode::NoJournal
+            };
+            let mounted = Mounted::start(&self.config, mode).await?;
             self.live(mounted).await;
         }
         Ok(())

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::{ClusterConfig, FileSystem, Tenure};
-use cairn_fuse_mount::{Invalidator, JournalStore, MountedFs, Requester};
+use cairn_daemon::disk::sim::SimDisk;
+use cairn_fuse_mount::{Invalidator, JournalStore, MountedFs, Outcome, Requester};
+use cairn_protocol::ids::InodeId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -23,6 +25,18 @@ const KEEP: Duration = Duration::from_secs(3600);
 /// Between two looks for a session.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// How a mount keeps a closed file safe.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Mode {
+    Journal,
+    NoJournal,
+    Wsync,
+}
+
+impl Mode {
+    pub(crate) const ALL: [Self; 3] = [Self::Journal, Self::NoJournal, Self::Wsync];
+}
+
 /// A mount that is up, until it leaves or is dropped: then it died.
 pub(crate) struct Mounted {
     pub(crate) fs: FileSystem,
@@ -33,17 +47,26 @@ pub(crate) struct Mounted {
     keepers: JoinSet<()>,
     /// Flushes pending operations and returns delegations.
     flusher: JoinSet<()>,
-    _journals: tempfile::TempDir,
 }
 
 impl Mounted {
-    pub(crate) async fn start(config: &ClusterConfig, has_journal: bool) -> anyhow::Result<Self> {
+    /// Starts a mount whose disk dies with it.
+    pub(crate) async fn start(config: &ClusterConfig, mode: Mode) -> anyhow::Result<Self> {
+        let store = JournalStore::simulated(Arc::new(SimDisk::new()), "/".as_ref(), 0);
+        Self::start_with(config, mode, &store).await
+    }
+
+    pub(crate) async fn start_with(
+        config: &ClusterConfig,
+        mode: Mode,
+        store: &JournalStore,
+    ) -> anyhow::Result<Self> {
         let fs = connect(config, 10).await?;
         let (caches, mut forgets) = Invalidator::new();
         let mount = Arc::new(MountedFs::new(fs.clone(), caches, KEEP));
-        let journals = tempfile::tempdir()?;
+        let has_journal = mode == Mode::Journal;
         if has_journal {
-            mount.start_journal(&JournalStore::create(journals.path())?, 0, "/mnt".as_ref())?;
+            mount.start_journal(store, 0, "/mnt".as_ref())?;
         }
         let (mut keepers, mut flusher) = (JoinSet::new(), JoinSet::new());
         keepers.spawn(async move {
@@ -68,14 +91,15 @@ impl Mounted {
             }
         });
         let flusher_fs = mount.clone();
-        flusher.spawn(async move { flusher_fs.run_write_behind().await });
+        if mode != Mode::Wsync {
+            flusher.spawn(async move { flusher_fs.run_write_behind().await });
+        }
         Ok(Self {
             fs,
             has_journal,
             mount,
             keepers,
             flusher,
-            _journals: journals,
         })
     }
 
@@ -101,6 +125,64 @@ impl Mounted {
                 return now;
             }
             sleep(PAUSE).await;
+        }
+    }
+}
+
+/// An open file, whose calls are those that the kernel would make.
+pub(crate) struct Descriptor<'a> {
+    mount: &'a MountedFs,
+    pub(crate) inode: InodeId,
+    handle: u64,
+}
+
+impl<'a> Descriptor<'a> {
+    pub(crate) async fn create(mount: &'a MountedFs, parent: InodeId, name: &str) -> Outcome<Self> {
+        let made = mount
+            .create(PROGRAM, parent, name.as_bytes(), 0o644, true)
+            .await?;
+        Ok(Self::new(mount, InodeId(made.inode)))
+    }
+
+    pub(crate) async fn open(mount: &'a MountedFs, inode: InodeId) -> Outcome<Self> {
+        mount.open(inode).await?;
+        Ok(Self::new(mount, inode))
+    }
+
+    fn new(mount: &'a MountedFs, inode: InodeId) -> Self {
+        let handle = mount.new_handle();
+        mount.opened_as(inode, handle);
+        Self {
+            mount,
+            inode,
+            handle,
+        }
+    }
+
+    pub(crate) async fn write(&self, content: &str) -> Outcome<()> {
+        self.mount
+            .write(self.inode, 0, content.to_owned().into())
+            .await
+    }
+
+    pub(crate) async fn sync(&self) -> Outcome<()> {
+        self.mount.sync_for(self.inode, self.handle).await
+    }
+
+    /// No program gets the result of the release.
+    pub(crate) async fn close(&self) -> Outcome<()> {
+        let closed = self.mount.flush_for(self.inode, self.handle, 0).await;
+        let _ = self.mount.release_for(self.inode, self.handle).await;
+        closed
+    }
+}
+
+/// Connects a machine to the first three datanodes, or cuts it off from them.
+pub(crate) fn reach_datanodes(host: &str, is_reachable: bool) {
+    for datanode in ["datanode-0", "datanode-1", "datanode-2"] {
+        match is_reachable {
+            true => turmoil::repair(host, datanode),
+            false => turmoil::partition(host, datanode),
         }
     }
 }

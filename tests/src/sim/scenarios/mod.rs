@@ -1,6 +1,7 @@
 //! Named histories that random seeds may take long to find. Each is a test of its own, and deterministic like a seed.
 
 mod acknowledging;
+mod barrier;
 mod consensus;
 mod conversion;
 mod crossing;
@@ -12,6 +13,7 @@ mod leaders;
 mod lease;
 mod liar;
 mod mirror;
+mod mount_crashes;
 mod outages;
 mod power;
 mod racks;
@@ -152,6 +154,16 @@ const SCENARIOS: &[Scenario] = &[
         "write-lease-outlives-its-gateway-and-the-leader",
         write_leases::outlives_gateway_and_leader,
     ),
+    Scenario {
+        name: "mount-barrier",
+        options: power::options,
+        story: barrier::table,
+    },
+    Scenario {
+        name: "mount-crashes",
+        options: power::options,
+        story: mount_crashes::run,
+    },
     plain("slow-pipeline", acknowledging::slow_pipeline),
     plain("old-writer-returns", fencing::old_writer_returns),
     plain("late-delete-of-a-deposed-leader", leaders::late_delete),

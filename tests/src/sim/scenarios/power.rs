@@ -12,7 +12,7 @@ use cairn_protocol::messages::operation::RenameMode;
 use tokio::time::sleep;
 
 use super::super::cluster::Stop;
-use super::super::held::mounted::Mounted;
+use super::super::held::mounted::{Mode, Mounted};
 use super::super::options::Options;
 use super::removed::{self, os};
 use super::stage::Stage;
@@ -250,7 +250,7 @@ pub(super) fn snapshots_and_trash_stay_readable(stage: &mut Stage) -> anyhow::Re
 pub(super) fn mount_outlives_the_cut(stage: &mut Stage) -> anyhow::Result<()> {
     let config = stage.cluster.client_config("mount");
     act(stage, power_cycle, async move |fs, trigger| {
-        let mounted = Mounted::start(&config, true).await?;
+        let mounted = Mounted::start(&config, Mode::Journal).await?;
         let mount = &mounted.mount;
         let directory = removed::delegated_directory(mount).await?;
         let (inode, handle) = removed::write(mount, directory, b"log").await?;

@@ -11,7 +11,7 @@ use cairn_protocol::ids::InodeId;
 use tokio::time::sleep;
 
 use super::super::cluster::connect;
-use super::super::held::mounted::{Mounted, PROGRAM};
+use super::super::held::mounted::{Mode, Mounted, PROGRAM};
 use super::stage::Stage;
 
 /// The mount's machine.
@@ -27,7 +27,7 @@ pub(super) fn fsync_meets_a_removed_file(stage: &mut Stage) -> anyhow::Result<()
     let datanodes = stage.cluster.datanodes.iter();
     let datanodes: Vec<String> = datanodes.map(|it| it.name.clone()).collect();
     stage.cluster.client(HOLDER, async move {
-        let mounted = Mounted::start(&config, true).await?;
+        let mounted = Mounted::start(&config, Mode::Journal).await?;
         let visitor = connect(&other, 10).await?;
         remove_and_sync(&mounted, &visitor, &datanodes).await?;
         ensure!(mounted.leave().await, "the unmount tells of a loss");
