@@ -145,7 +145,8 @@ test-deploy: debug # The image with the Compose file's services, and the Helm ch
 	@$(ENV) DFS=$(DEBUG_DFS) python3 -B tests/kubernetes/test_compose.py
 	@$(ENV) DFS=$(DEBUG_DFS) python3 -B tests/kubernetes/test_chart.py
 
-test-guest: build # The mount's systemd unit and the chart's pods, in QEMU; needs root and Debian on x86-64.
+test-guest: build # The mount on Debian's kernel, its systemd unit and the chart's pods, in QEMU; needs root and Debian on x86-64.
+	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_mount_kernel.py
 	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_mount_unit.py
 	@$(ENV) DFS=$(RELEASE_DFS) python3 -B tests/kubernetes/test_pods.py
 

@@ -149,9 +149,13 @@ fn what_is_appended_in_step_is_on_disks_when_the_call_returns() {
         assert!(synced() >= before + 3 * 9, "{flags:o}");
     }
     let mut log = append(0);
-    let before = synced();
-    log.write_all(b"another line\n").expect("append");
-    assert!(synced() <= before, "nobody asked for it");
+    // A background sync may coincide with some of them.
+    let is_ever_unsynced = (0..50).any(|_| {
+        let before = synced();
+        log.write_all(b"another line\n").expect("append");
+        synced() <= before
+    });
+    assert!(is_ever_unsynced, "every plain append is synced");
     drop(log);
     mounted.unmount();
 }

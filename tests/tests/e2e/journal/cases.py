@@ -8,7 +8,7 @@ import signal
 import unittest
 from contextlib import contextmanager
 
-from cairn_rig import eventually, is_mounted, run, stop, unmount
+from cairn_rig import eventually, is_mounted, run, stop
 from network import NetworkRig
 from rig import DFS, Program
 
@@ -16,23 +16,6 @@ MODES = ("-odefaults", "-ojournal=none")
 
 
 class Cases(NetworkRig):
-    @contextmanager
-    def pending_file(self, directory, fault=None):
-        """Moves DIRECTORY/file onto the mount during a fault, which lasts for the block."""
-        for _ in range(10):
-            prepare = f"d=top/{directory}; rm -rf $d; mkdir -p $d; touch $d/first; sync $d; echo data >file"
-            eventually(lambda prepare=prepare: self.shell(prepare, check=False).returncode == 0)
-            with (fault or self.outage)():
-                # A slow `mv` is not acknowledged early.
-                if self.shell(f"timeout 5 mv file top/{directory}/", check=False).returncode == 0:
-                    yield
-                    return
-        self.fail("the mount acknowledges nothing early")
-
-    def tmpfs(self, name, size):
-        self.shell(f"mkdir {name}; mount -t tmpfs -o size={size} none {name}")
-        self.addCleanup(unmount, self.work / name)
-
     def log_index(self):
         return max(map(int, re.findall(r'"applied_index": *(\d+)', self.dfs("status", "--json"))))
 
@@ -257,6 +240,39 @@ class Cases(NetworkRig):
             self.env = operator
             paths = [f"/shared/{index}/{name}" for name in closed.read_text().split()]
             self.assertEqual(self.dfs("cat", *paths), "data\n" * len(paths))
+
+    def test_a_call_that_the_cluster_would_refuse_fails_at_once(self):
+        self.up()
+        calls = ("os.chown('f', 2100000001, -1)", "os.chown('f', -1, 2100000001)", "os.mkdir('x' * 256)")
+        calls += ("os.mkdir('.snapshot')", "os.rename('f', '.snapshot')", "os.link('f', '.snapshot')")
+        calls += ("os.setegid(2100000001); os.mkdir('owned')",)
+        results = []
+        for index, mode in enumerate((*MODES, "-owsync")):
+            self.mount(mode)
+            program = Program(self, self.top)
+            results.append([])
+            for number, call in enumerate(calls):
+                directory = self.top / f"{index}-{number}"
+                program.run(f"os.mkdir('{directory}'); os.chdir('{directory}'); open('f', 'w').close()")
+                results[-1].append(program.attempt(call))
+            self.shell("sync top")
+        self.assertEqual(results, [results[-1]] * 3)
+        self.assertNotIn("ok", results[0][:3])
+
+    def test_a_loss_fails_its_own_users_marker_and_rename(self):
+        self.up()
+        self.mount("-owsync")
+        self.shell("mkdir -m 777 top/d")
+        writer, bystander = (Program(self, self.top / "d") for _ in range(2))
+        writer.run("file = open('part', 'wb', 0); file.write(b'data')")
+        self.dfs("quota", "set", "--space=1", "/d")
+        writer.attempt("file.write(b'more')")
+        if writer.attempt("file.close()") == "ok":
+            return self.assertEqual(self.dfs("cat", "/d/part"), "data")
+        bystander.run("os.setuid(4321); os.mkdir('unrelated')")
+        self.assertNotEqual(writer.attempt("os.mkdir('done')"), "ok")
+        self.mount()
+        self.assertNotEqual(writer.attempt("os.rename('part', 'result')"), "ok")
 
     def test_a_replaced_directory_has_no_links(self):
         self.up()

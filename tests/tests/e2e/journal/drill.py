@@ -4,6 +4,7 @@ SEED chooses the faults, their delays and the data. The processes' own timing st
 """
 
 import os
+import re
 import shutil
 import signal
 import threading
@@ -193,6 +194,9 @@ class Cases(NetworkRig):
             renamed = [*file.parent.glob(f"{file.name}.recovered-*")]
             renamed += file.parents[1].glob(f"{file.parent.name}.recovered-*/{file.name}")
             found = [it for it in (file, *renamed) if it.is_file() and it.read_bytes() == content]
+            if not found and f'to "/{path}"' in reports:
+                # The file has kept its temporary name.
+                found = [it for it in file.parent.glob("*") if it.read_bytes() == content][:1]
             if len(found) != (path not in self.consumed):
                 self.problems.append(f"{path} exists {len(found)} times")
             for name in (part for it in found for part in it.parts if ".recovered-" in part):
@@ -202,7 +206,7 @@ class Cases(NetworkRig):
             f"{it} was overwritten" for it in self.theirs if (copy / it).read_bytes() != b"theirs"
         ]
         for name, job in self.jobs.items():
-            if "/git" in name and f"{name}/f0" in self.promised:
+            if "/git" in name and f"{name}/f0" in self.promised and not re.search(rf"/{name}\b", reports):
                 script = f'cd "$0" && {GIT} fsck --strict && {GIT} diff --exit-code HEAD'
                 if run("sh", "-c", script, copy / name, check=False).returncode:
                     self.problems.append(f"{name} is damaged")

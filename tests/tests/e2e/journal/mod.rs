@@ -5,18 +5,22 @@ use std::process::Command;
 
 use crate::mounted::{can_mount, has};
 use crate::program::binary;
-use crate::tools::repository;
+use crate::tools::{Tools, repository};
 
 fn run(script: &str, test: &str) {
     if !can_mount() || !["python3", "ip", "git", "rsync"].into_iter().all(has) {
         return;
     }
+    let Some(tools) = Tools::with(&["filelock", "mkfs.ext4"]) else {
+        return;
+    };
     let modules = ["tests/rig", "tests/tests/e2e/takeover"].map(repository);
     let status = Command::new("unshare")
         .args(["--net", "python3", "-B"])
         .arg(repository("tests/tests/e2e/journal").join(script))
         .arg(format!("Cases.test_{test}"))
         .env("DFS", binary())
+        .env("FILELOCK", tools.path("filelock"))
         .env(
             "PYTHONPATH",
             std::env::join_paths(modules).expect("no colon"),
@@ -47,7 +51,25 @@ cases! { "cases.py":
     a_journal_outlasts_revoked_delegations_on_a_full_cluster,
     a_takeover_and_a_recovery_inherit_options,
     a_logout_has_the_mount_flush_first,
+    a_call_that_the_cluster_would_refuse_fails_at_once,
+    a_loss_fails_its_own_users_marker_and_rename,
     a_replaced_directory_has_no_links,
+}
+
+cases! { "disks.py":
+    a_clone_of_the_journal_leaves_the_original_alone,
+    a_hanging_journal_blocks_neither_reads_nor_writes,
+    a_read_only_journal_is_replayed_once,
+    a_lost_journal_is_reported,
+    a_rewrite_that_dies_with_its_mount_empties_nothing,
+}
+
+cases! { "races.py":
+    races_with_a_journal,
+    races_without_a_journal,
+    races_with_wsync,
+    every_call_works_in_a_directory_that_has_just_moved,
+    filelock_takes_a_thousand_contended_locks,
 }
 
 cases! { "drill.py":

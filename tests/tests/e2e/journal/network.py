@@ -3,7 +3,7 @@
 import socket
 from contextlib import contextmanager
 
-from cairn_rig import run
+from cairn_rig import eventually, run, unmount
 from rig import Rig
 
 
@@ -25,3 +25,20 @@ class NetworkRig(Rig):
 
     def shell(self, script, **options):
         return run("bash", "-ec", script, cwd=self.work, env=self.env, **options)
+
+    @contextmanager
+    def pending_file(self, directory, fault=None):
+        """Moves DIRECTORY/file onto the mount during a fault, which lasts for the block."""
+        for _ in range(10):
+            prepare = f"d=top/{directory}; rm -rf $d; mkdir -p $d; touch $d/first; sync $d; echo data >file"
+            eventually(lambda prepare=prepare: self.shell(prepare, check=False).returncode == 0)
+            with (fault or self.outage)():
+                # A slow `mv` is not acknowledged early.
+                if self.shell(f"timeout 5 mv file top/{directory}/", check=False).returncode == 0:
+                    yield
+                    return
+        self.fail("the mount acknowledges nothing early")
+
+    def tmpfs(self, name, size):
+        self.shell(f"mkdir {name}; mount -t tmpfs -o size={size} none {name}")
+        self.addCleanup(unmount, self.work / name)
