@@ -189,6 +189,11 @@ class Cases(NetworkRig):
         copy.mkdir()
         self.dfs("get", "/drill", copy)
         reports = "".join(it.read_text() for it in self.journals.glob("*/report.txt"))
+        if "<inode " in reports:
+            # A report has a directory's number if the cluster did not give its path in time.
+            listing = self.shell(r"find other/drill -type d -printf '%i /drill/%P\n'").stdout
+            paths = dict(line.split(" ", 1) for line in listing.splitlines())
+            reports = re.sub(r"<inode (\d+)>", lambda it: paths.get(it[1], it[0]), reports)
         for path, content in self.promised.items():
             file = copy / path
             renamed = [*file.parent.glob(f"{file.name}.recovered-*")]
