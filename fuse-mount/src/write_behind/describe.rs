@@ -11,6 +11,8 @@ use tokio::time::timeout;
 
 /// A lookup may wait for the dead process's delegations.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// After this many timeouts, a report shows the remaining inodes by their numbers.
+const TIMEOUTS_MAX: u32 = 5;
 
 /// Returns a step's verb, the place that it changes, and the source of a rename or a link.
 pub(super) fn parts(step: &Step) -> (&'static str, Option<&Location>, Option<&Location>) {
@@ -33,9 +35,10 @@ pub(super) fn parts(step: &Step) -> (&'static str, Option<&Location>, Option<&Lo
 /// Caches the paths of inodes. One that has none is shown by its number.
 #[derive(Default)]
 pub(super) struct PathNames {
-    /// `None` if the cluster does not know these inode numbers, or has not replied in time.
+    /// `None` if the cluster does not know these inode numbers.
     pub(super) client: Option<FileSystem>,
     paths: BTreeMap<u64, String>,
+    timeouts: u32,
 }
 
 impl PathNames {
@@ -63,13 +66,13 @@ impl PathNames {
         if let Some(client) = self
             .client
             .as_ref()
-            .filter(|_| !self.paths.contains_key(&inode))
+            .filter(|_| !self.paths.contains_key(&inode) && self.timeouts < TIMEOUTS_MAX)
         {
             match timeout(LOOKUP_TIMEOUT, client.find_path(InodeId(inode))).await {
                 Ok(found) => self
                     .paths
                     .extend(found.map(|it| (inode, String::from_utf8_lossy(&it).into_owned()))),
-                Err(_) => self.client = None,
+                Err(_) => self.timeouts += 1,
             }
         }
         let base = self
