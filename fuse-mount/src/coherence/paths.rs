@@ -147,7 +147,9 @@ impl StalePaths {
     pub(crate) fn end_retry(&self, thread: Thread) {
         if thread != ANY_THREAD {
             let mut state = self.lock();
-            state.retrying.remove(&thread);
+            if state.retrying.remove(&thread).is_some() {
+                state.found.retain(|&(_, finder), _| finder != thread);
+            }
             state.missed.remove(&thread);
         }
     }

@@ -42,6 +42,24 @@ impl MountedFs {
         }
     }
 
+    /// Records that the kernel is about to cache a name. Returns false if the tracker cannot follow it.
+    pub(crate) fn track_name(&self, (parent, name): (InodeId, &[u8])) -> bool {
+        !self
+            .tracker
+            .guard(self.tracker.seq())
+            .name(parent, name)
+            .is_zero()
+    }
+
+    /// Makes the kernel look a name up again. A brief name expires by itself.
+    pub(crate) fn expire_name(&self, (parent, name): (InodeId, &[u8])) {
+        if !self.tracker.has_brief_names() {
+            let name = name.into();
+            self.invalidator
+                .invalidate_soon(Invalidation::Name { parent, name });
+        }
+    }
+
     /// Like [`Self::lookup`], for a component of a path.
     pub(crate) async fn lookup_in_path(&self, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
         let thread = Thread::current();
@@ -205,7 +223,9 @@ impl MountedFs {
                 let is_cached = self.tracker.has_name(parent, &change.name);
                 let is_directory = self.inodes.last_attributes(inode).is_some();
                 let is_listed = self.tracker.listings().directory_of(inode).is_some();
-                if is_cached || is_directory || is_listed || change.name.is_empty() {
+                // A walk may have used the name just before an earlier invalidation.
+                let was_found = self.inodes.has_place(inode, parent, &change.name);
+                if is_cached || was_found || is_directory || is_listed || change.name.is_empty() {
                     self.paths.note_moved(inode);
                 }
                 let leaves_parent = || {

@@ -180,6 +180,13 @@ impl MountedFs {
             self.end_cluster_change(directory, (seq, &names));
         }
         let renamed = renamed?;
+        // Another client may have replaced a name since its lookup. The kernel then moves the wrong inode.
+        if !self.inodes.has_place(InodeId(renamed.inode), parent, name) {
+            self.expire_name(to);
+        }
+        if mode == RenameMode::Exchange {
+            self.expire_name((parent, name));
+        }
         let moved = moved.unwrap_or(Dirent {
             inode: InodeId(renamed.inode),
             kind: renamed.kind,

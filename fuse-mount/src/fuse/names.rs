@@ -70,10 +70,18 @@ impl Adapter {
                 (inode_id(parent), &name[..]),
                 (inode_id(new_parent), &new_name[..]),
             );
+            // The kernel moves the old name's entry to the new name, with the rest of its TTL.
+            let is_tracked =
+                fs.track_name(to) & (mode != RenameMode::Exchange || fs.track_name(from));
             match whiteout {
-                true => Box::pin(fs.rename_with_whiteout(from, to, mode)).await,
-                false => fs.rename_from(origin, from, to, mode).await,
+                true => Box::pin(fs.rename_with_whiteout(from, to, mode)).await?,
+                false => fs.rename_from(origin, from, to, mode).await?,
             }
+            if !is_tracked {
+                fs.expire_name(from);
+                fs.expire_name(to);
+            }
+            Ok(())
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }

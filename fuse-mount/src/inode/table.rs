@@ -300,6 +300,12 @@ impl InodeTable {
         }
     }
 
+    /// Whether the kernel last got this inode under this name.
+    pub(crate) fn has_place(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> bool {
+        self.lock().records.get(inode).and_then(|it| it.place_hash)
+            == Some(place_hash(parent, name))
+    }
+
     /// Whether the kernel last got this inode under another name.
     pub(crate) fn has_other_place(&self, inode: InodeId, parent: InodeId, name: &[u8]) -> bool {
         let known = self.lock().records.get(inode).and_then(|it| it.place_hash);

@@ -68,6 +68,7 @@ cases! { "races.py":
     races_with_a_journal,
     races_without_a_journal,
     races_with_wsync,
+    a_name_that_came_from_a_rename_is_invalidated,
     every_call_works_in_a_directory_that_has_just_moved,
     filelock_takes_a_thousand_contended_locks,
 }

@@ -205,6 +205,15 @@ class Cases(NetworkRig):
             move = f"mkdir top/old; touch top/old/f; mv other/old other/{index}"
             self.shell(f"{move}; d=top/{index}; cat $d/f; {call} $d/new; stat other/{index}/new")
 
+    def test_a_name_that_came_from_a_rename_is_invalidated(self):
+        self.mount_three(["-owsync"] * 3)
+        self.shell("echo old >top/temporary; stat top/temporary; mv top/temporary top/current")
+        self.shell("mv other/current other/previous; echo newer >other/current")
+        # This open waits for the invalidations. The kernel answers `stat` alone.
+        self.shell("echo >other/marker; cat top/marker")
+        self.assertEqual((self.top / "current").stat().st_size, len("newer\n"))
+        self.assertEqual((self.top / "current").read_text(), "newer\n")
+
     def test_filelock_takes_a_thousand_contended_locks(self):
         mounts = self.mount_three(MODES)
         self.shell("mkdir top/d; echo 0 >top/d/counter")
