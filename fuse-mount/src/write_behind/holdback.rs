@@ -25,6 +25,8 @@ pub(super) struct Holdback {
     pub(super) first_conflict: Option<u64>,
     /// The inode numbers that the steps so far have created.
     created: Option<RangeInclusive<u64>>,
+    /// The inodes that were created after the conflict, and so have no intended name.
+    displaced: BTreeSet<u64>,
     /// The directories at or below a recovery name.
     hidden: BTreeSet<u64>,
     /// The positions of truncations whose content has died with the mount.
@@ -86,6 +88,7 @@ impl Holdback {
         let (_, place, source) = parts(&entry.step);
         let (place, source) = (place?.inode, source.map(|it| it.inode));
         let is_late = self.first_conflict.is_some_and(|it| it <= position);
+        self.displaced.extend((is_late && new != 0).then_some(new));
         // A step that is not journaled has no position.
         let follows = is_late || (position == 0 && self.first_conflict.is_some());
         let is_exposed = |directory| follows && !self.hidden.contains(&directory);
@@ -104,7 +107,7 @@ impl Holdback {
             }
             OperationKind::Truncate(_) => {
                 self.untruncated.remove(&place);
-                is_late && !self.is_new(place)
+                is_late && !self.displaced.contains(&place)
             }
             OperationKind::Link(it) => {
                 is_exposed(place) || self.untruncated.contains(&it.source.inode)
@@ -126,6 +129,8 @@ impl Holdback {
 
     /// Records that a step does not take effect as it is.
     pub(super) fn note_failure(&mut self, entry: &Entry) {
+        self.displaced
+            .extend(Some(entry.step.inode).filter(|&it| it != 0));
         match &entry.step.operation.kind {
             Some(OperationKind::SetAttributes(it))
                 if it.mode.is_some_and(|mode| entry.expected.mode & !mode != 0) =>

@@ -97,6 +97,7 @@ impl Sender {
                 .try_at(&operation.entry, OperationKind::Truncate(probe))
                 .await?
             {
+                self.note_conflict(&operation.entry).await;
                 let cause = "the new content was not stored, so the file keeps the old one";
                 self.substitute(operation, cause, [None, None]).await?;
             }

@@ -149,7 +149,8 @@ impl Sender {
                 }
                 // The ordinary rules refuse after any change in the directory. The late ones are exact.
                 [_] => self.is_late = true,
-                _ if lengths.first() != Some(&count) => {}
+                // A shorter request can follow only if these steps have a boundary among them.
+                _ if lengths.first().is_none_or(|&it| it < count) => {}
                 _ if !is_conflict(&error) || code == ErrorCode::TooLarge => is_divisible = true,
                 [first, ..] if self.is_late => {
                     Box::pin(self.refuse_together(&first.entry, &error)).await
