@@ -9,6 +9,7 @@ use cairn_protocol::{ErrorCode, level};
 
 use super::context::Context;
 use super::error::OpError;
+use super::path::DEPTH_MAX;
 use super::{delegation, inode, journal};
 use crate::store::records::{InodeRecord, SessionRecord};
 use crate::store::{self, Txn};
@@ -160,8 +161,8 @@ pub(super) fn check_untouched(
     Ok(())
 }
 
-/// Fails if a directory whose names the step changes was itself moved. The session's own late move
-/// leaves an early `ctime`.
+/// Fails if a directory above the names or the content that the step changes was moved. The
+/// session's own late move leaves an early `ctime`.
 fn check_directories(txn: &Txn, step: &OperationKind, since_ns: u64) -> Result<(), OpError> {
     let places = match step {
         OperationKind::Create(it) => vec![&it.location],
@@ -171,13 +172,19 @@ fn check_directories(txn: &Txn, step: &OperationKind, since_ns: u64) -> Result<(
         OperationKind::Unlink(it) => vec![&it.location],
         OperationKind::Rmdir(it) => vec![&it.location],
         OperationKind::Rename(it) => vec![&it.source, &it.target],
+        OperationKind::Truncate(it) => vec![&it.location],
         _ => Vec::new(),
     };
     for place in places {
-        if store::inode::get(txn, InodeId(place.inode))?.is_some_and(|it| {
-            inode::ctime_ns(&it) > since_ns && it.moved_ms >= since_ns / 1_000_000
-        }) {
-            return conflict("another client has moved its directory since");
+        let mut id = InodeId(place.inode);
+        for _ in 0..DEPTH_MAX {
+            let Some(found) = store::inode::get(txn, id)?.filter(|_| id != InodeId::ROOT) else {
+                break;
+            };
+            if inode::ctime_ns(&found) > since_ns && found.moved_ms >= since_ns / 1_000_000 {
+                return conflict("another client has moved its directory since");
+            }
+            id = InodeId(found.parent);
         }
     }
     Ok(())
