@@ -49,6 +49,7 @@ pub use config::{AccessTimes, HolderAddress, MountConfig, TakeoverConfig};
 pub use errno::{Errno, Outcome};
 pub use fs::{MountedFs, NewAttributes};
 pub use holder::{Holder, HolderMonitor, HolderStatus};
+pub use journal::links as journal_links;
 pub use journal::store::{Journal, JournalStore};
 pub use locks::owners::LockCall;
 pub use mount::{

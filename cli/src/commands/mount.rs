@@ -5,7 +5,6 @@ mod disk_cache;
 mod helper;
 mod inherit;
 mod journal;
-mod journal_links;
 mod options;
 mod takeover;
 
@@ -16,7 +15,8 @@ use std::time::Duration;
 use anyhow::Context;
 use cairn_daemon::telemetry::init_logs;
 use cairn_fuse_mount::{
-    Mount as Mounted, MountConfig, is_mount, mounted_before, previous_arguments, remount,
+    Mount as Mounted, MountConfig, is_mount, journal_links, mounted_before, previous_arguments,
+    remount,
 };
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
@@ -252,7 +252,7 @@ impl Mount {
             mounted.report_lost_journal();
         }
         if let Some(directory) = &journals {
-            journal::remember(&mountpoint, directory);
+            journal_links::record(&mountpoint, directory);
         }
         if let Some(log) = log {
             let parent = parent_id();

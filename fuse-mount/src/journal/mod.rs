@@ -12,6 +12,7 @@
 
 pub(crate) mod conflicts;
 pub(crate) mod format;
+pub mod links;
 mod segments;
 pub(crate) mod store;
 #[cfg(test)]

@@ -16,6 +16,7 @@ use cairn_daemon::disk::{Caching, Disk, OpenMode, RealDisk, read_file};
 use cairn_protocol::checksum::crc32c;
 
 use super::format::{self, Backlog, Field, Owner, PREAMBLE};
+use super::links;
 
 pub(super) const RECOVERED_SUFFIX: &str = ".recovered";
 pub(super) const SEGMENT_EXTENSION: &str = "log";
@@ -86,20 +87,6 @@ impl JournalStore {
             self.defect = within_timeout(touch).err().map(Arc::new);
         }
         self
-    }
-
-    /// Distinguishes this store from one that is created in its place.
-    pub fn identity(&self) -> io::Result<String> {
-        let found = fs::metadata(self.locate(""))?;
-        let born = found
-            .created()
-            .ok()
-            .and_then(|it| it.duration_since(std::time::UNIX_EPOCH).ok());
-        Ok(format!(
-            "{} {}",
-            found.ino(),
-            born.unwrap_or_default().as_nanos()
-        ))
     }
 
     pub(super) fn writable(&self) -> io::Result<&dyn Disk> {
@@ -332,6 +319,9 @@ impl Journal {
     /// Deletes the journal. The caller has locked it, and needs nothing in it.
     pub fn remove(&self) -> io::Result<()> {
         self.clear()?;
+        if self.directory.is_some() {
+            links::note_removal(self);
+        }
         let path = self.store.locate(&self.name);
         unless_missing(self.store.writable()?.remove_file(&path.join("owner")))?;
         self.directory

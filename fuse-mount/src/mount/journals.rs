@@ -108,7 +108,8 @@ fn find_earlier(
             }
         } else if journal.try_lock()? {
             if journal.pending_count()? == 0 {
-                remove_if_unused(&journal);
+                // A read-only disk keeps it, which does no harm.
+                let _ = remove_if_unused(&journal);
             } else if is_related || is_here {
                 tracing::warn!(
                     ?path,
@@ -131,10 +132,12 @@ fn lock_patiently(journal: &Journal) -> io::Result<bool> {
 }
 
 /// Removes a locked journal with nothing pending, unless the recovery of its mount will look for it.
-pub fn remove_if_unused(journal: &Journal) {
-    if !is_listed(journal.mountpoint())
-        && let Err(error) = journal.remove()
-    {
-        tracing::debug!(%error, "an empty journal stays");
+///
+/// # Errors
+/// Those of the local disk.
+pub fn remove_if_unused(journal: &Journal) -> io::Result<()> {
+    match is_listed(journal.mountpoint()) {
+        true => Ok(()),
+        false => journal.remove(),
     }
 }

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use cairn_client::{FileSystem, counted};
-use cairn_fuse_mount::{Journal, JournalStore, is_mount, remove_if_unused};
+use cairn_fuse_mount::{Journal, JournalStore, is_mount, journal_links, remove_if_unused};
 use cairn_protocol::config::path;
 
 use super::disk_cache::{is_in_mount, resolve};
-use super::journal_links;
 use crate::cluster;
 use crate::global::Global;
 use crate::output::quoted;
@@ -146,25 +145,10 @@ fn directory_of(
     }
 }
 
-/// Remembers the directory of a mount's journal, if it has one there.
-pub(super) fn remember(mountpoint: &Path, directory: &Path) {
-    if let Ok(identity) = JournalStore::open(directory).and_then(|it| it.identity()) {
-        journal_links::record(mountpoint, directory, &identity);
-    }
-}
-
 /// Fails, once, if the last mount here did not end cleanly, and its journals can no longer be opened.
 pub(super) fn check_not_lost(mountpoint: &Path) -> anyhow::Result<()> {
-    let check = |directory: &Path| {
-        let found = JournalStore::open(directory)?.identity()?;
-        ensure!(
-            journal_links::identity(mountpoint).is_none_or(|it| it == found),
-            "the directory was replaced"
-        );
-        Ok(())
-    };
     if let Some(directory) = journal_links::find(mountpoint)
-        && let Err(error) = check(&directory)
+        && let Err(error) = journal_links::check(mountpoint, &directory)
     {
         journal_links::forget(mountpoint);
         bail!(
@@ -321,7 +305,8 @@ async fn visit(
     let replayed = cairn_fuse_mount::replay(client, journal)
         .await
         .context("its changes still wait")?;
-    remove_if_unused(journal);
+    // An empty journal that stays does no harm.
+    let _ = remove_if_unused(journal);
     if let Some(report) = replayed.report {
         bail!(
             "not all changes took effect: see {}",
