@@ -129,6 +129,9 @@ pub(crate) struct FileRecord {
     pub(crate) is_claimed: bool,
     #[prost(bool, tag = "5")]
     pub(crate) is_temporary: bool,
+    /// The directory in which it was last found. Version 0.4.0 leaves this out.
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) parent: Option<u64>,
 }
 
 /// One of the kernel's file handles.
@@ -269,7 +272,15 @@ pub(crate) struct ErrorRecord {
     /// The open files whose truncation was refused.
     #[prost(uint64, repeated, tag = "5")]
     pub(crate) fenced: Vec<u64>,
-    /// The inodes whose loss is to fail the next new name, each with its directory.
-    #[prost(btree_map = "uint64, uint64", tag = "6")]
-    pub(crate) lost: std::collections::BTreeMap<u64, u64>,
+    /// The inodes whose loss is to fail the next new name, each with its directories.
+    #[prost(btree_map = "uint64, message", tag = "6")]
+    pub(crate) lost: std::collections::BTreeMap<u64, LossRecord>,
+}
+
+/// Where a loss is still to be reported.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct LossRecord {
+    /// From the inode's own directory upwards. The inode itself stands for its own next name.
+    #[prost(uint64, repeated, tag = "1")]
+    pub(crate) directories: Vec<u64>,
 }

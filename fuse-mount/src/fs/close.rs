@@ -38,7 +38,16 @@ impl MountedFs {
         self.note_close(inode, flushed);
         self.end_locks(inode, |it, _| it == (LockSpace::Posix, owner))
             .await;
-        flushed.and(self.ledger.report_to_handle(inode, handle))
+        let inherited = self.ledger.report_to_handle(inode, handle);
+        if let Err(errno) = inherited {
+            let file = Observation {
+                is_dirty: false,
+                has_lost: true,
+                ..self.observe(inode)
+            };
+            self.ledger.note_failed_close(inode, errno, &file);
+        }
+        flushed.and(inherited)
     }
 
     /// Handles the last close of an open file, and releases the locks that were taken through it.
@@ -63,7 +72,7 @@ impl MountedFs {
         if was_dirty && flushed.is_err_and(|it| it != Errno::ENOENT) && !self.client.is_dirty(inode)
         {
             // No program gets the result of a release.
-            Box::pin(self.record_loss([inode].into(), true)).await;
+            Box::pin(self.record_lost_files([inode].into())).await;
         }
         let flushed = self.acknowledge_release(inode, flushed).await;
         self.inodes.close_as(handle);
@@ -103,16 +112,25 @@ impl MountedFs {
     }
 
     pub(super) fn note_close(&self, inode: InodeId, closed: Outcome<()>) {
-        let Err(errno) = closed else {
-            return self.ledger.note_committed(inode);
-        };
-        let file = Observation {
+        match closed {
+            Ok(()) => self.ledger.note_committed(inode),
+            Err(errno) => self
+                .ledger
+                .note_failed_close(inode, errno, &self.observe(inode)),
+        }
+    }
+
+    fn observe(&self, inode: InodeId) -> Observation {
+        let directory = self.inodes.parent(inode).unwrap_or(inode);
+        // Unrelated programs share the root, so it reports only the losses of its own files.
+        let above = self.known_ancestors(directory).skip(1);
+        let above = above.take_while(|&it| it != InodeId::ROOT);
+        Observation {
             is_dirty: self.client.is_dirty(inode),
             has_lost: self.inodes.file(inode).is_some_and(|it| it.losses() > 0),
-            directory: self.inodes.parent(inode).unwrap_or(inode),
+            directories: std::iter::once(directory).chain(above).collect(),
             user: Thread::current().user(),
-        };
-        self.ledger.note_failed_close(inode, errno, file);
+        }
     }
 
     /// Moves the data of a new file to the journal. Returns false if the close must commit it.

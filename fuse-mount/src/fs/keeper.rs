@@ -58,7 +58,7 @@ impl MountedFs {
             .copied()
             .filter(|&it| !self.inodes.is_open(it))
             .collect();
-        self.record_loss(closed, true).await;
+        self.record_lost_files(closed).await;
         for inode in lost {
             self.small_files.evict(inode);
             // Do not wait: whatever blocks the kernel must not block the keeper.

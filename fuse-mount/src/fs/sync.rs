@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use cairn_client::Error;
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use futures::{StreamExt, stream};
 
 use super::{FILES_MAX, MountedFs};
 use crate::errno::{Errno, Outcome, to_errno};
+use crate::write_behind::describe::log_lost_files;
 
 impl MountedFs {
     /// Commits buffered data, so that other clients see it when they open the file.
@@ -22,8 +24,11 @@ impl MountedFs {
     /// Invalidates the kernel's pages after a write-back error, so that discarded data cannot be
     /// read from them.
     pub(super) async fn invalidate_if_lost<T>(&self, inode: InodeId, flushed: &Result<T, Error>) {
-        if flushed.is_err() {
+        if let Err(error) = flushed {
             self.small_files.evict(inode);
+            if error.code() == ErrorCode::NoSpace {
+                self.free_space.note_refusal();
+            }
         }
         if flushed.is_err()
             && self
@@ -133,6 +138,12 @@ impl MountedFs {
         );
         self.ledger.record_unplaced_loss();
         self.write_behind.publish_loss(&self.ledger);
+    }
+
+    /// Records and logs that these files have lost data, which no close is left to report.
+    pub(super) async fn record_lost_files(&self, files: BTreeSet<InodeId>) {
+        self.record_loss(files.clone(), true).await;
+        log_lost_files(&self.client, &files).await;
     }
 
     /// Records a write-back error for these inodes and all directories above them. With

@@ -455,6 +455,11 @@ impl InodeTable {
             size: it.file.size(),
             is_claimed: it.claimed,
             is_temporary: it.is_temporary,
+            parent: state
+                .records
+                .get(*inode)
+                .and_then(|it| it.parent)
+                .map(|it| it.0),
         });
         let handles = state.handles.iter().map(|(&handle, file)| HandleRecord {
             handle,
@@ -467,6 +472,9 @@ impl InodeTable {
 
     pub(crate) fn import_file(&self, fs: &FileSystem, from: &FileRecord, attributes: &Attributes) {
         self.open(fs, attributes);
+        if let Some(parent) = from.parent {
+            self.note_parent(InodeId(from.inode), InodeId(parent));
+        }
         if let Some(open) = self.lock().open.get_mut(&InodeId(from.inode)) {
             (open.handles, open.claimed, open.is_temporary) =
                 (from.handles, from.is_claimed, from.is_temporary);

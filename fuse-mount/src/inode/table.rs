@@ -58,7 +58,7 @@ pub(super) struct Record {
     lookups: u64,
     pub(super) is_open: bool,
     /// The directory in which the inode was last found. Only a hint.
-    parent: Option<InodeId>,
+    pub(super) parent: Option<InodeId>,
     /// This mount has removed the directory. The cluster may not know yet.
     is_removed: bool,
     /// A directory's last attributes: a program can stay in it after it is removed.
@@ -197,6 +197,8 @@ impl InodeTable {
         let mut state = self.lock();
         let record = state.records.update(InodeId(from.inode));
         (record.lookups, record.is_removed) = (from.lookups, from.is_removed);
+        let parent = from.directory.as_ref().map(|it| InodeId(it.parent));
+        record.parent = parent.filter(|it| it.0 != 0);
         (record.directory, record.handle) = (from.directory.map(Box::new), handle);
     }
 

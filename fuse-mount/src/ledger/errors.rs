@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use cairn_protocol::ids::InodeId;
 use futures::FutureExt;
 
-use super::{Fence, Ledger, Receipt, Records, WriteState};
+use super::{Fence, Ledger, Receipt, Records};
 use crate::errno::{Errno, Outcome};
-use crate::record::ErrorRecord;
+use crate::record::{ErrorRecord, LossRecord};
 
 /// Beyond this many records, a further loss counts for every directory.
 const RECORDS_MAX: usize = 1 << 18;
@@ -39,10 +39,8 @@ impl Ledger {
         if records.accepts_error() {
             records.update(inode, |it| {
                 it.error = Some(SyncError::Unreported);
-                if fails_names && it.is_in_memory() {
-                    it.incomplete = Some(Errno::EIO);
-                } else if fails_names {
-                    it.state = WriteState::Lost(Errno::EIO, inode);
+                if fails_names {
+                    it.add_loss(Errno::EIO, None, &[inode]);
                 }
             });
         }
@@ -151,15 +149,14 @@ impl Ledger {
                 .map(|(it, _)| it.0)
                 .collect(),
             lost: records
-                .incomplete
+                .by_inode
                 .iter()
-                .map(|it| (it.0, it.0))
-                .chain(
-                    records
-                        .lost
-                        .iter()
-                        .map(|(directory, it)| (it.0, directory.0)),
-                )
+                .filter(|(_, it)| it.loss.is_some() || it.incomplete.is_some())
+                .map(|(inode, it)| {
+                    let places = it.lost_in().iter().chain(it.incomplete.map(|_| inode));
+                    let directories = places.map(|it| it.0).collect();
+                    (inode.0, LossRecord { directories })
+                })
                 .collect(),
         }
     }
@@ -171,9 +168,10 @@ impl Ledger {
         for inode in from.fenced {
             self.fence(InodeId(inode), Fence::UntilRewritten);
         }
-        for (inode, directory) in from.lost {
+        for (inode, LossRecord { directories }) in from.lost {
+            let directories = Vec::from_iter(directories.into_iter().map(InodeId));
             self.update(InodeId(inode), |it| {
-                it.state = WriteState::Lost(Errno::EIO, InodeId(directory))
+                it.add_loss(Errno::EIO, None, &directories);
             });
         }
         if from.is_unplaced {

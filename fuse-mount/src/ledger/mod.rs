@@ -5,6 +5,8 @@
 
 mod errors;
 mod receipt;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,8 +32,17 @@ enum WriteState {
     Journaled(Receipt),
     /// In memory after a failed close. New names beside and above the file wait for it.
     Retrying(Errno),
-    /// Discarded. The next new name in this directory fails.
-    Lost(Errno, InodeId),
+}
+
+/// Data that was discarded. A file can have newer data in any [`WriteState`] at the same time.
+#[derive(Debug)]
+struct Loss {
+    errno: Errno,
+    /// The user whose close has lost it, if known. Other users' new names do not report that.
+    user: Option<u32>,
+    /// The directories in which the next new name fails, from the file's own upwards. A report in
+    /// the first one counts for all.
+    directories: Vec<InodeId>,
 }
 
 /// Which commits of a file must fail, because their offsets assume a change that did not happen.
@@ -60,8 +71,7 @@ struct Record {
     /// The thread whose truncation awaits the new content in the journal.
     emptied_by: Option<Thread>,
     fence: Option<Fence>,
-    /// The user whose close has lost data, if known. Other users' new names do not report that.
-    closer: Option<u32>,
+    loss: Option<Loss>,
     /// The file's own next name fails, whether or not its directory has reported the loss.
     incomplete: Option<Errno>,
 }
@@ -75,6 +85,7 @@ impl Record {
             && self.deferred.is_empty()
             && self.emptied_by.is_none()
             && self.fence.is_none()
+            && self.loss.is_none()
             && self.incomplete.is_none()
     }
 
@@ -82,11 +93,27 @@ impl Record {
         matches!(self.state, WriteState::Buffered | WriteState::Retrying(_))
     }
 
-    fn forgive_loss(&mut self) {
-        (self.closer, self.incomplete) = (None, None);
-        if matches!(self.state, WriteState::Lost(..)) {
-            self.state = WriteState::Clean;
+    fn add_loss(&mut self, errno: Errno, user: Option<u32>, directories: &[InodeId]) {
+        let loss = self.loss.get_or_insert(Loss {
+            errno,
+            user,
+            directories: Vec::new(),
+        });
+        loss.user = user.or(loss.user);
+        for directory in directories {
+            if !loss.directories.contains(directory) {
+                loss.directories.push(*directory);
+            }
         }
+    }
+
+    fn forgive_loss(&mut self) {
+        (self.loss, self.incomplete) = (None, None);
+    }
+
+    /// The directories that have yet to report its loss.
+    fn lost_in(&self) -> &[InodeId] {
+        self.loss.as_ref().map_or(&[], |it| &it.directories)
     }
 }
 
@@ -109,14 +136,13 @@ impl Records {
         let mut record = self.by_inode.remove(&inode).unwrap_or_default();
         self.in_memory.remove(&inode);
         self.incomplete.remove(&inode);
-        if let WriteState::Lost(_, directory) = record.state {
+        for &directory in record.lost_in() {
             self.lost.remove(&(directory, inode));
         }
         let result = change(&mut record);
         self.incomplete.extend(record.incomplete.map(|_| inode));
-        if let WriteState::Lost(_, directory) = record.state {
-            self.lost.insert((directory, inode));
-        }
+        self.lost
+            .extend(record.lost_in().iter().map(|&it| (it, inode)));
         self.in_memory
             .extend(record.is_in_memory().then_some(inode));
         self.by_inode
@@ -126,10 +152,8 @@ impl Records {
 
     fn take_loss(&mut self, inode: InodeId) -> Option<Errno> {
         let record = self.by_inode.get(&inode)?;
-        let errno = match record.state {
-            WriteState::Lost(errno, _) => errno,
-            _ => record.incomplete?,
-        };
+        let errno = record.loss.as_ref().map(|it| it.errno);
+        let errno = errno.or(record.incomplete)?;
         self.update(inode, Record::forgive_loss);
         Some(errno)
     }
@@ -144,17 +168,20 @@ impl Records {
     fn take_losses_in(&mut self, directory: InodeId, user: Option<u32>) -> Option<Errno> {
         let mut first = None;
         for inode in Vec::from_iter(self.losses_in(directory)) {
-            if self.by_inode[&inode]
-                .closer
-                .zip(user)
-                .is_none_or(|(closer, user)| closer == user)
-            {
-                let errno = self.take_loss(inode);
-                self.update(inode, |it| {
-                    it.incomplete = errno.filter(|_| inode != directory)
-                });
-                first = first.or(errno);
-            }
+            let errno = self.update(inode, |it| {
+                let loss = it.loss.as_mut()?;
+                if loss.user.zip(user).is_some_and(|(a, b)| a != b) {
+                    return None;
+                }
+                let errno = loss.errno;
+                if loss.directories.first() == Some(&directory) {
+                    (it.loss, it.incomplete) = (None, (inode != directory).then_some(errno));
+                } else {
+                    loss.directories.retain(|&it| it != directory);
+                }
+                Some(errno)
+            });
+            first = first.or(errno);
         }
         first
     }
@@ -198,11 +225,12 @@ pub(crate) enum Decision {
 }
 
 /// What the caller has observed of a file that it has tried to flush.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Observation {
     pub(crate) is_dirty: bool,
     pub(crate) has_lost: bool,
-    pub(crate) directory: InodeId,
+    /// Its directory, and then those above it.
+    pub(crate) directories: Vec<InodeId>,
     pub(crate) user: Option<u32>,
 }
 
@@ -321,7 +349,7 @@ impl Ledger {
     }
 
     /// If the close discarded data, the file's next fsync fails too.
-    pub(crate) fn note_failed_close(&self, inode: InodeId, errno: Errno, file: Observation) {
+    pub(crate) fn note_failed_close(&self, inode: InodeId, errno: Errno, file: &Observation) {
         let mut records = self.lock();
         let has_lost = file.has_lost && errno != Errno::EINTR && records.accepts_error();
         records.update(inode, |it| {
@@ -332,11 +360,9 @@ impl Ledger {
                 it.state = WriteState::Retrying(errno);
             } else if file.is_dirty && !it.is_in_memory() {
                 it.state = WriteState::Buffered;
-            } else if has_lost && errno != Errno::ENOENT {
-                (it.state, it.closer) = (
-                    WriteState::Lost(errno, file.directory),
-                    file.user.or(it.closer),
-                );
+            }
+            if has_lost && errno != Errno::ENOENT {
+                it.add_loss(errno, file.user, &file.directories);
             }
         });
     }

@@ -1,13 +1,13 @@
 //! Describes operations in words, for reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_client::FileSystem;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{OperationKind, Step};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// A lookup may wait for the dead process's delegations.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,6 +30,23 @@ pub(super) fn parts(step: &Step) -> (&'static str, Option<&Location>, Option<&Lo
         _ => return ("make a change", None, None),
     };
     (verb, Some(place), source)
+}
+
+/// Logs the paths of closed files whose data was discarded.
+pub(crate) async fn log_lost_files(client: &FileSystem, files: &BTreeSet<InodeId>) {
+    let mut names = PathNames {
+        client: Some(client.clone()),
+        ..PathNames::default()
+    };
+    let began = Instant::now();
+    for &file in files {
+        // The caller has other work, so the remaining files are shown by their numbers.
+        names
+            .client
+            .take_if(|_| began.elapsed() > 2 * LOOKUP_TIMEOUT);
+        let path = names.path(&Location::inode(file)).await;
+        tracing::error!(?path, "discarded data that was written to a closed file");
+    }
 }
 
 /// Caches the paths of inodes. One that has none is shown by its number.

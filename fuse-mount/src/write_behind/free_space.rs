@@ -28,6 +28,8 @@ pub(crate) struct FreeSpace {
 pub(crate) struct Estimate {
     report: Option<FilesystemSpace>,
     requested_at: Option<Instant>,
+    /// When the cluster last refused this mount's data for lack of space.
+    refused_at: Option<Instant>,
     /// The count of written bytes when the report arrived.
     written_at_report: u64,
     /// The count at the previous report. A report lags behind the writes, so only these bytes are
@@ -67,13 +69,17 @@ impl FreeSpace {
         self.lock().report.as_ref().is_some_and(|it| it.has_quotas)
     }
 
-    /// Whether the last report leaves no space for data with this replication.
+    pub(crate) fn note_refusal(&self) {
+        self.lock().refused_at = Some(Instant::now());
+    }
+
+    /// Whether the last report leaves no space for data with this replication, or may not yet show
+    /// the cause of a refusal.
     pub(crate) fn is_exhausted(&self, replication: u32) -> bool {
-        let index = replication.saturating_sub(1) as usize;
-        self.lock()
-            .report
-            .as_ref()
-            .is_some_and(|it| it.writable_bytes.get(index) == Some(&0))
+        let (estimate, index) = (self.lock(), replication.saturating_sub(1) as usize);
+        let (report, refused_at) = (estimate.report.as_ref(), estimate.refused_at);
+        refused_at.is_some_and(|it| it.elapsed() < 2 * REPORT_TTL)
+            || report.is_some_and(|it| it.writable_bytes.get(index) == Some(&0))
     }
 
     pub(crate) fn accepts_names(&self) -> bool {
@@ -140,6 +146,16 @@ mod tests {
         assert!(!space.accepts_data(1, 1));
         space.set_report(report(&[2000]));
         assert!(space.accepts_data(1, 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_counts_until_the_reports_can_show_it() {
+        let space = FreeSpace::default();
+        space.note_refusal();
+        space.set_report(report(&[2000]));
+        assert!(space.is_exhausted(1));
+        tokio::time::advance(2 * super::REPORT_TTL).await;
+        assert!(!space.is_exhausted(1));
     }
 
     #[test]

@@ -21,7 +21,7 @@ mod batch;
 mod checks;
 mod delegations;
 mod dependence;
-mod describe;
+pub(crate) mod describe;
 
 pub(crate) mod free_space;
 mod holdback;
