@@ -102,6 +102,18 @@ impl Scene {
         file
     }
 
+    /// Opens a file, and truncates it.
+    async fn empty(&self, file: InodeId) {
+        let empty = NewAttributes {
+            size: Some(0),
+            is_open: true,
+            ..NewAttributes::default()
+        };
+        let mount = &self.holder.mount;
+        mount.open(file).await.unwrap();
+        mount.set_attributes(SUPERUSER, file, empty).await.unwrap();
+    }
+
     /// The journal as a crash at this moment would leave it.
     fn crash_image(&self) -> Image {
         let (copy, original) = (
@@ -433,6 +445,28 @@ async fn a_running_mount_outlives_its_session_and_reports_a_conflict_to_no_bysta
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_conflict_a_mount_empties_no_file_that_it_created_earlier() {
+    let mut scene = Scene::new(true).await;
+    let (mount, top) = (scene.holder.mount.clone(), scene.top);
+    let original = InodeId(mount.lookup(top, b"a").await.unwrap().inode);
+    let copy = scene.holder.put(top, "copy", "old a").await;
+    scene.empty(original).await;
+    scene.end_session().await;
+    scene.intrude("/top/copy").await;
+    let synced = flushing(&mut scene.flusher, mount.sync_directory(top)).await;
+    assert_eq!(synced, Err(Errno::EIO));
+    scene
+        .expect(&[
+            ("a", "old a"),
+            ("b", "old b"),
+            ("copy", "theirs"),
+            (&format!("copy.recovered-{copy}"), "old a"),
+            ("sub", ""),
+        ])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_journal_only_the_creators_changes_wait_for_its_close() {
     let mut scene = Scene::new(false).await;
     let (mount, top) = (scene.holder.mount.clone(), scene.top);
@@ -603,6 +637,30 @@ async fn any_change_by_another_client_is_a_conflict_and_no_marker_follows_it() {
         let mut found = tree(other, "/top").await;
         found.retain(|path, _| !path.contains(".recovered-"));
         assert_eq!(found, expected, "{change}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replay_leaves_a_tree_alone_that_another_client_has_moved_aside() {
+    for empties in [false, true] {
+        let mut scene = Scene::new(true).await;
+        let (mount, sub) = (scene.holder.mount.clone(), scene.sub);
+        let old = scene.holder.put(sub, "old", "kept").await;
+        flushing(&mut scene.flusher, mount.sync_names())
+            .await
+            .unwrap();
+        match empties {
+            true => scene.empty(old).await,
+            false => mount.unlink(sub, b"old").await.unwrap(),
+        }
+        scene.holder.put(sub, "_SUCCESS", "").await;
+        let (image, other) = (scene.crash_image(), &scene.other);
+        scene.end_session().await;
+        let moved = other.rename("/top", "/backup", RenameMode::Replace);
+        moved.await.unwrap();
+        let expected = tree(other, "/backup").await;
+        assert!(image.replay(other).await.contains("moved its directory"));
+        assert_eq!(tree(other, "/backup").await, expected);
     }
 }
 

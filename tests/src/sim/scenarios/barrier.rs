@@ -53,6 +53,7 @@ enum Operation {
     SetXattr,
     // The rest create the name `done`.
     Create,
+    CreateAbove,
     Mkdir,
     Mknod,
     Symlink,
@@ -65,12 +66,13 @@ enum Operation {
     Exchange,
 }
 
-const OPERATIONS: [Operation; 15] = [
+const OPERATIONS: [Operation; 16] = [
     Operation::Unlink,
     Operation::Rmdir,
     Operation::Chmod,
     Operation::SetXattr,
     Operation::Create,
+    Operation::CreateAbove,
     Operation::Mkdir,
     Operation::Mknod,
     Operation::Symlink,
@@ -152,6 +154,7 @@ impl<'a> Cell<'a> {
                     .await
             }
             Operation::Create => Descriptor::create(mount, job, "done").await?.close().await,
+            Operation::CreateAbove => Descriptor::create(mount, top, "done").await?.close().await,
             Operation::Mkdir => mount.mkdir(PROGRAM, job, b"done", 0o755).await.map(drop),
             Operation::Mknod => mount
                 .make_node(PROGRAM, job, b"done", InodeKind::Fifo, 0o644, 0)
@@ -190,12 +193,13 @@ impl<'a> Cell<'a> {
     }
 
     async fn is_published(&self, other: &FileSystem) -> anyhow::Result<bool> {
-        let (job, spare) = (
+        let (top, job, spare) = (
+            other.list_all(self.top).await?,
             other.list_all(self.job).await?,
             other.list_all(self.spare).await?,
         );
-        Ok(job.iter().chain(&spare).any(|it| it.name == b"done")
-            || job.iter().any(|it| it.inode == self.marker.0))
+        let mut names = top.iter().chain(&job).chain(&spare);
+        Ok(names.any(|it| it.name == b"done") || job.iter().any(|it| it.inode == self.marker.0))
     }
 }
 

@@ -274,6 +274,23 @@ class Cases(NetworkRig):
         self.mount()
         self.assertNotEqual(writer.attempt("os.rename('part', 'result')"), "ok")
 
+    def test_the_log_names_a_closed_file_that_has_lost_its_data(self):
+        self.up()
+        log = self.work / "log"
+        command = [DFS, "mount", self.top, "-f", "-owsync,timeout=2s"]
+        mount = self.spawn(*command, stderr=self.enterContext(log.open("w")))
+        eventually(lambda: is_mounted(self.top))
+        self.dfs("put", "-", "/report", input="old")
+        writer = Program(self, self.top)
+        writer.run("file = open('report', 'r+b', 0); file.write(b'n'); os.fsync(file)")
+        with self.outage():
+            writer.attempt("file.write(b'ew')")
+            self.assertEqual(writer.attempt("file.close()"), "EIO")
+            mount.send_signal(signal.SIGSTOP)
+        self.dfs("truncate", "-s", "0", "/report")
+        mount.send_signal(signal.SIGCONT)
+        eventually(lambda: 'path="/report"' in log.read_text(), "the log names the file")
+
     def test_a_replaced_directory_has_no_links(self):
         self.up()
         script = 'cd "$(mktemp -dp "$0")"; mkdir old new; exec 3<old; mv -T new old; stat -Lc %h /dev/fd/3'

@@ -58,35 +58,62 @@ class Cases(NetworkRig):
         self.assertEqual(self.shell("ls top/job").stdout, "first\n")
 
     def test_a_lost_journal_is_reported(self):
+        self.check_loss_is_reported("disk/*")
+
+    def test_a_journal_that_a_cleaner_took_from_its_store_is_reported(self):
+        self.check_loss_is_reported("disk/*/*")
+
+    def test_a_replayed_journal_is_not_reported_as_lost(self):
+        self.die_with_pending_file()
+        self.shell("umount -l top")
+        for _ in range(2):
+            self.dfs("mount", "--replay", self.top)
+        self.assertEqual(self.shell("ls disk/*").stdout, "")
+        self.assertEqual(self.dfs("cat", "/job/file"), "data\n")
+
+    def check_loss_is_reported(self, removed):
         option = self.die_with_pending_file()
-        self.shell("rm -r disk/*")
+        self.shell(f"rm -r {removed}")
         self.mount(option, at=self.other)
         unmounted = self.attempt("umount", self.top)
         self.assertEqual(unmounted.returncode, 1)
         self.assertIn("may be lost", unmounted.stderr)
 
-    def test_a_rewrite_that_dies_with_its_mount_empties_nothing(self):
+    def die_in_a_rewrite(self, before="pass", after="pass"):
+        """Kills a mount while `/d/config` is being rewritten, with changes around that in the journal."""
         self.up()
         self.dfs("admin", "settings", "session_ttl=6s")
 
-        def is_dropped():
+        def is_pending():
             mount = self.mount("-otimeout=3s")
-            self.shell("mkdir -p top/d; echo old | tee top/d/a top/d/b top/d/config; sync top")
+            self.shell("rm -rf top/d; mkdir -p top/d/old; cd top/d; echo old | tee old/a old/b config; sync ..")
             writer = Program(self, self.top / "d")
             with self.outage():
-                writer.attempt("os.mkdir(str(os.getpid())); time.sleep(0.1)")
-                opened = writer.attempt("file = open('config', 'wb', 0); file.write(b'new')")
+                # This keeps the mount from sending the other changes.
+                writer.attempt("os.mkdir('first'); time.sleep(0.1)")
+                result = writer.attempt(f"{before}; file = open('config', 'wb', 0); file.write(b'new'); {after}")
                 stop(mount)
-            self.shell("rm -rf copy; mkdir copy; cp -a cairn-journal-0 copy/")
-            replayed = self.attempt("mount", "--replay")
-            # On a slow machine the truncation is not acknowledged early, or is already on its way.
-            return opened == "ok" and replayed.returncode == 1
+            # On a slow machine the changes are not acknowledged early, or are already on their way.
+            kept = self.attempt("cat", "/d/config", "/d/old/a", "/d/old/b").stdout
+            return result == "ok" and kept == "old\n" * 3
 
-        eventually(is_dropped, "the replay reports the truncation", seconds=200)
+        eventually(is_pending, "the truncation is only in the journal", seconds=200)
+
+    def test_a_rewrite_that_dies_with_its_mount_empties_nothing(self):
+        self.die_in_a_rewrite(after="os.mkdir('done')")
+        self.shell("mkdir copy; cp -a cairn-journal-0 copy/")
+        self.assertEqual(self.attempt("mount", "--replay").returncode, 1)
         self.assertIn(
             "cannot truncate", self.attempt("mount", "--replay", f"-ojournal={self.work}/copy").stderr
         )
         self.assertEqual(self.dfs("cat", "/d/config"), "old\n")
+        self.assertEqual(self.attempt("stat", "/d/done").returncode, 1)
+
+    def test_a_replay_ends_if_a_rewrite_lies_inside_a_refused_removal(self):
+        self.die_in_a_rewrite("os.remove('old/a'); os.remove('old/b')", "os.rmdir('old')")
+        self.dfs("put", "-f", "-", "/d/old/b", input="newer\n")
+        self.assertIn("not all changes took effect", self.attempt("mount", "--replay").stderr)
+        self.assertEqual(self.dfs("cat", "/d/config", "/d/old/a", "/d/old/b"), "old\nold\nnewer\n")
 
 
 if __name__ == "__main__":

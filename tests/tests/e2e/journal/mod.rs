@@ -53,6 +53,7 @@ cases! { "cases.py":
     a_logout_has_the_mount_flush_first,
     a_call_that_the_cluster_would_refuse_fails_at_once,
     a_loss_fails_its_own_users_marker_and_rename,
+    the_log_names_a_closed_file_that_has_lost_its_data,
     a_replaced_directory_has_no_links,
 }
 
@@ -61,7 +62,10 @@ cases! { "disks.py":
     a_hanging_journal_blocks_neither_reads_nor_writes,
     a_read_only_journal_is_replayed_once,
     a_lost_journal_is_reported,
+    a_journal_that_a_cleaner_took_from_its_store_is_reported,
+    a_replayed_journal_is_not_reported_as_lost,
     a_rewrite_that_dies_with_its_mount_empties_nothing,
+    a_replay_ends_if_a_rewrite_lies_inside_a_refused_removal,
 }
 
 cases! { "races.py":

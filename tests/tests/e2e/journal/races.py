@@ -10,7 +10,7 @@ import time
 import unittest
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from random import Random
 
@@ -27,6 +27,8 @@ EXCEPTIONS = {
     ("chmod_directory", "ok"): "the same for a directory",
     ("create_or_open", "EEXIST"): "O_CREAT met a new symbolic link twice",
 }
+# One more: these may miss a change that another thread on their own mount has begun, and that has not returned yet.
+OPENS = ("read", "read_below", "create_or_open")
 
 
 def read(path, flags=0):
@@ -91,6 +93,15 @@ class Event:
     began: int
     result: str
     ended: int
+
+
+def apply_exceptions(events):
+    def earliest(event):
+        changes = (it for it in events if it.mount == event.mount and it.result == "ok")
+        running = [it.began for it in changes if it.began < event.began < it.ended]
+        return min(running) if running and event.call[0] in OPENS else event.began
+
+    return [replace(it, began=earliest(it)) for it in events if (it.call[0], it.result) not in EXCEPTIONS]
 
 
 class LocalDirectory:
@@ -181,9 +192,7 @@ class Cases(NetworkRig):
                 history = "\n".join(
                     map(str, [f"seed {SEED}", states, *sorted(events, key=lambda it: it.began)])
                 )
-                states = oracle.explain(
-                    states, [it for it in events if (it.call[0], it.result) not in EXCEPTIONS]
-                )
+                states = oracle.explain(states, apply_exceptions(events))
                 self.assertTrue(states, history)
             self.dfs("get", f"/{area}", self.work / f"copy{area}")
             self.assertIn(state_of(self.work / f"copy{area}/hot"), states, history)

@@ -372,7 +372,9 @@ class Cases(Rig):
         self.mount()
         writer.run("os.write(f, b'unlocked')", "EIO")
         # A slow test gives the write time to be committed.
-        writer.run("os.close(f)", "EIO" if self.dfs("cat", "/file") == "one" else "ok")
+        expected = "EIO" if self.dfs("cat", "/file") == "one" else "ok"
+        writer.run("os.close(f)", expected)
+        writer.run("os.mkdir('done')", expected)
 
 
 if __name__ == "__main__":
