@@ -179,7 +179,10 @@ class Cases(NetworkRig):
             )
 
         # A new directory is delegated at first.
-        for area in range(ROUNDS // 10):
+        for area in range(ROUNDS):
+            # The timing decides which calls succeed, so a rare one may need more rounds.
+            if area >= ROUNDS // 10 and set(seen) == set(CALLS):
+                break
             tops, states = [it / str(area) for it in mounts], {()}
             for name in ("hot", "spare"):
                 (tops[area % 3] / name).mkdir(parents=True)
