@@ -134,13 +134,13 @@ impl StalePaths {
 
     /// Whether the kernel may cache a name of this inode that a thread has looked up.
     pub(crate) fn is_cacheable(&self, thread: Thread, inode: InodeId) -> bool {
-        let state = self.lock();
-        (thread == ANY_THREAD || !state.retrying.contains_key(&thread))
-            && state
-                .found
-                .range((inode, Thread(0))..=(inode, Thread(u32::MAX)))
-                .next()
-                .is_none()
+        (thread == ANY_THREAD || !self.is_retrying(thread)) && !self.is_found(inode)
+    }
+
+    /// Whether a retry may have found this file.
+    pub(crate) fn is_found(&self, inode: InodeId) -> bool {
+        let threads = (inode, Thread(0))..=(inode, Thread(u32::MAX));
+        self.lock().found.range(threads).next().is_some()
     }
 
     /// Records that a call has got past its path.

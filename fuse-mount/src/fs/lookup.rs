@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::MountedFs;
 use super::{ASKS_MAX, entry};
+use crate::caller::Thread;
 use crate::coherence::tracker::ReplyGuard;
 use crate::errno::{Errno, Outcome, to_errno};
 use crate::inode::add_dirty;
@@ -196,12 +197,23 @@ impl MountedFs {
                 found => return found,
             }
         }
-        let last = self.inodes.last_attributes(inode).ok_or(Errno::ENOENT)?;
+        let last = self.inodes.last_attributes(inode);
+        let last = last.ok_or_else(|| self.error_for_gone(inode))?;
         Ok(Attributes {
             nlink: 0,
             size: 0,
             ..last
         })
+    }
+
+    /// The error for a file that no longer exists. Another one may have replaced it just after the
+    /// kernel's lookup, so the first attempt makes the kernel repeat that.
+    fn error_for_gone(&self, inode: InodeId) -> Errno {
+        let is_by_path = Thread::current() != Thread(0) && !self.inodes.is_open(inode);
+        match is_by_path && self.is_stale(inode) {
+            true => Errno::ESTALE,
+            false => Errno::ENOENT,
+        }
     }
 
     pub(super) async fn attributes_now(&self, inode: InodeId) -> Outcome<Attributes> {
@@ -237,7 +249,10 @@ impl MountedFs {
     pub async fn readlink(&self, inode: InodeId) -> Outcome<Vec<u8>> {
         let mut attributes = match self.write_behind.attributes(inode) {
             Some(own) => own,
-            None => self.client.stat_link(inode).await.map_err(to_errno)?,
+            None => match self.client.stat_link(inode).await.map_err(to_errno) {
+                Err(Errno::ENOENT) => return Err(self.error_for_gone(inode)),
+                found => found?,
+            },
         };
         let target = std::mem::take(&mut attributes.symlink_target);
         self.inodes.show_read(&mut attributes);

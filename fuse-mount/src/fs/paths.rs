@@ -14,7 +14,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::file::CHANGES_WAIT;
-use super::{MountedFs, entry};
+use super::{ASKS_MAX, MountedFs, entry};
 use crate::caller::Thread;
 use crate::coherence::invalidate::Invalidation;
 use crate::coherence::tracker::ReplyGuard;
@@ -63,22 +63,11 @@ impl MountedFs {
     /// Like [`Self::lookup`], for a component of a path.
     pub(crate) async fn lookup_in_path(&self, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
         let thread = Thread::current();
-        let retry = self
-            .paths
-            .continues_retry(thread, parent, name)
-            .then(Instant::now);
+        if self.paths.continues_retry(thread, parent, name) {
+            return Box::pin(self.lookup_in_retry(thread, parent, name)).await;
+        }
         let found = self.lookup(parent, name).await;
-        if let Some(began) = retry {
-            let file = found
-                .as_ref()
-                .ok()
-                .filter(|it| it.kind() != InodeKind::Directory);
-            self.paths
-                .note_retry(thread, began, file.map(|it| InodeId(it.inode)));
-            if matches!(found, Err(Errno::ENOENT)) {
-                self.paths.note_missed(thread, parent, name);
-            }
-        } else if matches!(found, Err(Errno::ENOENT)) && !matches!(name, b"." | b"..") {
+        if matches!(found, Err(Errno::ENOENT)) && !matches!(name, b"." | b"..") {
             self.verify_directories(parent).await;
             // The kernel does not retry `mkdir` or `link` after a failed lookup of the new name.
             if self.paths.has_moved(self.known_ancestors(parent))
@@ -88,6 +77,39 @@ impl MountedFs {
             }
         }
         found
+    }
+
+    /// Looks up a name for a retry, which must be able to open the file that it finds.
+    async fn lookup_in_retry(
+        &self,
+        thread: Thread,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Outcome<Attributes> {
+        let (began, mut asks) = (Instant::now(), 0);
+        loop {
+            let found = self.lookup(parent, name).await;
+            let file = found
+                .as_ref()
+                .ok()
+                .filter(|it| it.kind() != InodeKind::Directory)
+                .map(|it| InodeId(it.inode));
+            self.paths.note_retry(thread, began, file);
+            if matches!(found, Err(Errno::ENOENT)) {
+                self.paths.note_missed(thread, parent, name);
+            }
+            asks += 1;
+            // The file is in use from here on, but this mount may just have removed it.
+            if asks == ASKS_MAX || !file.is_some_and(|it| self.write_behind.is_gone(it)) {
+                return found;
+            }
+        }
+    }
+
+    /// Whether a file is open, or a retry is about to open it. Only the cluster can remove such a
+    /// file, because write-behind does not keep its data.
+    pub(super) fn is_in_use(&self, inode: InodeId) -> bool {
+        self.inodes.is_open(inode) || self.paths.is_found(inode)
     }
 
     /// Whether a lookup must reply with an alias. If a rename finds one inode under both names, the

@@ -27,7 +27,7 @@ impl MountedFs {
             return Box::pin(self.unlink_for_space(origin, parent, name)).await;
         }
         while let Some(permit) = self.local_barrier(Publication::NOTHING, &[parent]).await? {
-            let is_open = |inode| self.inodes.is_open(inode);
+            let is_open = |inode| self.is_in_use(inode);
             match self
                 .write_behind
                 .unlink(permit, origin, parent, name, is_open)

@@ -50,7 +50,7 @@ impl MountedFs {
             else {
                 break;
             };
-            let is_open = |inode| self.inodes.is_open(inode);
+            let is_open = |inode| self.is_in_use(inode);
 
             match self
                 .write_behind

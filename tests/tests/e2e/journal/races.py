@@ -157,6 +157,21 @@ for _ in range(count):
         os.rmdir("held")
 """
 
+REPLACER = """
+import os, sys
+name = str(os.getpid())
+for _ in range(500):
+    os.symlink("target", name) if sys.argv[1] == "link" else os.mknod(name)
+    os.rename(name, "current")
+"""
+
+READER = """
+import os
+while not os.path.exists("../done"):
+    os.close(os.open("current", os.O_RDONLY))
+    os.stat("current")
+"""
+
 
 class Cases(NetworkRig):
     def mount_three(self, modes):
@@ -225,6 +240,19 @@ class Cases(NetworkRig):
         self.shell("echo >other/marker; cat top/marker")
         self.assertEqual((self.top / "current").stat().st_size, len("newer\n"))
         self.assertEqual((self.top / "current").read_text(), "newer\n")
+
+    def test_an_open_succeeds_while_its_own_mount_keeps_replacing_the_file(self):
+        self.up()
+        self.mount()
+        for kind in "file", "link":
+            self.shell(f"mkdir -p top/{kind}/d; cd top/{kind}/d; touch current target")
+            directory = self.top / kind / "d"
+            reader, *replacers = (
+                self.spawn("python3", "-c", it, kind, cwd=directory) for it in (READER, REPLACER, REPLACER)
+            )
+            self.assertEqual([it.wait() for it in replacers], [0, 0])
+            self.shell(f"touch top/{kind}/done")
+            self.assertEqual(reader.wait(), 0)
 
     def test_filelock_takes_a_thousand_contended_locks(self):
         mounts = self.mount_three(MODES)
