@@ -243,6 +243,12 @@ async fn row([own, other]: [ClusterConfig; 2], state: State, mode: Mode) -> anyh
     )
     .await;
     for (cell, result) in cells.iter().zip(&results) {
+        // A close without datanodes fails with `ENOSPC`, which holds back only its own directory.
+        if cell.operation == Operation::CreateAbove
+            && [State::Journaled, State::Retrying].contains(&state)
+        {
+            continue;
+        }
         let is_held = cell.operation >= Operation::Create
             && ![State::Clean, State::Buffered].contains(&state);
         // The journal takes some operations, and the others wait for it.

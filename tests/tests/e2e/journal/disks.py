@@ -86,12 +86,16 @@ class Cases(NetworkRig):
 
         def is_pending():
             mount = self.mount("-otimeout=3s")
-            self.shell("rm -rf top/d; mkdir -p top/d/old; cd top/d; echo old | tee old/a old/b config; sync ..")
+            self.shell(
+                "rm -rf top/d; mkdir -p top/d/old; cd top/d; echo old | tee old/a old/b config; sync .."
+            )
             writer = Program(self, self.top / "d")
             with self.outage():
                 # This keeps the mount from sending the other changes.
                 writer.attempt("os.mkdir('first'); time.sleep(0.1)")
-                result = writer.attempt(f"{before}; file = open('config', 'wb', 0); file.write(b'new'); {after}")
+                result = writer.attempt(
+                    f"{before}; file = open('config', 'wb', 0); file.write(b'new'); {after}"
+                )
                 stop(mount)
             # On a slow machine the changes are not acknowledged early, or are already on their way.
             kept = self.attempt("cat", "/d/config", "/d/old/a", "/d/old/b").stdout
