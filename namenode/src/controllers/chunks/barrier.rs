@@ -8,7 +8,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, InodeId};
 use cairn_protocol::rpc::RpcError;
 use futures::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Chunks;
 use super::sync::{
@@ -115,7 +115,7 @@ pub(crate) async fn sync_uncommitted(
         if let Some(record) = record
             && (record.writer, record.epoch) == (session, epoch)
             && (record.synced_length + 1..=record.capacity).contains(&through)
-            && sync_replicas(chunks, ChunkId(chunk), &record, through).await?
+            && sync_before_seal(chunks, ChunkId(chunk), &record, through).await?
                 < record.replicas.len().min(SYNCED_MIN)
         {
             let seal = CommandKind::SealOpenChunk(SealOpenChunk { chunk, epoch });
@@ -128,6 +128,23 @@ pub(crate) async fn sync_uncommitted(
         .buffer_unordered(CHUNKS_AT_ONCE)
         .try_collect()
         .await
+}
+
+/// Like [`sync_replicas`]. A chunk that lacks a replica is sealed within seconds, which would make
+/// the writer repeat a slower sync for ever, so that seal waits.
+async fn sync_before_seal(
+    chunks: &Chunks,
+    id: ChunkId,
+    record: &ChunkRecord,
+    through: u64,
+) -> Result<usize, RpcError> {
+    let mut sync = pin!(sync_replicas(chunks, id, record, through));
+    if let Ok(result) = timeout(STRAGGLER_WAIT, &mut sync).await {
+        return result;
+    }
+    let until = Instant::now() + chunks.term.options.sync_timeout;
+    chunks.with(|inventory, _| inventory.unsealed.postpone(id, until));
+    sync.await
 }
 
 /// Returns how many replicas have synced. If all have, the chunk's synced length advances.

@@ -442,6 +442,20 @@ fn an_unsealed_chunk_is_sealed_soon_after_its_replication_changes() {
 }
 
 #[test]
+fn a_slow_sync_postpones_the_seal_of_a_short_chunk_once() {
+    let mut world = World::new(3);
+    world.put(ChunkState::Open, &[1, 2]);
+    assert_eq!(world.step(), []);
+    for _ in 0..2 {
+        assert_eq!(world.step(), []);
+        let until = world.now + 3 * OPEN_SHORT_MAX;
+        world.inventory.unsealed.postpone(CHUNK, until);
+        world.now += 2 * OPEN_SHORT_MAX;
+    }
+    assert_eq!(world.step(), [Proposal::Seal(CHUNK, Epoch(2))]);
+}
+
+#[test]
 fn an_idle_chunk_of_which_little_is_used_is_sealed_soon_so_that_its_space_comes_back() {
     let mut world = World::new(3);
     world.put(ChunkState::Idle, &[1, 2, 3]);

@@ -29,6 +29,8 @@ struct Timers {
     waiting: Option<(u64, Instant)>,
     /// The deadline after a change of the replication factor. It outlasts a change of writers.
     resize: Option<Instant>,
+    /// No seal is due before this time, because a commit waits for a slow sync.
+    not_before: Option<Instant>,
     had_enough_replicas: bool,
     offered_epoch: Option<u64>,
 }
@@ -53,6 +55,13 @@ impl UnsealedChunks {
                 .offered_epoch
                 .replace(record.epoch)
                 != Some(record.epoch)
+    }
+
+    /// Postpones the seal, but only once.
+    pub fn postpone(&mut self, id: ChunkId, until: Instant) {
+        if let Some(timers) = self.0.get_mut(&id) {
+            timers.not_before.get_or_insert(until);
+        }
     }
 
     /// When the chunk must be sealed. `can_improve`: a datanode could take a replica that it lacks,
@@ -85,7 +94,8 @@ impl UnsealedChunks {
             .take_if(|(epoch, _)| *epoch != record.epoch || timeout.is_none());
         let expiry =
             timeout.map(|timeout| timers.waiting.get_or_insert((record.epoch, now)).1 + timeout);
-        expiry.into_iter().chain(timers.resize).min()
+        let deadline = expiry.into_iter().chain(timers.resize).min()?;
+        Some(deadline).max(timers.not_before)
     }
 }
 
