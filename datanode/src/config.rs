@@ -23,11 +23,11 @@ use crate::scrubber::ScrubRate;
 pub struct DatanodeConfig {
     /// Addresses (`host:port`) of the namenodes; one that answers is enough to find the others. At least one.
     pub namenodes: Vec<String>,
-    /// Where to listen for clients and other datanodes, `host:port`; port 0 takes a free one. Default `0.0.0.0:9866`.
+    /// Where to listen for clients and other datanodes, `host:port`; port 0 takes a free one. Default `[::]:9866`.
     pub listen: String,
     /// `host:port` under which clients and other datanodes reach this one; empty: `host` with the port of `listen`.
     pub advertise: String,
-    /// Where to listen for HTTP, `host:port`; empty for none. Default `0.0.0.0:9864`.
+    /// Where to listen for HTTP, `host:port`; empty for none. Default `[::]:9864`.
     pub http: String,
     /// `host:port` under which HTTP clients reach this one; empty: the host of `advertise` with the port of `http`.
     pub http_advertise: String,
@@ -87,9 +87,9 @@ impl Default for DatanodeConfig {
         Self {
             adopt: false,
             namenodes: Vec::new(),
-            listen: "0.0.0.0:9866".to_owned(),
+            listen: "[::]:9866".to_owned(),
             advertise: String::new(),
-            http: "0.0.0.0:9864".to_owned(),
+            http: "[::]:9864".to_owned(),
             http_advertise: String::new(),
             volumes: Vec::new(),
             reserve: ByteSize::gib(1),
@@ -281,6 +281,10 @@ impl DatanodeConfig {
                 })?;
             }
         }
+        preflight::advertised(&self.listen, &self.advertise).map_err(|source| {
+            let address = self.listen.clone();
+            DatanodeError::Listen { address, source }
+        })?;
         let bad = |error: &dyn std::fmt::Display| DatanodeError::Config(error.to_string());
         if let Some(files) = self.security.read_for_node().map_err(|error| bad(&error))? {
             Tls::new(&files.ca, files.own()).map_err(|error| bad(&error))?;

@@ -22,7 +22,6 @@ use cairn_daemon::{Tasks, blocking};
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::MetricsReply;
 use cairn_protocol::messages::common::CertificateExpiry;
-use cairn_protocol::messages::datanode::InstructRequest;
 use cairn_protocol::net::{self, Role, TcpListener, Tls};
 use cairn_protocol::rpc::{
     ConnectionOptions, FramedStream, Hello, Peer, Peers, Reply, Request, RpcError, ServerOptions,
@@ -509,7 +508,7 @@ impl Service for DatanodeService {
             }
             Some(Method::Probe) => Ok(self.transfer.disk_timers.probe(peer, &request)?),
             Some(Method::Instruct) => {
-                let request: InstructRequest = request.decode()?;
+                let request = request.decode()?;
                 Ok(Reply::new(&self.commands.instruct(request).await?))
             }
             Some(Method::Metrics) => Ok(Reply::new(&MetricsReply {

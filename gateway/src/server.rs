@@ -120,7 +120,9 @@ impl Gateway {
     }
 
     /// Serves all open ports in `tasks`. With an HDFS port, `hdfs_data_advertise` must be set.
-    pub fn serve(listeners: Listeners, options: GatewayOptions, tasks: &Tasks) {
+    pub fn serve(listeners: Listeners, mut options: GatewayOptions, tasks: &Tasks) {
+        options.settings.connections_max =
+            cairn_daemon::open_files::gateway_connections_allowed(options.settings.connections_max);
         let Listeners { http, hdfs, s3 } = listeners;
         let first = http.as_ref().map(HttpListener::bound);
         let first = first.or(s3.as_ref().map(|(listener, _)| listener.bound));

@@ -47,7 +47,7 @@ pub struct NamenodeConfig {
     /// Directory for log, state and identity; on a disk of its own if there is one. Required.
     #[serde(deserialize_with = "path::deserialize")]
     pub directory: PathBuf,
-    /// Address to listen on, `host:port`. Default `0.0.0.0:9000`.
+    /// Address to listen on, `host:port`. Default `[::]:9000`.
     #[serde(default = "default_listen")]
     pub listen: String,
     /// `host:port` under which others reach this namenode. Default: what it listens on.
@@ -57,9 +57,15 @@ pub struct NamenodeConfig {
     /// namenode found`, which is told to the first of them, looks at it. Default: this one alone.
     #[serde(default)]
     pub namenodes: Vec<String>,
-    /// Where to listen for HTTP, `host:port`; empty for none. Default `0.0.0.0:9870`.
+    /// Where to listen for HTTP, `host:port`; empty for none. Default `[::]:9870`.
     #[serde(default = "default_http")]
     pub http: String,
+    /// The name of this machine, for the margin. Default: the kernel's.
+    #[serde(default)]
+    pub host: String,
+    /// The rack of this machine. Default: that of the datanodes on the same host.
+    #[serde(default)]
+    pub rack: String,
     /// Settings of the cluster when it is founded; afterwards they are replicated state.
     #[serde(default)]
     pub cluster: FoundingSettings,
@@ -117,11 +123,11 @@ pub struct NamenodeConfig {
 }
 
 fn default_listen() -> String {
-    "0.0.0.0:9000".to_owned()
+    "[::]:9000".to_owned()
 }
 
 fn default_http() -> String {
-    "0.0.0.0:9870".to_owned()
+    "[::]:9870".to_owned()
 }
 
 fn default_balance_threshold() -> u32 {
@@ -332,6 +338,8 @@ impl NamenodeConfig {
             advertise: None,
             namenodes: Vec::new(),
             http: default_http(),
+            host: String::new(),
+            rack: String::new(),
             cluster: FoundingSettings::default(),
             cache: default_cache(),
             reserve: default_reserve(),
@@ -500,6 +508,8 @@ impl NamenodeConfig {
                 preflight::listen(address).with_context(|| format!("listen on {address}"))?;
             }
         }
+        preflight::advertised(&self.listen, self.advertise.as_deref().unwrap_or_default())
+            .with_context(|| format!("listen on {}", self.listen))?;
         if let Some(files) = self.security.tls_settings().read_for_node()? {
             Tls::new(&files.ca, files.own()).context("[security]")?;
         }

@@ -23,6 +23,7 @@ pub mod consensus;
 pub mod controllers;
 mod founding;
 mod fsck;
+mod handover;
 mod keys;
 mod metrics;
 mod monitor;

@@ -187,9 +187,12 @@ impl Namenode {
             address.clone(),
         );
         let removed = Removed::default();
-        let (monitor, exports) = (Monitor::default(), Exports::default());
+        let (monitor, exports) = (Monitor::new(&config.host, &config.rack), Exports::default());
         tasks.component("monitor", |stop| {
             monitor.clone().run(group.clone(), address.clone(), stop)
+        });
+        tasks.component("handover", |stop| {
+            crate::handover::run(group.clone(), controllers.clone(), monitor.clone(), stop)
         });
         tasks.component("backup-exports", |stop| exports.clone().expire(stop));
         let certificates = watch::Sender::new(None);

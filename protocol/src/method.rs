@@ -236,6 +236,10 @@ methods! {
     ListExpiry = 440;
     /// `FindExpiredRequest` → `FindExpiredReply`.
     FindExpired = 441;
+    /// `ListClientsRequest` → `ListClientsReply`.
+    ListClients = 460;
+    /// `EvictClientRequest` → whether the session has ended.
+    EvictClient = 461;
 }
 
 /// A method of either enum.

@@ -3,6 +3,8 @@
 //! Nagle's algorithm is off on every connection: frames that belong together are already gathered into one write.
 //! A [`Stream`] is such a connection in the clear or under TLS; [`Tls`] is what a process shows and whom it trusts.
 
+#[cfg(cairn_sim)]
+pub mod firewall;
 #[doc(hidden)]
 pub mod lookup_gate;
 #[cfg(not(cairn_sim))]
@@ -11,6 +13,8 @@ mod race;
 mod reservation;
 #[cfg(not(cairn_sim))]
 mod resolver;
+#[cfg(not(cairn_sim))]
+mod socket;
 mod stream;
 mod tls;
 
@@ -46,19 +50,39 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let stream = race::race(resolve(address).await?, TcpStream::connect).await?;
     #[cfg(cairn_sim)]
     let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+    #[cfg(cairn_sim)]
+    if firewall::drops(stream.local_addr()?.ip(), stream.peer_addr()?, 0) {
+        drop(stream);
+        return std::future::pending().await;
+    }
+    configure(&stream)?;
     Ok(stream)
 }
 
-/// Listens on `host:port`; port 0 takes a free one, see [`TcpListener::local_addr`].
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    #[cfg(not(cairn_sim))]
+    socket::keep_alive(stream)?;
+    stream.set_nodelay(true)
+}
+
+/// The same address, with IPv4 in place of the form in which an IPv6 socket reports it.
+pub(crate) fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
+
+/// Listens on `host:port`, where `[::]` takes IPv4 too; port 0 takes a free one, see [`TcpListener::local_addr`].
 pub async fn listen(address: &str) -> io::Result<TcpListener> {
-    TcpListener::bind(address).await
+    #[cfg(not(cairn_sim))]
+    return socket::listen(address).await;
+    #[cfg(cairn_sim)]
+    return TcpListener::bind(address).await;
 }
 
 /// The next connection. Cancel-safe.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, address) = listener.accept().await?;
     // A connection that is already gone again cannot be configured; its first read will say so.
-    let _ = stream.set_nodelay(true);
-    Ok((stream, address))
+    let _ = configure(&stream);
+    Ok((stream, canonical(address)))
 }

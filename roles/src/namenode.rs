@@ -67,6 +67,11 @@ impl NamenodeRole {
         if let Some(http) = &self.http {
             settings.http.clone_from(http);
         }
+        if settings.host.is_empty() {
+            // A container's host name does not identify its machine.
+            settings.host =
+                std::env::var("CAIRN_NAMENODE_HOST").unwrap_or_else(|_| crate::host_name());
+        }
         settings.advertise.take_if(|address| address.is_empty());
         settings.validate().context(match &self.config {
             Some(file) => format!("config file {}", file.display()),

@@ -3,7 +3,7 @@
 //! A port or a directory that is in use passes, so that settings can be checked before a restart.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::Path;
 
 use rustix::fs::{Access, access};
@@ -17,7 +17,22 @@ const STATE_DIRECTORY: &str = "/var/lib/cairn";
 /// Checks that the host of `address` is one of this machine's. Blocks.
 pub fn listen(address: &str) -> io::Result<()> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    // Without IPv6, a node falls back to this.
+    let host = if host == "[::]" { "0.0.0.0" } else { host };
     TcpListener::bind(format!("{host}:0")).map(drop)
+}
+
+/// Checks that a node that listens on IPv4 alone does not advertise IPv6 alone. Blocks.
+pub fn advertised(listen: &str, advertise: &str) -> io::Result<()> {
+    // A name may resolve only once the node runs.
+    let resolved = Vec::from_iter(advertise.to_socket_addrs().into_iter().flatten());
+    let is_ipv4 = listen.parse().is_ok_and(|it: SocketAddr| it.is_ipv4());
+    if is_ipv4 && !resolved.is_empty() && resolved.iter().all(SocketAddr::is_ipv6) {
+        return Err(io::Error::other(format!(
+            "that takes only IPv4, but {advertise} has only IPv6 addresses; listen on [::]"
+        )));
+    }
+    Ok(())
 }
 
 /// Checks that this user could open or create a data directory of this kind. Blocks.

@@ -238,6 +238,19 @@ impl Health {
         }
     }
 
+    /// What a failed sync of a directory means. It begins by opening the directory, and a shortage
+    /// there says nothing about the disk.
+    pub(super) fn directory_failure(
+        &self,
+        operation: &'static str,
+        source: io::Error,
+    ) -> StoreError {
+        match raw_os_error(&source) {
+            Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM) => self.failure(operation, source),
+            _ => self.fatal(operation, source),
+        }
+    }
+
     /// What a failed sync means, whatever its reason: the end of the volume.
     pub(super) fn fatal(&self, operation: &'static str, source: io::Error) -> StoreError {
         self.withdraw(format!("{operation}: {source}"));

@@ -528,7 +528,11 @@ impl OpenReplica {
     fn sync_names(&self, writer: &mut Writer) -> Result<(), StoreError> {
         if !writer.named {
             let synced = self.parts.disk.sync_dir(&self.parts.folder);
-            synced.map_err(|source| self.parts.health.fatal("sync directory", source))?;
+            synced.map_err(|source| {
+                self.parts
+                    .health
+                    .directory_failure("sync directory", source)
+            })?;
             writer.named = true;
         }
         Ok(())
@@ -700,7 +704,7 @@ impl Appender {
         let (replica, parts) = (&self.replica, &self.replica.parts);
         replica.sync_sum()?;
         let synced = parts.disk.sync_dir(&parts.folder);
-        synced.map_err(|source| parts.health.fatal("sync directory", source))?;
+        synced.map_err(|source| parts.health.directory_failure("sync directory", source))?;
         lock(&replica.writer).named = true;
         Ok(())
     }

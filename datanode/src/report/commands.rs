@@ -8,16 +8,18 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt};
 use tokio::time::timeout;
 
+use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, Epoch, Incarnation};
 use cairn_protocol::messages::common::ReplicaTarget;
 use cairn_protocol::messages::datanode::{
     CopyReplica, DeleteReplica, InstructReply, InstructRequest, InstructResult, Instruction,
     InstructionKind, ReplicaState, SealReplica, SyncReplica, VerifyReplica,
 };
+use cairn_protocol::messages::reachability::{InstructReplyExtension, InstructRequestExtension};
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::turns::{Turn, Turns};
-use crate::transfer::{Copies, CopyOrder, CopySource, Encoder, Piece, Transfer};
+use crate::transfer::{Copies, CopyOrder, CopySource, Encoder, Piece, Transfer, probe_peers};
 
 /// Instructions in one request.
 const INSTRUCTIONS_MAX: usize = 256;
@@ -76,9 +78,12 @@ impl Commands {
     /// Answers `Instruct`.
     pub(crate) async fn instruct(
         &self,
-        request: InstructRequest,
-    ) -> Result<InstructReply, Failure> {
+        request: Extended<InstructRequest, InstructRequestExtension>,
+    ) -> Result<Extended<InstructReply, InstructReplyExtension>, Failure> {
+        let (request, probes) = (request.base, request.extension);
         self.authorise(&request)?;
+        let mut extension = InstructReplyExtension::default();
+        extension.probes = probe_peers(&self.transfer, &probes).await?;
         let term = request.term;
         let orders = request.instructions.into_iter();
         let results: Vec<Result<InstructResult, Failure>> =
@@ -87,10 +92,11 @@ impl Commands {
                 .collect()
                 .await;
         let results = results.into_iter().collect::<Result<_, _>>()?;
-        Ok(InstructReply {
+        let reply = InstructReply {
             results,
             boot_nonce: self.boot_nonce.clone(),
-        })
+        };
+        Ok(Extended::new(reply, extension))
     }
 
     async fn one(&self, term: u64, instruction: Instruction) -> Result<InstructResult, Failure> {

@@ -22,6 +22,7 @@ use cairn_protocol::checksum::crc32c;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Epoch, Incarnation};
 use cairn_protocol::limits::BUFFER_BYTES;
 use cairn_protocol::messages::common::DatanodeAddress;
+use cairn_protocol::messages::reachability::is_network_failure;
 use cairn_protocol::messages::transfer::{PacketHeader, ReadReplica, ReadReply};
 use cairn_protocol::rpc::Peers;
 use cairn_protocol::{ErrorCode, Failure, Method};
@@ -328,6 +329,11 @@ impl Shared {
                         let changes = self.replicas.changes();
                         changes.note_source(source.chunk, datanode, failure.code);
                     } else {
+                        if is_network_failure(failure.code) {
+                            // Without a chunk, the leader probes the datanode and reads no replica.
+                            let changes = self.replicas.changes();
+                            changes.note_source(ChunkId(0), datanode, failure.code);
+                        }
                         passing = Some(failure.clone());
                     }
                     failures += 1;

@@ -6,6 +6,7 @@
 //! budget       the memory of streams           locate      for readers on the same machine
 //! sender       reads                            read_queue  their way to the disks       copy        replicas made from other datanodes' replicas
 //! ranges       reads of many ranges at once     probe       how long a stream has waited for its disk
+//! peer_probe   whether other datanodes can be reached
 //! erasure      encoding and decoding            checksummed bytes with their blocks
 //! ```
 
@@ -17,6 +18,7 @@ mod erasure;
 mod locate;
 mod open_write;
 mod packet;
+mod peer_probe;
 mod probe;
 mod progress;
 mod ranges;
@@ -43,6 +45,7 @@ pub(crate) use erasure::{Decoder, Encoder};
 pub(crate) use locate::locate;
 pub(crate) use open_write::serve as serve_write;
 pub(crate) use packet::Packet;
+pub(crate) use peer_probe::probe_peers;
 pub(crate) use probe::DiskTimers;
 pub(crate) use ranges::read_ranges;
 pub(crate) use read_queue::ReadQueue;

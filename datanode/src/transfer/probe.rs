@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cairn_protocol::Failure;
 use cairn_protocol::busy_timer::BusyTimer;
+use cairn_protocol::messages::reachability::PROBE_BYTES;
 use cairn_protocol::messages::transfer::{Probe, ProbeReply};
 use cairn_protocol::rpc::{Peer, Reply, Request};
 
@@ -39,7 +40,10 @@ impl DiskTimers {
         if disk_us.is_some() {
             peer.standing.prove();
         }
-        Ok(Reply::new(&ProbeReply { disk_us }))
+        let echo = request
+            .payload
+            .slice(..request.payload.len().min(PROBE_BYTES));
+        Ok(Reply::new(&ProbeReply { disk_us }).with_payload(echo))
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Vec<u8>, BusyTimer>> {

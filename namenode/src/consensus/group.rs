@@ -9,16 +9,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_daemon::clock::Clock;
 use cairn_daemon::{Tasks, blocking};
+use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, RaftAnswer, ReadIndexReply, ReadIndexRequest, TermReply,
 };
+use cairn_protocol::messages::reachability::{GreetReplyExtension, GreetRequestExtension};
 use cairn_protocol::repoll::repolled;
 use cairn_protocol::rpc::{Peer, Peers, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, Method, level};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
-use openraft::{Raft, SnapshotPolicy};
+use openraft::{Instant as _, Raft, SnapshotPolicy};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -173,6 +175,8 @@ pub struct Group {
     lag_mark: Arc<AtomicU64>,
     /// Held from the check of a change of voters until it is committed.
     changing: Arc<Mutex<()>>,
+    /// A leader that no majority has answered for this long has probably been replaced.
+    isolated_after: Duration,
     thread: ConsensusThread,
 }
 
@@ -267,6 +271,7 @@ impl Group {
         };
         tasks.component("log-retention", |stop| retention.run(stop));
         let heartbeat_interval = options.heartbeat_interval;
+        let isolated_after = 3 * options.election_timeout_max;
         let elections = Elections {
             id,
             raft: raft.clone(),
@@ -300,6 +305,7 @@ impl Group {
             addresses,
             lag_mark: Arc::default(),
             changing: Arc::default(),
+            isolated_after,
             thread,
         };
         let watched = group.clone();
@@ -344,11 +350,24 @@ impl Group {
 
     /// Asks the namenode at `address` for its identity and health. `own_address` may be empty. Cancel-safe.
     pub async fn greet(&self, address: &str, own_address: &str) -> Result<GreetReply, RpcError> {
+        Ok(self
+            .greet_with(address, own_address, Default::default())
+            .await?
+            .base)
+    }
+
+    /// Like [`Self::greet`], with the fields that older software lacks.
+    pub async fn greet_with(
+        &self,
+        address: &str,
+        own_address: &str,
+        extension: GreetRequestExtension,
+    ) -> Result<Extended<GreetReply, GreetReplyExtension>, RpcError> {
         let request = GreetRequest {
             namenode: self.id,
             address: own_address.to_owned(),
         };
-        let method = Method::Greet.into();
+        let (method, request) = (Method::Greet.into(), Extended::new(request, extension));
         let call = self
             .peers
             .call_typed(address, method, &request, Bytes::new(), GREET_TIMEOUT);
@@ -433,6 +452,18 @@ impl Group {
             return Ok(leadership.term);
         }
         Err(RpcError::not_leader(self.leader_hint()))
+    }
+
+    /// Like [`Self::require_leader`], for a reply from soft state, which no majority confirms. It
+    /// also fails once the others may have elected another leader.
+    pub fn require_majority(&self) -> Result<u64, RpcError> {
+        let term = self.require_leader()?;
+        let acked = self.raft.metrics().borrow_watched().last_quorum_acked;
+        if acked.is_some_and(|it| it.elapsed() > self.isolated_after) && self.has_other_voters() {
+            let message = "no quorum of namenodes answers";
+            return Err(RpcError::new(ErrorCode::Unavailable, message));
+        }
+        Ok(term)
     }
 
     /// Proposes a command; answers when it is applied here. Dropping the future does not take the command back.

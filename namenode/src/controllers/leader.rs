@@ -7,7 +7,7 @@ use cairn_protocol::rpc::Peers;
 use futures::future::{BoxFuture, try_join};
 
 use super::chunks::{Chunks, census, examine, instruct};
-use super::datanodes::{Datanodes, liveness};
+use super::datanodes::{Datanodes, liveness, reachability};
 use super::jobs::{Jobs, convert, scheduler};
 use super::namespace::{
     Housekeeping, holds, keys, link_scan, reclaim, snapshots, tails, trash, usage,
@@ -27,6 +27,9 @@ pub(super) type Loop = for<'a> fn(&'a Leader) -> BoxFuture<'a, Result<Infallible
 pub(super) const LOOPS: &[(&str, Loop)] = &[
     ("controllers-liveness", |it| {
         Box::pin(liveness::run(&it.datanodes))
+    }),
+    ("controllers-reachability", |it| {
+        Box::pin(reachability::run(&it.datanodes))
     }),
     ("controllers-sessions", |it| {
         Box::pin(expiry::run(&it.sessions))

@@ -31,9 +31,11 @@ mod status;
 mod term;
 
 pub(crate) use chunks::barrier::Durability;
+pub(crate) use datanodes::datanode::host_of;
 pub use facade::Controllers;
 pub(crate) use namespace::quiesce::MOUNT;
 pub use options::ControllerOptions;
+pub(crate) use sessions::listing::client_name;
 pub use status::ReplicaOrder;
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::datanodes::registry::Registry;
 use super::jobs::JobKind;
 use super::leader::Leader;
 use super::namespace::trash_overcount::trash_overcount;
+use super::sessions::listing;
 use super::term::settings;
 use crate::fsck::{self, Evidence};
 use crate::redundancy::Standing;
@@ -282,6 +283,8 @@ pub(super) fn background(leader: &Leader) -> Result<BackgroundStatus, StoreError
     let cluster = leader.term.cluster()?;
     status.chunks_lost_in_trash =
         lost_in_trash(leader, &leader.term.store().snapshot())?.len() as u64;
+    status.unreachable = leader.datanodes.unreachable();
+    status.stalled_clients = listing::stalled(&leader.sessions)?;
     status.settings = cluster.background.unwrap_or_default();
     status.jobs = JobKind::ALL.map(|kind| leader.jobs.status(kind)).into();
     leader.chunks.with(|inventory, registry| {

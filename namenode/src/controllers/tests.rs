@@ -273,7 +273,8 @@ impl World {
             ..OpenSession::default()
         };
         self.session = self.command(CommandKind::OpenSession(open)).await.id;
-        self.controllers.opened_session(SessionId(self.session));
+        self.controllers
+            .keep_alive(SessionId(self.session), Default::default(), None);
     }
 
     /// What answers clients.
@@ -884,7 +885,7 @@ async fn a_deleted_files_chunk_goes_with_all_its_replicas() {
     assert!(
         !world
             .controllers
-            .keep_alive(SessionId(world.session), Default::default())
+            .keep_alive(SessionId(world.session), Default::default(), None)
     );
     world
         .until("the chunk and its replicas are gone", |world| {
@@ -1387,7 +1388,7 @@ async fn a_session_whose_client_never_heard_of_it_expires() {
         .until("the end of a session that nobody keeps alive", |world| {
             world
                 .controllers
-                .keep_alive(SessionId(world.session), Default::default());
+                .keep_alive(SessionId(world.session), Default::default(), None);
             let store = world.controllers.store();
             let snapshot = store.snapshot();
             SESSIONS

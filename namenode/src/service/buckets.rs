@@ -23,7 +23,7 @@ impl NamenodeService {
             match settings {
                 Ok(settings) => return Ok(Reply::new(&settings)),
                 Err(OpError::Delegated(directory)) => {
-                    self.recall(directory, SessionId(0), until).await?
+                    self.recall(directory, (SessionId(0), ""), until).await?
                 }
                 Err(error) => return Err(op_error(error)),
             }

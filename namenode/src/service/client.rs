@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::SessionId;
+use cairn_protocol::messages::clients::OpenSessionRequestExtension;
 use cairn_protocol::messages::common::Caller;
 use cairn_protocol::messages::expiry::{KeepAliveRequestExtension, OPEN_FILES_MAX};
 use cairn_protocol::messages::journal::MutateRequestExtension;
 use cairn_protocol::messages::lock::SetLock;
 use cairn_protocol::messages::operation::{OperationKind, OutcomeKind, OutcomeValue};
+use cairn_protocol::messages::reachability::ReportReplicasReplyExtension;
 use cairn_protocol::messages::session::{
     ClusterInfo, KeepAliveReply, KeepAliveRequest, MutateReply, MutateRequest, NamenodeAddress,
     OpenSessionReply, OpenSessionRequest, ReportReplicasReply, ReportReplicasRequest,
@@ -19,6 +21,7 @@ use cairn_protocol::{ErrorCode, Failure, level};
 
 use super::audit::Asked;
 use super::barrier::Need;
+use super::clients::sanitized;
 use super::load::Payer;
 use super::principal::Principal;
 use super::synced_files;
@@ -68,10 +71,11 @@ impl NamenodeService {
             })
             .collect();
         let leadership = self.group.leadership().borrow().clone();
+        let is_isolated = leadership.ready && self.group.require_majority().is_err();
         Ok(Reply::new(&ClusterInfo {
             cluster_id: cluster.cluster_id,
             namenodes,
-            leader: leadership.leader.unwrap_or(0),
+            leader: leadership.leader.filter(|_| !is_isolated).unwrap_or(0),
             settings,
             time_ms,
             members_index,
@@ -87,11 +91,13 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
+        let request: Extended<OpenSessionRequest, OpenSessionRequestExtension> =
+            request.decode()?;
         let OpenSessionRequest {
             client_name,
             nonce,
             resumes,
-        } = request.decode()?;
+        } = request.base;
         self.group.require_leader()?;
         let is_mount = client_name.starts_with(MOUNT);
         if client_name.len() > CLIENT_NAME_BYTES_MAX || nonce.len() != 16 {
@@ -114,7 +120,9 @@ impl NamenodeService {
             return Err(failure.into());
         }
         let session = proposed.outcome.id;
-        self.controllers.opened_session(SessionId(session));
+        let description = request.extension.description.map(sanitized);
+        self.controllers
+            .keep_alive(SessionId(session), OpenFiles::default(), description);
         if is_mount && let Ok(term) = self.group.require_leader() {
             self.footprints.note_open(term, session);
         }
@@ -142,7 +150,11 @@ impl NamenodeService {
         self.group.require_leader()?;
         // Who was deposed without having heard of it must not say that a session lives: another may hold its locks by now.
         self.group.linearize().await?;
-        if !self.controllers.keep_alive(SessionId(session), open_files) {
+        let description = request.extension.description.map(sanitized);
+        if !self
+            .controllers
+            .keep_alive(SessionId(session), open_files, description)
+        {
             // Only committed state says that a session is over; a leader that is not ready yet must not.
             self.group.require_leader()?;
             let store = self.group.state().store();
@@ -153,7 +165,12 @@ impl NamenodeService {
                 Some(record) if !record.ended => ErrorCode::Unavailable,
                 _ => ErrorCode::SessionExpired,
             };
-            return Err(RpcError::new(code, format!("session {session}")));
+            let ttl = Duration::from_millis(self.session_ttl_ms()?);
+            let message = match self.controllers.refusal(SessionId(session), ttl) {
+                Some(reason) => format!("session {session} is not renewed: {reason}"),
+                None => format!("session {session}"),
+            };
+            return Err(RpcError::new(code, message));
         }
         // After its life was prolonged: nothing is taken from it any more.
         let store = self.group.state().store();
@@ -353,7 +370,16 @@ impl NamenodeService {
         }
         self.group.require_leader()?;
         self.controllers.report_failed(&replicas);
-        Ok(Reply::new(&ReportReplicasReply {}))
+        let mut reply = Extended::new(
+            ReportReplicasReply {},
+            ReportReplicasReplyExtension::default(),
+        );
+        reply.extension.absent = replicas.iter().map(|it| it.datanode).collect();
+        reply
+            .extension
+            .absent
+            .retain(|&it| self.controllers.is_absent(it));
+        Ok(Reply::new(&reply))
     }
 }
 

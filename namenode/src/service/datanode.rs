@@ -31,7 +31,8 @@ impl NamenodeService {
         request: Request,
     ) -> Result<Reply, RpcError> {
         let request: RegisterDatanodeRequest = request.decode()?;
-        let term = self.group.require_leader()?;
+        self.monitor.callers().note(request.datanode);
+        let term = self.group.require_majority()?;
         check_registration(&request)?;
         check_certificate(peer, &request.address)?;
         let cluster = self.founded_cluster()?;
@@ -100,7 +101,8 @@ impl NamenodeService {
     pub(super) fn heartbeat(&self, request: Request) -> Result<Reply, RpcError> {
         let request: Extended<HeartbeatRequest, HeartbeatRequestExtension> = request.decode()?;
         let (request, was_refilling) = (request.base, request.extension.is_refilling);
-        let term = self.group.require_leader()?;
+        self.monitor.callers().note(request.datanode);
+        let term = self.group.require_majority()?;
         if request.changed.len() > CHANGED_MAX {
             let message = format!(
                 "{} changes in a heartbeat, at most {CHANGED_MAX}",

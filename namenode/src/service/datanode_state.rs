@@ -26,12 +26,13 @@ impl NamenodeService {
         principal: &Principal,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let OkToStopRequest {
-            caller, datanodes, ..
-        } = request.decode()?;
+        let request: OkToStopRequest = request.decode()?;
+        let caller = request.caller.clone();
         self.require_superuser(principal, caller, "check whether datanodes may stop")
             .await?;
-        Ok(Reply::new(&self.assess_stop(&datanodes).await?))
+        let mut assessment = self.assess_stop(&request.datanodes).await?;
+        self.assess_quorum(&request, &mut assessment).await;
+        Ok(Reply::new(&assessment))
     }
 
     async fn assess_stop(&self, datanodes: &[u64]) -> Result<StopAssessment, RpcError> {

@@ -32,7 +32,8 @@ impl NamenodeService {
                 .await?
             {
                 Err(OpError::Delegated(directory)) => {
-                    self.recall(directory, SessionId(0), until).await?
+                    self.recall(directory, (SessionId(0), charge.payer.host), until)
+                        .await?
                 }
                 found => return Ok(Reply::new(&found.map_err(op_error)?)),
             }

@@ -63,7 +63,8 @@ impl NamenodeService {
             let Err(OpError::Delegated(directory)) = reached else {
                 break (reached, record);
             };
-            self.recall(directory, caller.session.into(), until).await?;
+            self.recall(directory, (caller.session.into(), ""), until)
+                .await?;
         };
         Ok(reached.and_then(|()| locks::check_may_lock(caller, wish, record.as_ref())))
     }

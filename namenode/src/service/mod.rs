@@ -10,6 +10,7 @@ mod backup;
 mod barrier;
 mod buckets;
 mod client;
+mod clients;
 mod datanode;
 mod datanode_state;
 mod expiry;
@@ -32,6 +33,7 @@ mod names;
 mod prepare;
 pub(crate) mod principal;
 mod query;
+mod quorum;
 mod quota;
 mod recall;
 mod revocation;
@@ -265,6 +267,12 @@ impl NamenodeService {
             AnyMethod::Extension(MethodExtension::SetBinding) => {
                 Box::pin(self.set_binding(&principal, request)).await
             }
+            AnyMethod::Extension(MethodExtension::ListClients) => {
+                Box::pin(self.list_clients(&peer.address, &principal, request)).await
+            }
+            AnyMethod::Extension(MethodExtension::EvictClient) => {
+                Box::pin(self.evict_client(&principal, request)).await
+            }
             _ => Err(unknown_method(&request)),
         };
         self.audit(peer, Some(&principal), method, result.as_ref().err());
@@ -349,7 +357,7 @@ impl NamenodeService {
             Method::EndBackup => self.end_backup(principal, request).await,
             Method::Status => self.status(principal, request).await,
             Method::StatusPage => self.status_page(principal, request).await,
-            Method::Background => Ok(Reply::new(&self.controllers.background_status()?)),
+            Method::Background => self.background(),
             Method::Space => Ok(Reply::new(&self.controllers.space_report()?)),
             Method::Fsck => self.fsck(principal, request).await,
             Method::FsckFiles => self.fsck_files(principal, request).await,

@@ -34,6 +34,9 @@ impl NamenodeService {
                     command.placement = Some(placed?);
                 }
             }
+            Some(OperationKind::SealChunk(seal)) if !seal.failed.is_empty() => {
+                self.controllers.check_pipeline(seal);
+            }
             Some(OperationKind::RemoveTree(remove)) => {
                 let caller = Caller {
                     session,
@@ -118,7 +121,7 @@ impl NamenodeService {
             );
             match checked.await? {
                 Err(OpError::Delegated(directory)) => {
-                    self.recall(directory, session, until).await?;
+                    self.recall(directory, (session, payer.host), until).await?;
                 }
                 checked => return checked.map(|inode| Some((inode, index))).map_err(op_error),
             }

@@ -337,7 +337,7 @@ impl NamenodeService {
                     | Method::RetireName
                     | Method::SetStoragePolicy
                     | Method::SetMirror
-            ) | AnyMethod::Extension(MethodExtension::SetBinding)
+            ) | AnyMethod::Extension(MethodExtension::SetBinding | MethodExtension::EvictClient)
         );
         if !denied && !is_change {
             return;

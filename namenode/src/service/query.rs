@@ -148,7 +148,7 @@ impl NamenodeService {
                     if is_claimed && self.check_session(principal, request.session)? {
                         query.caller.session = request.session;
                     } else {
-                        self.recall(directory, query.caller.session.into(), until)
+                        self.recall(directory, (query.caller.session.into(), payer.host), until)
                             .await?;
                     }
                 }

@@ -42,7 +42,7 @@ impl NamenodeService {
                     Err(OpError::Failure(_)) => break None,
                     Err(OpError::Store(error)) => return Err(internal(error)),
                     Err(OpError::Delegated(directory)) => {
-                        self.recall(directory, command.session.into(), until)
+                        self.recall(directory, (command.session.into(), ""), until)
                             .await?;
                     }
                 }

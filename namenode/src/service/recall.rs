@@ -3,15 +3,18 @@
 //! Those who wait for one directory stand in line. The first of them tells the holder and watches for the end; the others then look
 //! once each. So the log and the state are asked as often for a thousand as for one.
 //!
-//! A shared holder that ignores the recall is revoked once its lease has certainly expired.
+//! A holder that ignores the recall is revoked once its lease has certainly expired. For exclusive
+//! holders, `controllers/sessions/holders.rs` keeps that deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{InodeId, SessionId};
 use cairn_protocol::limits::SHARED_REVOKE_DELAY;
+use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::operation::OperationKind;
 use cairn_protocol::rpc::RpcError;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -19,13 +22,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::load::Payer;
 use super::{NamenodeService, internal, outcome_failure};
 use crate::consensus::Proposed;
+use crate::controllers::client_name;
 use crate::namespace::command::{ClientCommand, CommandKind, RecallDelegation, RevokeShared};
-use crate::namespace::{is_shared_by_others, kept_by};
+use crate::namespace::{Paths, is_shared_by_others, kept_by};
+use crate::store::SESSIONS;
 
 /// After this a holder is told again: it may have connected anew meanwhile.
 const REMINDER: Duration = Duration::from_millis(500);
 
-/// Then whoever waits is told to ask again, before it takes us for dead: holders have as long as their session lives.
+/// Then whoever waits is told to ask again, before it takes us for dead.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Waiting requests of one session. Fewer than its connection carries, so that its keep-alives pass.
@@ -79,8 +84,12 @@ pub(super) struct Recalls {
     holders: tokio::sync::watch::Sender<BTreeMap<u64, Instant>>,
 }
 
-/// Held by the one who tells the holder of a directory: when it was last told.
-type Recall = tokio::sync::Mutex<Option<Instant>>;
+#[derive(Default)]
+struct Recall {
+    /// Held by the request that tells the holder: when it was last told.
+    told_at: tokio::sync::Mutex<Option<Instant>>,
+    path: OnceLock<String>,
+}
 
 /// Counts a waiting request until it is dropped.
 pub(super) struct Waiter<'a> {
@@ -147,6 +156,11 @@ impl Recalls {
         });
     }
 
+    /// A directory's path, which is searched for once for all who wait at the same time.
+    fn path_of(&self, directory: InodeId, find: impl FnOnce() -> String) -> String {
+        self.of(directory).path.get_or_init(find).clone()
+    }
+
     fn of(&self, directory: InodeId) -> Arc<Recall> {
         let directories = self.directories.lock();
         let mut directories = directories.unwrap_or_else(PoisonError::into_inner);
@@ -175,6 +189,19 @@ impl NamenodeService {
             let turn = self.proposal_turn(payer, &command).await?;
             let proposed = self.propose_cleared(command.clone(), &needed).await?;
             drop(turn);
+            match command
+                .operation
+                .kind
+                .as_ref()
+                .filter(|_| proposed.outcome.code == 0)
+            {
+                Some(OperationKind::WriteBehind(_)) => self.controllers.note_commit(session, true),
+                Some(OperationKind::Commit(_)) => self.controllers.note_commit(session, false),
+                Some(OperationKind::Delegate(it)) => {
+                    self.controllers.note_return(session, &it.give_back)
+                }
+                _ => {}
+            }
             if proposed.outcome.code != ErrorCode::Delegated as u32 {
                 return Ok(proposed);
             }
@@ -192,7 +219,7 @@ impl NamenodeService {
             }
             let (cleared, recalled) = futures::future::join(
                 self.clear_directory(directory, session, until),
-                self.recall_for(Access::Write, directory, session, until),
+                self.recall_for(Access::Write, directory, (session, payer.host), until),
             )
             .await;
             cleared.and(recalled)?;
@@ -204,10 +231,10 @@ impl NamenodeService {
     pub(super) async fn recall(
         &self,
         directory: InodeId,
-        session: SessionId,
+        caller: (SessionId, &str),
         until: Instant,
     ) -> Result<(), RpcError> {
-        self.recall_for(Access::Read, directory, session, until)
+        self.recall_for(Access::Read, directory, caller, until)
             .await
     }
 
@@ -231,14 +258,15 @@ impl NamenodeService {
         &self,
         access: Access,
         directory: InodeId,
-        session: SessionId,
+        (session, host): (SessionId, &str),
         until: Instant,
     ) -> Result<(), RpcError> {
         self.group.require_leader()?;
         let _waiting = self.admit_waiter(session)?;
+        self.note_waiter(directory, session, host)?;
         let recall = self.recalls.of(directory);
         let given_back = async {
-            let mut told_at = recall.lock().await;
+            let mut told_at = recall.told_at.lock().await;
             self.have_given_back(access, directory, session, &mut told_at)
                 .await
         };
@@ -247,8 +275,49 @@ impl NamenodeService {
             () = self.stopping.cancelled() => {
                 Err(RpcError::new(ErrorCode::Unavailable, "namenode is shutting down"))
             }
-            ended = timeout_at(until, given_back) => ended.unwrap_or_else(|_| Err(still_delegated(directory))),
+            ended = timeout_at(until, given_back) => ended.unwrap_or_else(|_| Err(self.timed_out(directory, session, host))),
         }
+    }
+
+    /// Starts the deadline of the directory's exclusive holder, and returns that.
+    fn note_waiter(
+        &self,
+        directory: InodeId,
+        session: SessionId,
+        host: &str,
+    ) -> Result<Option<SessionId>, RpcError> {
+        let store = self.group.state().store();
+        let holder = kept_by(&store.snapshot(), session, directory).map_err(internal)?;
+        Ok(holder.inspect(|&it| self.controllers.note_recall(it, directory, host)))
+    }
+
+    /// Names the holder, and the directory if its path is public.
+    fn timed_out(&self, directory: InodeId, session: SessionId, host: &str) -> RpcError {
+        let store = self.group.state().store();
+        let (snapshot, nobody) = (
+            store.snapshot(),
+            Caller {
+                uid: u32::MAX,
+                gid: u32::MAX,
+                ..Caller::default()
+            },
+        );
+        let holder = self.note_waiter(directory, session, host).ok().flatten();
+        let record = holder.and_then(|it| SESSIONS.get(&snapshot, it).ok()?);
+        let Some((holder, record)) = holder.zip(record) else {
+            return still_delegated(directory);
+        };
+        let path = self.recalls.path_of(directory, || {
+            match Paths::new(&snapshot, &nobody).of(directory) {
+                Ok(Some(path)) => format!("{:?}", String::from_utf8_lossy(&path)),
+                _ => format!("directory inode {directory}"),
+            }
+        });
+        let message = format!(
+            "waiting for client {holder} ({}) to return its delegation of {path}",
+            client_name(&record)
+        );
+        RpcError::new(ErrorCode::Unavailable, message)
     }
 
     async fn have_given_back(

@@ -3,10 +3,12 @@
 use std::sync::PoisonError;
 
 use cairn_daemon::blocking;
+use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::DatanodeId;
 use cairn_protocol::messages::admin::{
     GreetReply, GreetRequest, MetricsReply, NamenodeStatus, SlowRequest, StatusReply, StatusRequest,
 };
+use cairn_protocol::messages::reachability::GreetRequestExtension;
 use cairn_protocol::messages::status_page::{StatusDetail, StatusPageReply, StatusPageRequest};
 use cairn_protocol::rpc::{Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
@@ -67,7 +69,7 @@ impl NamenodeService {
         let mut page = StatusPageReply::default();
         match start {
             0 => page.status = self.summary(principal, status).await?,
-            _ => page.status.term = self.group.require_leader()?,
+            _ => page.status.term = self.group.require_majority()?,
         }
         let (limit, is_full) = match detail {
             StatusDetail::Full => (FULL_PAGE, true),
@@ -75,7 +77,7 @@ impl NamenodeService {
             StatusDetail::Summary => return Ok(Reply::new(&page)),
         };
         let (controllers, store) = (self.controllers.clone(), self.group.state().store());
-        blocking(move || {
+        let mut page = blocking(move || {
             if is_full && start == 0 {
                 page.mirrors = mirrors::with_current_paths(&store.snapshot()).map_err(internal)?;
             }
@@ -94,9 +96,20 @@ impl NamenodeService {
             let bytes = page.encoded_len();
             page.next =
                 status_frame::fill(&mut page.status, bytes, datanodes.map_err(internal)?, limit);
-            Ok(Reply::new(&page))
+            Ok::<_, RpcError>(page)
         })
-        .await
+        .await?;
+        if let Some(background) = &mut page.background {
+            self.limit_margin(background);
+        }
+        Ok(Reply::new(&page))
+    }
+
+    pub(super) fn background(&self) -> Result<Reply, RpcError> {
+        self.group.require_majority()?;
+        let mut status = self.controllers.background_status()?;
+        self.limit_margin(&mut status);
+        Ok(Reply::new(&status))
     }
 
     /// The status without datanodes.
@@ -123,7 +136,7 @@ impl NamenodeService {
             let now = leadership.borrow();
             (now.term, now.leader.unwrap_or(0))
         } else {
-            (self.group.require_leader()?, self.group.id())
+            (self.group.require_majority()?, self.group.id())
         };
         let controllers = self.controllers.clone();
         let counts = blocking(move || controllers.counts()).await;
@@ -218,15 +231,20 @@ impl NamenodeService {
     }
 
     pub(super) async fn greet(&self, request: Request) -> Result<Reply, RpcError> {
-        let GreetRequest { namenode, address } = request.decode()?;
+        let request: Extended<GreetRequest, GreetRequestExtension> = request.decode()?;
+        let (GreetRequest { namenode, address }, datanode) =
+            (request.base, request.extension.datanode);
         if namenode == self.group.id() && !address.is_empty() && address != self.address {
             tracing::error!(address, "another process has the id of this namenode");
             self.group.health().note_clone(address);
         }
-        Ok(Reply::new(&GreetReply {
+        let mut site = self.monitor.own_site();
+        site.reaches_datanode = !datanode.is_empty() && self.controllers.reaches(&datanode).await;
+        let report = GreetReply {
             in_group: self.group.is_initialized().await.map_err(internal)?,
             ..self.own_report()
-        }))
+        };
+        Ok(Reply::new(&Extended::new(report, site)))
     }
 
     /// Everything but `in_group`, which only the Raft library knows.

@@ -64,7 +64,8 @@ impl NamenodeService {
                 .outcome;
             match outcome_failure(&outcome) {
                 Some(failure) if failure.code == ErrorCode::Delegated => {
-                    self.recall(outcome.id.into(), SessionId(0), until).await?
+                    self.recall(outcome.id.into(), (SessionId(0), ""), until)
+                        .await?
                 }
                 Some(failure) => return Err(failure.into()),
                 None => break,
@@ -132,7 +133,8 @@ impl NamenodeService {
         loop {
             match self.scan(charge, query.clone()).await? {
                 Err(OpError::Delegated(directory)) => {
-                    self.recall(directory, SessionId(0), until).await?
+                    self.recall(directory, (SessionId(0), charge.payer.host), until)
+                        .await?
                 }
                 result => return result.map_err(op_error),
             }

@@ -60,7 +60,9 @@ pub fn collide(one: &str, other: &str) -> bool {
     let (Ok((one, Some(port))), Ok((other, other_port))) = (split(one), split(other)) else {
         return false;
     };
-    let covers = |all: &str, host: &str| all == "0.0.0.0" && host.parse::<Ipv4Addr>().is_ok();
+    let covers = |all: &str, host: &str| {
+        all == "[::]" || (all == "0.0.0.0" && host.parse::<Ipv4Addr>().is_ok())
+    };
     let same_host = one == other || covers(one, other) || covers(other, one);
     port != 0 && Some(port) == other_port && same_host
 }

@@ -99,6 +99,12 @@ pub struct BackgroundStatus {
     /// Chunks whose lost bytes belong to deleted files alone. They count as neither unavailable nor lossy.
     #[prost(uint64, tag = "13")]
     pub chunks_lost_in_trash: u64,
+    /// Up to 100 datanodes that send heartbeats, but fail probes.
+    #[prost(message, repeated, tag = "14")]
+    pub unreachable: Vec<super::reachability::UnreachableDatanode>,
+    /// Up to 20 stalled clients, first those that block others.
+    #[prost(message, repeated, tag = "15")]
+    pub stalled_clients: Vec<super::clients::StalledClient>,
 }
 
 /// A file whose unsynced tail a power loss has destroyed. The namenodes also store this message.

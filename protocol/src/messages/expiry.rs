@@ -181,6 +181,9 @@ pub struct KeepAliveRequestExtension {
     /// The inodes that the client has open. They replace those of its last keep-alive.
     #[prost(uint64, repeated, tag = "440")]
     pub open_files: Vec<u64>,
+    /// What the client says about itself.
+    #[prost(message, optional, tag = "460")]
+    pub description: Option<super::clients::ClientDescription>,
 }
 
 /// Answers [`FindExpiredRequest`].

@@ -10,6 +10,7 @@ use super::storage::FaultTolerance;
 #[non_exhaustive]
 pub struct MarginStatus {
     /// The least margin of any chunk, without the datanodes that are silent or have not reported.
+    /// Its hosts and racks also leave a majority of the namenodes.
     /// Absent if the leader cannot confirm that all data is readable.
     #[prost(message, optional, tag = "1")]
     pub least: Option<FaultTolerance>,
@@ -43,6 +44,12 @@ pub struct OkToStopRequest {
     /// The datanodes that would stop together.
     #[prost(uint64, repeated, tag = "2")]
     pub datanodes: Vec<u64>,
+    /// The hosts whose namenodes would stop too.
+    #[prost(string, repeated, tag = "3")]
+    pub hosts: Vec<String>,
+    /// The racks whose namenodes would stop too.
+    #[prost(string, repeated, tag = "4")]
+    pub racks: Vec<String>,
 }
 
 /// Whether data stays readable and writable without some datanodes and those in maintenance.
@@ -55,6 +62,15 @@ pub struct StopAssessment {
     /// The chunks whose records the leader read for this answer.
     #[prost(uint64, tag = "2")]
     pub chunks_checked: u64,
+    /// False if the leader is older than version 0.5.0, and has ignored hosts and racks.
+    #[prost(bool, tag = "3")]
+    pub has_checked_namenodes: bool,
+    /// The addresses of the namenodes that would stop.
+    #[prost(string, repeated, tag = "4")]
+    pub namenodes: Vec<String>,
+    /// The hosts and racks of the request that have a namenode.
+    #[prost(string, repeated, tag = "5")]
+    pub with_namenodes: Vec<String>,
 }
 
 /// Extends `SetDatanodeStateRequest`.

@@ -108,13 +108,17 @@ macro_rules! read {
 }
 
 macro_rules! write {
-    ($name:ident) => {
+    ($name:ident $(, $blocks:path)?) => {
         impl AsyncWrite for $name {
             fn poll_write(
                 self: Pin<&mut Self>,
                 context: &mut Context<'_>,
                 bytes: &[u8],
             ) -> Poll<io::Result<usize>> {
+                $(#[cfg(cairn_sim)]
+                if $blocks(&self, bytes.len(), context) {
+                    return Poll::Pending;
+                })?
                 match self.get_mut() {
                     Self::Plain(inner) => Pin::new(inner).poll_write(context, bytes),
                     Self::Tls(inner) => Pin::new(inner).poll_write(context, bytes),
@@ -126,6 +130,10 @@ macro_rules! write {
                 context: &mut Context<'_>,
                 slices: &[IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
+                $(#[cfg(cairn_sim)]
+                if $blocks(&self, slices.iter().map(|it| it.len()).sum(), context) {
+                    return Poll::Pending;
+                })?
                 match self.get_mut() {
                     Self::Plain(inner) => Pin::new(inner).poll_write_vectored(context, slices),
                     Self::Tls(inner) => Pin::new(inner).poll_write_vectored(context, slices),
@@ -162,4 +170,4 @@ macro_rules! write {
 read!(Stream);
 read!(ReadHalf);
 write!(Stream);
-write!(WriteHalf);
+write!(WriteHalf, super::firewall::blocks);

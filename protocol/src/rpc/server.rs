@@ -326,7 +326,10 @@ async fn connection<S: Service>(
     shutdown: CancellationToken,
 ) {
     let address = arrival.address.to_string();
-    let endpoints = stream.local_addr().ok().map(|own| (arrival.address, own));
+    let endpoints = stream
+        .local_addr()
+        .ok()
+        .map(|own| (arrival.address, crate::net::canonical(own)));
     let accepting = async {
         let (stream, proof) = secure(stream, options.tls.as_ref()).await?;
         drop(arrival.place);

@@ -24,7 +24,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{/* Takes a section of the values. */}}
 {{- define "cairn.siteEnvironment" -}}
 {{- range .env }}
-{{- if has .name (list "POD" "NODE" "ZONE" "CAIRN_CLUSTER" "CAIRN_DATANODE_HOST" "CAIRN_MOUNT_INSTANCE" "CAIRN_JOURNAL") }}
+{{- if has .name (list "POD" "NODE" "ZONE" "CAIRN_CLUSTER" "CAIRN_DATANODE_HOST" "CAIRN_NAMENODE_HOST" "CAIRN_MOUNT_INSTANCE" "CAIRN_JOURNAL") }}
   {{- fail (printf "env: the chart sets %s itself" .name) }}
 {{- end }}
 - {{ toJson . }}

@@ -40,7 +40,7 @@ directory: /data/namenode
 gateway:
   hosts: [{{ $service }}, {{ $service }}.svc, {{ $service }}.svc.{{ $root.Values.clusterDomain }}]
   {{- if $root.Values.secure }}
-  s3: 0.0.0.0:9878
+  s3: "[::]:9878"
   {{- end }}
 {{- else }}
 # Not a subdirectory: a datanode does not create one on a disk that replaces a lost one.

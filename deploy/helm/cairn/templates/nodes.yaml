@@ -112,6 +112,7 @@ spec:
             {{- if eq $role "namenode" }}
             # For `kubectl exec`. A namenode gains no power by it: it holds the key that signs tokens.
             {{- include "cairn.operatorEnvironment" $ | nindent 12 }}
+            - {name: CAIRN_NAMENODE_HOST, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             {{- else if not ($values.settings).host }}
             # Not a flag, which an older image would refuse.
             - {name: CAIRN_DATANODE_HOST, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}

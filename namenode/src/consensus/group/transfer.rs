@@ -62,7 +62,7 @@ impl Group {
     }
 
     /// Asks a member now. The error says why the group cannot rely on it.
-    pub(super) async fn check_sound(&self, member: &MemberStatus) -> Result<(), String> {
+    pub async fn check_sound(&self, member: &MemberStatus) -> Result<(), String> {
         let fault = if member.id == self.id {
             self.health.fault().filter(|_| !self.health.is_fit())
         } else {

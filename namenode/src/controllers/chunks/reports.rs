@@ -9,6 +9,8 @@ use cairn_protocol::messages::datanode::{
     HeartbeatRequest, InstructionKind, ReplicaReportRequest, ReplicaState, SyncReplica,
     VerifyReplica,
 };
+use cairn_protocol::messages::operation::SealChunk;
+use cairn_protocol::messages::reachability::is_network_failure;
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use tokio::time::Instant;
@@ -50,6 +52,9 @@ pub(crate) fn heartbeat(chunks: &Chunks, request: &HeartbeatRequest) -> Result<(
     )
     .map_err(internal)?;
     check_complaints(chunks, &request.failed_sources);
+    if request.failed_sources.iter().any(is_about_network) {
+        chunks.datanodes.suspect(request.datanode.into());
+    }
     Ok(())
 }
 
@@ -115,9 +120,31 @@ fn listed_ranges(page: &ReplicaReportRequest) -> Result<Vec<RangeInclusive<u64>>
     Ok(ranges)
 }
 
+fn is_about_network(complaint: &FailedReplica) -> bool {
+    ErrorCode::from_number(complaint.code).is_some_and(is_network_failure)
+}
+
+/// Has the datanodes probed that a writer blames. The fault may also be that of their predecessors
+/// in the pipeline.
+pub(crate) fn check_pipeline(chunks: &Chunks, seal: &SealChunk) {
+    let record = CHUNKS.get(&chunks.term.store().snapshot(), ChunkId(seal.chunk));
+    let members = record.ok().flatten().unwrap_or_default().replicas;
+    if let Some(last) = members
+        .iter()
+        .rposition(|it| seal.failed.contains(&it.datanode))
+    {
+        for member in &members[last.saturating_sub(1)..=last] {
+            chunks.datanodes.suspect(member.datanode.into());
+        }
+    }
+}
+
 /// Has the replicas verified that readers could not read. A complaint alone condemns none.
 pub(crate) fn check_complaints(chunks: &Chunks, complaints: &[FailedReplica]) {
     for complaint in complaints {
+        if is_about_network(complaint) {
+            chunks.datanodes.suspect(complaint.datanode.into());
+        }
         if chunks
             .datanodes
             .with(|registry| registry.outbox().slow_count(complaint.datanode.into()))

@@ -62,6 +62,8 @@ pub(crate) struct Datanode {
     pub(super) liveness: Liveness,
     /// It was late when the timeouts were last checked, and has not been heard since.
     pub(super) is_silent: bool,
+    /// Since when it counts as dead although it sends heartbeats.
+    pub(super) unreachable_since: Option<Instant>,
     /// It is dead, and a newer datanode has its address.
     pub(super) is_replaced: bool,
     /// It came back without replicas that it or its predecessor had, and their repair has not ended.
@@ -86,6 +88,7 @@ impl Datanode {
             process: None,
             liveness: Liveness::Presumed,
             is_silent: false,
+            unreachable_since: None,
             is_replaced: false,
             is_refilling: false,
             has_moved: false,
@@ -150,7 +153,18 @@ impl Datanode {
 
     /// Whether it has missed heartbeats, but is not declared dead yet.
     pub fn is_late(&self, now: Instant) -> bool {
-        self.is_alive() && self.silence(now) > (3 * self.pace).max(LATE_MIN)
+        self.is_alive() && self.misses_heartbeats(now)
+    }
+
+    fn misses_heartbeats(&self, now: Instant) -> bool {
+        self.silence(now) > (3 * self.pace).max(LATE_MIN)
+    }
+
+    /// Identifies its process while its heartbeats arrive, whether or not it can be reached.
+    pub fn heard_process(&self) -> Option<&[u8]> {
+        let is_heard = (!self.is_dead() || self.unreachable_since.is_some())
+            && !self.misses_heartbeats(Instant::now());
+        Some(&self.process.as_ref().filter(|_| is_heard)?.boot_nonce)
     }
 
     /// Whether its heartbeats arrive, its disks respond, and it has reported its replicas.
@@ -267,7 +281,7 @@ impl Datanode {
         status.alive = self.is_alive();
         status.full =
             status.alive && space.capacity_bytes > 0 && usable_bytes(&space, chunk_size) == 0;
-        status.late = self.is_late(Instant::now());
+        status.late = self.is_late(Instant::now()) || self.unreachable_since.is_some();
         status.heartbeat_age_ms = status.silent_ms;
         status.write_streams = process.write_streams;
         status.level = process.level;
@@ -291,4 +305,10 @@ pub(crate) fn address(datanode: DatanodeId, record: &DatanodeRecord) -> Datanode
         local_socket: record.local_socket.clone(),
         http_address: record.http_address.clone(),
     }
+}
+
+/// The host of `host:port`, without brackets.
+pub(crate) fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |it| it.0);
+    host.trim_matches(['[', ']'])
 }

@@ -24,8 +24,12 @@ pub(crate) async fn run(datanodes: &Datanodes) -> Result<Infallible, StoreError>
         let cluster = datanodes.term.cluster()?;
         let dead_after_ms = cluster.settings.unwrap_or_default().datanode_dead_after_ms;
         let delay_max_ms = cluster.background.unwrap_or_default().repair_delay_max_ms();
+        let refuses_heartbeats = datanodes.term.group.require_majority().is_err();
         datanodes.with(|registry| {
             let now = Instant::now();
+            if refuses_heartbeats {
+                registry.renew_all(now);
+            }
             if pulse.beat(now) {
                 tracing::warn!("this process was paused; resetting all datanode timeouts");
                 registry.renew_all(now);

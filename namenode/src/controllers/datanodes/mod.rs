@@ -9,6 +9,8 @@ pub(super) mod layouts;
 pub(super) mod liveness;
 pub(super) mod outbox;
 pub(super) mod placement;
+mod probes;
+pub(super) mod reachability;
 pub(super) mod registry;
 pub(super) mod report;
 pub(super) mod space;
@@ -20,9 +22,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::{ChunkId, DatanodeId, Incarnation};
 use cairn_protocol::messages::datanode::{
     InstructReply, InstructRequest, InstructResult, Instruction, InstructionKind,
+};
+use cairn_protocol::messages::reachability::{
+    InstructReplyExtension, InstructRequestExtension, is_network_failure,
 };
 use cairn_protocol::messages::transfer::Probe;
 use cairn_protocol::rpc::{Peers, RpcError};
@@ -40,6 +46,9 @@ pub(crate) const TOKEN_LIFE: Duration = Duration::from_secs(60);
 
 /// The datanodes' default. Their observed pace is often shorter, because news triggers a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A datanode that has not answered instructions after this long is probed.
+const SUSPECT_AFTER: Duration = Duration::from_secs(2);
 
 /// Names a replica. The incarnation alone does not: all replicas that lost their header have 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +85,8 @@ pub(crate) struct Datanodes {
     /// replace newer ones. Taken before `registry`.
     refreshing: Mutex<()>,
     refusals: Mutex<admission::Refusals>,
+    /// No other lock is taken while this one is held.
+    suspects: Mutex<reachability::Suspects>,
     events: Notify,
     instructions: Notify,
 }
@@ -89,6 +100,7 @@ impl Datanodes {
             registry: Mutex::default(),
             refreshing: Mutex::default(),
             refusals: Mutex::default(),
+            suspects: Mutex::default(),
             events: Notify::new(),
             instructions: Notify::new(),
         };
@@ -154,13 +166,8 @@ impl Datanodes {
             Bytes::new(),
             limit,
         );
-        let unanswered = [
-            ErrorCode::TimedOut,
-            ErrorCode::Unavailable,
-            ErrorCode::ConnectionLost,
-        ];
         let is_silent = match tokio::time::timeout(limit, call).await {
-            Ok(reply) => reply.is_err_and(|error| unanswered.contains(&error.code())),
+            Ok(reply) => reply.is_err_and(|error| is_network_failure(error.code())),
             Err(_) => true,
         };
         is_silent && overdue(Duration::ZERO).is_some()
@@ -184,6 +191,31 @@ impl Datanodes {
         instructions: Vec<Instruction>,
         timeout: Duration,
     ) -> Result<InstructReply, RpcError> {
+        let call = self.call(datanode, instructions, Default::default(), timeout);
+        let mut call = std::pin::pin!(call);
+        let result = match tokio::time::timeout(SUSPECT_AFTER, &mut call).await {
+            Ok(result) => result,
+            Err(_) => {
+                self.suspect(datanode);
+                call.await
+            }
+        };
+        if result
+            .as_ref()
+            .is_err_and(|it| is_network_failure(it.code()))
+        {
+            self.suspect(datanode);
+        }
+        Ok(result?.base)
+    }
+
+    async fn call(
+        &self,
+        datanode: DatanodeId,
+        instructions: Vec<Instruction>,
+        extension: InstructRequestExtension,
+        timeout: Duration,
+    ) -> Result<Extended<InstructReply, InstructReplyExtension>, RpcError> {
         self.term.check()?;
         let address = self
             .with(|registry| Some(registry.get(datanode)?.record().address.clone()))
@@ -196,15 +228,15 @@ impl Datanodes {
             token: self.term.mint(ChunkId(0), grant, TOKEN_LIFE)?,
             instructions,
         };
-        let method = Method::Instruct.into();
+        let (method, request) = (Method::Instruct.into(), Extended::new(request, extension));
         let call = self
             .peers
             .call_typed(&address, method, &request, Bytes::new(), timeout);
-        let (reply, _): (InstructReply, _) = call.await?;
-        if reply.results.len() != count {
+        let (reply, _): (Extended<InstructReply, _>, _) = call.await?;
+        if reply.base.results.len() != count {
             let message = format!(
                 "datanode {datanode} answered {} of {count} instructions",
-                reply.results.len()
+                reply.base.results.len()
             );
             return Err(RpcError::new(ErrorCode::Malformed, message));
         }

@@ -16,7 +16,7 @@ use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, level};
 use tokio::time::Instant;
 
-use super::datanode::{Datanode, Liveness, Process};
+use super::datanode::{Datanode, Liveness, Process, host_of};
 use super::evidence::ReplicaEvidence;
 use super::outbox::Outbox;
 use super::report::ExpectedRange;
@@ -316,7 +316,8 @@ impl Registry {
 
     /// Ends the death of a datanode that was heard.
     fn revive(&mut self, id: DatanodeId, now: Instant) {
-        if let Some(datanode) = self.datanodes.get_mut(&id).filter(|it| it.is_dead()) {
+        let may_return = |it: &&mut Datanode| it.is_dead() && it.unreachable_since.is_none();
+        if let Some(datanode) = self.datanodes.get_mut(&id).filter(may_return) {
             (datanode.liveness, datanode.is_replaced) = (Liveness::Presumed, false);
             self.returns.insert(datanode.place.rack, now);
             self.events.push(Event::Changed(id));
@@ -325,7 +326,7 @@ impl Registry {
 
     fn declare_dead(&mut self, id: DatanodeId, liveness: Liveness) {
         if let Some(datanode) = self.get_mut(id) {
-            if !datanode.is_dead() {
+            if !datanode.is_dead() && datanode.unreachable_since.is_none() {
                 tracing::warn!(datanode = %id, address = datanode.record.address, "datanode is dead");
             }
             datanode.liveness = liveness;
@@ -403,7 +404,8 @@ impl Registry {
             return Err(unregistered(id));
         }
         let datanode = self.renew(id, &request.boot_nonce, now)?;
-        let (was_dead, was_target) = (datanode.is_dead(), datanode.takes_replicas());
+        let was_dead = datanode.is_dead() && datanode.unreachable_since.is_none();
+        let was_target = datanode.takes_replicas();
         datanode.space = Space::of(&request.volumes);
         if let Some(process) = &mut datanode.process {
             process.volumes.clone_from(&request.volumes);
@@ -445,7 +447,7 @@ impl Registry {
                 .replica_count
                 .saturating_mul(START_MS_PER_REPLICA);
             let delay = Duration::from_millis(start_ms.min(repair_delay_max_ms));
-            let silence = datanode.silence(now);
+            let silence = now - datanode.unreachable_since.unwrap_or(datanode.heard);
             let liveness = if silence > delay {
                 Liveness::Dead
             } else {
@@ -461,6 +463,51 @@ impl Registry {
         if !expired.is_empty() {
             self.reindex();
         }
+    }
+
+    /// Treats these datanodes as dead, unless they are the majority. Others that were so treated
+    /// return with their next heartbeat.
+    pub(super) fn set_unreachable(&mut self, failed: &BTreeSet<DatanodeId>, now: Instant) {
+        let heard = self.iter().filter(|it| it.heard_process().is_some());
+        let is_credible = 2 * failed.len() <= heard.count();
+        let mut excluded = Vec::new();
+        for (id, datanode) in &mut self.datanodes {
+            if !is_credible || !failed.contains(id) {
+                datanode.unreachable_since = None;
+            } else if datanode.is_alive() {
+                tracing::warn!(datanode = %id, address = datanode.record.address, "datanode is unreachable");
+                datanode.unreachable_since = Some(now);
+                excluded.push(*id);
+            }
+        }
+        for &id in &excluded {
+            self.declare_dead(id, Liveness::Awaited);
+        }
+        if !excluded.is_empty() {
+            self.reindex();
+        }
+    }
+
+    /// The host and rack of the datanodes on the machine with this address or name.
+    pub fn locate(&self, address: &str, name: &str) -> Option<(String, String)> {
+        let records = || {
+            self.iter()
+                .filter(|it| it.is_member())
+                .map(Datanode::record)
+        };
+        let named = |name: &str| {
+            records().find(|it| !name.is_empty() && it.host.eq_ignore_ascii_case(name))
+        };
+        // Processes with different hosts share an address only in tests.
+        let at_address = || {
+            let mut all = records().filter(|it| host_of(&it.address) == host_of(address));
+            all.next()
+                .filter(|first| all.all(|it| it.host == first.host))
+        };
+        let found = named(host_of(address))
+            .or_else(|| named(name))
+            .or_else(at_address)?;
+        Some((found.host.clone(), found.rack.clone()))
     }
 
     /// Takes over the digests of the term's first census. No report is requested before that.

@@ -1,6 +1,7 @@
 //! The controllers of one process: starts a [`Leader`] for each term in which this namenode leads.
 
 mod barrier;
+mod liveness;
 mod requests;
 
 use std::convert::Infallible;

@@ -9,6 +9,7 @@ use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, SessionId};
 use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, RefusedDatanode, SpaceReply};
 use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::clients::ClientDescription;
 use cairn_protocol::messages::datanode::{
     HeartbeatRequest, RangeDigest, RegisterDatanodeRequest, ReplicaReportRequest, VolumeSpace,
 };
@@ -201,15 +202,15 @@ impl Controllers {
         self.leader()?.sessions.admit(host)
     }
 
-    /// Starts the timeout of a session that was just committed.
-    pub fn opened_session(&self, session: SessionId) {
-        self.keep_alive(session, OpenFiles::default());
-    }
-
-    /// Renews a session. Returns false if it has ended, or its end has been proposed.
-    pub fn keep_alive(&self, session: SessionId, open_files: OpenFiles) -> bool {
+    /// Renews a session. Returns false if it has ended, or its lease is left to expire.
+    pub fn keep_alive(
+        &self,
+        session: SessionId,
+        open_files: OpenFiles,
+        description: Option<ClientDescription>,
+    ) -> bool {
         self.leader()
-            .is_ok_and(|it| expiry::keep_alive(&it.sessions, session, open_files))
+            .is_ok_and(|it| expiry::keep_alive(&it.sessions, session, open_files, description))
     }
 
     /// What all sessions have open. Fails with `Unavailable` until a new leader knows.

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, InodeId, SessionId};
+use cairn_protocol::messages::clients::ClientDescription;
 use futures::future::{join, join_all};
 use tokio::time::Instant;
 
-use super::Sessions;
+use super::{Sessions, holders};
 use crate::controllers::term::{Pulse, lock, settings};
 use crate::namespace::command::{CommandKind, EndDelegations, ExpireSession};
 use crate::namespace::expiry::OpenFiles;
@@ -40,8 +41,17 @@ pub(super) struct Deadlines {
     ending: BTreeSet<SessionId>,
     /// Sessions below this one have been found in the committed state before. Their ids only grow.
     found_below: SessionId,
-    /// The open files in each session's last keep-alive of this term.
-    open_files: BTreeMap<SessionId, Arc<OpenFiles>>,
+    contacts: BTreeMap<SessionId, Contact>,
+}
+
+/// A session's last keep-alive of this term.
+#[derive(Debug)]
+pub(super) struct Contact {
+    pub at: Instant,
+    pub open_files: Arc<OpenFiles>,
+    pub description: Option<ClientDescription>,
+    /// It did not renew the lease.
+    is_refused: bool,
 }
 
 impl Deadlines {
@@ -107,14 +117,41 @@ impl Deadlines {
     pub fn forget(&mut self, session: SessionId) {
         self.deadlines.remove(&session);
         self.spared.remove(&session);
-        self.open_files.remove(&session);
+        self.contacts.remove(&session);
     }
 
     /// `None` while a responsive session has yet to report.
     fn open_files(&self) -> Option<Vec<Arc<OpenFiles>>> {
-        let is_known = |id| self.open_files.contains_key(id) || self.spared.contains(id);
+        let is_known = |id| self.contacts.contains_key(id) || self.spared.contains(id);
         let are_known = self.deadlines.keys().all(is_known);
-        are_known.then(|| self.open_files.values().cloned().collect())
+        are_known.then(|| {
+            self.contacts
+                .values()
+                .map(|it| it.open_files.clone())
+                .collect()
+        })
+    }
+
+    pub fn contact(&self, session: SessionId) -> Option<&Contact> {
+        self.contacts.get(&session)
+    }
+
+    /// What a responsive session says about itself.
+    pub fn current_description(&self, session: SessionId) -> Option<ClientDescription> {
+        let contact = self.contact(session).filter(|_| !self.is_spared(session))?;
+        contact.description.clone()
+    }
+
+    /// The sessions that have reported a longer stall.
+    pub fn stalled_for(&self, least: Duration) -> impl Iterator<Item = SessionId> {
+        let is_stalled = move |it: &ClientDescription| Duration::from_millis(it.stalled_ms) > least;
+        let all = self.contacts.iter();
+        all.filter_map(move |(id, it)| {
+            it.description
+                .as_ref()
+                .is_some_and(is_stalled)
+                .then_some(*id)
+        })
     }
 }
 
@@ -128,8 +165,13 @@ pub(crate) fn open_files(sessions: &Sessions) -> Result<Option<Vec<Arc<OpenFiles
     Ok(deadlines.open_files())
 }
 
-/// A session was heard of. False if there is none in the committed state, or its end has been proposed.
-pub(crate) fn keep_alive(sessions: &Sessions, id: SessionId, open_files: OpenFiles) -> bool {
+/// A session was heard of. False if there is none in the committed state, its end has been proposed, or it gets no renewal.
+pub(crate) fn keep_alive(
+    sessions: &Sessions,
+    id: SessionId,
+    open_files: OpenFiles,
+    description: Option<ClientDescription>,
+) -> bool {
     let store = sessions.term.store();
     let snapshot = store.snapshot();
     let Ok(settings) = settings(&snapshot) else {
@@ -145,9 +187,26 @@ pub(crate) fn keep_alive(sessions: &Sessions, id: SessionId, open_files: OpenFil
         return false;
     }
     let ttl = Duration::from_millis(settings.session_ttl_ms);
-    deadlines.renew(id, Instant::now() + ttl);
-    deadlines.open_files.insert(id, Arc::new(open_files));
-    true
+    let at = Instant::now();
+    let is_refused = lock(&sessions.holders).refusal(id, ttl, at).is_some();
+    if !is_refused {
+        deadlines.renew(id, at + ttl);
+    }
+    let contact = Contact {
+        at,
+        open_files: Arc::new(open_files),
+        description,
+        is_refused,
+    };
+    deadlines.contacts.insert(id, contact);
+    !is_refused
+}
+
+/// Ends a session once its lease has expired.
+pub(crate) fn evict(sessions: &Sessions, id: SessionId) {
+    let mut deadlines = lock(&sessions.deadlines);
+    lock(&sessions.holders).evict(id);
+    deadlines.want(id, Instant::now());
 }
 
 /// Ends silent sessions whose locks forbid a wish. True until these locks are gone.
@@ -192,7 +251,10 @@ pub(crate) async fn run(sessions: &Sessions) -> Result<Infallible, StoreError> {
             // Keep-alives are refused while no majority answers: that is nobody's fault.
             renew_all(sessions)?;
         } else {
-            let work = expire(sessions, now, stalled);
+            let work = async {
+                expire(sessions, now, stalled).await?;
+                holders::remind(sessions).await
+            };
             if stalls_during(&mut pulse, options.interval, work).await? {
                 renew_all(sessions)?;
             }
@@ -220,6 +282,7 @@ async fn stalls_during(
 fn renew_all(sessions: &Sessions) -> Result<(), StoreError> {
     let ttl = Duration::from_millis(settings(&sessions.term.store().snapshot())?.session_ttl_ms);
     lock(&sessions.deadlines).renew_all(Instant::now(), ttl);
+    lock(&sessions.holders).excuse_all(Instant::now());
     Ok(())
 }
 
@@ -233,12 +296,13 @@ async fn expire(sessions: &Sessions, now: Instant, stalled: bool) -> Result<(), 
         if stalled {
             tracing::warn!("this process was paused; resetting all session timeouts");
             deadlines.renew_all(now, ttl);
+            lock(&sessions.holders).excuse_all(now);
         }
         let expired = deadlines.expired(now, EXPIRE_MAX);
         deadlines.ending.extend(expired.iter().copied());
         let (mut spared, mut ended) = (Vec::new(), Vec::new());
         for id in expired {
-            let courtesy = match deadlines.is_spared(id) {
+            let courtesy = match deadlines.is_spared(id) || lock(&sessions.holders).is_evicted(id) {
                 true => None,
                 false => courtesy(&snapshot, id)?,
             };
@@ -251,14 +315,19 @@ async fn expire(sessions: &Sessions, now: Instant, stalled: bool) -> Result<(), 
     };
     let spared = spared
         .into_iter()
-        .map(|(id, courtesy)| spare(sessions, id, courtesy));
+        .map(|(id, courtesy)| spare(sessions, id, ttl, courtesy));
     let expired = expired.into_iter().map(|id| end(sessions, id));
     let (spared, _) = join(join_all(spared), join_all(expired)).await;
     spared.into_iter().collect()
 }
 
 /// From here on a silent session is in nobody's way.
-async fn spare(sessions: &Sessions, id: SessionId, courtesy: Duration) -> Result<(), StoreError> {
+async fn spare(
+    sessions: &Sessions,
+    id: SessionId,
+    ttl: Duration,
+    courtesy: Duration,
+) -> Result<(), StoreError> {
     let command = CommandKind::EndDelegations(EndDelegations { session: id.0 });
     let proposed = sessions.term.propose(command).await;
     let mut deadlines = lock(&sessions.deadlines);
@@ -268,12 +337,24 @@ async fn spare(sessions: &Sessions, id: SessionId, courtesy: Duration) -> Result
         tracing::debug!(session = %id, %error, "cannot revoke the delegations of an unresponsive session now");
         return Ok(());
     }
-    tracing::info!(session = %id, "session unresponsive; kept until a lock conflicts");
     let (now, store) = (Instant::now(), sessions.term.store());
+    if let Some(contact) = deadlines.contacts.get_mut(&id)
+        && std::mem::take(&mut contact.is_refused)
+    {
+        // Its client is in contact, and keeps its locks and its chunks.
+        tracing::warn!(session = %id, "revoked the delegations of a client that made no progress");
+        deadlines.renew(id, now + ttl);
+        lock(&sessions.holders).note_revocation(id, now);
+        return Ok(());
+    }
+    tracing::info!(session = %id, "session unresponsive; kept until a lock conflicts");
+    lock(&sessions.holders).note_return(id, |_| true);
     let snapshot = store.snapshot();
     deadlines.spare(id, now + courtesy);
     // Whoever joins the queue later finds it spared.
-    if sessions.lock_waits.is_wanted(&snapshot, id)? {
+    if lock(&sessions.holders).is_evicted(id)
+        || !sessions.lock_waits.waiters(&snapshot, id, 1)?.is_empty()
+    {
         deadlines.want(id, now);
     }
     drop(deadlines);
@@ -304,6 +385,7 @@ async fn end(sessions: &Sessions, id: SessionId) {
                 tracing::warn!(session = %id, reason, "session was not ended");
             }
             deadlines.forget(id);
+            lock(&sessions.holders).forget(id);
             deadlines.ending.remove(&id);
         }
         // It may be ended or not: it is not kept alive, and the next look proposes its end again.

@@ -227,8 +227,14 @@ impl LockWaits {
         Ok(())
     }
 
-    /// Whether anybody waits for a lock that a session holds.
-    pub(super) fn is_wanted(&self, read: &impl Read, id: SessionId) -> Result<bool, StoreError> {
+    /// Up to `limit` sessions that wait for a lock that this one holds.
+    pub(super) fn waiters(
+        &self,
+        read: &impl Read,
+        id: SessionId,
+        limit: usize,
+    ) -> Result<BTreeSet<SessionId>, StoreError> {
+        let mut found = BTreeSet::new();
         let mut locked = BTreeSet::new();
         session_lock::scan(read, id, &mut |key| {
             locked.insert(key.inode);
@@ -243,11 +249,12 @@ impl LockWaits {
         for wish in wishes.iter().filter(|wish| wish.owner.session != id) {
             let locks = Locks::load(read, wish.inode, wish.space)?;
             let mut holders = locks.conflicts(wish).map(|(key, _)| key.owner.session);
-            if holders.any(|holder| holder == id) {
-                return Ok(true);
+            found.extend(holders.any(|it| it == id).then_some(wish.owner.session));
+            if found.len() == limit {
+                break;
             }
         }
-        Ok(false)
+        Ok(found)
     }
 
     /// Sends everybody to the new leader.

@@ -1,8 +1,10 @@
 //! The timeouts of sessions and write leases, and the clients that wait for locks.
 
 pub(super) mod expiry;
+pub(super) mod holders;
 mod hosts;
 pub(super) mod leases;
+pub(super) mod listing;
 pub(super) mod lock_waits;
 
 use std::collections::BTreeSet;
@@ -15,10 +17,11 @@ use tokio::time::Instant;
 
 use super::term::{Term, internal, lock};
 
-/// The sessions of one term. Only the lock of `lock_waits` is taken inside one of the others.
+/// The sessions of one term. Only the locks of `lock_waits` and `holders` are taken inside others.
 pub(crate) struct Sessions {
     term: Arc<Term>,
     deadlines: Mutex<expiry::Deadlines>,
+    pub(super) holders: Mutex<holders::Holders>,
     lease_holders: Mutex<leases::LeaseHolders>,
     hosts: Mutex<hosts::Hosts>,
     /// The open chunks of sessions that became unresponsive.
@@ -31,6 +34,7 @@ impl Sessions {
         Self {
             term,
             deadlines: Mutex::default(),
+            holders: Mutex::default(),
             lease_holders: Mutex::default(),
             hosts: Mutex::default(),
             abandoned_chunks: Mutex::default(),

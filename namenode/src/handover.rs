@@ -1,0 +1,107 @@
+//! Moves the leadership to a namenode that has better contact with the datanodes (ADR 56).
+//!
+//! A datanode calls the followers only while it cannot reach the leader. So no namenode takes over
+//! from a leader that most datanodes reach, and none while all datanodes are down.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use cairn_protocol::messages::reachability::GreetRequestExtension;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::consensus::group::Group;
+use crate::consensus::types::NodeId;
+use crate::controllers::Controllers;
+use crate::monitor::Monitor;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A datanode that searches for the leader calls each namenode within this time.
+const HEARD_FOR: Duration = Duration::from_secs(8);
+
+/// Callers are not authenticated in every cluster.
+const CALLERS_MAX: usize = 65_536;
+
+/// When each datanode last called this namenode, whatever the reply was. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Callers(Arc<Mutex<BTreeMap<u64, Instant>>>);
+
+impl Callers {
+    pub fn note(&self, datanode: u64) {
+        let mut callers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if callers.len() < CALLERS_MAX {
+            callers.insert(datanode, Instant::now());
+        }
+    }
+
+    pub fn count(&self) -> u32 {
+        let mut callers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        callers.retain(|_, at| now - *at < HEARD_FOR);
+        callers.len() as u32
+    }
+}
+
+/// Runs until `stop`.
+pub(crate) async fn run(
+    group: Group,
+    controllers: Arc<Controllers>,
+    monitor: Monitor,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let rounds = async {
+        let mut tenure = (0, Instant::now());
+        loop {
+            sleep(INTERVAL).await;
+            let heard = monitor.callers().count();
+            let term = group.require_majority().unwrap_or(0);
+            if term != tenure.0 {
+                tenure = (term, Instant::now());
+            }
+            // Until then the followers remember the calls from before this term.
+            if term == 0 || tenure.1.elapsed() < HEARD_FOR + 2 * INTERVAL {
+                continue;
+            }
+            let heard = heard.max(controllers.heard_datanodes());
+            if let Some(successor) = successor(&group, &controllers, &monitor, heard).await {
+                tracing::warn!(
+                    successor,
+                    "handing over to a namenode with better contact to the datanodes"
+                );
+                if let Err(error) = group.transfer(Some(successor)).await {
+                    tracing::warn!(%error, "cannot hand over");
+                    tenure.1 = Instant::now();
+                }
+            }
+        }
+    };
+    stop.run_until_cancelled(rounds).await;
+    Ok(())
+}
+
+async fn successor(
+    group: &Group,
+    controllers: &Controllers,
+    monitor: &Monitor,
+    heard: u32,
+) -> Option<NodeId> {
+    let mut others = group.members();
+    others.retain(|it| it.voter && it.id != group.id());
+    let counts = others
+        .iter()
+        .map(|it| (monitor.site(it.id).datanodes_heard, it.id));
+    if let Some((_, id)) = counts.max().filter(|it| it.0 > heard) {
+        return Some(id);
+    }
+    let mut request = GreetRequestExtension::default();
+    request.datanode = controllers.unanswered_address()?;
+    for other in others {
+        let reply = group.greet_with(&other.address, "", request.clone()).await;
+        if reply.is_ok_and(|it| it.extension.reaches_datanode) {
+            return Some(other.id);
+        }
+    }
+    None
+}

@@ -1,0 +1,136 @@
+//! The clients of a cluster: what they say about themselves, and what they hold (ADR 56).
+
+use super::common::Caller;
+
+/// What a client says about itself. The leader keeps it in memory, and cuts long texts.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct ClientDescription {
+    /// The name of its machine.
+    #[prost(string, tag = "1")]
+    pub host: String,
+    /// Its user. The leader ignores this where users prove who they are.
+    #[prost(uint32, tag = "2")]
+    pub uid: u32,
+    /// The version of its software.
+    #[prost(string, tag = "3")]
+    pub version: String,
+    /// Empty unless it is a mount.
+    #[prost(string, tag = "4")]
+    pub mount_point: String,
+    /// The directories that it holds exclusively.
+    #[prost(uint64, tag = "5")]
+    pub delegations: u64,
+    /// How long its pending changes have made no progress.
+    #[prost(uint64, tag = "6")]
+    pub stalled_ms: u64,
+    /// Why, if it knows.
+    #[prost(string, tag = "7")]
+    pub stall_cause: String,
+}
+
+/// Extends `OpenSessionRequest`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct OpenSessionRequestExtension {
+    /// Each keep-alive replaces it.
+    #[prost(message, optional, tag = "460")]
+    pub description: Option<ClientDescription>,
+}
+
+/// Asks the leader for one page of clients.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct ListClientsRequest {
+    /// Only the superuser sees the clients of other users.
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    /// The lowest id.
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+}
+
+/// One page of clients, by id.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct ListClientsReply {
+    /// It may be empty although more follow.
+    #[prost(message, repeated, tag = "1")]
+    pub clients: Vec<ClientStatus>,
+    /// The `start` of the next page, or 0 after the last.
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
+}
+
+/// One session.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct ClientStatus {
+    /// The id of the session.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Its program and process.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The IP address from which it opened the session.
+    #[prost(string, tag = "3")]
+    pub address: String,
+    /// Its user, if that is known.
+    #[prost(uint32, optional, tag = "4")]
+    pub uid: Option<u32>,
+    /// Absent for software before version 0.5.0, and until this leader has heard from it.
+    #[prost(message, optional, tag = "5")]
+    pub description: Option<ClientDescription>,
+    /// The time since its last keep-alive; absent if this leader has had none.
+    #[prost(uint64, optional, tag = "6")]
+    pub silent_ms: Option<u64>,
+    /// The locks that it holds.
+    #[prost(uint64, tag = "7")]
+    pub locks: u64,
+    /// The files that it last reported as open.
+    #[prost(uint64, tag = "8")]
+    pub open_files: u64,
+    /// Some of the directories that it was asked to return, and has not.
+    #[prost(string, repeated, tag = "9")]
+    pub recalled: Vec<String>,
+    /// The IP addresses of some clients that wait for those directories or for its locks.
+    #[prost(string, repeated, tag = "10")]
+    pub waiters: Vec<String>,
+    /// Set if it is stalled.
+    #[prost(message, optional, tag = "11")]
+    pub stall: Option<StalledClient>,
+}
+
+/// A client that is in contact, but does not complete its work.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct StalledClient {
+    /// The id of its session.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Its program, process, host and address.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// For how long.
+    #[prost(uint64, tag = "3")]
+    pub stalled_ms: u64,
+    /// Other clients wait for a directory that it holds.
+    #[prost(bool, tag = "4")]
+    pub is_blocking: bool,
+    /// For people; it may be empty.
+    #[prost(string, tag = "5")]
+    pub cause: String,
+}
+
+/// Ends a session as soon as its lease has expired. The reply is whether it has ended, so the
+/// caller repeats the request.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct EvictClientRequest {
+    /// The superuser.
+    #[prost(message, required, tag = "1")]
+    pub caller: Caller,
+    /// The id of the session.
+    #[prost(uint64, tag = "2")]
+    pub client: u64,
+}

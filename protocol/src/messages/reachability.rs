@@ -1,0 +1,96 @@
+//! Tests of whether nodes can exchange data, beyond answering heartbeats (ADR 56).
+
+use super::admin::DatanodeStatus;
+use crate::ErrorCode;
+
+/// The payload of a probe between datanodes, which the reply echoes. It exceeds any MTU.
+pub const PROBE_BYTES: usize = 64 << 10;
+
+/// Whether the network may have caused a failure.
+pub fn is_network_failure(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::TimedOut | ErrorCode::Unavailable | ErrorCode::ConnectionLost
+    )
+}
+
+/// Whether a datanode sends heartbeats, but counts as dead because it fails probes. Only such a
+/// datanode is `late` without being `alive`.
+pub fn is_unreachable(datanode: &DatanodeStatus) -> bool {
+    datanode.late && !datanode.alive
+}
+
+/// Extends `InstructRequest`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct InstructRequestExtension {
+    /// The datanodes to probe, each on a new connection. At most 8.
+    #[prost(string, repeated, tag = "460")]
+    pub probes: Vec<String>,
+    /// The limit for each probe.
+    #[prost(uint32, tag = "461")]
+    pub probe_timeout_ms: u32,
+}
+
+/// Extends `InstructReply`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct InstructReplyExtension {
+    /// Whether each probe succeeded. Older software reports none.
+    #[prost(bool, repeated, tag = "460")]
+    pub probes: Vec<bool>,
+}
+
+/// Extends `ReportReplicasReply`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct ReportReplicasReplyExtension {
+    /// The reported datanodes that are dead or unreachable.
+    #[prost(uint64, repeated, tag = "460")]
+    pub absent: Vec<u64>,
+}
+
+/// Extends `GreetRequest`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct GreetRequestExtension {
+    /// The address of a datanode that the leader cannot reach, for the other namenode to try.
+    #[prost(string, tag = "460")]
+    pub datanode: String,
+}
+
+/// Extends `GreetReply`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct GreetReplyExtension {
+    /// Its setting `host`.
+    #[prost(string, tag = "460")]
+    pub host: String,
+    /// Its setting `rack`.
+    #[prost(string, tag = "461")]
+    pub rack: String,
+    /// How many datanodes have called it in the last seconds.
+    #[prost(uint32, tag = "462")]
+    pub datanodes_heard: u32,
+    /// The datanode in the request has answered it.
+    #[prost(bool, tag = "463")]
+    pub reaches_datanode: bool,
+}
+
+/// A datanode that sends heartbeats, but fails probes.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct UnreachableDatanode {
+    /// Its id.
+    #[prost(uint64, tag = "1")]
+    pub datanode: u64,
+    /// Its data port.
+    #[prost(string, tag = "2")]
+    pub address: String,
+    /// Which probes fail, for people.
+    #[prost(string, tag = "3")]
+    pub reason: String,
+    /// False while the fault may lie elsewhere, so that it stays in service.
+    #[prost(bool, tag = "4")]
+    pub is_excluded: bool,
+}
