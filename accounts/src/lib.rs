@@ -11,6 +11,7 @@
 //! Any other user acts as [`UNREGISTERED_ID`], which owns nothing, until it is about to create
 //! something. `fs` is always the process's own connection, not one on behalf of a request's user.
 
+mod clients;
 mod top;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -60,6 +60,8 @@ pub(crate) enum Command {
     Chgrp(commands::chown::Chgrp),
     Chmod(commands::chmod::Chmod),
     Chown(commands::chown::Chown),
+    #[command(subcommand)]
+    Client(commands::client::ClientCommand),
     Concat(commands::concat::Concat),
     Count(commands::count::Count),
     Cp(commands::cp::Cp),

@@ -56,6 +56,7 @@ async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Endin
         Command::Chgrp(chgrp) => chgrp.run(session).await?,
         Command::Chmod(chmod) => chmod.run(session).await?,
         Command::Chown(chown) => chown.run(session).await?,
+        Command::Client(client) => client.run(session).await?,
         Command::Concat(concat) => concat.run(session).await?,
         Command::Count(count) => count.run(session).await?,
         Command::Cp(cp) => cp.run(session).await?,

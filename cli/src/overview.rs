@@ -23,7 +23,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Logins", "login logout whoami token"),
     (
         "Cluster",
-        "df top limit admin namenode datanode hadoop-config csi",
+        "df top client limit admin namenode datanode hadoop-config csi",
     ),
 ];
 

@@ -4,6 +4,7 @@
 //! The feature `openapi` adds schemas, whose descriptions are the comments here.
 
 mod background;
+mod client;
 mod mirror;
 
 use cairn_protocol::level;
@@ -16,10 +17,12 @@ use cairn_protocol::messages::common::CertificateExpiry;
 use cairn_protocol::messages::datanode::{VolumeReport, VolumeSpace};
 use cairn_protocol::messages::maintenance::RecoveryStatus;
 use cairn_protocol::messages::mirror::Mirror;
+use cairn_protocol::messages::reachability::is_unreachable;
 use cairn_protocol::space::SpaceBreakdown;
 use serde::Serialize;
 
 use self::background::Background;
+pub use self::client::Client;
 pub use self::mirror::MirrorStatus;
 use crate::health::{Safety, is_awaited, verdict_with_background};
 
@@ -226,8 +229,10 @@ pub struct Datanode {
     hdfs_data_address: String,
     host: String,
     rack: String,
-    /// Whether its heartbeats arrive.
+    /// Whether its heartbeats arrive, and it is not unreachable.
     alive: bool,
+    /// Its heartbeats arrive, but it fails probes of its data port, and so counts as dead.
+    unreachable: bool,
     /// It has missed heartbeats, but is not yet declared dead.
     late: bool,
     /// Its administrative state and liveness, for display.
@@ -450,7 +455,8 @@ impl From<&DatanodeStatus> for Datanode {
             host: datanode.address.host.clone(),
             rack: datanode.address.rack.clone(),
             alive: datanode.alive,
-            late: datanode.late,
+            unreachable: is_unreachable(datanode),
+            late: datanode.late && datanode.alive,
             state: datanode_state(datanode).to_owned(),
             heartbeat_age_ms: (age != u64::MAX).then_some(age),
             silent_ms: datanode.silent_ms,
@@ -494,6 +500,7 @@ pub fn datanode_state(datanode: &DatanodeStatus) -> &'static str {
     match (DatanodeAdminState::try_from(datanode.state), datanode.alive) {
         (Ok(DatanodeAdminState::InService), true) => "in service",
         (Ok(DatanodeAdminState::InService), false) if is_awaited(datanode) => "not known",
+        (Ok(DatanodeAdminState::InService), false) if is_unreachable(datanode) => "UNREACHABLE",
         (Ok(DatanodeAdminState::InService), false) => "DEAD",
         (Ok(DatanodeAdminState::Decommissioning), true) => "decommissioning",
         (Ok(DatanodeAdminState::Decommissioning), false) => "decommissioning, dead",

@@ -109,6 +109,25 @@ groups:
         annotations:
           summary: "{{ $value }} datanodes are dead"
           description: "Their chunks are being re-replicated if there is space. Start them, or take them out: dfs datanode decommission, then forget."
+      - alert: CairnDatanodeUnreachable
+        expr: max(dfs_namenode_cluster_datanodes_unreachable) > 0
+        for: 1m
+        labels: {severity: warn}
+        annotations:
+          summary: "{{ $value }} datanodes send heartbeats, but cannot exchange data"
+          description: "dfs status names them. Check their firewall and MTU; they return by themselves."
+      - alert: CairnClientBlocksOthers
+        expr: max by (client) (dfs_namenode_cluster_client_blocking_seconds) > 30
+        labels: {severity: page}
+        annotations:
+          summary: "Client {{ $labels.client }} does not return a directory that other clients need"
+          description: "dfs client ls shows what it holds and who waits. dfs client evict ends its session."
+      - alert: CairnClientStalled
+        expr: max by (client) (dfs_namenode_cluster_client_stalled_seconds) > 60
+        labels: {severity: warn}
+        annotations:
+          summary: "Client {{ $labels.client }} cannot commit its changes"
+          description: "Other clients do not see them yet. dfs client ls shows the cause; check that its machine reaches the datanodes."
       - alert: CairnVolumeFailed
         expr: max(dfs_namenode_cluster_volumes_failed) > 0
         labels: {severity: warn}

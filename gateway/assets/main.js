@@ -1,5 +1,6 @@
 // The console: which page is shown, who looks, and what comes in live.
 
+import { clientsPage } from "./clients.js";
 import { ask, el, field, say, setText } from "./elements.js";
 import { directoryPage, filePage } from "./files.js";
 import { finishLogin, loginActions } from "./login.js";
@@ -34,11 +35,13 @@ function route(first) {
   else if (space !== null) page = spacePage(main, tidy(space));
   else if (trash !== null) page = trashPage(main, tidy(trash));
   else if (snapshots !== null) page = snapshotsPage(main, snapshots === "/" && !hash.endsWith("/") ? null : tidy(snapshots));
+  else if (hash === "#/clients") page = clientsPage(main);
   else page = overviewPage(main);
   const onFiles = file !== null || directory !== null;
   let current = document.getElementById(trash === null ? "to-overview" : "to-trash");
   if (space !== null) current = document.getElementById("to-space");
   if (snapshots !== null) current = document.getElementById("to-snapshots");
+  if (hash === "#/clients") current = document.getElementById("to-clients");
   if (onFiles) current = document.getElementById("to-files");
   document.querySelector(".top [aria-current]")?.removeAttribute("aria-current");
   current.setAttribute("aria-current", "page");

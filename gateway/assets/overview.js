@@ -1,4 +1,4 @@
-// The overview: nodes, traffic, space, work, maintenance, slow requests, recent changes. In the order in which one asks at three in the morning.
+// The overview: nodes, space, work and maintenance. In the order in which one asks at three in the morning.
 
 import { backgroundSection } from "./background.js";
 import { ask, button, counted, date, duration, el, facts, setText, size, svg, table, time } from "./elements.js";
@@ -6,10 +6,7 @@ import { maintenanceSection } from "./maintenance.js";
 import { mirrorsSection } from "./mirrors.js";
 import { racksSection } from "./racks.js";
 import { storedFacts } from "./space.js";
-import { trafficSection } from "./traffic.js";
 
-const CHANGES_MAX = 40;
-const PATHS_MAX = 1000;
 const DATANODES_SHOWN = 50;
 
 export function safetyLine(section, overview) {
@@ -135,23 +132,6 @@ const DATANODES = [
   },
 ];
 
-const SLOW = [
-  { title: "When", of: (one) => time(one.time_ms) },
-  { title: "Took", kind: "number", of: (one) => duration(one.duration_ms / 1000) },
-  { title: "Operation", of: (one) => one.operation },
-  { title: "Path", kind: "name", of: (one) => one.path },
-  { title: "User", kind: "wide", of: (one) => one.user },
-  { title: "Through", kind: "wide", of: (one) => one.asked_through },
-  { title: "Status", kind: "number", of: (one) => (one.status ? String(one.status) : "") },
-];
-
-const loadColumns = (title) => [
-  { title, kind: "name", of: (one) => one.name },
-  { title: "Requests", kind: "number", of: (one) => one.requests.toLocaleString() },
-  { title: "Cost", kind: "number", of: (one) => one.cost.toLocaleString() },
-  { title: "Waited", kind: "number", of: (one) => duration(one.waited_ms / 1000) },
-];
-
 let known = null;
 
 function latest(node) {
@@ -173,28 +153,6 @@ function trend(samples) {
     el("p", { class: "quiet" }, `${label}; between ${size(least)} and ${size(most)}.`));
 }
 
-// Paths of inodes as last heard: of what is gone nobody else knows any more where it was.
-const lastPaths = new Map();
-
-function word(change) {
-  const named = change.kind === "named" || change.kind === "unnamed";
-  const known = change.path ?? (named ? undefined : lastPaths.get(change.inode));
-  if (change.path !== undefined) {
-    lastPaths.delete(change.inode);
-    lastPaths.set(change.inode, change.path);
-    if (lastPaths.size > PATHS_MAX) lastPaths.delete(lastPaths.keys().next().value);
-  }
-  const what = known ?? `${change.inode_kind} ${change.inode}`;
-  const where = change.directory === 1 ? "the root" : `directory ${change.directory}`;
-  const name = change.name === undefined ? what : change.name;
-  switch (change.kind) {
-    case "named": return known ? `${known} appeared` : `${name} appeared in ${where}`;
-    case "unnamed": return known ? `${known} was removed` : `${name} was removed from ${where}`;
-    case "content": return `${what} has new content`;
-    default: return `${what} has new attributes`;
-  }
-}
-
 export function overviewPage(main) {
   const counts = facts(["Files", "Directories", "Chunks", "Clients", "Term"]);
   const stored = storedFacts();
@@ -204,20 +162,13 @@ export function overviewPage(main) {
   const background = backgroundSection();
   const faults = problemList();
   const refused = problemList();
-  const traffic = trafficSection();
   const maintenance = maintenanceSection();
   const mirrors = mirrorsSection();
-  const slow = table("Slow requests", SLOW, (one) => `${one.time_ms} ${one.asked_through} ${one.operation} ${one.path}`);
   const space = facts(["Capacity", "Used", "Available", "Full in"]);
   const used = svg("rect", { x: 0, y: 0, height: 10, width: 0 });
   const bar = svg("svg", { class: "bar", viewBox: "0 0 1000 10", preserveAspectRatio: "none", role: "img", "aria-label": "Used space" }, used);
   const curve = el("div");
   const work = el("ul", { class: "plain" });
-  const changes = el("ol", { class: "plain" });
-  const topUsers = table("Load by user", loadColumns("User"), (one) => one.name);
-  const topPaths = table("Load by directory", loadColumns("Directory"), (one) => one.name);
-  const noLoad = el("p", { class: "quiet" });
-  const noSlow = el("p", { class: "quiet" });
   const stale = el("p", { class: "quiet" });
   const more = el("p");
   let all = false;
@@ -249,7 +200,6 @@ export function overviewPage(main) {
       maintenance.show(status);
       mirrors.show(status.mirrors);
     }
-    traffic.show(overview.traffic, overview.time_ms);
     const { capacity_bytes, used_bytes, available_bytes, full_in_seconds, samples } = overview.space;
     const unknown = !status || status.datanodes.some((node) => node.state === "not known");
     setText(stale, unknown ? "These figures may be out of date: some datanodes have not reported yet." : "");
@@ -265,35 +215,16 @@ export function overviewPage(main) {
       one.of ? [" ", el("progress", { max: one.of, value: one.of - one.left, "aria-label": one.text })] : null));
     const busy = status?.background?.jobs.some((job) => job.running);
     work.replaceChildren(...(jobs.length || busy ? jobs : [el("li", { class: "quiet" }, "None in progress.")]));
-    topUsers.show(overview.top_users ?? []);
-    topPaths.show(overview.top_paths ?? []);
-    setText(noLoad, overview.top_users ? "Only the superuser sees other users." : overview.user ? "No namenode has reported its load." : "The load is shown to users who are signed in.");
-    slow.show(overview.slow);
-    setText(noSlow, overview.user ? `${overview.slow.length ? "Requests" : "No requests"} slower than 1 s that ${overview.user} may see. The superuser sees all.` : "Sign in to see yours.");
-  }
-
-  function changed(set, isNew) {
-    for (const change of set.changes) {
-      // The removal is already listed, and the trash or a snapshot may still keep the data.
-      if (change.kind === "gone") continue;
-      const when = isNew ? `${time(Date.now())} ` : "";
-      changes.prepend(el("li", {}, el("span", { class: "quiet" }, `${when}#${set.index} `), word(change)));
-    }
-    while (changes.children.length > CHANGES_MAX) changes.lastChild.remove();
   }
 
   main.replaceChildren(
     el("h1", {}, "Overview"),
     el("h2", {}, "Namenodes"), namenodes.node, faults.node,
     el("h2", {}, "Datanodes"), racks.node, datanodes.node, refused.node, more,
-    el("h2", {}, "Traffic"), traffic.node,
     el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, stored.node, counts.node,
     el("h2", {}, "Repairs and other work"), work, background.node,
     el("h2", {}, "Backup and maintenance"), maintenance.node,
     mirrors.node,
-    el("h2", {}, "Load in the last minute"), topUsers.node, topPaths.node, noLoad,
-    el("h2", {}, "Slow requests"), slow.node, noSlow,
-    el("h2", {}, "Recent changes"), changes,
   );
-  return { show, changed, refresh() {}, close() {} };
+  return { show, changed() {}, refresh() {}, close() {} };
 }

@@ -93,7 +93,7 @@ impl Context {
             expects: Some(Role::Datanode),
             ..Default::default()
         };
-        let sessions = Arc::new(Sessions::new(namenode.clone(), config.client_name.clone()));
+        let sessions = Arc::new(Sessions::new(namenode.clone(), &config));
         let tasks = Arc::new(Mutex::new(JoinSet::new()));
         let core = Arc::new(Core {
             datanodes: Datanodes::new(hello, options, config.host.clone()),

@@ -144,7 +144,7 @@ impl FileSystem {
     }
 }
 
-/// What the member that is furthest knows, with those as reachable that have answered.
+/// What the member in the highest term knows, with those as reachable that have answered.
 fn together(replies: Vec<(String, StatusReply)>) -> Option<StatusReply> {
     let answered: BTreeMap<String, u64> = replies
         .iter()
@@ -153,7 +153,7 @@ fn together(replies: Vec<(String, StatusReply)>) -> Option<StatusReply> {
     let furthest = replies
         .into_iter()
         .map(|(_, reply)| reply)
-        .max_by_key(|reply| (reply.applied_index, reply.term));
+        .max_by_key(|reply| (reply.term, reply.applied_index));
     let mut status = furthest?;
     note_answers(&mut status, &answered);
     Some(status)

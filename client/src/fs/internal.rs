@@ -4,6 +4,9 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::clients::{
+    ClientDescription, ClientStatus, EvictClientRequest, ListClientsReply, ListClientsRequest,
+};
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::expiry::{
     ExpiryAction, ExpiryChange, ExpiryPolicy, ExpiryStatus, ListExpiryReply, ListExpiryRequest,
@@ -25,6 +28,7 @@ use futures::future::try_join_all;
 use super::FileSystem;
 use super::copy::StagedCopy;
 use crate::error::{Error, Result, Subject};
+use crate::mutex::lock;
 use crate::open_file::OpenFile;
 use crate::path::Place;
 use crate::session::{Fence, MutationOptions};
@@ -87,6 +91,39 @@ impl Internal<'_> {
             replies.into_iter().map(|(_, it)| (it.namenode, it.rows)),
         );
         Ok(distinct.into_values().flatten().collect())
+    }
+
+    /// Changes what this client's next keep-alives say about it.
+    pub fn describe(self, change: impl FnOnce(&mut ClientDescription)) {
+        change(&mut lock(&self.0.core().sessions.report.description));
+    }
+
+    /// The caller's clients, or all for the superuser, by id.
+    pub async fn clients(self) -> Result<Vec<ClientStatus>> {
+        let (mut request, mut all) = (ListClientsRequest::default(), Vec::new());
+        request.caller = self.0.asker();
+        loop {
+            let page: ListClientsReply = self.call(MethodExtension::ListClients, &request).await?;
+            all.extend(page.clients);
+            if page.next == 0 {
+                return Ok(all);
+            }
+            request.start = page.next;
+        }
+    }
+
+    /// Ends another client's session. It returns once that client's lease has expired.
+    pub async fn evict(self, client: u64) -> Result<()> {
+        let mut request = EvictClientRequest::default();
+        (request.caller, request.client) = (self.0.asker(), client);
+        // A new leader knows nothing of the eviction until the request is repeated.
+        while !self
+            .call::<bool>(MethodExtension::EvictClient, &request)
+            .await?
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        }
+        Ok(())
     }
 
     /// The checksum of the token with which this client connects.

@@ -17,7 +17,18 @@ impl FileSystem {
     ///
     /// The answer reserves nothing: maintenance does. Only the superuser may ask. Cancel-safe.
     pub async fn ok_to_stop(&self, datanodes: &[DatanodeId]) -> Result<StopAssessment> {
+        self.ok_to_stop_machines(datanodes, &[], &[]).await
+    }
+
+    /// Like [`FileSystem::ok_to_stop`], if the namenodes on these hosts and in these racks stop too.
+    pub async fn ok_to_stop_machines(
+        &self,
+        datanodes: &[DatanodeId],
+        hosts: &[String],
+        racks: &[String],
+    ) -> Result<StopAssessment> {
         let mut request = OkToStopRequest::default();
+        (request.hosts, request.racks) = (hosts.to_vec(), racks.to_vec());
         request.caller = self.asker();
         request.datanodes = datanodes.iter().map(|id| id.0).collect();
         // A repeated attempt would start the leader's scan again.

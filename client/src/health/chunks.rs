@@ -2,6 +2,7 @@
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, StatusReply};
 use cairn_protocol::messages::background::BackgroundStatus;
+use cairn_protocol::messages::reachability::is_unreachable;
 use cairn_protocol::messages::storage::StorageStatus;
 
 use super::datanodes::{datanodes_in_service, is_gone, is_missed, just_elected};
@@ -118,7 +119,11 @@ pub(super) fn incomplete(
     }
     if counts.chunks_under_replicated > 0 {
         // What is only on datanodes that have just fallen silent may not be readable.
-        let late = status.datanodes.iter().filter(|one| one.late).count();
+        let late = status
+            .datanodes
+            .iter()
+            .filter(|one| one.late && one.alive)
+            .count();
         let readable = match late {
             0 => opening.unwrap_or_else(|| "All data can be read; ".to_owned()),
             late => {
@@ -137,7 +142,7 @@ pub(super) fn incomplete(
     let missed = status
         .datanodes
         .iter()
-        .filter(|node| is_missed(node))
+        .filter(|node| is_missed(node) && !is_unreachable(node))
         .count();
     (missed > 0).then(|| {
         format!(

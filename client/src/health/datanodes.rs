@@ -1,6 +1,7 @@
 //! Judges the datanodes: which are in service, full, awaited or gone, and what that prevents.
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
+use cairn_protocol::messages::reachability::is_unreachable;
 use cairn_protocol::space::SpaceBreakdown;
 
 use super::wording::{counted, part};
@@ -22,6 +23,7 @@ pub fn datanodes_in_service(status: &StatusReply) -> usize {
 /// Whether a datanode is dead though it is meant to run, and all that it had is elsewhere.
 pub fn is_gone(datanode: &DatanodeStatus) -> bool {
     !datanode.alive
+        && !is_unreachable(datanode)
         && !is_awaited(datanode)
         && datanode.replica_count == 0
         && datanode.state() != DatanodeAdminState::Maintenance

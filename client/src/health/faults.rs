@@ -97,12 +97,12 @@ fn certificates(status: &StatusReply) -> Option<(Safety, String)> {
     }
 }
 
-fn sentences(items: impl Iterator<Item = String>) -> Option<String> {
+pub(super) fn sentences(items: impl Iterator<Item = String>) -> Option<String> {
     list(items, ". ").map(|text| text + ".")
 }
 
 /// The texts come from other processes, and must not break the line.
-fn list(mut items: impl Iterator<Item = String>, separator: &str) -> Option<String> {
+pub(super) fn list(mut items: impl Iterator<Item = String>, separator: &str) -> Option<String> {
     let named: Vec<String> = items.by_ref().take(NAMED_MAX).collect();
     let text = named.join(separator).replace(char::is_control, " ");
     match items.count() {

@@ -6,6 +6,7 @@ mod datanodes;
 mod faults;
 mod margin;
 mod namenodes;
+mod progress;
 mod warnings;
 mod wording;
 
@@ -69,7 +70,10 @@ pub fn verdict_with_background(
             _ => format!("{text} {}.", unavailable(status, &storage)),
         };
     }
-    for (safety, text) in faults::additional(status) {
+    let stalls = background
+        .into_iter()
+        .flat_map(|it| progress::faults(status, it));
+    for (safety, text) in faults::additional(status).into_iter().chain(stalls) {
         verdict.safety = verdict.safety.max(safety);
         verdict.text = format!("{} {text}", verdict.text);
     }

@@ -1,6 +1,7 @@
 //! Lists the conditions that may become a danger to data or to availability.
 
 use cairn_protocol::messages::admin::{DatanodeAdminState, DatanodeStatus, StatusReply};
+use cairn_protocol::messages::reachability::is_unreachable;
 
 use super::datanodes::{is_almost_full, is_awaited, is_gone};
 use super::wording::{all_datanodes, counted, part};
@@ -29,6 +30,7 @@ fn list(status: &StatusReply, is_complete: bool) -> String {
     let gone = datanodes.iter().filter(|one| is_gone(one)).count();
     let is_needed = |one: &&DatanodeStatus| {
         !one.alive
+            && !is_unreachable(one)
             && !is_awaited(one)
             && one.replica_count > 0
             && one.state() != DatanodeAdminState::Maintenance
@@ -38,6 +40,7 @@ fn list(status: &StatusReply, is_complete: bool) -> String {
         0 if is_complete => (0, gone),
         needed => (needed + gone, 0),
     };
+    let unreachable = datanodes.iter().filter(|one| is_unreachable(one)).count();
     let failed = volumes().filter(|volume| volume.failed).count();
     let hanging = volumes().filter(|volume| volume.hanging).count();
     let full = datanodes.iter().filter(|one| is_almost_full(one)).count();
@@ -71,6 +74,10 @@ fn list(status: &StatusReply, is_complete: bool) -> String {
                 "is dead and holds no needed replicas: start it, or unregister it",
                 "are dead and hold no needed replicas: start them, or unregister them",
             ) + " (dfs datanode forget)",
+        ),
+        (
+            unreachable,
+            part(unreachable, &all_datanodes, "is", "are") + " excluded from reads and writes",
         ),
         (failed, part(failed, &all_disks, "has", "have") + " failed"),
         (

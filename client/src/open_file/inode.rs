@@ -117,7 +117,7 @@ impl OpenInode {
             commits_for_room: room < FILE_BYTES_MAX,
             unsynced: UnsyncedAppends::default(),
             custodian: Mutex::new(None),
-            _pin: context.core().sessions.open_files.pin(inode.0),
+            _pin: context.core().sessions.report.open_files.pin(inode.0),
             context,
             registry,
         }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_protocol::extension::Extended;
+use cairn_protocol::messages::clients::OpenSessionRequestExtension;
 use cairn_protocol::messages::operation::{CloseSession, OperationKind};
 use cairn_protocol::messages::session::{
     KeepAliveReply, MutateRequest, OpenSessionReply, OpenSessionRequest,
@@ -16,7 +18,7 @@ use tracing::{debug, warn};
 
 use super::fence::{Fence, lock_lost};
 use super::lease::{Session, Ticket};
-use super::{FilePins, OPENINGS_MAX, Sessions, is_expired};
+use super::{OPENINGS_MAX, SelfReport, Sessions, is_expired};
 use crate::boot_time::Moment;
 use crate::cancel::unless_given_up;
 use crate::error::{Error, Result, Subject};
@@ -117,7 +119,7 @@ impl Sessions {
         if lock(&session.state).expired {
             return Ok(false);
         }
-        let (request, asked_at) = (self.open_files.keep_alive(session.id), Moment::now());
+        let (request, asked_at) = (self.report.keep_alive(session.id), Moment::now());
         let ask = async || -> std::result::Result<KeepAliveReply, CallError> {
             let call = self.namenode.call(Method::KeepAlive, &request, patience);
             call.await
@@ -143,6 +145,8 @@ impl Sessions {
             nonce: self.namenode.randomness.nonce().to_vec(),
             resumes: self.current().is_some(),
         };
+        let mut request = Extended::new(request, OpenSessionRequestExtension::default());
+        request.extension.description = Some(lock(&self.report.description).clone());
         let asked_at = Moment::now();
         let reply: OpenSessionReply = self
             .namenode
@@ -167,9 +171,9 @@ impl Sessions {
     pub(super) fn install(&self, session: Arc<Session>) {
         self.namenode.feed.opened(session.id);
         lock(&self.opened).push(session.id);
-        let (namenode, open_files) = (self.namenode.clone(), self.open_files.clone());
+        let (namenode, report) = (self.namenode.clone(), self.report.clone());
         let mut keep_alive = JoinSet::new();
-        keep_alive.spawn(keep_alive_loop(namenode, session.clone(), open_files));
+        keep_alive.spawn(keep_alive_loop(namenode, session.clone(), report));
         *lock(&self.keep_alive) = keep_alive;
         *lock(&self.current) = Some(session);
     }
@@ -221,11 +225,11 @@ async fn sleep_boot_time(time: Duration) {
 
 /// Renews `session` until it expires or the task is aborted. Also refreshes the cluster
 /// information.
-async fn keep_alive_loop(namenode: Arc<Namenode>, session: Arc<Session>, open_files: FilePins) {
+async fn keep_alive_loop(namenode: Arc<Namenode>, session: Arc<Session>, report: SelfReport) {
     let mut ttl = lock(&session.state).ttl;
     loop {
         sleep_boot_time(ttl / 4).await;
-        let request = open_files.keep_alive(session.id);
+        let request = report.keep_alive(session.id);
         let asked_at = Moment::now();
         let reply: std::result::Result<KeepAliveReply, CallError> =
             namenode.call(Method::KeepAlive, &request, ttl).await;

@@ -9,6 +9,7 @@
 //! | `orphan` | acts in the session of a dead process |
 //! | `lease` | the state of one session |
 //! | `pins` | the open files that keep-alives report |
+//! | `report` | the content of a keep-alive |
 //! | `fence` | restricts changes of a locked file to the session of its locks |
 
 mod fence;
@@ -18,6 +19,7 @@ mod mutation;
 #[cfg(feature = "internal")]
 mod orphan;
 mod pins;
+mod report;
 mod transfer;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -32,8 +34,10 @@ pub(crate) use self::fence::{Fence, OwnerKey, lock_lost};
 use self::lease::Session;
 pub(crate) use self::mutation::{Answer, MutateError, MutationOptions, Unanswered};
 pub(crate) use self::pins::{FilePin, FilePins};
+use self::report::SelfReport;
 pub use self::transfer::FrozenSession;
 pub(crate) use self::transfer::SessionRecord;
+use crate::config::ClusterConfig;
 use crate::error::{Error, Subject};
 use crate::mutex::lock;
 use crate::rpc::namenode::{CallError, Namenode};
@@ -74,14 +78,14 @@ pub(crate) struct Sessions {
     pub(crate) is_pinned: AtomicBool,
     /// Locks that depend on a session.
     pub(crate) held: HeldLocks,
-    pub(crate) open_files: FilePins,
+    pub(crate) report: SelfReport,
 }
 
 impl Sessions {
-    pub(crate) fn new(namenode: Arc<Namenode>, client_name: String) -> Self {
+    pub(crate) fn new(namenode: Arc<Namenode>, config: &ClusterConfig) -> Self {
         Self {
             namenode,
-            client_name,
+            client_name: config.client_name.clone(),
             current: Mutex::new(None),
             opened: Mutex::new(Vec::new()),
             opening: tokio::sync::Mutex::new(()),
@@ -90,7 +94,7 @@ impl Sessions {
             turns_taken: AtomicU64::new(0),
             is_pinned: AtomicBool::new(false),
             held: HeldLocks::default(),
-            open_files: FilePins::default(),
+            report: SelfReport::new(config),
         }
     }
 

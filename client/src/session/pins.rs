@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use cairn_protocol::extension::Extended;
-use cairn_protocol::messages::expiry::{KeepAliveRequestExtension, OPEN_FILES_MAX};
-use cairn_protocol::messages::session::KeepAliveRequest;
+use cairn_protocol::messages::expiry::OPEN_FILES_MAX;
 
 use crate::mutex::lock;
 
@@ -21,13 +19,8 @@ impl FilePins {
         FilePin(self.clone(), inode)
     }
 
-    pub(super) fn keep_alive(
-        &self,
-        session: u64,
-    ) -> Extended<KeepAliveRequest, KeepAliveRequestExtension> {
-        let mut extension = KeepAliveRequestExtension::default();
-        extension.open_files = lock(&self.0).keys().take(OPEN_FILES_MAX).copied().collect();
-        Extended::new(KeepAliveRequest { session }, extension)
+    pub(super) fn inodes(&self) -> Vec<u64> {
+        lock(&self.0).keys().take(OPEN_FILES_MAX).copied().collect()
     }
 }
 

@@ -2,14 +2,21 @@
 //!
 //! While the writer mostly waits for acknowledgements, a task probes all members and compares them
 //! with each other. It reports an outlier only if the leader can place an equally safe chunk
-//! without it.
+//! without it, or if the leader has found the datanode unreachable (ADR 56).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_protocol::busy_timer::BusyTimer;
+use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::operation::ChunkGrant;
+use cairn_protocol::messages::reachability::ReportReplicasReplyExtension;
+use cairn_protocol::messages::session::{
+    FailedReplica, ReportReplicasReply, ReportReplicasRequest,
+};
 use cairn_protocol::messages::transfer::{Probe, ProbeReply};
 use cairn_protocol::{ErrorCode, Method};
 use futures::future::join_all;
@@ -25,6 +32,10 @@ use crate::rpc::stragglers::is_as_safe;
 
 const INTERVAL: Duration = Duration::from_millis(150);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// After this long without a reply, probes carry more bytes than any link has in one packet.
+const PADDED_AFTER: Duration = Duration::from_secs(1);
+static PADDING: [u8; 16 << 10] = [0; _];
+
 /// The least time between two attempts to replace a datanode.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(30);
 /// If more datanodes seem slow, they are more likely distant than sick.
@@ -35,6 +46,7 @@ const STRAGGLERS_MAX: usize = 4;
 pub(super) struct Monitor {
     /// Runs while the pipeline owes a reply.
     pub(super) waiting: BusyTimer,
+    replies: Arc<AtomicU64>,
     straggler: Option<mpsc::Receiver<u64>>,
 }
 
@@ -42,19 +54,25 @@ impl Monitor {
     /// `excluded` are the datanodes that the writer's next chunk must avoid in any case.
     pub(super) fn start(core: &Arc<Core>, grant: &ChunkGrant, excluded: Vec<u64>) -> Self {
         let (report, straggler) = mpsc::channel(1);
-        let waiting = BusyTimer::default();
+        let (waiting, replies) = (BusyTimer::default(), Arc::<AtomicU64>::default());
         let task = Task {
             core: core.clone(),
             grant: grant.clone(),
             excluded,
             waiting: waiting.clone(),
+            replies: replies.clone(),
             started: Instant::now(),
         };
         core.background.spawn_for_all(task.run(report));
         Self {
             waiting,
+            replies,
             straggler: Some(straggler),
         }
+    }
+
+    pub(super) fn note_reply(&self) {
+        self.replies.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Waits until the writer should leave the pipeline, and returns the cause. Cancel-safe.
@@ -73,19 +91,24 @@ struct Task {
     grant: ChunkGrant,
     excluded: Vec<u64>,
     waiting: BusyTimer,
+    replies: Arc<AtomicU64>,
     started: Instant,
 }
 
 impl Task {
     async fn run(self, report: mpsc::Sender<u64>) {
+        // The number of replies, and the total time of waiting when it was first seen.
+        let mut progress = (0, Duration::ZERO);
         loop {
             let outlier = tokio::select! {
                 biased;
                 () = report.closed() => return,
-                outlier = self.find_outlier() => outlier,
+                outlier = self.find_outlier(&mut progress) => outlier,
             };
             let member = &self.grant.targets[outlier.index].datanode;
-            if self.avoid(member, outlier.is_silent).await {
+            if self.avoid(member, outlier.is_silent).await
+                || (outlier.is_silent && self.is_absent(member).await)
+            {
                 let datanode = member.datanode;
                 tracing::info!(
                     datanode,
@@ -100,7 +123,7 @@ impl Task {
     }
 
     /// Cancel-safe.
-    async fn find_outlier(&self) -> Outlier {
+    async fn find_outlier(&self, progress: &mut (u64, Duration)) -> Outlier {
         let mut detector = Detector::default();
         loop {
             let before = self.waiting.total();
@@ -108,15 +131,24 @@ impl Task {
             if self.waiting.total().saturating_sub(before) < INTERVAL / 2 {
                 continue;
             }
+            let replies = self.replies.load(Ordering::Relaxed);
+            if replies != progress.0 {
+                *progress = (replies, self.waiting.total());
+            }
+            let payload = match self.waiting.total().saturating_sub(progress.1) < PADDED_AFTER {
+                true => Bytes::new(),
+                false => Bytes::from_static(&PADDING),
+            };
+            let members = self.grant.targets.iter();
             let samples =
-                join_all(self.grant.targets.iter().map(|it| self.probe(&it.datanode))).await;
+                join_all(members.map(|it| self.probe(&it.datanode, payload.clone()))).await;
             if let Some(outlier) = detector.observe(Instant::now(), samples) {
                 return outlier;
             }
         }
     }
 
-    async fn probe(&self, datanode: &DatanodeAddress) -> Sample {
+    async fn probe(&self, datanode: &DatanodeAddress, payload: Bytes) -> Sample {
         let (datanodes, began) = (&self.core.datanodes, Instant::now());
         let request = Probe {
             token: self.grant.token.clone(),
@@ -128,12 +160,7 @@ impl Task {
                 .ok()?;
             let limit = self.core.config.timeouts.read;
             match connection
-                .call_typed::<ProbeReply>(
-                    Method::Probe.into(),
-                    &request,
-                    bytes::Bytes::new(),
-                    limit,
-                )
+                .call_typed::<ProbeReply>(Method::Probe.into(), &request, payload, limit)
                 .await
             {
                 Ok((reply, _)) => Some(reply.disk_us),
@@ -148,6 +175,21 @@ impl Task {
             disk: reply.ok().flatten().flatten().map(Duration::from_micros),
             is_local: datanode.host == datanodes.host(),
         }
+    }
+
+    /// Complains to the leader, and returns whether it counts the datanode as dead.
+    async fn is_absent(&self, datanode: &DatanodeAddress) -> bool {
+        let replicas = vec![FailedReplica {
+            datanode: datanode.datanode,
+            code: ErrorCode::TimedOut as u32,
+            ..FailedReplica::default()
+        }];
+        let (namenode, request) = (&self.core.namenode, ReportReplicasRequest { replicas });
+        let reply: Result<Extended<ReportReplicasReply, ReportReplicasReplyExtension>, _> =
+            namenode
+                .call(Method::ReportReplicas, &request, PROBE_TIMEOUT)
+                .await;
+        reply.is_ok_and(|it| !it.extension.absent.is_empty())
     }
 
     /// Adds the datanode to the client's stragglers, if writers can do without it. A silent one

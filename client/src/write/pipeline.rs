@@ -343,20 +343,23 @@ impl Pipeline {
         let deadline = self.progress_at + self.stall_timeout;
         loop {
             tokio::select! {
-                biased;
-                frame = self.receiver.recv() => return Ok(frame?),
-                datanode = self.monitor.straggler() => {
-                    return Err(Refusal::Named(PipelineFailure::straggler(datanode)));
-                }
-                flushed = self.sender.flush(), if self.unflushed => {
-                    flushed?;
-                    self.unflushed = false;
-                }
-                () = sleep_until(deadline), if waiting => {
-                    let message = format!("no acknowledgement for {:?}", self.stall_timeout);
-                    return Err(Failure::new(ErrorCode::TimedOut, message).into());
-                }
+                            biased;
+                            frame = self.receiver.recv() => {
+             self.monitor.note_reply();
+             return Ok(frame?);
             }
+                            datanode = self.monitor.straggler() => {
+                                return Err(Refusal::Named(PipelineFailure::straggler(datanode)));
+                            }
+                            flushed = self.sender.flush(), if self.unflushed => {
+                                flushed?;
+                                self.unflushed = false;
+                            }
+                            () = sleep_until(deadline), if waiting => {
+                                let message = format!("no acknowledgement for {:?}", self.stall_timeout);
+                                return Err(Failure::new(ErrorCode::TimedOut, message).into());
+                            }
+                        }
         }
     }
 

@@ -124,6 +124,7 @@ impl Writer {
                 .context
                 .core()
                 .sessions
+                .report
                 .open_files
                 .pin(attributes.inode),
         );

@@ -11,6 +11,7 @@ use cairn_protocol::ids::InodeId;
 use cairn_protocol::{ErrorCode, Failure};
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::FILES_MAX;
 use super::MountedFs;
@@ -81,8 +82,9 @@ impl MountedFs {
                 self.write_behind.request_return();
             }
             if let Some(session) = self.write_behind.begin_return() {
-                self.give_back(session).await;
+                self.give_back_watched(session).await;
             }
+            self.describe();
             if was_silent {
                 // What the kernel has cached may be stale by now.
                 self.tracker.request_reset();
@@ -94,6 +96,26 @@ impl MountedFs {
             )
             .await;
         }
+    }
+
+    async fn give_back_watched(&self, session: u64) {
+        let is_returned = CancellationToken::new();
+        let give_back = async {
+            self.give_back(session).await;
+            is_returned.cancel();
+        };
+        // A request for strays must complete, or it could overtake a later grant.
+        let return_strays = async {
+            while is_returned
+                .run_until_cancelled(sleep(PAUSE))
+                .await
+                .is_some()
+            {
+                self.return_strays().await;
+            }
+        };
+        let watch = is_returned.run_until_cancelled(self.watch_return(session));
+        tokio::join!(give_back, return_strays, watch);
     }
 
     pub(super) async fn give_back(&self, session: u64) {
@@ -143,8 +165,13 @@ impl MountedFs {
                 sleep(PAUSE).await;
             }
         }
+        let is_stranded = self.write_behind.is_stranded();
         while !self.write_behind.finish_return(session) {
             self.write_behind.wait_all_flushed().await;
+        }
+        if is_stranded {
+            // The caches were filled from the cluster before it had the pending operations.
+            self.tracker.request_reset();
         }
         self.small_files.clear();
     }
@@ -203,6 +230,7 @@ impl MountedFs {
     pub(super) async fn is_local(&self, inode: InodeId, changes: bool) -> Outcome<bool> {
         match self.write_behind.authority(inode, changes) {
             Authority::Cluster => Ok(false),
+            Authority::Pending => Ok(true),
             Authority::Local(tenure) if self.client.tenure() == tenure => Ok(true),
             Authority::Local(_) | Authority::Busy => {
                 Box::pin(self.wait_for_authority(inode, changes)).await
@@ -216,6 +244,7 @@ impl MountedFs {
             loop {
                 match self.write_behind.authority(inode, changes) {
                     Authority::Cluster => return false,
+                    Authority::Pending => return true,
                     Authority::Local(tenure) if self.client.tenure() == tenure => return true,
                     Authority::Local(_) if self.was_silent() => {
                         self.write_behind.request_return();

@@ -34,6 +34,7 @@ impl MountedFs {
         let asked = self.tracker.seq();
         self.close_if_gone(inode, false).await?;
         if self.is_local(inode, false).await?
+            && !self.write_behind.may_be_outdated(inode)
             && let Some(own) = self.write_behind.attributes(inode)
             && own.kind == InodeKind::File as i32
             && let Some(OpenResult { unchanged }) = self.inodes.open(&self.client, &own)

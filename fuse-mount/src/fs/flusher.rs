@@ -258,16 +258,16 @@ impl MountedFs {
 
     /// Lets callers fail early with the cause, unless the cluster is merely unreachable.
     fn note_stall(&self, error: Error) {
-        let needs_space = matches!(error.code(), ErrorCode::NoSpace | ErrorCode::QuotaExceeded);
-        let is_definite = needs_space
-            || matches!(
-                error.code(),
-                ErrorCode::Unauthenticated | ErrorCode::NotEnoughDatanodes
-            );
+        use ErrorCode::{NoSpace, NotEnoughDatanodes, QuotaExceeded, Unauthenticated};
+        let code = error.code();
+        let is_definite = matches!(
+            code,
+            NoSpace | QuotaExceeded | Unauthenticated | NotEnoughDatanodes
+        );
         tracing::debug!(%error, "changes not flushed yet");
         self.write_behind.set_blocker(is_definite.then(|| Blocker {
             errno: to_errno(error),
-            needs_space,
+            code,
         }));
     }
 
@@ -303,6 +303,8 @@ impl MountedFs {
 
     /// Whether the log waits for space. Calls that free some may then overtake it.
     pub(super) fn needs_space(&self) -> bool {
-        self.write_behind.blocker().is_some_and(|it| it.needs_space)
+        self.write_behind
+            .blocker()
+            .is_some_and(Blocker::needs_space)
     }
 }

@@ -91,7 +91,7 @@ impl MountedFs {
     /// The current attributes of a directory that is held shared, from its parent's listing. Any
     /// other directory may be delegated to another client, whose changes only a request recalls.
     pub(super) fn shared_directory(&self, inode: InodeId) -> Option<Attributes> {
-        let is_current = self.is_shared(inode) && !self.write_behind.is_delegated(inode);
+        let is_current = self.is_shared(inode) && !self.write_behind.may_change_unseen(inode);
         is_current.then(|| self.tracker.listings().attributes(inode))?
     }
 
@@ -106,7 +106,9 @@ impl MountedFs {
     async fn count_miss(&self, directory: InodeId, reloads: bool) {
         // The next batch would evict the page.
         let is_batched = self.tracker.guard(self.tracker.seq()).is_batched(directory);
-        if is_batched || !self.tracker.is_subscribed() || self.write_behind.is_delegated(directory)
+        if is_batched
+            || !self.tracker.is_subscribed()
+            || self.write_behind.may_change_unseen(directory)
         {
             return;
         }
@@ -177,14 +179,15 @@ impl MountedFs {
             .filter(|it| it.kind == InodeKind::Directory as i32);
         let outdated =
             BTreeSet::from_iter(subdirectories.map(|it| InodeId(it.inode)).filter(|&it| {
-                self.write_behind.is_delegated(it) || self.write_behind.return_count() != returns
+                self.write_behind.may_change_unseen(it)
+                    || self.write_behind.return_count() != returns
             }));
         // Attributes are left out if the directory may not be searched.
         let is_searchable = page.entries.iter().all(|entry| entry.attributes.is_some());
         let guard = self.tracker.guard(seq);
         if is_searchable
             && guard.is_current(directory)
-            && !self.write_behind.is_delegated(directory)
+            && !self.write_behind.may_change_unseen(directory)
         {
             let is_current = |attributes: &Attributes| {
                 guard.is_current(InodeId(attributes.inode))

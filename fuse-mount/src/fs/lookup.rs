@@ -123,9 +123,11 @@ impl MountedFs {
     }
 
     async fn lookup_name(&self, parent: InodeId, name: &[u8]) -> Outcome<Attributes> {
-        if self.is_local(parent, false).await?
-            && let Some(found) = self.write_behind.find(parent, name)
-        {
+        let is_local = self.is_local(parent, false).await?;
+        let found = is_local
+            .then(|| self.write_behind.find(parent, name))
+            .flatten();
+        if let Some(found) = found.or_else(|| self.write_behind.find_pending(parent, name)) {
             let Dirent { inode, .. } = found.ok_or(Errno::ENOENT)?;
             return self.attributes(inode).await;
         }
@@ -157,7 +159,7 @@ impl MountedFs {
     pub(crate) fn is_known_absent(&self, parent: InodeId, name: &[u8]) -> bool {
         let ours = match self.write_behind.authority(parent, false) {
             Authority::Local(tenure) => self.client.tenure() == tenure,
-            Authority::Cluster | Authority::Busy => false,
+            Authority::Cluster | Authority::Pending | Authority::Busy => false,
         };
         // For a longer name the cluster replies `ENAMETOOLONG`, not `ENOENT`.
         ours && !matches!(name, b"." | b"..")

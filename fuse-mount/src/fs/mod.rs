@@ -43,6 +43,7 @@ mod rename;
 mod shutdown;
 mod snapshots;
 mod sqlite_shm;
+mod stall;
 mod sync;
 mod trash;
 mod walk;

@@ -211,8 +211,10 @@ impl MountedFs {
         let places = unprotected.filter_map(|it| Some((it, self.inodes.place(it)?)));
         let lookups = Vec::from_iter(
             places
-                .filter(|(_, (parent, _))| {
-                    !self.is_shared(*parent) && !self.write_behind.is_delegated(*parent)
+                .filter(|(_, (parent, name))| {
+                    !self.is_shared(*parent)
+                        && !self.write_behind.is_delegated(*parent)
+                        && self.write_behind.find_pending(*parent, name).is_none()
                 })
                 .map(|(inode, (parent, name))| async move {
                     self.shared.request(parent);

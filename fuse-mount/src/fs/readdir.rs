@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use cairn_client::Error;
 use cairn_protocol::ids::InodeId;
-use cairn_protocol::messages::query::ListingEntry;
+use cairn_protocol::messages::query::{Listing, ListingEntry};
 
 use super::MountedFs;
 use crate::errno::{Errno, Outcome, to_errno};
@@ -52,8 +53,9 @@ impl MountedFs {
         if !known && self.write_behind.is_delegated(InodeId(inode)) {
             self.flush_log().await?;
         }
-        let list =
-            |after, limit, attributes| self.list_page(InodeId(inode), after, limit, attributes);
+        let list = |after, limit, attributes| {
+            self.list_with_pending(InodeId(inode), after, limit, attributes)
+        };
         let page = directory.page(list, index, attributes).await;
         let mut page = page.map_err(to_errno)?;
         for entry in &mut page {
@@ -79,6 +81,29 @@ impl MountedFs {
             };
         }
         Ok(page)
+    }
+
+    /// A page from the cluster, with the changes that a stranded mount has yet to flush.
+    async fn list_with_pending(
+        &self,
+        directory: InodeId,
+        mut after: Vec<u8>,
+        limit: u32,
+        attributes: bool,
+    ) -> Result<Listing, Error> {
+        let overlay = self.write_behind.overlay(directory);
+        loop {
+            let mut page = self
+                .list_page(directory, after.clone(), limit, attributes)
+                .await?;
+            let last = page.entries.last().map(|it| it.name.clone());
+            overlay.apply(&after, &mut page);
+            match last {
+                // An empty page would end the listing.
+                Some(last) if page.more && page.entries.is_empty() => after = last,
+                _ => return Ok(page),
+            }
+        }
     }
 
     /// Records that the kernel took the entries up to this index. `full` says that its buffer had

@@ -26,6 +26,12 @@ impl MountedFs {
         if self.needs_space() {
             return Box::pin(self.unlink_for_space(origin, parent, name)).await;
         }
+        if self.is_stalled()
+            && self.write_behind.is_unborn(parent, name)
+            && Box::pin(self.unlink_in_stalled_log(origin, parent, name)).await?
+        {
+            return Ok(());
+        }
         while let Some(permit) = self.local_barrier(Publication::NOTHING, &[parent]).await? {
             let is_open = |inode| self.is_in_use(inode);
             match self
@@ -74,6 +80,25 @@ impl MountedFs {
         Ok(())
     }
 
+    /// Appends the removal to the log, and drops the file's pending content, which may be what the
+    /// log waits for. Returns false if the removal cannot be applied locally.
+    async fn unlink_in_stalled_log(
+        &self,
+        origin: DeletionOrigin,
+        parent: InodeId,
+        name: &[u8],
+    ) -> Outcome<bool> {
+        let (log, permit) = (&self.write_behind, self.permit(Publication::NOTHING).await?);
+        let LocalChange::Done(inode, receipt) =
+            log.unlink(permit, origin, parent, name, |it| self.inodes.is_open(it))
+        else {
+            return Ok(false);
+        };
+        log.discard_if_gone(inode);
+        self.note_local_change(parent, Some(inode));
+        self.acknowledge(receipt).await.map(|()| true)
+    }
+
     /// Removes a file without waiting for the log, which needs its space.
     async fn unlink_for_space(
         &self,
@@ -82,21 +107,15 @@ impl MountedFs {
         name: &[u8],
     ) -> Outcome<()> {
         let log = &self.write_behind;
-        let known = log
-            .find(parent, name)
-            .map(|it| it.ok_or(Errno::ENOENT))
-            .transpose()?
-            .map(|it| it.inode);
-        if let Some(inode) = known {
-            let permit = self.permit(Publication::NOTHING).await?;
-            if log.pending_step(inode).is_some()
-                && let LocalChange::Done(_, receipt) =
-                    log.unlink(permit, origin, parent, name, |it| self.inodes.is_open(it))
-            {
-                log.discard_if_gone(inode);
-                self.note_local_change(parent, Some(inode));
-                return self.acknowledge(receipt).await;
-            }
+        let known = match log.find(parent, name) {
+            Some(found) => Some(found.ok_or(Errno::ENOENT)?.inode),
+            None if log.is_stranded() => Some(InodeId(self.lookup(parent, name).await?.inode)),
+            None => None,
+        };
+        if known.is_some_and(|it| log.pending_step(it).is_some())
+            && self.unlink_in_stalled_log(origin, parent, name).await?
+        {
+            return Ok(());
         }
         self.barrier_for_space(known).await?;
         let removed = self

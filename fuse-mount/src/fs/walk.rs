@@ -32,7 +32,7 @@ impl MountedFs {
     }
 
     fn lacks_listing(&self, directory: InodeId) -> bool {
-        !self.write_behind.is_delegated(directory)
+        !self.write_behind.may_change_unseen(directory)
             && (self.shared.held(directory).is_none()
                 || !self.tracker.listings().is_complete(directory))
     }

@@ -330,6 +330,10 @@ fn serve(
 /// Starts the background tasks. The mount cannot work without any one of them.
 fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (Tasks, Tasks) {
     let (delegations, is_held) = (config.delegations, config.takeover.holder.is_some());
+    let mountpoint = std::path::absolute(&config.mountpoint).unwrap_or_default();
+    fs.client
+        .internal()
+        .describe(|it| it.mount_point = mountpoint.display().to_string());
     let _runtime = runtime.enter();
     let (keepers, flusher) = (Tasks::new(), Tasks::new());
     let (keeper_fs, feed_fs, flusher_fs) = (fs.clone(), fs.clone(), fs.clone());

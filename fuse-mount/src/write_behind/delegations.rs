@@ -60,7 +60,7 @@ impl WriteBehind {
         let own = ExclusiveInode {
             attributes: made.clone(),
             committed: false,
-            made_here: false,
+            created: 0,
             directories: Vec::new(),
             step: 0,
         };
@@ -190,7 +190,7 @@ impl WriteBehind {
     pub(crate) fn invalidate(&self, session: u64) {
         let mut state = self.lock();
         if state.tenure.session == session {
-            state.phase = Phase::Returning;
+            state.phase = state.phase.max(Phase::Returning);
             self.wanted_back.notify_one();
         }
     }
@@ -201,8 +201,12 @@ impl WriteBehind {
         if state.tenure.session != session {
             return Vec::new();
         }
-        let directories: BTreeSet<InodeId> = state.delegated.keys().copied().collect();
-        directories.into_iter().collect()
+        let directories = state.delegated.keys().chain(&state.abandoned);
+        Vec::from_iter(BTreeSet::from_iter(directories.copied()))
+    }
+
+    pub(crate) fn directory_count(&self) -> usize {
+        self.lock().delegated.len()
     }
 
     /// Records that the directories have been returned. Returns false if there are new pending
@@ -267,7 +271,7 @@ impl WriteBehind {
             state.own.entry(inode).or_insert_with(|| ExclusiveInode {
                 attributes: attributes.clone(),
                 committed: false,
-                made_here: false,
+                created: 0,
                 directories: vec![directory],
                 step: 0,
             });
@@ -327,6 +331,7 @@ impl State {
         }
         self.returns += 1;
         self.delegated.clear();
+        self.abandoned.clear();
         self.names = 0;
         self.own.clear();
         self.covered.clear();

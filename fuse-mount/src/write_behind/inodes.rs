@@ -27,7 +27,7 @@ impl WriteBehind {
         } else if let Some(step) = state
             .own
             .get(&inode)
-            .filter(|it| !it.made_here)
+            .filter(|it| it.created == 0)
             .map(|it| it.step)
         {
             state.own.remove(&inode);
@@ -158,7 +158,7 @@ impl WriteBehind {
     /// Whether an inode is exclusive and was created locally, and so has no extended attributes.
     pub(crate) fn is_bare(&self, inode: InodeId) -> bool {
         let state = self.lock();
-        state.own.get(&inode).is_some_and(|own| own.made_here)
+        state.own.get(&inode).is_some_and(|own| own.created != 0)
     }
 
     /// Waits until the pending operations on a non-exclusive inode are flushed. Cancel-safe.
@@ -243,7 +243,7 @@ impl WriteBehind {
             .or_insert_with(|| ExclusiveInode {
                 attributes: attributes.clone(),
                 committed: false,
-                made_here: false,
+                created: 0,
                 directories: Vec::new(),
                 step,
             });
@@ -296,7 +296,7 @@ impl WriteBehind {
     /// Changes the attributes of an exclusive inode.
     pub(crate) fn set_attributes(&self, permit: Permit, set: SetAttributes) -> LocalCreate {
         let mut state = self.lock();
-        if state.phase == Phase::Returning {
+        if state.phase >= Phase::Returning {
             return LocalCreate::Busy;
         }
         let now = state.now();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::operation::{OperationKind, Step};
 use futures::FutureExt;
@@ -65,8 +66,14 @@ struct OpenGroup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Blocker {
     pub(crate) errno: Errno,
-    /// Deleting files would help.
-    pub(crate) needs_space: bool,
+    pub(crate) code: ErrorCode,
+}
+
+impl Blocker {
+    /// Whether deleting files would help.
+    pub(crate) fn needs_space(self) -> bool {
+        matches!(self.code, ErrorCode::NoSpace | ErrorCode::QuotaExceeded)
+    }
 }
 
 /// Keeps the flusher from lingering while a caller waits.
@@ -351,10 +358,11 @@ impl WriteBehind {
         log.content_bytes -= operations.iter().map(|it| it.queued_bytes).sum::<usize>();
 
         state.update_crash_flags();
-        drop(state);
         if let Some(last) = operations.last() {
+            state.note_flushed(last.seq);
             self.flushed.send_replace(last.seq);
         }
+        drop(state);
         for completion in operations.into_iter().filter_map(|it| it.completion) {
             // The caller may have stopped waiting.
             let _ = completion.send(result.clone());

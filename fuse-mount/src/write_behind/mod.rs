@@ -33,6 +33,7 @@ pub(crate) mod replay;
 mod rescue;
 pub(crate) mod sender;
 pub(crate) mod small_files;
+mod stranded;
 #[cfg(test)]
 mod tests;
 
@@ -56,6 +57,7 @@ pub(crate) use self::log::Blocker;
 use self::log::Log;
 pub(crate) use self::namespace::{LocalChange, LocalCreate, NewInode};
 use self::policy::Policy;
+use self::stranded::PendingNames;
 use crate::inode::open_list::FlagWriter;
 
 /// Whether the delegations are in use or being returned.
@@ -70,6 +72,8 @@ enum Phase {
     Draining,
     /// The local state may be out of date, so reads wait too.
     Returning,
+    /// The return is stuck, and only the effect of the pending operations is left of that state.
+    Stranded,
 }
 
 /// The version of a locally created inode. The cluster's versions are log indexes, and larger.
@@ -100,8 +104,8 @@ struct ExclusiveInode {
     /// It has had a commit or a truncation since it became exclusive, so a read may need the
     /// cluster.
     committed: bool,
-    /// It was created locally, so it has no extended attributes.
-    made_here: bool,
+    /// Sequence number of its creation, or 0 if it was not created locally.
+    created: u64,
     /// The parent directory of each of its names. Empty for a directory.
     directories: Vec<InodeId>,
     /// Sequence number of the last operation on it.
@@ -134,6 +138,9 @@ struct State {
     delegated: HashMap<InodeId, Directory>,
     /// The number of entries in all delegated directories.
     names: usize,
+    /// Directories that a stranded mount no longer uses, and returns after its log is flushed.
+    abandoned: BTreeSet<InodeId>,
+    pending_names: PendingNames,
     own: HashMap<InodeId, ExclusiveInode>,
     /// Exclusive files that lost their last name while not open. Their data need not be committed.
     gone: HashSet<InodeId>,
@@ -187,6 +194,8 @@ pub(crate) enum Authority {
     Cluster,
     /// This mount is, for as long as this holder keeps its delegations. It operates locally.
     Local(Tenure),
+    /// This mount is, whatever its delegations, because it has pending operations on the inode.
+    Pending,
     /// A return is in progress or the log is full or overdue. The caller retries shortly.
     Busy,
 }
@@ -224,7 +233,7 @@ impl WriteBehind {
     /// Whether the mount accepts delegations of new directories.
     pub(crate) fn accepts_delegations(&self) -> bool {
         let state = self.lock();
-        state.can_flush() && state.phase == Phase::Active
+        state.can_flush() && state.phase == Phase::Active && !state.policy.is_paused()
     }
 
     /// Returns who is authoritative for an inode's entries or attributes. `changes` says that the
@@ -242,7 +251,10 @@ impl WriteBehind {
         if state.phase == Phase::Returning || (changes && !takes_changes()) {
             return Authority::Busy;
         }
-        Authority::Local(state.tenure)
+        match state.phase {
+            Phase::Stranded => Authority::Pending,
+            _ => Authority::Local(state.tenure),
+        }
     }
 
     pub(crate) fn actor(&self) -> Option<Actor> {

@@ -103,7 +103,7 @@ impl WriteBehind {
     /// Creates an inode in a delegated directory.
     pub(crate) fn make(&self, permit: Permit, who: &Caller, new: &NewInode<'_>) -> LocalCreate {
         let mut state = self.lock();
-        if state.phase == Phase::Returning {
+        if state.phase >= Phase::Returning {
             return LocalCreate::Busy;
         }
         let Some(parent) = state.own.get(&new.parent) else {
@@ -145,7 +145,7 @@ impl WriteBehind {
         let own = ExclusiveInode {
             attributes: attributes.clone(),
             committed: false,
-            made_here: true,
+            created: step,
             directories: Vec::new(),
             step,
         };
@@ -171,7 +171,7 @@ impl WriteBehind {
         name: &[u8],
     ) -> LocalCreate {
         let mut state = self.lock();
-        if state.phase == Phase::Returning {
+        if state.phase >= Phase::Returning {
             return LocalCreate::Busy;
         }
         let Some(file) = state.own.get(&inode) else {
@@ -179,7 +179,7 @@ impl WriteBehind {
         };
         let kind = file.attributes.kind;
         let is_plain = kind != InodeKind::Directory as i32
-            && file.made_here
+            && file.created != 0
             && file.attributes.nlink < LINKS_MAX;
         let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
         let here = state.may_change_names(parent) && state.owned(inode).is_some();
@@ -221,16 +221,19 @@ impl WriteBehind {
         is_open: impl Fn(InodeId) -> bool,
     ) -> LocalChange {
         let mut state = self.lock();
-        if state.phase == Phase::Returning {
+        // A stranded mount may still take back its own creation.
+        let pending = state.find_pending(parent, name).flatten();
+        let unborn = pending.filter(|it| state.is_unborn(it.inode, *self.flushed.borrow()));
+        if state.phase >= Phase::Returning && unborn.is_none() {
             return LocalChange::Busy;
         }
-        let Some(named) = state.named(parent, name) else {
+        let Some(named) = unborn.or(state.named(parent, name)) else {
             return state.missing(parent);
         };
         if named.kind == InodeKind::Directory as i32 {
             return LocalChange::Refused(Errno::EISDIR);
         }
-        if is_open(named.inode) || !state.may_change_names(parent) {
+        if is_open(named.inode) || (unborn.is_none() && !state.may_change_names(parent)) {
             return LocalChange::NotLocal;
         }
         let location = location(parent, name);
@@ -256,7 +259,7 @@ impl WriteBehind {
         name: &[u8],
     ) -> LocalChange {
         let mut state = self.lock();
-        if state.phase == Phase::Returning {
+        if state.phase >= Phase::Returning {
             return LocalChange::Busy;
         }
         let Some(named) = state.named(parent, name) else {
@@ -299,7 +302,7 @@ impl WriteBehind {
         is_open: impl Fn(InodeId) -> bool,
     ) -> LocalChange {
         let mut state = self.lock();
-        if state.phase == Phase::Returning {
+        if state.phase >= Phase::Returning {
             return LocalChange::Busy;
         }
         let both = [parent, new_parent];
@@ -365,6 +368,7 @@ impl WriteBehind {
         state.set_clock(ctime_ns);
         let at = (state.now(), state.log.last);
         state.remove(directory, name, at);
+        state.pending_names.remove(&(directory, name.into()));
     }
 
     /// Records that the cluster has added, replaced or removed an entry. The pending operations
@@ -382,7 +386,7 @@ impl WriteBehind {
 }
 
 impl State {
-    fn named(&self, parent: InodeId, name: &[u8]) -> Option<Dirent> {
+    pub(super) fn named(&self, parent: InodeId, name: &[u8]) -> Option<Dirent> {
         self.delegated.get(&parent)?.names.get(name).copied()
     }
 
@@ -442,6 +446,8 @@ impl State {
     }
 
     fn add(&mut self, directory: InodeId, name: &[u8], named: Dirent, at: (u64, u64)) {
+        self.pending_names
+            .insert((directory, name.into()), (Some(named), at.1));
         self.name(directory, name, Some(named));
         if named.kind != InodeKind::Directory as i32
             && let Some(own) = self.own.get_mut(&named.inode)
@@ -455,6 +461,8 @@ impl State {
     }
 
     fn remove(&mut self, directory: InodeId, name: &[u8], at: (u64, u64)) {
+        self.pending_names
+            .insert((directory, name.into()), (None, at.1));
         let Some(named) = self.name(directory, name, None) else {
             return;
         };

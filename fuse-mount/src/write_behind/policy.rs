@@ -16,7 +16,17 @@ pub(super) struct Policy {
     worked_in: HashMap<InodeId, (u32, Instant)>,
     /// Directories that another client needed, and when.
     pub(super) contended: HashMap<InodeId, Instant>,
+    paused_at: Option<Instant>,
 }
+
+impl Policy {
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused_at.is_some_and(|it| it.elapsed() < PAUSED)
+    }
+}
+
+/// How long the mount requests no directory after it was revoked for a lack of progress.
+const PAUSED: Duration = Duration::from_secs(600);
 
 /// The last request that was granted.
 #[derive(Debug, Clone, Copy)]
@@ -45,7 +55,7 @@ impl WriteBehind {
     pub(crate) fn note_change_in(&self, directory: InodeId, tree: InodeId) -> bool {
         let mut state = self.lock();
         let busy = state.phase != Phase::Active || state.strays.contains(&directory);
-        if !state.can_flush() || busy {
+        if !state.can_flush() || busy || state.policy.is_paused() {
             return false;
         }
         let now = Instant::now();
@@ -82,6 +92,7 @@ impl WriteBehind {
     pub(crate) fn may_request(&self, directory: InodeId) -> bool {
         let state = self.lock();
         state.phase == Phase::Active
+            && !state.policy.is_paused()
             && !state.delegated.contains_key(&directory)
             && !state.strays.contains(&directory)
             && state
@@ -89,6 +100,11 @@ impl WriteBehind {
                 .contended
                 .get(&directory)
                 .is_none_or(|at| at.elapsed() >= CONTENDED)
+    }
+
+    /// Stops requesting directories for a while, so that other clients need not wait again.
+    pub(crate) fn pause_requests(&self) {
+        self.lock().policy.paused_at = Some(Instant::now());
     }
 
     /// How many changes this mount has made locally.

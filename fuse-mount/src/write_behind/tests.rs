@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cairn_client::Tenure;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
 use cairn_protocol::messages::operation::RenameMode;
+use cairn_protocol::messages::query::{Listing, ListingEntry};
 
 use super::batch::BATCH_MAX;
 use super::namespace::LINKS_MAX;
@@ -342,4 +343,53 @@ async fn a_full_or_overdue_log_acknowledges_nothing_early() {
     assert_eq!(log.authority(TOP, false), super::Authority::Local(TENURE.0));
     log.complete(batch, &Ok(()), false);
     assert!(fits(&101));
+}
+
+#[test]
+fn a_stranded_mount_knows_only_what_is_pending() {
+    let write_behind = delegate(&[("a", 1), ("c", 2), ("e", 3)]);
+    let flushed = make(&write_behind, "flushed");
+    write_behind.complete(write_behind.take_batch(), &Ok(()), false);
+    let pending = make(&write_behind, "b");
+    make(&write_behind, "z");
+    let unlink = |name| write_behind.unlink(permit(), Default::default(), TOP, name, |_| false);
+    assert!(matches!(unlink(b"c"), LocalChange::Done(..)));
+    assert!(!write_behind.strand(SESSION, false) && write_behind.strand(SESSION, true));
+
+    assert!(!write_behind.is_exclusive(flushed) && write_behind.is_exclusive(pending));
+    assert!(!write_behind.is_delegated(TOP) && write_behind.directories(SESSION) == [TOP]);
+    let page = |after: &str, names: &str, more| {
+        let entry = |name: &str| ListingEntry {
+            name: name.into(),
+            ..ListingEntry::default()
+        };
+        let entries = names.split_whitespace().map(entry).collect();
+        let mut page = Listing {
+            entries,
+            more,
+            ..Listing::default()
+        };
+        write_behind.overlay(TOP).apply(after.as_bytes(), &mut page);
+        String::from_iter(page.entries.iter().map(|it| char::from(it.name[0])))
+    };
+    assert_eq!(page("", "a c", true), "ab");
+    assert_eq!(page("b", "c d e", false), "dez");
+    assert!(matches!(unlink(b"a"), LocalChange::Busy));
+    assert!(matches!(unlink(b"z"), LocalChange::Done(..)));
+    assert_eq!(page("e", "", false), "");
+
+    write_behind.complete(write_behind.take_batch(), &Ok(()), false);
+    assert!(!write_behind.is_exclusive(pending) && write_behind.find_pending(TOP, b"b").is_none());
+}
+
+#[test]
+fn a_recalled_directory_is_released_early_only_if_nothing_concerns_it() {
+    let write_behind = delegate(&[]);
+    let file = make(&write_behind, "file");
+    assert!(write_behind.note_recalls(&[TOP].into()) && write_behind.begin_return().is_some());
+    assert_eq!(write_behind.release_unconcerned(|_| false), []);
+    write_behind.complete(write_behind.take_batch(), &Ok(()), false);
+    assert_eq!(write_behind.release_unconcerned(|it| it == file), []);
+    assert_eq!(write_behind.release_unconcerned(|_| false), [file, TOP]);
+    assert!(write_behind.is_stray(TOP) && !write_behind.is_exclusive(file));
 }

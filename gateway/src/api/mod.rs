@@ -3,6 +3,7 @@
 //! | file | what |
 //! |---|---|
 //! | `cluster` | status, namenodes, datanodes, overview |
+//! | `clients` | mounts and programs with a session |
 //! | `login` | tokens by Kerberos or OIDC |
 //! | `files` | listings; what a file is made of |
 //! | `trash` | deleted files: list, restore, purge |
@@ -17,6 +18,7 @@
 
 mod asker;
 pub(crate) mod changes;
+mod clients;
 mod clone;
 mod cluster;
 mod files;
@@ -95,6 +97,7 @@ fn described() -> OpenApiRouter<Arc<ApiState>> {
         .routes(routes!(cluster::namenodes))
         .routes(routes!(cluster::datanodes))
         .routes(routes!(cluster::overview))
+        .routes(routes!(clients::list))
         .routes(routes!(changes::changes))
         .routes(routes!(changes::events))
         .routes(routes!(login::methods, login::login))

@@ -19,7 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-const ASSETS: [Asset; 18] = [
+const ASSETS: [Asset; 19] = [
     Asset {
         path: "/",
         kind: HTML,
@@ -69,6 +69,11 @@ const ASSETS: [Asset; 18] = [
         path: "/console/racks.js",
         kind: JAVASCRIPT,
         text: include_str!("../../assets/racks.js"),
+    },
+    Asset {
+        path: "/console/clients.js",
+        kind: JAVASCRIPT,
+        text: include_str!("../../assets/clients.js"),
     },
     Asset {
         path: "/console/traffic.js",

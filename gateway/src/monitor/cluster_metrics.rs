@@ -1,26 +1,26 @@
 //! What this gateway last saw of the cluster, as metrics: the numbers of `dfs status`, for alerts and dashboards.
 
 mod background;
+mod clients;
+mod gauge_set;
 mod mirrors;
 mod optional_gauge;
-
-use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use cairn_client::{
     BackgroundStatus, Mirror, Safety, SpaceBreakdown, has_quorum, is_almost_full,
     verdict_with_background,
 };
-use cairn_daemon::telemetry::prometheus_client::metrics::family::Family;
-use cairn_daemon::telemetry::prometheus_client::metrics::gauge::Gauge;
-use cairn_daemon::telemetry::{Label, Metrics as Registry};
+use cairn_daemon::telemetry::Metrics as Registry;
 use cairn_protocol::level;
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
 };
 use cairn_protocol::messages::datanode::VolumeReport;
+use cairn_protocol::messages::reachability::is_unreachable;
 
 use self::background::BackgroundMetrics;
+use self::clients::ClientMetrics;
+use self::gauge_set::GaugeSet;
 use self::mirrors::MirrorMetrics;
 use self::optional_gauge::OptionalGauge;
 use crate::monitor::lookout::SpaceSample;
@@ -31,6 +31,7 @@ use crate::status::is_unsound;
 #[derive(Debug)]
 pub(crate) struct ClusterMetrics {
     background: BackgroundMetrics,
+    clients: ClientMetrics,
     mirrors: MirrorMetrics,
     answers: OptionalGauge,
     safety: OptionalGauge,
@@ -61,9 +62,7 @@ pub(crate) struct ClusterMetrics {
     namenodes: OptionalGauge,
     namenodes_silent: OptionalGauge,
     namenodes_disk_low: OptionalGauge,
-    namenode_unsound: Family<Label, Gauge>,
-    /// The addresses that `namenode_unsound` has a series for. Held while that family is updated.
-    namenode_addresses: Mutex<BTreeSet<String>>,
+    namenode_unsound: GaugeSet,
     level: OptionalGauge,
     level_supported: OptionalGauge,
     last_backup: OptionalGauge,
@@ -84,10 +83,11 @@ impl ClusterMetrics {
             registry.register(&name, unit, help, OptionalGauge::default())
         };
         let gauges = |noun: &str, unit: &str, help: &str| {
-            registry.gauges(&format!("cluster_{noun}"), unit, help)
+            GaugeSet::new(registry.gauges(&format!("cluster_{noun}"), unit, help))
         };
         Self {
             background: BackgroundMetrics::new(registry),
+            clients: ClientMetrics::new(registry),
             mirrors: MirrorMetrics::new(registry),
             answers: gauge(
                 "answers",
@@ -183,7 +183,6 @@ impl ClusterMetrics {
                 "",
                 "1 if a namenode reports a fault, lags or is unreachable, by namenode",
             ),
-            namenode_addresses: Mutex::default(),
             level: gauge("level", "", "Feature level of the cluster"),
             level_supported: gauge(
                 "level_supported",
@@ -260,7 +259,7 @@ impl ClusterMetrics {
         let datanodes = &status.datanodes;
         // Who is away on purpose wakes nobody.
         let dead = datanodes.iter().filter(|one| !one.alive && !is_let_go(one));
-        let dead = dead.count();
+        let dead = dead.filter(|one| !is_unreachable(one)).count();
         let away = datanodes.iter().filter(|one| !one.alive);
         let away = away.filter(|one| one.state() == DatanodeAdminState::Maintenance);
         let full = datanodes.iter().filter(|one| is_almost_full(one)).count();
@@ -306,6 +305,7 @@ impl ClusterMetrics {
         }
         self.set_maintenance(status);
         self.background.set(background);
+        self.clients.set(background);
     }
 
     pub(crate) fn set_mirrors(&self, mirrors: &[Mirror], now_ms: u64) {
@@ -329,24 +329,10 @@ impl ClusterMetrics {
         self.certificate_expiry.set_optional(expiry);
     }
 
-    /// Keeps one series per member. Clearing the family instead could hide a series from a
-    /// concurrent scrape, which would reset its alert.
     fn set_unsound(&self, namenodes: &[NamenodeStatus]) {
-        let label = |address: &str| [("namenode", address.to_owned())];
-        let members: BTreeSet<String> = namenodes.iter().map(|one| one.address.clone()).collect();
-        let mut exported = self
-            .namenode_addresses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        for address in exported.difference(&members) {
-            self.namenode_unsound.remove(&label(address));
-        }
-        for namenode in namenodes {
-            let series = label(&namenode.address);
-            let value = i64::from(is_unsound(namenode));
-            self.namenode_unsound.get_or_create(&series).set(value);
-        }
-        *exported = members;
+        let series =
+            |it: &NamenodeStatus| ([("namenode", it.address.clone())], is_unsound(it).into());
+        self.namenode_unsound.set(namenodes.iter().map(series));
     }
 }
 

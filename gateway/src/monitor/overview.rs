@@ -13,6 +13,7 @@ use cairn_protocol::messages::admin::{
 };
 use cairn_protocol::messages::datanode::VolumeReport;
 use cairn_protocol::messages::load::LoadKey;
+use cairn_protocol::messages::reachability::is_unreachable;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -293,6 +294,7 @@ fn tasks(status: &StatusReply) -> Vec<String> {
         }))
     };
     let full = status.datanodes.iter().filter(|one| is_almost_full(one));
+    let unreachable = status.datanodes.iter().filter(|one| is_unreachable(one));
     // While data lacks replicas, those on a dead datanode may be needed again.
     let is_complete = status.counts.chunks_unavailable + status.counts.chunks_under_replicated == 0;
     let gone = status
@@ -310,6 +312,11 @@ fn tasks(status: &StatusReply) -> Vec<String> {
             "Start datanode",
             some_of(gone.map(|one| one.address.address.clone())),
             ", or unregister it if it is gone for good (dfs datanode forget)",
+        ),
+        (
+            "Check the firewall and the MTU of datanode",
+            some_of(unreachable.map(|one| one.address.address.clone())),
+            "",
         ),
         (
             "Free space on the disk of namenode",
@@ -424,7 +431,7 @@ fn missing(status: &StatusReply, mended_in: Option<Duration>, wanted: u32, dead:
 fn addresses(status: &StatusReply) -> String {
     let missed = status.datanodes.iter();
     let missed = missed.filter(|one| {
-        (!one.alive && !is_awaited(one) && one.replica_count > 0)
+        (!one.alive && !is_awaited(one) && !is_unreachable(one) && one.replica_count > 0)
             || (status.counts.chunks_unavailable > 0 && is_gone(one))
     });
     some_of(missed.map(|one| one.address.address.clone()))

@@ -33,6 +33,12 @@ impl BackgroundMetrics {
         };
         let of_cluster = vec![
             gauge(
+                "datanodes_unreachable",
+                "",
+                "Datanodes that send heartbeats but fail probes of their data port, up to 100",
+                |it| Some(it.unreachable.len() as u64),
+            ),
+            gauge(
                 "margin_datanodes",
                 "",
                 "Further datanodes whose loss all data survives; absent while that is unknown",

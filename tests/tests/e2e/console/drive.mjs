@@ -114,7 +114,7 @@ async function overview(page, name) {
 
 async function facts(page) {
   const order = await page.locator("#safety, h2").evaluateAll((all) => all.map((one) => one.id || one.textContent).join(", "));
-  is(order, "safety, Namenodes, Datanodes, Traffic, Space, Repairs and other work, Backup and maintenance, Load in the last minute, Slow requests, Recent changes", "the order");
+  is(order, "safety, Namenodes, Datanodes, Space, Repairs and other work, Backup and maintenance", "the order");
   const { status } = await realOverview();
   const { version, level, volumes } = status.datanodes[0];
   await firstRow(page, "Namenodes", { Lag: "none", Version: version, Level: String(level) });
@@ -126,10 +126,23 @@ async function facts(page) {
   await firstRow(page, "Datanodes", { State: "in service", Heartbeat: "now", Writes: "0", Copies: "0", Version: version, Disks: String(volumes.length) });
   await reads(fact(page, "Term"), /^[1-9]\d*$/);
   for (const name of ["Capacity", "Available"]) await reads(fact(page, name), /^[\d.]+ .iB$/);
+}
+
+async function clients(page) {
+  await page.getByRole("link", { name: "Clients" }).click();
   await fetch(`${settings.base}/webhdfs/v1/news?user.name=root&op=MKDIRS`, { method: "PUT" });
   await reads(items(page, "Recent changes"), "news appeared");
   await fetch(`${settings.base}/webhdfs/v1/news?user.name=root&op=DELETE`, { method: "DELETE" });
   await reads(items(page, "Recent changes"), /news was removed/);
+  await firstRow(page, "Clients", { State: "ok", User: "root", Contact: "now" });
+  const [real] = await (await fetch(`${settings.base}/api/v1/clients?user.name=root`)).json();
+  const stuck = { ...real, id: 900, host: "<b>gpu7", state: "blocking", mount_point: "/mnt/cairn", cause: "no datanode answers", recalled: ["/data"], waiters: ["10.0.0.8"] };
+  await page.route("**/api/v1/clients*", (route) => route.fulfill({ json: [stuck, real] }));
+  await firstRow(page, "Clients", { Host: `<b>gpu7 (${real.address})`, State: "blocking", "Mount or program": "/mnt/cairn" });
+  await page.getByText("Client 900 holds /data, for which clients at 10.0.0.8 wait.").waitFor();
+  await violations(page, "clients");
+  await picture(page, "console-clients");
+  await page.unrouteAll();
 }
 
 // What a small, young and healthy cluster has not to show.
@@ -154,7 +167,6 @@ async function troubles() {
   await reads(page.locator("#safety.warned"), "Re-replication is running. About 1 min 30 s to go.");
   await firstRow(page, "Namenodes", { Lag: "7 entries" });
   await firstRow(page, "Datanodes", { Id: "199", Class: "ssd", Heartbeat: "8 s ago", Writes: "5", Copies: "2", Disks: "1 of 1 unhealthy" });
-  await firstRow(page, "Slow requests", { Took: "3 s", Operation: "OPEN", Path: "/slow", User: "root" });
   for (const [name, text] of Object.entries({ Term: "41", Used: "250 B", "Full in": "2 h" })) is(await fact(page, name).textContent(), text, name);
   for (const name of ["25.0 % used", /^Used space from 100 B at .* to 250 B now$/]) await page.getByRole("img", { name }).waitFor();
   const bars = await page.getByRole("progressbar").evaluateAll((all) => all.map((bar) => `${bar.ariaLabel} ${bar.value}/${bar.max}`).join(", "));
@@ -173,6 +185,8 @@ async function troubles() {
   is(await rows(page, "Datanodes").count(), 40, "datanodes of one rack");
   await page.clock.runFor(10000);
   is(asked.join(), "/api/v1/events", "requests for 200 datanodes");
+  await go(page, "#/clients");
+  await firstRow(page, "Slow requests", { Took: "3 s", Operation: "OPEN", Path: "/slow", User: "root" });
   await page.context().close();
 }
 
@@ -200,13 +214,8 @@ async function maintenance() {
     refused: [{ address: "twin:1", reason: markup }],
   });
   await tell(told);
-  const bytes = page.getByRole("img", { name: "Bytes per second over the last hour: peak 100.0 KiB/s" });
-  is(await bytes.locator("path.solid").getAttribute("d"), "M0.0,95.0h0L250.0,5.0M1000.0,50.0h0", "the line of bytes read");
-  const requestPlot = page.getByRole("img", { name: "Requests per second over the last hour: peak 100/s" });
-  is(await requestPlot.locator("path.dashed").getAttribute("d"), "", "the line of an unknown rate");
   const [nodeEnd, authorityEnd] = await page.evaluate((ends) => ends.map((ms) => new Date(ms).toLocaleDateString()), Object.values(certificates));
   const expected = {
-    Read: "50.0 KiB/s", Written: "25.0 KiB/s", "Metadata requests": "50/s", "Data requests": "–",
     Mode: "in recovery, paused", "Feature level": "2", "Last backup": "2 h ago", "Held chunks": "12 (2 unavailable)",
     "Node certificates expire": nodeEnd, "CA certificate expires": `expired on ${authorityEnd}`,
   };
@@ -217,24 +226,32 @@ async function maintenance() {
   await firstRow(page, "Backup holds", { Backup: "77", State: "complete" });
   for (const text of [
     `Namenode ${status.namenodes[0].address}: ${markup}`, `Datanode twin:1 was refused: ${markup}`,
-    "Ending recovery deletes 3 chunks (2.00 KiB)", "The current rates leave out 1 node.",
+    "Ending recovery deletes 3 chunks (2.00 KiB)",
   ]) await page.getByText(text).waitFor();
   // axe-core needs timers.
   await page.clock.resume();
   await violations(page, "maintenance");
+  await go(page, "#/clients");
+  const bytes = page.getByRole("img", { name: "Bytes per second over the last hour: peak 100.0 KiB/s" });
+  is(await bytes.locator("path.solid").getAttribute("d"), "M0.0,95.0h0L250.0,5.0M1000.0,50.0h0", "the line of bytes read");
+  const requestPlot = page.getByRole("img", { name: "Requests per second over the last hour: peak 100/s" });
+  is(await requestPlot.locator("path.dashed").getAttribute("d"), "", "the line of an unknown rate");
+  const rates = { Read: "50.0 KiB/s", Written: "25.0 KiB/s", "Metadata requests": "50/s", "Data requests": "–" };
+  for (const [name, text] of Object.entries(rates)) is(await fact(page, name).textContent(), text, name);
+  await page.getByText("The current rates leave out 1 node.").waitFor();
   await page.context().close();
 }
 
 // The gateway measures real traffic, and a page that is opened later gets that history with its first overview.
 async function traffic(page) {
-  await go(page, "#/");
+  await go(page, "#/clients");
   await reads(fact(page, "Written"), /B\/s$/);
   await reads(fact(page, "Metadata requests"), /\d\/s$/);
   const file = `${settings.base}/webhdfs/v1/traffic?user.name=root`;
   await fetch(`${file}&op=CREATE&namenoderpcaddress=test`, { method: "PUT", body: "x".repeat(100000) });
   await reads(fact(page, "Written"), /KiB\/s$/);
   await fetch(`${file}&op=DELETE`, { method: "DELETE" });
-  const later = await staged("");
+  const later = await staged("#/clients");
   await later.tell(await realOverview());
   for (const name of [/^Bytes per second .* peak [1-9]/, /^Requests per second .* peak (?!0\/s)/]) await later.page.getByRole("img", { name }).waitFor();
   await later.page.context().close();
@@ -525,7 +542,7 @@ async function frontPage() {
 try {
   const page = await open({ colorScheme: "light" });
   await overview(page);
-  for (const step of [facts, troubles, maintenance, files, replacing, moves, tokens, directories, trash, space, snapshots, traffic, keyboard, description]) await step(page);
+  for (const step of [facts, clients, troubles, maintenance, files, replacing, moves, tokens, directories, trash, space, snapshots, traffic, keyboard, description]) await step(page);
   await looks();
   await others(page);
   await loss(page);
