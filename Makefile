@@ -10,7 +10,7 @@ OPERATIONS ?= 100000
 # everywhere, so nothing compiles twice.
 TESTED := --workspace --exclude cairn-bench
 # What test-ci runs after test. These steps often wait, so `checks` runs beside them.
-CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines test-package test-python
+CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines test-network test-package test-python
 LAST_RELEASE := 9906d3cb
 
 # No target in this file makes a file of its name.
@@ -133,6 +133,10 @@ test-package: debug # Packs the debug build, then installs and uses the package 
 
 test-csi: debug # csi-sanity and the other tests of the CSI driver; needs root and Go.
 	@tests/csi/run
+
+test-network: debug # Firewalls around mounts and datanodes; needs root.
+	@scripts/test-upgrade --build 9906d3cb
+	@tests/network/run
 
 test-power: debug # Real power cuts under databases and uploads; needs root: make test-power CUTS=5
 	@scripts/test-upgrade --build 9906d3cb

@@ -58,6 +58,7 @@ SUITES = {
         _ROUNDS,
     ],
     "straggler": [],
+    "unreachable": [],
     "sync": [
         _LARGE_FILE,
         Number("--files", 100_000, "files of the unchanged tree", least=5),

@@ -148,7 +148,14 @@ impl Cluster {
     }
 
     pub async fn background(&self) -> Result<BackgroundStatus> {
-        Ok(self.admin.call(Method::Background, &()).await?.decode()?)
+        let status: BackgroundStatus = self.admin.call(Method::Background, &()).await?.decode()?;
+        // Every fake datanode that sends heartbeats also answers at its data port.
+        let marked = &status.unreachable;
+        anyhow::ensure!(
+            marked.is_empty(),
+            "healthy datanodes are marked: {marked:?}"
+        );
+        Ok(status)
     }
 
     pub async fn set_paused(&self, paused: bool) -> Result<()> {

@@ -71,10 +71,10 @@ async fn run(options: &Options, size: Size, report: &mut Report) -> Result<()> {
                 .await
                 .context("the cluster did not start within --timeout")??,
         };
-        let result = timeout(
-            scenario.timeout(options),
-            scenario.run(&mut cluster, report),
-        )
+        let result = timeout(scenario.timeout(options), async {
+            scenario.run(&mut cluster, report).await?;
+            cluster.background().await.map(drop)
+        })
         .await;
         cluster.report_health(report)?;
         match result.unwrap_or_else(|_| Err(anyhow!("no result within --timeout"))) {

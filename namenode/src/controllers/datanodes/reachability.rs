@@ -14,7 +14,7 @@ use cairn_protocol::messages::reachability::{
 };
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use rand::seq::SliceRandom;
+use rand::seq::{IteratorRandom, SliceRandom};
 use tokio::time::{Instant, sleep};
 
 use super::Datanodes;
@@ -101,7 +101,9 @@ impl Datanodes {
     /// The address of a datanode in whose check no datanode has answered the leader.
     pub fn unanswered_address(&self) -> Option<String> {
         let findings = lock(&self.suspects).findings();
-        let (id, _) = findings.into_iter().find(|it| it.1 == Finding::NoReply)?;
+        let unanswered = findings.into_iter().filter(|it| it.1 == Finding::NoReply);
+        // Any one of them may be closed to the other namenodes too.
+        let (id, _) = unanswered.choose(&mut *self.term.rng())?;
         self.with(|registry| Some(registry.get(id)?.record.address.clone()))
     }
 }

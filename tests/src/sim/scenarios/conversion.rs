@@ -57,13 +57,20 @@ const STEPS: [Step; 7] = [
 /// Converts one file for each step, and stops the victim there.
 pub(super) fn interrupt(stage: &mut Stage, victim: Victim) -> anyhow::Result<()> {
     set_policy(stage)?;
+    let mut duplicates = Vec::new();
     for step in STEPS {
-        interrupt_at(stage, victim, step).with_context(|| format!("at step {step:?}"))?;
+        interrupt_at(stage, victim, step, &mut duplicates)
+            .with_context(|| format!("at step {step:?}"))?;
     }
     stage.finish()
 }
 
-fn interrupt_at(stage: &mut Stage, victim: Victim, step: Step) -> anyhow::Result<()> {
+fn interrupt_at(
+    stage: &mut Stage,
+    victim: Victim,
+    step: Step,
+    duplicates: &mut Vec<(usize, ChunkId)>,
+) -> anyhow::Result<()> {
     let path = format!("/c0/{step:?}");
     let options = WriteOptions {
         sync: true,
@@ -86,9 +93,28 @@ fn interrupt_at(stage: &mut Stage, victim: Victim, step: Step) -> anyhow::Result
     }
     // Long enough for an election, or for a datanode to be declared dead.
     stage.pass(2_000)?;
+    duplicates.extend(on_two_volumes(&stage.cluster));
     stage.cluster.start_all();
     read(stage, path, bytes)?;
-    stage.cluster.settle(only_stripes_remain)
+    stage
+        .cluster
+        .settle(|cluster, store| only_stripes_remain(cluster, store, duplicates))
+}
+
+/// Datanodes by index, each with a chunk that it has twice because a power loss undid a deletion.
+/// It leaves the older files alone until its next start.
+fn on_two_volumes(cluster: &Cluster) -> Vec<(usize, ChunkId)> {
+    let mut seen = BTreeSet::new();
+    let all = cluster
+        .datanodes
+        .iter()
+        .enumerate()
+        .flat_map(|(index, machine)| {
+            data_files(&machine.disk)
+                .into_iter()
+                .map(move |(path, _)| (index, chunk_of(&path)))
+        });
+    all.filter(|it| !seen.insert(*it)).collect()
 }
 
 /// Loses all parity, and after its rebuild all data.
@@ -105,7 +131,9 @@ pub(super) fn rebuild(stage: &mut Stage) -> anyhow::Result<()> {
             );
         }
         read(stage, "/c0/file".to_owned(), bytes.clone())?;
-        stage.cluster.settle(only_stripes_remain)?;
+        stage
+            .cluster
+            .settle(|cluster, store| only_stripes_remain(cluster, store, &[]))?;
     }
     stage.finish()
 }
@@ -167,7 +195,11 @@ fn run_to(stage: &mut Stage, source: ChunkId, step: Step) -> anyhow::Result<Stri
 }
 
 /// Sources and failed attempts are gone, and the disks hold exactly what the records list.
-fn only_stripes_remain(cluster: &Cluster, store: &Store) -> anyhow::Result<()> {
+fn only_stripes_remain(
+    cluster: &Cluster,
+    store: &Store,
+    duplicates: &[(usize, ChunkId)],
+) -> anyhow::Result<()> {
     let (mut listed, mut stored) = (BTreeSet::new(), BTreeSet::new());
     for (id, record) in chunks(store)? {
         let is_used_stripe = record.stripe.is_some() && record.live_bytes > 0;
@@ -177,7 +209,7 @@ fn only_stripes_remain(cluster: &Cluster, store: &Store) -> anyhow::Result<()> {
         );
         listed.extend(record.replicas.iter().map(|it| (it.datanode, id)));
     }
-    for machine in &cluster.datanodes {
+    for (index, machine) in cluster.datanodes.iter().enumerate() {
         let running = machine.running.borrow();
         let id = running
             .as_ref()
@@ -186,7 +218,8 @@ fn only_stripes_remain(cluster: &Cluster, store: &Store) -> anyhow::Result<()> {
         stored.extend(
             data_files(&machine.disk)
                 .iter()
-                .map(|(path, _)| (id.0, chunk_of(path))),
+                .map(|(path, _)| (id.0, chunk_of(path)))
+                .filter(|it| listed.contains(it) || !duplicates.contains(&(index, it.1))),
         );
     }
     let differences = Vec::from_iter(stored.symmetric_difference(&listed));

@@ -12,6 +12,7 @@ mod holders;
 mod leaders;
 mod lease;
 mod liar;
+mod liveness;
 mod mirror;
 mod mount_crashes;
 mod outages;
@@ -24,6 +25,7 @@ mod scheduler;
 mod sealing;
 mod shortening;
 mod stage;
+mod stuck_mount;
 mod write_leases;
 
 use std::time::Duration;
@@ -163,6 +165,36 @@ const SCENARIOS: &[Scenario] = &[
         name: "mount-crashes",
         options: power::options,
         story: mount_crashes::run,
+    },
+    Scenario {
+        name: "liveness",
+        options: liveness::options,
+        story: liveness::drawn,
+    },
+    Scenario {
+        name: "three-sick-machines",
+        options: liveness::options,
+        story: liveness::three_faults,
+    },
+    Scenario {
+        name: "all-datanodes-fail",
+        options: liveness::options,
+        story: liveness::all_datanodes_fail,
+    },
+    Scenario {
+        name: "journal-waits-for-space",
+        options: stuck_mount::options,
+        story: |stage| stuck_mount::journal_waits(stage, true),
+    },
+    Scenario {
+        name: "journal-waits-for-a-datanode",
+        options: stuck_mount::options,
+        story: |stage| stuck_mount::journal_waits(stage, false),
+    },
+    Scenario {
+        name: "slow-holder",
+        options: Options::patient,
+        story: stuck_mount::slow_holder,
     },
     plain("slow-pipeline", acknowledging::slow_pipeline),
     plain("old-writer-returns", fencing::old_writer_returns),
