@@ -1,4 +1,4 @@
-//! Moves the leadership to a namenode that has better contact with the datanodes (ADR 56).
+//! Moves the leadership to a namenode that has a better network (ADR 56).
 //!
 //! A datanode calls the followers only while it cannot reach the leader. So no namenode takes over
 //! from a leader that most datanodes reach, and none while all datanodes are down.
@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use cairn_protocol::messages::reachability::GreetRequestExtension;
+use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A datanode that searches for the leader calls each namenode within this time.
 const HEARD_FOR: Duration = Duration::from_secs(8);
+
+const LINK_TEST_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Callers are not authenticated in every cluster.
 const CALLERS_MAX: usize = 65_536;
@@ -52,7 +55,7 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let rounds = async {
-        let mut tenure = (0, Instant::now());
+        let (mut tenure, mut tested_at) = ((0, Instant::now()), Instant::now());
         loop {
             sleep(INTERVAL).await;
             let heard = monitor.callers().count();
@@ -65,10 +68,15 @@ pub(crate) async fn run(
                 continue;
             }
             let heard = heard.max(controllers.heard_datanodes());
-            if let Some(successor) = successor(&group, &controllers, &monitor, heard).await {
+            let mut successor = successor(&group, &controllers, &monitor, heard).await;
+            if successor.is_none() && tested_at.elapsed() >= LINK_TEST_INTERVAL {
+                successor = successor_by_links(&group).await;
+                tested_at = Instant::now();
+            }
+            if let Some(successor) = successor {
                 tracing::warn!(
                     successor,
-                    "handing over to a namenode with better contact to the datanodes"
+                    "handing over to a namenode with a better network"
                 );
                 if let Err(error) = group.transfer(Some(successor)).await {
                     tracing::warn!(%error, "cannot hand over");
@@ -104,4 +112,22 @@ async fn successor(
         }
     }
     None
+}
+
+/// A leader that drops large packets keeps its majority, but gets no large request. It is at fault
+/// if, twice in a row, two or more followers exchange only small packets with it and none large ones.
+async fn successor_by_links(group: &Group) -> Option<NodeId> {
+    let (mut others, reachable) = (group.members(), group.reachable_members());
+    others.retain(|it| it.voter && it.id != group.id() && reachable.contains(&it.id));
+    others.get(1)?;
+    for _ in 0..2 {
+        let tests = others.iter().map(|it| async {
+            !group.exchanges_large_packets(&it.address).await
+                && group.greet(&it.address, "").await.is_ok()
+        });
+        if join_all(tests).await.contains(&false) {
+            return None;
+        }
+    }
+    Some(others[0].id)
 }

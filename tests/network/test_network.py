@@ -183,6 +183,7 @@ class Network(unittest.TestCase):
     def test_a_datanode_that_drops_large_packets_is_named_and_returns(self):
         content = "large" * 800_000
         with firewall(2, "input", "tcp dport 9866 meta length > 1400"):
+            self.assertIn("writes", dfs("datanode", "ok-to-stop", "10.9.0.1:9866", check=False).stderr)
             dfs("put", "-", f"/{self.name}", input=content)
             eventually(lambda: "Datanode 10.9.0.2:9866 is unreachable" in verdict(), "the status names it")
             states = {it["host"]: it["state"] for it in json.loads(dfs("datanode", "list", "--json").stdout)}
@@ -191,10 +192,23 @@ class Network(unittest.TestCase):
             self.assertTrue(dfs("cat", f"/{self.name}").stdout == content)
         await_safety()
 
+    def test_a_leader_that_drops_large_packets_hands_over(self):
+        def leader():
+            namenodes = json.loads(dfs("status", "--json", check=False).stdout or "{}").get("namenodes", [])
+            return [NAMENODES.index(it["address"]) + 1 for it in namenodes if it["role"] == "leader"]
+
+        (sick,) = leader()
+        with firewall(sick, "input", "tcp dport != 9866 tcp sport != 9866 iifname eth0 meta length > 1400"):
+            eventually(lambda: leader() not in ([], [sick]), "another namenode leads")
+            other = next(it for it in HOSTS if it != sick)
+            self.assertIn("quorum", dfs("datanode", "ok-to-stop", f"--host=node{other}", check=False).stderr)
+            dfs("setfattr", "-n", "user.large", "-v", "x" * 5000, "/")
+
     def test_a_host_may_stop_only_if_a_majority_of_the_namenodes_stays(self):
         dfs("put", "-", f"/{self.name}", input="data")
         await_safety()
         self.assertIn("namenode 10.9.0.2:9000 may stop", dfs("datanode", "ok-to-stop", "--host=node2").stdout)
+        self.assertIn("no datanode has", dfs("datanode", "ok-to-stop", "--host=10.9.0.2", check=False).stderr)
         stop(nodes["namenode", 3])
         self.addCleanup(start_node, "namenode", 3)
         self.assertIn("quorum", dfs("datanode", "ok-to-stop", "--host=node2", check=False).stderr)

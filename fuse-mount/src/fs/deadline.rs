@@ -33,6 +33,10 @@ impl MountedFs {
                 if let Some(blocker) = self.write_behind.blocker() {
                     return blocker.errno;
                 }
+                // The kernel holds up a directory's readers for as long as a change in it waits.
+                if self.write_behind.is_stranded() && self.is_unanswered() {
+                    return Errno::EIO;
+                }
             }
         };
         tokio::select! {

@@ -90,11 +90,18 @@ impl MountedFs {
     ) -> Outcome<bool> {
         let (log, permit) = (&self.write_behind, self.permit(Publication::NOTHING).await?);
         let LocalChange::Done(inode, receipt) =
-            log.unlink(permit, origin, parent, name, |it| self.inodes.is_open(it))
+            log.unlink(permit, origin, parent, name, |it| self.is_in_use(it))
         else {
             return Ok(false);
         };
-        log.discard_if_gone(inode);
+        // After a mere delay, the trash still gets the content.
+        if log.blocker().is_some() || log.is_stranded() {
+            log.discard_if_gone(inode);
+        }
+        if log.attributes(inode).is_none() {
+            self.small_files.evict(inode);
+            self.ledger.note_replaced(inode);
+        }
         self.note_local_change(parent, Some(inode));
         self.acknowledge(receipt).await.map(|()| true)
     }

@@ -58,6 +58,9 @@ pub(super) type RaftHandle = Raft<TypeConfig, StateMachine>;
 
 /// A read waits this long for its quorum and for apply at most.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// A payload that no link carries in one packet.
+pub(crate) static PADDING: [u8; 16 << 10] = [0; _];
+
 /// Includes connecting, over a slow link too.
 const GREET_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -372,6 +375,24 @@ impl Group {
             .peers
             .call_typed(address, method, &request, Bytes::new(), GREET_TIMEOUT);
         Ok(call.await?.0)
+    }
+
+    /// Whether [`PADDING`] gets to a member and back. The connection is new, so that a lost packet
+    /// holds up nothing else. Older software returns no padding, which is no failure.
+    pub async fn exchanges_large_packets(&self, address: &str) -> bool {
+        let request = GreetRequest {
+            namenode: self.id,
+            address: String::new(),
+        };
+        let (peers, padding) = (self.peers.separate(), Bytes::from_static(&PADDING));
+        let call = peers.call(
+            address,
+            Method::Greet.into(),
+            &request,
+            padding,
+            GREET_TIMEOUT,
+        );
+        call.await.is_ok()
     }
 
     /// The members that do not confirm right now that they support the feature level, each with the reason.

@@ -4,6 +4,7 @@
 //! unless its settings name one.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::margin::{OkToStopRequest, StopAssessment};
@@ -28,6 +29,16 @@ impl Voter {
         let names = [host_of(&self.member.address), &self.name];
         let mut names = names.into_iter().chain(self.host.as_deref());
         names.any(|it| !it.is_empty() && it.eq_ignore_ascii_case(host.trim()))
+    }
+
+    /// The host that counts for the margin. Tests give one machine's processes several hosts.
+    fn domain(&self) -> Option<&String> {
+        let is_local = host_of(&self.member.address)
+            .parse()
+            .is_ok_and(|it: IpAddr| it.is_loopback());
+        self.host
+            .as_ref()
+            .or(Some(&self.name).filter(|it| !it.is_empty() && !is_local))
     }
 
     fn is_in(&self, rack: &str) -> bool {
@@ -80,9 +91,22 @@ impl NamenodeService {
             member.id == self.group.id() || (reachable.contains(&member.id) && !is_unfit)
         });
         let spare = voters.len().saturating_sub(majority);
-        let hosts = survivable(voters.iter().flat_map(|it| &it.host), spare);
+        let hosts = survivable(voters.iter().filter_map(Voter::domain), spare);
         let racks = survivable(voters.iter().flat_map(|it| &it.rack), spare);
         (least.hosts, least.racks) = (least.hosts.min(hosts), least.racks.min(racks));
+    }
+
+    async fn check_voter(&self, member: &MemberStatus) -> Result<(), String> {
+        self.group.check_sound(member).await?;
+        match member.id == self.group.id()
+            || self.group.exchanges_large_packets(&member.address).await
+        {
+            true => Ok(()),
+            false => Err(format!(
+                "large packets do not reach namenode {}",
+                member.address
+            )),
+        }
     }
 
     /// Adds the namenodes that stop with the hosts and racks of the request, and their risk.
@@ -90,10 +114,14 @@ impl NamenodeService {
         let voters = self.voters();
         let hosts = request.hosts.iter();
         let racks = request.racks.iter();
-        let hosts = hosts.filter(|name| voters.iter().any(|it| it.is_on(name)));
+        // A machine with datanodes must be called by their name for it, or they would go unchecked.
+        let hosts =
+            hosts.filter(|name| voters.iter().any(|it| it.is_on(name) && it.host.is_none()));
         let racks = racks.filter(|name| voters.iter().any(|it| it.is_in(name)));
         it.with_namenodes = hosts.chain(racks).cloned().collect();
-        it.has_checked_namenodes = true;
+        it.has_checked_namenodes = voters
+            .iter()
+            .all(|it| !it.name.is_empty() || it.host.is_some());
         let (stopping, staying): (Vec<_>, Vec<_>) = voters.iter().partition(|voter| {
             request.hosts.iter().any(|it| voter.is_on(it))
                 || request.racks.iter().any(|it| voter.is_in(it))
@@ -102,7 +130,7 @@ impl NamenodeService {
         if stopping.is_empty() {
             return;
         }
-        let checks = join_all(staying.iter().map(|it| self.group.check_sound(&it.member))).await;
+        let checks = join_all(staying.iter().map(|it| self.check_voter(&it.member))).await;
         let faults = Vec::from_iter(checks.into_iter().filter_map(Result::err));
         let (left, count) = (staying.len() - faults.len(), voters.len());
         if left * 2 <= count {

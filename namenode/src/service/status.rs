@@ -17,6 +17,7 @@ use prost::Message;
 use super::principal::Principal;
 use super::{NamenodeService, grants, internal, status_frame};
 use crate::consensus::group::MemberStatus;
+use crate::consensus::group::PADDING;
 use crate::namespace::mirrors;
 use crate::store::{Read, tail};
 
@@ -231,6 +232,9 @@ impl NamenodeService {
     }
 
     pub(super) async fn greet(&self, request: Request) -> Result<Reply, RpcError> {
+        let echo = request
+            .payload
+            .slice(..request.payload.len().min(PADDING.len()));
         let request: Extended<GreetRequest, GreetRequestExtension> = request.decode()?;
         let (GreetRequest { namenode, address }, datanode) =
             (request.base, request.extension.datanode);
@@ -244,7 +248,7 @@ impl NamenodeService {
             in_group: self.group.is_initialized().await.map_err(internal)?,
             ..self.own_report()
         };
-        Ok(Reply::new(&Extended::new(report, site)))
+        Ok(Reply::new(&Extended::new(report, site)).with_payload(echo))
     }
 
     /// Everything but `in_group`, which only the Raft library knows.

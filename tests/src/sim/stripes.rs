@@ -79,7 +79,7 @@ impl Cluster {
     /// Runs the healed cluster until it passes a check.
     pub(crate) fn settle(
         &mut self,
-        check: fn(&Self, &Store) -> anyhow::Result<()>,
+        check: impl Fn(&Self, &Store) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let deadline = self.now() + SETTLED_WITHIN;
         loop {

@@ -51,7 +51,9 @@ impl OkToStop {
         }
         let has_machines = !self.host.is_empty() || !self.rack.is_empty();
         if has_machines && !answer.has_checked_namenodes {
-            complain("the leader's software is too old to check the namenodes' quorum");
+            complain(
+                "the quorum is not fully checked: a namenode is too old to say where it runs, or has not answered",
+            );
         }
         let (namenodes, risks) = (answer.namenodes, answer.risks);
         let numbers = Vec::from_iter(ids.iter().map(u64::to_string));

@@ -99,11 +99,7 @@ async fn unavailable(chunks: &Chunks) -> BTreeSet<DatanodeId> {
     let all = datanodes
         .with(|registry| Vec::from_iter(registry.iter().map(|it| (it.id(), is_serving(it)))));
     let probes = all.into_iter().map(|(id, is_serving)| async move {
-        let responds = is_serving
-            && datanodes
-                .instruct(id, Vec::new(), PROBE_TIMEOUT)
-                .await
-                .is_ok();
+        let responds = is_serving && datanodes.responds(id, PROBE_TIMEOUT).await;
         (!responds).then_some(id)
     });
     join_all(probes).await.into_iter().flatten().collect()

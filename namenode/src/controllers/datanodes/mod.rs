@@ -191,7 +191,26 @@ impl Datanodes {
         instructions: Vec<Instruction>,
         timeout: Duration,
     ) -> Result<InstructReply, RpcError> {
-        let call = self.call(datanode, instructions, Default::default(), timeout);
+        self.instruct_padded(datanode, instructions, Bytes::new(), timeout)
+            .await
+    }
+
+    /// Whether a request arrives that is larger than any packet.
+    pub async fn responds(&self, datanode: DatanodeId, timeout: Duration) -> bool {
+        let padding = Bytes::from_static(&crate::consensus::group::PADDING);
+        self.instruct_padded(datanode, Vec::new(), padding, timeout)
+            .await
+            .is_ok()
+    }
+
+    async fn instruct_padded(
+        &self,
+        datanode: DatanodeId,
+        instructions: Vec<Instruction>,
+        padding: Bytes,
+        timeout: Duration,
+    ) -> Result<InstructReply, RpcError> {
+        let call = self.call(datanode, instructions, Default::default(), padding, timeout);
         let mut call = std::pin::pin!(call);
         let result = match tokio::time::timeout(SUSPECT_AFTER, &mut call).await {
             Ok(result) => result,
@@ -214,6 +233,7 @@ impl Datanodes {
         datanode: DatanodeId,
         instructions: Vec<Instruction>,
         extension: InstructRequestExtension,
+        padding: Bytes,
         timeout: Duration,
     ) -> Result<Extended<InstructReply, InstructReplyExtension>, RpcError> {
         self.term.check()?;
@@ -231,7 +251,7 @@ impl Datanodes {
         let (method, request) = (Method::Instruct.into(), Extended::new(request, extension));
         let call = self
             .peers
-            .call_typed(&address, method, &request, Bytes::new(), timeout);
+            .call_typed(&address, method, &request, padding, timeout);
         let (reply, _): (Extended<InstructReply, _>, _) = call.await?;
         if reply.base.results.len() != count {
             let message = format!(

@@ -1,4 +1,35 @@
-//! Judges one round of probes among a suspect and its witnesses. No I/O.
+//! Chooses the witnesses for a round of probes, and judges its result. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Takes witnesses that are unlikely to share a fault: one per host, from each rack in turn.
+/// Datanodes share a host only if there are not two others.
+pub(super) fn choose_witnesses<'a, T, R: Ord + 'a, H: Ord + 'a>(
+    suspect: &'a T,
+    candidates: Vec<&'a T>,
+    count: usize,
+    rack_and_host: impl Fn(&'a T) -> (&'a R, &'a H),
+) -> Vec<&'a T> {
+    let (own_rack, own_host) = rack_and_host(suspect);
+    let (mut hosts, mut racks) = (BTreeSet::from([own_host]), BTreeMap::<_, usize>::new());
+    let (distinct, rest): (Vec<_>, Vec<_>) = candidates
+        .into_iter()
+        .partition(|it| hosts.insert(rack_and_host(it).1));
+    let mut ranked = Vec::from_iter(distinct.into_iter().map(|it| {
+        let rack = rack_and_host(it).0;
+        let turn = racks.entry(rack).or_default();
+        *turn += 1;
+        ((*turn, rack == own_rack), it)
+    }));
+    ranked.sort_by_key(|it| it.0);
+    let shared = if ranked.len() < 2 { rest } else { Vec::new() };
+    ranked
+        .into_iter()
+        .map(|it| it.1)
+        .chain(shared)
+        .take(count)
+        .collect()
+}
 
 /// What is wrong around a suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +116,24 @@ mod tests {
     fn finding(rows: &[&str]) -> Option<Finding> {
         let row = |it: &&str| (!it.is_empty()).then(|| it.chars().map(|it| it == '+').collect());
         Probes(rows.iter().map(row).collect()).finding()
+    }
+
+    #[test]
+    fn witnesses_are_spread_over_hosts_and_racks() {
+        // The host `a1` is in the rack `a`.
+        let chosen = |hosts: &str| {
+            let all = Vec::from_iter(
+                hosts
+                    .split(' ')
+                    .map(|it| (it[..1].to_owned(), it.to_owned())),
+            );
+            let chosen =
+                choose_witnesses(&all[0], all[1..].iter().collect(), 4, |it| (&it.0, &it.1));
+            Vec::from_iter(chosen.iter().map(|it| it.1.clone())).join(" ")
+        };
+        assert_eq!(chosen("a1 a1 a2 c1 c2 c3 b1"), "c1 b1 a2 c2");
+        assert_eq!(chosen("a1 a2 a2 a2 a3"), "a2 a3");
+        assert_eq!(chosen("a1 a1 a1 a2"), "a2 a1 a1");
     }
 
     #[test]

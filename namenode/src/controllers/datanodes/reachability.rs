@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Datanodes;
 use super::datanode::Datanode;
-use super::probes::{Finding, Probes};
+use super::probes::{Finding, Probes, choose_witnesses};
 use crate::controllers::term::lock;
 use crate::store::StoreError;
 
@@ -178,23 +178,22 @@ async fn round(
         let Some(suspect) = registry.get(suspect) else {
             return Vec::new();
         };
-        let mut others = Vec::from_iter(registry.iter().filter(|it| {
-            it.id != suspect.id
-                && it.heard_process().is_some()
-                && it
-                    .process
-                    .as_ref()
-                    .is_some_and(|it| it.level >= level::V0_5)
-                && !known.get(&it.id).is_some_and(|it| it.is_conclusive())
-        }));
+        let heard = registry
+            .iter()
+            .filter(|it| it.id != suspect.id && it.heard_process().is_some());
+        let (mut others, older): (Vec<_>, Vec<_>) = heard.partition(|it| {
+            it.process
+                .as_ref()
+                .is_some_and(|it| it.level >= level::V0_5)
+        });
+        if others.is_empty() && !older.is_empty() {
+            // Its silence alone would look like that of all datanodes.
+            return Vec::new();
+        }
+        others.retain(|it| !known.get(&it.id).is_some_and(|it| it.is_conclusive()));
         others.shuffle(&mut *datanodes.term.rng());
-        others.sort_by_key(|it| it.place.host == suspect.place.host);
-        // A witness on the suspect's host does not use its network.
-        let remote = others.partition_point(|it| it.place.host != suspect.place.host);
-        others.truncate(if remote < 2 {
-            witnesses
-        } else {
-            remote.min(witnesses)
+        let others = choose_witnesses(suspect, others, witnesses, |it| {
+            (&it.place.rack, &it.place.host)
         });
         let all = std::iter::once(suspect).chain(others);
         all.map(|it| (it.id, it.record.address.clone())).collect()
@@ -205,7 +204,13 @@ async fn round(
         request.probes = members.iter().map(|it| it.1.clone()).collect();
         request.probes.remove(index);
         request.probe_timeout_ms = timeout.as_millis() as u32;
-        let call = datanodes.call(it.0, Vec::new(), request, timeout + REPLY_TIMEOUT);
+        let call = datanodes.call(
+            it.0,
+            Vec::new(),
+            request,
+            bytes::Bytes::new(),
+            timeout + REPLY_TIMEOUT,
+        );
         let mut row = match call.await {
             Ok(reply) => reply.extension.probes,
             Err(error) if is_network_failure(error.code()) => return None,

@@ -421,7 +421,13 @@ mod tests {
         sessions.renew(SessionId(1), now);
         sessions.spare(SessionId(2), now);
         assert!(sessions.open_files().is_none());
-        sessions.open_files.insert(SessionId(1), Default::default());
+        let contact = super::Contact {
+            at: now,
+            open_files: Default::default(),
+            description: None,
+            is_refused: false,
+        };
+        sessions.contacts.insert(SessionId(1), contact);
         sessions.spare(SessionId(1), now);
         assert_eq!(sessions.open_files().unwrap().len(), 1);
         sessions.forget(SessionId(1));

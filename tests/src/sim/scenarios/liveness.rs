@@ -56,6 +56,7 @@ enum Fault {
     LeaderWithoutPeers,
     /// Its peers hear it, but it does not hear them.
     DeafLeader,
+    LeaderDropsLargePackets,
     LeaderHearsNoDatanode,
     LeaderReachesNoDatanode,
     FollowerWithoutPeers,
@@ -92,6 +93,7 @@ pub(super) fn drawn(stage: &mut Stage) -> anyhow::Result<()> {
         &[
             LeaderWithoutPeers,
             DeafLeader,
+            LeaderDropsLargePackets,
             LeaderHearsNoDatanode,
             LeaderReachesNoDatanode,
             FollowerWithoutPeers,
@@ -179,6 +181,10 @@ fn inflict(stage: &mut Stage, fault: Fault) -> anyhow::Result<(String, bool)> {
         Fault::DeafLeader => {
             block(&namenodes, leading, None, 0);
             (leading, true)
+        }
+        Fault::LeaderDropsLargePackets => {
+            block(&all, leading, None, MTU);
+            (leading, false)
         }
         Fault::LeaderHearsNoDatanode => {
             block(&datanodes, leading, Some(9000), 0);
