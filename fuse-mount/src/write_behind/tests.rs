@@ -364,11 +364,7 @@ fn a_stranded_mount_knows_only_what_is_pending() {
             ..ListingEntry::default()
         };
         let entries = names.split_whitespace().map(entry).collect();
-        let mut page = Listing {
-            entries,
-            more,
-            ..Listing::default()
-        };
+        let mut page = Listing { entries, more };
         write_behind.overlay(TOP).apply(after.as_bytes(), &mut page);
         String::from_iter(page.entries.iter().map(|it| char::from(it.name[0])))
     };
