@@ -43,8 +43,8 @@ mod tests {
         let pins = FilePins::default();
         let [first, second, _other] = [7, 7, 8].map(|inode| pins.pin(inode));
         drop(first);
-        assert_eq!(pins.keep_alive(1).extension.open_files, [7, 8]);
+        assert_eq!(pins.inodes(), [7, 8]);
         drop(second);
-        assert_eq!(pins.keep_alive(1).extension.open_files, [8]);
+        assert_eq!(pins.inodes(), [8]);
     }
 }
