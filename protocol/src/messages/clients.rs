@@ -134,3 +134,45 @@ pub struct EvictClientRequest {
     #[prost(uint64, tag = "2")]
     pub client: u64,
 }
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn field_numbers_are_locked() {
+        let description = b"\x0a\x01h\x10\x02\x1a\x01v\x22\x01m\x28\x05\x30\x06\x3a\x01c";
+        let it = ClientDescription::decode(&description[..]).unwrap();
+        assert_eq!(
+            [it.host, it.version, it.mount_point, it.stall_cause].concat(),
+            "hvmc"
+        );
+        assert_eq!((it.uid, it.delegations, it.stalled_ms), (2, 5, 6));
+        let stall =
+            StalledClient::decode(&b"\x08\x01\x12\x01n\x18\x03\x20\x01\x2a\x01c"[..]).unwrap();
+        assert_eq!(
+            (stall.id, stall.stalled_ms, stall.is_blocking),
+            (1, 3, true)
+        );
+        assert_eq!(stall.name + &stall.cause, "nc");
+        let status = b"\x08\x01\x12\x01n\x1a\x01a\x20\x04\x2a\0\x30\x06\x38\x07\x40\x08\x4a\x01r\x52\x01w\x5a\0";
+        let it = ClientStatus::decode(&status[..]).unwrap();
+        assert_eq!(
+            (it.id, it.uid, it.silent_ms, it.locks, it.open_files),
+            (1, Some(4), Some(6), 7, 8)
+        );
+        assert!(it.description.is_some() && it.stall.is_some());
+        assert_eq!(
+            [
+                it.name,
+                it.address,
+                it.recalled.concat(),
+                it.waiters.concat()
+            ]
+            .concat(),
+            "narw"
+        );
+    }
+}

@@ -137,14 +137,22 @@ mod tests {
         let request = OkToStopRequest {
             caller: Caller::default(),
             datanodes: vec![7],
+            hosts: vec![String::new()],
+            racks: vec![String::new()],
         };
-        assert_eq!(request.encode_to_vec(), [10, 0, 18, 1, 7]);
+        assert_eq!(request.encode_to_vec(), [10, 0, 18, 1, 7, 26, 0, 34, 0]);
         let risks = vec!["a".to_owned()];
         let reply = StopAssessment {
             risks: risks.clone(),
             chunks_checked: 5,
+            has_checked_namenodes: true,
+            namenodes: vec![String::new()],
+            with_namenodes: vec![String::new()],
         };
-        assert_eq!(reply.encode_to_vec(), [10, 1, b'a', 16, 5]);
+        assert_eq!(
+            reply.encode_to_vec(),
+            [10, 1, b'a', 16, 5, 24, 1, 34, 0, 42, 0]
+        );
         let (flag, text) = ([0x80, 0x19, 1], [0x82, 0x19, 1, b'a']);
         assert_eq!(
             SetDatanodeStateRequestExtension { force: true }.encode_to_vec(),

@@ -94,3 +94,34 @@ pub struct UnreachableDatanode {
     #[prost(bool, tag = "4")]
     pub is_excluded: bool,
 }
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn field_numbers_are_locked() {
+        let it = InstructRequestExtension::decode(&b"\xe2\x1c\x01a\xe8\x1c\x02"[..]).unwrap();
+        assert_eq!((it.probes.concat().as_str(), it.probe_timeout_ms), ("a", 2));
+        let list = &b"\xe2\x1c\x01\x01"[..];
+        assert_eq!(InstructReplyExtension::decode(list).unwrap().probes, [true]);
+        assert_eq!(
+            ReportReplicasReplyExtension::decode(list).unwrap().absent,
+            [1]
+        );
+        assert_eq!(
+            GreetRequestExtension::decode(list).unwrap().datanode,
+            "\x01"
+        );
+        let it =
+            GreetReplyExtension::decode(&b"\xe2\x1c\x01h\xea\x1c\x01r\xf0\x1c\x03\xf8\x1c\x01"[..])
+                .unwrap();
+        assert_eq!((it.datanodes_heard, it.reaches_datanode), (3, true));
+        assert_eq!(it.host + &it.rack, "hr");
+        let it = UnreachableDatanode::decode(&b"\x08\x01\x12\x01a\x1a\x01r\x20\x01"[..]).unwrap();
+        assert_eq!((it.datanode, it.is_excluded), (1, true));
+        assert_eq!(it.address + &it.reason, "ar");
+    }
+}
