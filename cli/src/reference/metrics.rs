@@ -6,7 +6,7 @@
 use super::{markdown, read};
 
 /// Heading, name prefix and source file of each group of metrics.
-const GROUPS: [(&str, &str, &str); 8] = [
+const GROUPS: [(&str, &str, &str); 9] = [
     (
         "Cluster",
         "dfs_ROLE_cluster",
@@ -18,8 +18,13 @@ const GROUPS: [(&str, &str, &str); 8] = [
         "gateway/src/monitor/cluster_metrics/background.rs",
     ),
     (
+        "Clients",
+        "dfs_ROLE",
+        "gateway/src/monitor/cluster_metrics/clients.rs",
+    ),
+    (
         "Mirrors",
-        "dfs_ROLE_cluster",
+        "dfs_ROLE",
         "gateway/src/monitor/cluster_metrics/mirrors.rs",
     ),
     ("Namenode", "dfs_namenode", "namenode/src/metrics.rs"),

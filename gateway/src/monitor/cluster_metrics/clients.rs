@@ -14,14 +14,16 @@ pub(super) struct ClientMetrics {
 
 impl ClientMetrics {
     pub(super) fn new(registry: &Registry) -> Self {
-        let gauges = |name, help| GaugeSet::new(registry.gauges(name, "seconds", help));
+        let gauges = |name, unit, help| GaugeSet::new(registry.gauges(name, unit, help));
         Self {
             stalled: gauges(
                 "cluster_client_stalled",
+                "seconds",
                 "How long a client has made no progress, by client",
             ),
             blocking: gauges(
                 "cluster_client_blocking",
+                "seconds",
                 "The same while other clients wait for one of its directories, by client",
             ),
         }

@@ -13,9 +13,13 @@ pub(super) struct MirrorMetrics {
 
 impl MirrorMetrics {
     pub(super) fn new(registry: &Registry) -> Self {
-        let help = "Age of the last mirrored snapshot, or of a mirror that has none yet, by path";
+        let lag = registry.gauges(
+            "cluster_mirror_lag",
+            "seconds",
+            "Age of the last mirrored snapshot, or of a mirror that has none yet, by path",
+        );
         Self {
-            lag: GaugeSet::new(registry.gauges("cluster_mirror_lag", "seconds", help)),
+            lag: GaugeSet::new(lag),
         }
     }
 
