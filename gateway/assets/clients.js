@@ -9,10 +9,27 @@ const PATHS_MAX = 1000;
 const CLIENTS_SHOWN = 50;
 const CLIENTS_EVERY_MS = 5000;
 
+/**
+ * @typedef {{ id: number, name: string, host: string, address: string, user: string, mount_point: string, version: string,
+ *   last_contact_ms: number | null, delegations: number, locks: number, open_files: number, state: "ok" | "stalled" | "blocking",
+ *   cause: string, recalled: string[], waiters: string[] }} Client
+ * @typedef {{ time_ms: number, duration_ms: number, operation: string, path: string, user: string, asked_through: string, status: number }} SlowRequest
+ * @typedef {{ name: string, requests: number, cost: number, waited_ms: number }} Load
+ * @typedef {{ kind: string, inode: number, inode_kind: string, directory: number, path?: string, name?: string }} Change
+ * @typedef {{ time_ms: number, user: string | null, traffic: import("./traffic.js").Sample[], slow: SlowRequest[],
+ *   top_users: Load[] | null, top_paths: Load[] | null }} Overview
+ */
+
+/**
+ * @template Row
+ * @typedef {{ title: string, kind?: string, of: (row: Row) => string | number, state?: (row: Row) => string }} Column
+ */
+
+/** @type {Column<Client>[]} */
 const CLIENTS = [
   { title: "Id", kind: "number", of: (one) => one.id },
   { title: "Host", kind: "name", of: (one) => (one.host ? `${one.host} (${one.address})` : one.address) },
-  { title: "State", of: (one) => one.state, state: (one) => ({ ok: "good", stalled: "warned" })[one.state] ?? "bad" },
+  { title: "State", of: (one) => one.state, state: (one) => ({ ok: "good", stalled: "warned", blocking: "bad" })[one.state] },
   { title: "User", of: (one) => one.user || "–" },
   { title: "Mount or program", kind: "name", of: (one) => one.mount_point || one.name },
   { title: "Version", kind: "wide", of: (one) => one.version || "–" },
@@ -22,11 +39,13 @@ const CLIENTS = [
   { title: "Open files", kind: "number wide", of: (one) => one.open_files },
 ];
 
+/** @param {Client} client */
 function lastContact(client) {
   if (client.last_contact_ms === null) return "–";
   return client.last_contact_ms < 5000 ? "now" : `${duration(client.last_contact_ms / 1000)} ago`;
 }
 
+/** @param {Client} client */
 function problems({ id, cause, recalled, waiters }) {
   return [
     cause && `Client ${id} is stalled: ${cause}.`,
@@ -36,7 +55,7 @@ function problems({ id, cause, recalled, waiters }) {
 
 // The list has a request of its own, because a large cluster has thousands of clients.
 function clientsSection() {
-  const clients = table("Clients", CLIENTS, (one) => one.id);
+  const clients = table("Clients", CLIENTS, (/** @type {Client} */ one) => one.id);
   const details = el("ul", { class: "plain" });
   const note = el("p", { class: "quiet" });
   let [limit, timer, isClosed] = [CLIENTS_SHOWN, 0, false];
@@ -44,12 +63,13 @@ function clientsSection() {
   more.hidden = true;
 
   async function refresh() {
+    /** @type {Client[]} */
     let all = [];
     try {
       all = await api("/clients", "");
       setText(note, "Only the superuser sees other users. A program that only reads is not listed.");
     } catch (error) {
-      setText(note, `The clients cannot be listed: ${error.message}`);
+      setText(note, `The clients cannot be listed: ${/** @type {Error} */ (error).message}`);
     }
     clients.show(all.slice(0, limit));
     more.hidden = all.length <= limit;
@@ -64,6 +84,7 @@ function clientsSection() {
   return { node: el("div", {}, clients.node, details, more, note), refresh, close() { isClosed = true; clearTimeout(timer); } };
 }
 
+/** @type {Column<SlowRequest>[]} */
 const SLOW = [
   { title: "When", of: (one) => time(one.time_ms) },
   { title: "Took", kind: "number", of: (one) => duration(one.duration_ms / 1000) },
@@ -74,6 +95,7 @@ const SLOW = [
   { title: "Status", kind: "number", of: (one) => (one.status ? String(one.status) : "") },
 ];
 
+/** @type {(title: string) => Column<Load>[]} */
 const loadColumns = (title) => [
   { title, kind: "name", of: (one) => one.name },
   { title: "Requests", kind: "number", of: (one) => one.requests.toLocaleString() },
@@ -84,6 +106,7 @@ const loadColumns = (title) => [
 // Paths of inodes as last heard: of what is gone nobody else knows any more where it was.
 const lastPaths = new Map();
 
+/** @param {Change} change */
 function word(change) {
   const named = change.kind === "named" || change.kind === "unnamed";
   const known = change.path ?? (named ? undefined : lastPaths.get(change.inode));
@@ -103,16 +126,18 @@ function word(change) {
   }
 }
 
+/** @param {HTMLElement} main */
 export function clientsPage(main) {
   const clients = clientsSection();
   const traffic = trafficSection();
-  const slow = table("Slow requests", SLOW, (one) => `${one.time_ms} ${one.asked_through} ${one.operation} ${one.path}`);
+  const slow = table("Slow requests", SLOW, (/** @type {SlowRequest} */ one) => `${one.time_ms} ${one.asked_through} ${one.operation} ${one.path}`);
   const changes = el("ol", { class: "plain" });
-  const topUsers = table("Load by user", loadColumns("User"), (one) => one.name);
-  const topPaths = table("Load by directory", loadColumns("Directory"), (one) => one.name);
+  const topUsers = table("Load by user", loadColumns("User"), (/** @type {Load} */ one) => one.name);
+  const topPaths = table("Load by directory", loadColumns("Directory"), (/** @type {Load} */ one) => one.name);
   const noLoad = el("p", { class: "quiet" });
   const noSlow = el("p", { class: "quiet" });
 
+  /** @param {Overview} overview */
   function show(overview) {
     traffic.show(overview.traffic, overview.time_ms);
     topUsers.show(overview.top_users ?? []);
@@ -122,6 +147,10 @@ export function clientsPage(main) {
     setText(noSlow, overview.user ? `${overview.slow.length ? "Requests" : "No requests"} slower than 1 s that ${overview.user} may see. The superuser sees all.` : "Sign in to see yours.");
   }
 
+  /**
+   * @param {{ index: number, changes: Change[] }} set
+   * @param {boolean} isNew
+   */
   function changed(set, isNew) {
     for (const change of set.changes) {
       // The removal is already listed, and the trash or a snapshot may still keep the data.

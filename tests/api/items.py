@@ -10,7 +10,7 @@ from typing import Any
 Items = dict[str, str]
 
 # The JSON format is unstable. rust-toolchain.toml pins it, and test_items.py notices a change.
-UNSTABLE = {**os.environ, "RUSTC_BOOTSTRAP": "1"}
+UNSTABLE = {**os.environ, "RUSTC_BOOTSTRAP": "1", "CARGO_PKG_VERSION": ""}
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 
 
