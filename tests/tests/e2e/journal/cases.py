@@ -195,8 +195,8 @@ class Cases(NetworkRig):
         with self.full_cluster(session_ttl="15s"):
             # This waits until the leader has revoked the delegation.
             self.assertEqual(self.dfs("find", "/job", "-type", "f"), "/job/first\n")
-        # Neither the mount's state of the directory nor the cluster's is complete.
-        eventually(lambda: "No space left" in self.shell("ls top/job", check=False).stderr)
+        # The mount adds its pending names to the cluster's.
+        eventually(lambda: self.shell("ls top/job", check=False).stdout == "file\nfirst\n")
         self.shell("rm top/old")
         self.dfs("rm", "/job/first")
         self.add_space_and_check_files()
