@@ -3,8 +3,10 @@
 use cairn_protocol::ids::{ChunkId, Epoch};
 use tokio::time::Instant;
 
-use super::Chunks;
+use super::{Chunks, Inventory};
 use crate::controllers::datanodes::ReplicaId;
+use crate::controllers::datanodes::registry::Registry;
+use crate::controllers::options::ControllerOptions;
 use crate::namespace::command::{
     AddReplica, AdoptReplica, CommandKind, DeclareLost, RemoveReplica, SealOpenChunk,
 };
@@ -68,7 +70,20 @@ impl Proposal {
         }
         tracing::debug!(%chunk, proposal = ?self, has_succeeded, "proposed");
         chunks.with(|inventory, registry| {
-            if let Self::Readopt(add) = &self {
+            self.conclude(inventory, registry, &chunks.term.options, has_succeeded)
+        });
+    }
+
+    pub fn conclude(
+        self,
+        inventory: &mut Inventory,
+        registry: &mut Registry,
+        options: &ControllerOptions,
+        has_succeeded: bool,
+    ) {
+        let chunk = self.command().0;
+        match self {
+            Self::Readopt(add) => {
                 let (datanode, incarnation) = (add.datanode.into(), add.incarnation.into());
                 match has_succeeded {
                     true => registry.update_evidence(datanode, |it| it.readopt(incarnation)),
@@ -78,27 +93,26 @@ impl Proposal {
                             datanode,
                             incarnation,
                         },
-                        Instant::now() + chunks.term.options.interval / 10,
+                        Instant::now() + options.interval / 10,
                     ),
                 }
             }
-            if !has_succeeded {
-                let retry = Instant::now() + chunks.term.options.retry_after;
-                return inventory.agenda.touch_at(retry, chunk);
-            }
-            match self {
-                Self::Remove(replica, _) => inventory.deletions.push(replica),
-                // Replicas that were too short may be long enough now, so they are asked again.
-                Self::DeclareLost(lost) => {
-                    for &[datanode, incarnation] in lost.decided_on.as_chunks::<2>().0 {
-                        registry.update_evidence(datanode.into(), |it| {
-                            it.clear_fault(incarnation.into())
-                        });
-                    }
+            Self::Remove(replica, _) if has_succeeded => inventory.deletions.push(replica),
+            // Replicas that were too short may be long enough now, so they are asked again. That
+            // holds after a refusal too: a late reply about the old length repeats the declaration.
+            Self::DeclareLost(lost) => {
+                for &[datanode, incarnation] in lost.decided_on.as_chunks::<2>().0 {
+                    registry
+                        .update_evidence(datanode.into(), |it| it.clear_fault(incarnation.into()));
                 }
-                Self::Seal(..) | Self::Readopt(_) | Self::Adopt(_) => {}
             }
-            inventory.agenda.touch(chunk);
-        });
+            Self::Remove(..) | Self::Seal(..) | Self::Adopt(_) => {}
+        }
+        match has_succeeded {
+            true => inventory.agenda.touch(chunk),
+            false => inventory
+                .agenda
+                .touch_at(Instant::now() + options.retry_after, chunk),
+        }
     }
 }

@@ -384,6 +384,28 @@ fn what_one_replica_kept_of_a_chunk_that_others_never_had_on_disk_is_all_there_i
 }
 
 #[test]
+fn a_replica_is_asked_again_when_its_loss_was_already_declared() {
+    let mut world = World::new(1);
+    world.put(ChunkState::Sealed, &[1]);
+    let short = ReplicaState {
+        length: 40,
+        sealed: false,
+        ..sealed(1)
+    };
+    world.refuses(1, ErrorCode::WrongLength, short);
+    let refused = world.step().pop().unwrap();
+    refused.conclude(
+        &mut world.inventory,
+        &mut world.registry,
+        &world.options,
+        false,
+    );
+    world.now = Instant::now() + world.options.retry_after;
+    assert_eq!(world.step(), []);
+    assert_eq!(world.orders(), BTreeMap::from([(1, vec!["seal"])]));
+}
+
+#[test]
 fn idle_chunks_are_sealed_after_a_while_unless_somebody_took_them() {
     let mut world = World::new(3);
     world.put(ChunkState::Idle, &[1, 2, 3]);
