@@ -82,6 +82,8 @@ pub struct Status {
 pub struct StoredBytes {
     /// Used by live files.
     files: u64,
+    /// Used by files without a name that a client keeps open: deleted ones, and uploads.
+    open: u64,
     /// Used by files in the trash, and by no live file.
     trash: u64,
     /// Used only by snapshots.
@@ -282,6 +284,7 @@ impl From<SpaceBreakdown> for StoredBytes {
     fn from(space: SpaceBreakdown) -> Self {
         Self {
             files: space.file_bytes,
+            open: space.open_bytes,
             trash: space.trash_bytes,
             snapshots: space.snapshot_bytes,
             held: space.held_bytes,

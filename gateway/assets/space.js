@@ -13,12 +13,14 @@ import { api } from "./server.js";
  * @property {number | null} name_quota
  * @property {number | null} space_quota_bytes
  */
-/** @typedef {{ files: number, trash: number, snapshots: number, held: number, unused: number }} StoredBytes */
-/** @typedef {{ stored_bytes: StoredBytes, trash_estimated: boolean }} Status */
+/** @typedef {{ files: number, open: number, trash: number, snapshots: number, held: number, unused: number }} StoredBytes */
+/** @typedef {{ alive: boolean, used_bytes: number }} Datanode */
+/** @typedef {{ stored_bytes: StoredBytes, trash_estimated: boolean, datanodes: Datanode[] }} Status */
 
 /** @type {[string, keyof StoredBytes][]} */
 const PARTS = [
   ["Live files", "files"],
+  ["Deleted but open, and uploads", "open"],
   ["In the trash", "trash"],
   ["Only in snapshots", "snapshots"],
   ["Held for backups", "held"],
@@ -58,6 +60,7 @@ const COLUMNS = [
  */
 export function spacePage(main, path) {
   const cluster = storedFacts();
+  const disks = facts(["Stored once", "Redundancy and checksums", "Used"]);
   const heading = el("h2", {}, "Directory");
   const own = facts(["With replicas", "Size of files", "Names"]);
   const largest = table("Largest directories", COLUMNS, (/** @type {Directory} */ it) => it.path);
@@ -81,12 +84,19 @@ export function spacePage(main, path) {
 
   /** @param {{ status: Status | null }} overview */
   function show({ status }) {
-    if (status) cluster.show(status);
+    if (!status) return;
+    cluster.show(status);
+    const stored = PARTS.reduce((sum, [, part]) => sum + status.stored_bytes[part], 0);
+    const used = status.datanodes.reduce((sum, it) => sum + (it.alive ? it.used_bytes : 0), 0);
+    disks.set("Stored once", size(stored));
+    disks.set("Redundancy and checksums", size(Math.max(used - stored, 0)));
+    disks.set("Used", size(used));
   }
 
   main.replaceChildren(
     el("h1", {}, "Space"),
     el("h2", {}, "Data in the cluster, before replication"), cluster.node,
+    el("h2", {}, "On the disks"), disks.node,
     heading, el("p", {}, up), own.node, note, largest.node,
   );
   refresh();

@@ -18,7 +18,7 @@ use cairn_protocol::{ErrorCode, Failure};
 use self::budget::Budget;
 pub(crate) use self::files::files_page;
 pub(crate) use self::leased_files::leased_files_page;
-pub(crate) use self::names::{may_be_visible, path_of};
+pub(crate) use self::names::{describe_users, may_be_visible, path_of};
 use crate::namespace::invariants;
 use crate::redundancy::{Condition, Domains, Holdings, Place, Redundancy, Standing};
 use crate::store::records::{ChunkRecord, ChunkState, ReplicaRecord};

@@ -240,6 +240,8 @@ methods! {
     ListClients = 460;
     /// `EvictClientRequest` → whether the session has ended.
     EvictClient = 461;
+    /// `CompactRequest` → `CompactReply`.
+    Compact = 470;
 }
 
 /// A method of either enum.

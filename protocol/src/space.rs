@@ -13,6 +13,8 @@ pub const EXAMINED_FILES_MAX: usize = 256;
 pub struct SpaceBreakdown {
     /// Used by live files.
     pub file_bytes: u64,
+    /// Used by files without a name that a client keeps open: deleted ones, and uploads.
+    pub open_bytes: u64,
     /// Used by files in the trash, and by no live file.
     pub trash_bytes: u64,
     /// Used only by snapshots.
@@ -42,6 +44,7 @@ impl SpaceBreakdown {
         };
         Self {
             file_bytes: live - snapshot_bytes - trash_bytes,
+            open_bytes: 0,
             trash_bytes,
             snapshot_bytes,
             held_bytes,
@@ -49,6 +52,15 @@ impl SpaceBreakdown {
             is_held_estimated,
             is_trash_estimated: counts.trash_entries > EXAMINED_FILES_MAX as u64,
         }
+    }
+
+    /// Counts these bytes as those of open files without a name, instead of live ones.
+    #[must_use]
+    pub fn with_open_bytes(mut self, bytes: u64) -> Self {
+        // Such a file may share its data with others.
+        self.open_bytes = bytes.min(self.file_bytes);
+        self.file_bytes -= self.open_bytes;
+        self
     }
 
     /// Names what fills the cluster, largest first, each with the command that lists it.
@@ -66,10 +78,17 @@ impl SpaceBreakdown {
         };
         let mut parts = vec![
             (self.file_bytes, files),
+            (
+                self.open_bytes,
+                "in deleted files that are still open, and uploads (dfs df --detail)",
+            ),
             (self.trash_bytes, trash),
             (self.snapshot_bytes, "in snapshots (dfs snapshot ls)"),
             (self.held_bytes, held),
-            (self.unused_bytes, "deleted but not yet reclaimed"),
+            (
+                self.unused_bytes,
+                "deleted but not yet reclaimed (dfs admin compact)",
+            ),
         ];
         parts.retain(|(bytes, _)| *bytes > 0);
         if parts.is_empty() {

@@ -1,7 +1,8 @@
-//! `dfs admin`: upgrades, settings, pauses, backup holds, names, the end of a recovery, and certificates.
+//! `dfs admin`: upgrades, settings, pauses, compaction, backup holds, names, the end of a recovery, and certificates.
 
 mod binding;
 mod ca;
+mod compact;
 mod holds;
 mod retire_name;
 mod settings;
@@ -49,6 +50,7 @@ enum OnlineCommand {
     Pause,
     /// Restart deletion, repair, compaction and balancing.
     Resume,
+    Compact(compact::Compact),
     Holds(holds::Holds),
     #[command(subcommand)]
     Binding(binding::BindingCommand),
@@ -83,6 +85,7 @@ impl OnlineCommand {
         let fs = &session.fs;
         let done = match self {
             Self::Settings(settings) => return settings.run(session).await,
+            Self::Compact(compact) => return compact.run(session).await,
             Self::Holds(holds) => return holds.run(session).await,
             Self::Binding(command) => return command.run(session).await,
             Self::RetireName(retire) => retire.run(fs).await?,

@@ -1,5 +1,7 @@
 //! `dfs df`: space in the cluster.
 
+mod detail;
+
 use std::ffi::OsString;
 use std::io::Write;
 
@@ -17,6 +19,9 @@ pub(crate) struct Df {
     /// Print human-readable sizes, such as 1.5K and 12M.
     #[arg(short = 'h', long)]
     human_readable: bool,
+    /// Show what occupies the disks, and which clients keep deleted files open.
+    #[arg(long, conflicts_with = "as_hdfs")]
+    detail: bool,
     /// Print a JSON object.
     #[arg(long)]
     json: bool,
@@ -37,6 +42,9 @@ impl Df {
             return Ok(());
         }
         let space = session.fs.statfs().await?;
+        if self.detail {
+            return detail::print(session, &space, self.json, self.human_readable).await;
+        }
         let replication = u64::from(space.replication.max(1));
         let writable = session.fs.writable_bytes().await?;
         let writable = writable.unwrap_or(space.available_bytes / replication);

@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 use std::io::{self, Write};
 
-use cairn_client::FileSystem;
 use cairn_protocol::file_time;
 use cairn_protocol::messages::common::{Attributes, InodeKind};
+use cairn_protocol::messages::storage::StorageUsage;
 use cairn_protocol::snapshot::export_inode;
 use clap::Args;
 use serde_json::Value;
@@ -73,16 +73,19 @@ impl Stat {
             let Some(attributes) = session.check(found) else {
                 continue;
             };
-            let codes = match format.is_none()
-                && attributes.kind() == InodeKind::File
-                && attributes.size > 0
-            {
-                true => coded_layouts(&session.fs, &path).await,
-                false => None,
+            let is_wanted =
+                format.is_none() && attributes.kind() == InodeKind::File && attributes.size > 0;
+            // Snapshots and older leaders do not report it.
+            let usage = match is_wanted {
+                true => session.fs.storage_usage(&path).await.unwrap_or_default(),
+                false => Vec::new(),
             };
+            let codes = coded_layouts(&usage);
+            let extents = Some(usage.iter().map(|it| it.extents).sum::<u64>()).filter(|it| *it > 0);
             if self.json {
                 let mut object = json_attributes("path", &path, &attributes);
                 object.extend(codes.map(|it| ("stored_as".to_owned(), it.into())));
+                object.extend(extents.map(|it| ("extents".to_owned(), it.into())));
                 json.element(&mut session.out, &Value::Object(object))?;
                 continue;
             }
@@ -95,6 +98,9 @@ impl Stat {
                 }
                 None => print(&mut session.out, &path, &attributes, &filler)?,
             }
+            if let Some(extents) = extents {
+                writeln!(session.out, "Extents: {extents}")?;
+            }
             if let Some(codes) = codes {
                 writeln!(session.out, "Stored: {}", codes.join(", "))?;
             }
@@ -106,9 +112,8 @@ impl Stat {
     }
 }
 
-/// The layouts of a file, if any is coded. Snapshots and older leaders do not report them.
-async fn coded_layouts(fs: &FileSystem, path: &[u8]) -> Option<Vec<String>> {
-    let usage = fs.storage_usage(path).await.ok()?;
+/// The layouts of a file, if any is coded.
+fn coded_layouts(usage: &[StorageUsage]) -> Option<Vec<String>> {
     let mut layouts = Vec::from_iter(usage.iter().map(|it| it.layout.to_string()));
     layouts.dedup();
     usage

@@ -227,6 +227,11 @@ fn print_space(
     };
     let mut parts = vec![
         (
+            space.open_bytes,
+            0,
+            "in deleted files that are still open, and uploads (dfs df --detail)".to_owned(),
+        ),
+        (
             space.trash_bytes,
             counts.trash_entries,
             format!("{less}in {entries} in the trash (dfs trash ls)"),

@@ -20,7 +20,9 @@ impl FileSystem {
     /// Rewrites the fragmented ranges of a file, and returns whether it rewrote any. Content,
     /// holes, attributes and version stay as they are. Needs read and write permission.
     ///
-    /// It stops without an error as soon as the file changes. It fails with `NotSupported` below
+    /// From feature level 16 the leader does this by itself, for any file that is read.
+    ///
+    /// It stops without an error if the file changes, or the copy would cost space. It fails with `NotSupported` below
     /// feature level 3, but only after it has copied one run: callers should check the level first.
     /// If the future is dropped, the current run is rewritten wholly or not at all.
     #[doc(hidden)]

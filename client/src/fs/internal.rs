@@ -20,6 +20,7 @@ use cairn_protocol::messages::operation::{
     Transaction, Unlink,
 };
 use cairn_protocol::messages::session::{KeepAliveReply, KeepAliveRequest};
+use cairn_protocol::messages::space::{CompactReply, CompactRequest, SpaceReplyExtension};
 use cairn_protocol::messages::trash::DeletionOrigin;
 use cairn_protocol::method::{AnyMethod, MethodExtension};
 use cairn_protocol::{ErrorCode, Failure, Method};
@@ -124,6 +125,17 @@ impl Internal<'_> {
             tokio::time::sleep(std::time::Duration::from_millis(250)).await;
         }
         Ok(())
+    }
+
+    /// What the leader knows about the space beyond the status. An older one reports zeros.
+    pub async fn space(self) -> Result<SpaceReplyExtension> {
+        Ok(self.0.space_report().await?.unwrap_or_default().extension)
+    }
+
+    /// Sends one request of `dfs admin compact`, in the name of this client's user.
+    pub async fn compact(self, mut request: CompactRequest) -> Result<CompactReply> {
+        request.caller = self.0.asker();
+        self.call(MethodExtension::Compact, &request).await
     }
 
     /// The checksum of the token with which this client connects.

@@ -88,6 +88,7 @@ impl FileSystem {
                     sum.and_modify(|it: &mut StorageUsage| {
                         it.bytes += usage.bytes;
                         it.stored_bytes += usage.stored_bytes;
+                        it.extents += usage.extents;
                     })
                     .or_insert(usage);
                 }

@@ -31,6 +31,8 @@ pub struct Client {
     pub locks: u64,
     /// The files that it last reported as open.
     pub open_files: u64,
+    /// The bytes of the files without a name that it keeps open: deleted ones, and uploads.
+    pub unnamed_bytes: u64,
     /// `ok`, `stalled` if it cannot commit its changes, or `blocking` if it does not return a directory.
     pub state: String,
     /// Why it is stalled or blocking, if that is known.
@@ -62,6 +64,7 @@ impl Client {
             delegations: description.delegations,
             locks: status.locks,
             open_files: status.open_files,
+            unnamed_bytes: status.unnamed_bytes,
             state: state.to_owned(),
             cause: status.stall.unwrap_or_default().cause,
             recalled: status.recalled,

@@ -182,12 +182,25 @@ impl Disk for RealDisk {
     }
 }
 
-/// The file system's own id, or else the number of its device. Some file systems have no id, and some mounts of one have devices of
-/// their own.
+/// Identifies the pool of space that a path draws on, given its `f_fsid`.
 fn filesystem(path: &Path, id: u64) -> u64 {
-    match id {
-        0 => std::fs::metadata(path).map_or(0, |metadata| metadata.dev()),
-        id => id,
+    const BTRFS_MAGIC: u32 = 0x9123_683e;
+    const ZFS_MAGIC: u32 = 0x2fc1_2fc1;
+    let device = || fs::metadata(path).map_or(0, |metadata| metadata.dev());
+    match rustix::fs::statfs(path).map(|it| it.f_type as u32) {
+        // The upper half is mixed with the number of the subvolume.
+        Ok(BTRFS_MAGIC) => id & u64::from(u32::MAX),
+        // Each dataset is mounted from `POOL/NAME`.
+        Ok(ZFS_MAGIC) => {
+            let (table, device) = (mounts::mount_table(), device());
+            let mount = table.iter().find(|it| it.has_device(device));
+            let pool = mount.and_then(|it| it.source.split(|byte| *byte == b'/').next());
+            pool.map_or(id, |name| {
+                crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, name)
+            })
+        }
+        _ if id == 0 => device(),
+        _ => id,
     }
 }
 

@@ -56,13 +56,6 @@ impl MountedFs {
             .with_open_list(|list| list.release_locker(handle));
         self.openers.forget(inode, handle);
         self.end_locks(inode, |_, through| through == handle).await;
-        if self
-            .inodes
-            .file(inode)
-            .is_some_and(|file| file.is_fragmented())
-        {
-            self.fragmented.push(inode);
-        }
         let was_dirty = self.client.is_dirty(inode);
         let flushed = match self.close_early(inode) {
             true => Ok(()),

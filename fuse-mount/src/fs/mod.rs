@@ -16,7 +16,6 @@ mod change;
 mod close;
 mod create;
 mod deadline;
-mod defragment;
 mod delegations;
 mod feed;
 mod file;
@@ -50,7 +49,6 @@ mod walk;
 mod xattr;
 
 use self::admission::WriteBudgets;
-use self::defragment::DefragmentQueue;
 use crate::coherence::walk::Walk;
 use crate::config::CACHE_BYTES_DEFAULT;
 use crate::locks::local::LocalLocks;
@@ -110,7 +108,7 @@ pub struct MountedFs {
     id_map: Option<tokio::sync::watch::Sender<Arc<IdMap>>>,
     last_handle: AtomicU64,
     pub(crate) lineage: recovery::Lineage,
-    /// Whether a takeover has suspended the waits for locks, and the defragmenter.
+    /// Whether a takeover has suspended the waits for locks.
     pub(crate) paused: tokio::sync::watch::Sender<bool>,
     /// Held while an event of the change feed is processed, and during a takeover.
     feed: tokio::sync::Mutex<feed::FeedState>,
@@ -133,7 +131,6 @@ pub struct MountedFs {
     grants: tokio::sync::Mutex<()>,
     /// Read-locked by a local append. A return takes the write lock to wait for those in progress.
     appends: tokio::sync::RwLock<()>,
-    fragmented: DefragmentQueue,
     /// Held while one request reserves inode numbers for the whole mount.
     numbers: tokio::sync::Mutex<()>,
     /// Which reads update access times, and the clock that stamps them.
@@ -192,7 +189,6 @@ impl MountedFs {
             local_locks: LocalLocks::default(),
             grants: tokio::sync::Mutex::default(),
             appends: tokio::sync::RwLock::default(),
-            fragmented: DefragmentQueue::default(),
             numbers: tokio::sync::Mutex::default(),
             access_times: (AccessTimes::Off, Clock::system()),
             strict_access_times: false,

@@ -345,13 +345,6 @@ fn start_parts(fs: &Arc<MountedFs>, config: &MountConfig, runtime: &Handle) -> (
         feed_fs.follow_changes().await;
         anyhow::Ok(())
     });
-    if !config.read_only {
-        let fs = fs.clone();
-        keepers.component("defragmenter", |_| async move {
-            fs.run_defragmenter().await;
-            anyhow::Ok(())
-        });
-    }
     flusher.component("flusher", |stop| async move {
         if delegations {
             // Below this level, a recovery could not revoke delegations and keep the locks.

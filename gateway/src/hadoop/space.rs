@@ -5,7 +5,8 @@ use cairn_client::{cannot_write, is_full};
 use super::{Exception, Refusal, Result, User, shown};
 
 impl User {
-    /// Fails only if the cluster is known to be too full for this replication; 0 is the default.
+    /// Fails only if the cluster is known to be too full for this replication, and no space is
+    /// coming. 0 is the default replication.
     pub(crate) async fn check_space(&self, replication: u32) -> Result<()> {
         let Ok(space) = self.fs.statfs().await else {
             return Ok(());
@@ -23,6 +24,12 @@ impl User {
             && let Ok(status) = self.gateway_fs.status_without_volumes().await
             && is_full(&status)
             && let Some(reason) = cannot_write(&status)
+            && !self
+                .gateway_fs
+                .internal()
+                .space()
+                .await
+                .is_ok_and(|it| it.is_reclaiming)
         {
             return Err(Refusal::new(Exception::Io, reason));
         }

@@ -46,6 +46,7 @@ pub(crate) struct ClusterMetrics {
     live_bytes: OptionalGauge,
     stored_bytes: OptionalGauge,
     file_bytes: OptionalGauge,
+    open_bytes: OptionalGauge,
     trash_bytes: OptionalGauge,
     snapshot_bytes: OptionalGauge,
     held_bytes: OptionalGauge,
@@ -123,9 +124,14 @@ impl ClusterMetrics {
             stored_bytes: gauge(
                 "stored",
                 "bytes",
-                "Bytes before replication: the sum of file, trash, snapshot, held and unused bytes",
+                "Bytes before replication: the sum of file, open, trash, snapshot, held and unused bytes",
             ),
             file_bytes: gauge("file", "bytes", "Bytes that live files use"),
+            open_bytes: gauge(
+                "open",
+                "bytes",
+                "Bytes of deleted files that are still open, and of uploads",
+            ),
             trash_bytes: gauge(
                 "trash",
                 "bytes",
@@ -286,6 +292,7 @@ impl ClusterMetrics {
             (&self.live_bytes, counts.live_bytes),
             (&self.stored_bytes, counts.chunk_bytes),
             (&self.file_bytes, stored.file_bytes),
+            (&self.open_bytes, stored.open_bytes),
             (&self.trash_bytes, stored.trash_bytes),
             (&self.snapshot_bytes, stored.snapshot_bytes),
             (&self.held_bytes, stored.held_bytes),

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, try_join};
 
 use super::chunks::{Chunks, census, examine, instruct};
 use super::datanodes::{Datanodes, liveness, reachability};
-use super::jobs::{Jobs, convert, scheduler};
+use super::jobs::{Jobs, convert, defragment, scheduler};
 use super::namespace::{
     Housekeeping, holds, keys, link_scan, reclaim, snapshots, tails, trash, usage,
 };
@@ -45,6 +45,9 @@ pub(super) const LOOPS: &[(&str, Loop)] = &[
     ("controllers-conversion", |it| {
         Box::pin(convert::walk::run(&it.jobs))
     }),
+    ("controllers-defragment", |it| {
+        Box::pin(defragment::run(&it.jobs))
+    }),
     ("controllers-link-scan", |it| {
         Box::pin(link_scan::run(&it.term))
     }),
@@ -52,7 +55,7 @@ pub(super) const LOOPS: &[(&str, Loop)] = &[
         Box::pin(reclaim::run(&it.chunks))
     }),
     ("controllers-trash", |it| {
-        Box::pin(trash::run(&it.housekeeping))
+        Box::pin(trash::run(&it.housekeeping, &it.jobs))
     }),
     ("controllers-tails", |it| {
         Box::pin(tails::settle(&it.housekeeping))

@@ -2,11 +2,9 @@
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, MapId};
-use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, SpaceReply};
+use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus};
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::storage::{StorageClass, StorageStatus};
-use cairn_protocol::rpc::RpcError;
-use cairn_protocol::space::SpaceBreakdown;
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -347,7 +345,7 @@ fn storage(cluster: &ClusterRecord, tracker: &Tracker) -> StorageStatus {
     status
 }
 
-fn held_bytes(leader: &Leader) -> u64 {
+pub(super) fn held_bytes(leader: &Leader) -> u64 {
     let tallies = [Health::Held, Health::HeldUnavailable].map(Tally::Health);
     leader.chunks.with(|inventory, _| {
         tallies
@@ -355,25 +353,6 @@ fn held_bytes(leader: &Leader) -> u64 {
             .map(|it| inventory.tracker.total(*it).bytes)
             .sum()
     })
-}
-
-pub(super) fn space_report(leader: &Leader) -> Result<SpaceReply, StoreError> {
-    Ok(SpaceReply {
-        held_bytes: held_bytes(leader),
-        writable_bytes: leader.datanodes.space()?.writable_bytes,
-    })
-}
-
-/// Adds what occupies the space to a refusal for lack of it.
-pub(super) fn explain_refusal(leader: &Leader, mut error: RpcError) -> RpcError {
-    if error.code() == ErrorCode::NoSpace
-        && let Ok(cluster) = leader.term.cluster()
-    {
-        let counts = stored_counts(&cluster, leader.housekeeping.trash_overcount());
-        let advice = SpaceBreakdown::new(&counts, Some(held_bytes(leader))).advice();
-        error.failure.message = format!("{}. {advice}", error.failure.message);
-    }
-    error
 }
 
 /// Also returns the trash's overcount, which the counts leave out.
@@ -386,7 +365,7 @@ fn committed_counts(reader: &impl Read) -> Result<(ClusterCounts, u64), StoreErr
 }
 
 /// The counts that the cluster record keeps.
-fn stored_counts(cluster: &ClusterRecord, trash_overcount: u64) -> ClusterCounts {
+pub(super) fn stored_counts(cluster: &ClusterRecord, trash_overcount: u64) -> ClusterCounts {
     let snapshots = cluster.snapshots.unwrap_or_default();
     ClusterCounts {
         files: cluster.file_count,

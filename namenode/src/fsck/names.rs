@@ -9,8 +9,8 @@ use crate::namespace::{owner_of_map, tail};
 use crate::store::chunk_use::{self, UseOwner};
 use crate::store::records::InodeRecord;
 use crate::store::{
-    KeyKind, MAP_OWNERS, Read, SnapshotReader, StoreError, dirent, extent, history, inode, link,
-    snapshot, trash,
+    KeyKind, MAP_OWNERS, ORPHANS, Read, SnapshotReader, StoreError, dirent, extent, history, inode,
+    link, snapshot, trash,
 };
 
 /// Entries of a directory that are searched for a file's name, and the depth of a path.
@@ -74,6 +74,36 @@ pub(crate) fn path_of(read: &impl Read, file: InodeId) -> Result<Vec<u8>, StoreE
         FileName::Path(path) => path,
         FileName::Trash(_) | FileName::Unknown => Vec::new(),
     })
+}
+
+/// Names a few of the files that use a chunk, for a message to the superuser. Blocks.
+pub(crate) fn describe_users(read: &impl Read, id: ChunkId) -> Result<String, StoreError> {
+    const SHOWN_MAX: usize = 3;
+    let mut owners = BTreeSet::new();
+    chunk_use::scan(read, id, 0, &mut |it| {
+        owners.insert(it.owner);
+        Ok(owners.len() <= SHOWN_MAX)
+    })?;
+    let (files, mut texts) = (files_of(read, &owners)?, Vec::new());
+    for &file in files.iter().take(SHOWN_MAX) {
+        let quoted = |path: Vec<u8>| format!("{:?}", String::from_utf8_lossy(&path));
+        let claims = ORPHANS.get(read, file)?.unwrap_or_default().claims;
+        texts.push(match (of_file(read, file)?, claims.first()) {
+            (FileName::Path(path), _) => quoted(path),
+            (FileName::Trash(path), _) => format!("{} in the trash", quoted(path)),
+            (FileName::Unknown, Some(client)) => {
+                format!("a file without a name that client {client} has open")
+            }
+            (FileName::Unknown, None) => format!("inode {file}"),
+        });
+    }
+    texts.extend((files.len() > SHOWN_MAX).then(|| "others".to_owned()));
+    texts.extend(
+        files
+            .is_empty()
+            .then(|| "files that are being deleted".to_owned()),
+    );
+    Ok(texts.join(", "))
 }
 
 /// False if only deleted files use the chunk beyond `held`. Each use takes one from

@@ -32,7 +32,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430, 500, 501"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430, 500, 501, 502"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -161,6 +161,8 @@ pub enum CommandKind {
     SettleTail(SettleTail),
     #[prost(message, tag = "501")]
     ShortenFile(ShortenFile),
+    #[prost(message, tag = "502")]
+    MergeExtents(MergeExtents),
 }
 
 /// The appends that a file had at a version are on disk. Level 16.
@@ -183,6 +185,23 @@ pub struct ShortenFile {
     /// Its path, for fsck and the status.
     #[prost(bytes = "vec", tag = "2")]
     pub path: Vec<u8>,
+}
+
+/// Replaces each of some ranges of a file with one extent in a copy of its bytes. Level 16.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MergeExtents {
+    /// The file.
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// The version that was copied.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// The chunk that holds the ranges, one after the other.
+    #[prost(uint64, tag = "3")]
+    pub chunk: u64,
+    /// The start and the end of each range.
+    #[prost(uint64, repeated, tag = "4")]
+    pub ranges: Vec<u64>,
 }
 
 /// Replaces the identities of a user name, if they are still those that the leader read.
@@ -793,6 +812,9 @@ pub struct Recount {
     /// The part of it that only snapshots use. Level 7.
     #[prost(uint64, tag = "45")]
     pub snapshot_bytes: u64,
+    /// The chunk was sealed and filled before the count, so the count stays an upper bound. Level 16.
+    #[prost(bool, tag = "500")]
+    pub is_upper_bound: bool,
 }
 
 /// Replaces the cluster's settings.

@@ -192,6 +192,23 @@ pub(super) fn add_shared(
     Ok(())
 }
 
+/// Adds an extent of unused bytes in a sealed chunk to a free range of the file.
+pub(super) fn add_copied(
+    txn: &mut Txn,
+    id: InodeId,
+    inode: &mut InodeRecord,
+    added: &ExtentRecord,
+) -> Result<(), StoreError> {
+    put_record(txn, id, inode, added);
+    let (chunk_id, chunk_use) = (chunk_of(added), use_of(owner(id, inode), added));
+    let mut chunk = chunks::load_used(txn, chunk_id)?;
+    chunks::add_fresh_use(txn, chunk_id, &mut chunk, &chunk_use);
+    chunks::raise_replication(txn, chunk_id, &mut chunk, inode.replication);
+    store::CHUNKS.put(txn, chunk_id, &chunk);
+    inode.allocated += added.length;
+    Ok(())
+}
+
 /// How far a cut came.
 pub(super) struct Cut {
     /// The range is free up to here: its end if all is done.

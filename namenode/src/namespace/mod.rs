@@ -83,13 +83,13 @@ pub(crate) use links::SCAN_STEP_MAX as LINK_SCAN_STEP_MAX;
 pub(crate) use quota::tree_entering_quota;
 pub use reach::check_reach;
 pub(crate) use read::Paths;
-pub(crate) use read::mirrors;
 pub(crate) use read::storage::{StoragePage, effective_policy, storage_page};
 pub use read::{
     Interest, Onlooker, PurgeGain, PurgeOrder, bucket_settings, check_remove_tree, find_name,
     list_trash, query, query_anonymously, retain_reachable,
 };
-pub(crate) use replication::wanted_by;
+pub(crate) use read::{fragments, mirrors, unnamed};
+pub(crate) use replication::{is_generous, wanted_by};
 pub use shared::{is_shareable, is_shared_by_others};
 pub(crate) use snapshot::history::owner_of_map;
 pub use snapshot::prune::plan as plan_prune;

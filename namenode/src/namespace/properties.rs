@@ -95,7 +95,8 @@ impl CommandKind {
     /// its log, so the leader must not propose it earlier. `RaiseLevel` is the exception: its proposer asks all members first.
     pub fn level(&self) -> u32 {
         match self {
-            Self::SettleTail(_) | Self::ShortenFile(_) => level::V0_5,
+            Self::SettleTail(_) | Self::ShortenFile(_) | Self::MergeExtents(_) => level::V0_5,
+            Self::Recount(it) if it.is_upper_bound => level::V0_5,
             Self::SetRateLimit(_) | Self::SetBinding(_) => level::V0_4,
             Self::RegisterNames(it) if it.separates_groups => level::V0_4,
             Self::ExtendLogin(it) if it.login.is_some() => level::V0_4,

@@ -83,6 +83,18 @@ pub(super) fn settle(txn: &mut Txn, id: ChunkId) -> Result<(), OpError> {
     Ok(())
 }
 
+/// Whether [`settle`] would lower the chunk's replication. Blocks.
+pub(crate) fn is_generous(
+    read: &impl Read,
+    id: ChunkId,
+    chunk: &ChunkRecord,
+) -> Result<bool, StoreError> {
+    Ok(matches!(
+        wish_for(read, id, chunk, USES_MAX)?,
+        Wish::Fewer(1..)
+    ))
+}
+
 /// What the files with bytes in a chunk ask for.
 enum Wish {
     /// As many replicas as it has.

@@ -42,6 +42,7 @@ mod s3_keys;
 mod sharing;
 mod slow;
 mod snapshots;
+mod space;
 mod status;
 mod status_frame;
 mod storage;
@@ -273,6 +274,9 @@ impl NamenodeService {
             AnyMethod::Extension(MethodExtension::EvictClient) => {
                 Box::pin(self.evict_client(&principal, request)).await
             }
+            AnyMethod::Extension(MethodExtension::Compact) => {
+                Box::pin(self.compact(&principal, request)).await
+            }
             _ => Err(unknown_method(&request)),
         };
         self.audit(peer, Some(&principal), method, result.as_ref().err());
@@ -358,7 +362,7 @@ impl NamenodeService {
             Method::Status => self.status(principal, request).await,
             Method::StatusPage => self.status_page(principal, request).await,
             Method::Background => self.background(),
-            Method::Space => Ok(Reply::new(&self.controllers.space_report()?)),
+            Method::Space => Box::pin(self.space_report()).await,
             Method::Fsck => self.fsck(principal, request).await,
             Method::FsckFiles => self.fsck_files(principal, request).await,
             Method::ListLeasedFiles => self.list_leased_files(principal, request).await,

@@ -68,6 +68,9 @@ impl NamenodeService {
                     .await?;
             }
             Some(OperationKind::Commit(commit)) if commit.place() == CommitPlace::Rewrite => {
+                if !self.is_remembered(command)? {
+                    self.check_rewrite(caller, commit).await?;
+                }
                 self.prepare_rewrite(session, commit).await?;
             }
             Some(OperationKind::ChangeSnapshots(change)) if !self.is_remembered(command)? => {

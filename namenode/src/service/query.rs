@@ -62,12 +62,14 @@ impl Query {
         let order = |id| controllers.order_replicas(snapshot, id);
         let completed = match &mut result {
             QueryResult::LocatedExtents(located) if !is_bare => {
+                controllers.note_read(located);
                 grants::complete_extents(snapshot, clock, located, order)
             }
             QueryResult::LocatedFiles(located) => {
                 grants::complete_files(snapshot, clock, located, order)
             }
             QueryResult::ObjectStatus(status) => status.extents.as_mut().map_or(Ok(()), |it| {
+                controllers.note_read(it);
                 grants::complete_extents(snapshot, clock, it, order)
             }),
             _ => Ok(()),

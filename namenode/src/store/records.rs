@@ -9,6 +9,7 @@ use cairn_protocol::messages::backup::BackupHold;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
 use cairn_protocol::messages::lease::Lease;
 use cairn_protocol::messages::lock::LockMode;
+use cairn_protocol::messages::space::UNUSED_PERCENT_MIN;
 use cairn_protocol::messages::storage::{Layout, StorageClass, StoragePolicy};
 
 /// One extent, inline in an inode or as a value of the extent table.
@@ -337,6 +338,20 @@ impl ChunkRecord {
         match self.stripe {
             Some(it) => bytes * it.code.width() as u64 / u64::from(it.code.data),
             None => bytes.saturating_mul(self.replication.into()),
+        }
+    }
+
+    /// The share of the chunk that compaction would free if this many bytes were live. It is 0 if
+    /// that is not worth any copy.
+    pub fn unused_percent(&self, live_bytes: u64) -> u8 {
+        const DISK_BLOCK_BYTES: u64 = 4096;
+        let unused = self.length.saturating_sub(live_bytes);
+        let percent = (unused * 100 / self.length.max(1)) as u8;
+        let is_worthwhile = percent >= UNUSED_PERCENT_MIN && unused >= DISK_BLOCK_BYTES;
+        if is_worthwhile || live_bytes == 0 {
+            percent
+        } else {
+            0
         }
     }
 

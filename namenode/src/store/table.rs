@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::error::StoreError;
 use super::key::{self, Key, KeyKind, KeyReader};
-use super::read::{Read, scan_prefix};
+use super::read::{Read, scan_kind, scan_prefix};
 use super::txn::Txn;
 
 type Result<T> = std::result::Result<T, StoreError>;
@@ -238,6 +238,11 @@ impl<G: Field, M: Field> Index<G, M> {
         scan_prefix(reader, start, group, &mut |key, _| {
             visit(self.decode(key)?.1)
         })
+    }
+
+    /// Visits the members of all groups, until `visit` returns false.
+    pub fn scan_all(&self, reader: &impl Read, visit: &mut dyn FnMut(M) -> bool) -> Result<()> {
+        scan_kind(reader, self.0, &mut |key, _| Ok(visit(self.decode(key)?.1)))
     }
 
     /// Reads up to `limit` members from `start` on. `limit` is at least 1.

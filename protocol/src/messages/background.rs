@@ -46,6 +46,9 @@ pub struct JobStatus {
     /// Why some of the backlog cannot proceed, for people.
     #[prost(string, optional, tag = "9")]
     pub obstacle: Option<String>,
+    /// The time that the leader has spent choosing the jobs. Only `compaction` reports it.
+    #[prost(uint64, tag = "10")]
+    pub planning_us: u64,
 }
 
 impl JobStatus {

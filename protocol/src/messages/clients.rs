@@ -99,6 +99,9 @@ pub struct ClientStatus {
     /// Set if it is stalled.
     #[prost(message, optional, tag = "11")]
     pub stall: Option<StalledClient>,
+    /// The bytes of the files without a name that it keeps open: deleted ones, and uploads.
+    #[prost(uint64, tag = "12")]
+    pub unnamed_bytes: u64,
 }
 
 /// A client that is in contact, but does not complete its work.

@@ -32,6 +32,7 @@ pub mod quota;
 pub mod reachability;
 pub mod session;
 pub mod snapshot;
+pub mod space;
 pub mod status_page;
 pub mod storage;
 pub mod stripe;

@@ -177,6 +177,9 @@ pub struct StorageUsage {
     /// The same with their replicas or parity; 0 from a leader before version 0.4.0.
     #[prost(uint64, tag = "6")]
     pub stored_bytes: u64,
+    /// The extents that hold them; 0 from a leader before version 0.5.0.
+    #[prost(uint64, tag = "7")]
+    pub extents: u64,
 }
 
 /// The reply to [`StorageUsageRequest`].

@@ -1,5 +1,8 @@
 //! Fragmented files and small files: reading them in batches, and rewriting them.
 
+use std::time::Duration;
+
+use anyhow::ensure;
 use bytes::Bytes;
 use cairn_client::{FileSystem, SMALL_FILE_BYTES_MAX, WriteOptions};
 use cairn_protocol::ids::InodeId;
@@ -9,12 +12,14 @@ use cairn_tests::harness::{ClusterOptions, MiniCluster, content};
 const PAGE: usize = 4096;
 const PAGES: usize = 1400;
 
+/// The leader of this cluster defragments nothing in time.
 async fn started() -> (MiniCluster, FileSystem) {
-    let options = ClusterOptions {
-        datanodes: 3,
-        replication: 3,
-        ..ClusterOptions::default()
-    };
+    started_with(Duration::from_secs(3600)).await
+}
+
+async fn started_with(rest: Duration) -> (MiniCluster, FileSystem) {
+    let mut options = ClusterOptions::default();
+    options.controllers.compaction_rest = rest;
     let mut cluster = MiniCluster::start(options).await.unwrap();
     let fs = cluster.client().await.unwrap();
     (cluster, fs)
@@ -130,6 +135,53 @@ async fn defragmenting_never_loses_a_concurrent_write() {
         let (defragmented, ()) = tokio::join!(fs.defragment(inode), write);
         defragmented.unwrap();
         assert!(fs.read_file(inode).await.unwrap() == model, "round {round}");
+    }
+    cluster.check(&fs).await.unwrap();
+}
+
+async fn extent_count(fs: &FileSystem, path: &str) -> u64 {
+    let usage = fs.storage_usage(path).await.unwrap();
+    usage.iter().map(|it| it.extents).sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_is_read_is_defragmented_unless_its_data_is_shared() {
+    let (mut cluster, fs) = started_with(Duration::from_millis(200)).await;
+    fs.mkdir("/kept", 0o755).await.unwrap();
+    let mut inodes = Vec::new();
+    // Each writer has chunks of its own, and seals them.
+    for path in ["/kept/file", "/cloned", "/file"] {
+        let writer = cluster.client().await.unwrap();
+        inodes.push(fragmented(&writer, path).await);
+        writer.close().await.unwrap();
+    }
+    fs.allow_snapshots("/kept").await.unwrap();
+    fs.create_snapshot("/kept", "s").await.unwrap();
+    fs.copy_file("/cloned", "/clone", Default::default())
+        .await
+        .unwrap();
+    for (inode, _) in &inodes[..2] {
+        assert!(!fs.defragment(*inode).await.unwrap());
+    }
+    let (inode, model) = &inodes[2];
+    let (before, earlier) = (
+        fs.stat(*inode).await.unwrap(),
+        fs.open(*inode).await.unwrap(),
+    );
+    // The leader takes files in the order in which they were read.
+    let is_merged = async || {
+        ensure!(fs.read_file("/file").await? == *model);
+        ensure!(extent_count(&fs, "/file").await < 20);
+        Ok(())
+    };
+    cluster
+        .until("the file is defragmented", is_merged)
+        .await
+        .unwrap();
+    assert_eq!(fs.stat(*inode).await.unwrap(), before);
+    assert!(earlier.read_at(0, model.len()).await.unwrap() == *model);
+    for path in ["/kept/file", "/cloned"] {
+        assert_eq!(extent_count(&fs, path).await, PAGES as u64, "{path}");
     }
     cluster.check(&fs).await.unwrap();
 }

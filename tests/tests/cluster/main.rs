@@ -38,6 +38,7 @@ mod shared_delegations;
 mod sharing;
 mod snapshots;
 mod space;
+mod space_pressure;
 mod status;
 mod stopping;
 mod sync;

@@ -52,8 +52,7 @@ fn every_stored_byte_is_counted_once() {
     );
     // A deleted clone occupies nothing.
     run(&nodes, "cp /live /a; cp /trash /b; rm /a /b /trash");
-    let parts =
-        json!({"files": MIB, "trash": 2 * MIB, "snapshots": 4 * MIB, "held": 8 * MIB, "unused": 0});
+    let parts = json!({"files": MIB, "open": 0, "trash": 2 * MIB, "snapshots": 4 * MIB, "held": 8 * MIB, "unused": 0});
     nodes.wait_status("the parts add up", |status| status["stored_bytes"] == parts);
     let text = nodes.dfs(&["status"]).text();
     for part in [
@@ -63,6 +62,36 @@ fn every_stored_byte_is_counted_once() {
     ] {
         assert!(text.contains(part), "{text}");
     }
+    eventually("the parts of df add up to the disks", || {
+        let detail: Value =
+            serde_json::from_slice(&nodes.dfs(&["df", "--detail", "--json"]).ok()).unwrap();
+        let bytes = detail["bytes"].as_object().unwrap();
+        let sum: u64 = bytes.values().filter_map(Value::as_u64).sum();
+        detail["capacity_bytes"] == sum && bytes["snapshots"] == 4 * MIB
+    });
+}
+
+#[test]
+fn a_command_reclaims_a_punctured_chunk() {
+    let mut nodes = single_replica();
+    nodes.found(1);
+    put(&nodes, "/file", MIB).ok();
+    assert!(nodes.dfs(&["stat", "/file"]).text().contains("Extents: "));
+    run(&nodes, "truncate -s 768K /file");
+    let plan = "1 chunk to compact, which writes 768 KiB and frees 256 KiB";
+    eventually("the dry run finds the chunk", || {
+        nodes
+            .dfs(&["admin", "compact", "--dry-run"])
+            .text()
+            .starts_with(plan)
+    });
+    run(&nodes, "admin pause");
+    nodes.dfs(&["admin", "compact"]).fails(1, "paused");
+    run(&nodes, "admin resume; admin compact");
+    eventually("the old replica is deleted", || {
+        Vec::from_iter(nodes.replicas("d1").into_iter().map(|it| it.1)) == [768 << 10]
+    });
+    assert!(nodes.dfs(&["cat", "/file"]).ok() == content(1, MIB)[..768 << 10]);
 }
 
 #[test]

@@ -206,6 +206,11 @@ impl Agenda {
         RoaringTreemap::from_iter(changed.map(|it| it.0)) | &self.backlog
     }
 
+    /// The chunks that have just changed.
+    pub fn recent(&self) -> impl Iterator<Item = ChunkId> {
+        self.changed.iter().chain(&self.assignment.chunks).copied()
+    }
+
     pub(super) fn has_scan(&self, datanode: DatanodeId) -> bool {
         self.scans
             .iter()

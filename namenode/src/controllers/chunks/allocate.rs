@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId};
+use cairn_protocol::messages::common::ClusterSettings;
 use cairn_protocol::messages::operation::{AllocateChunk, ChunkGrant};
 use cairn_protocol::messages::storage::StorageClass;
 use cairn_protocol::rpc::RpcError;
@@ -95,6 +96,31 @@ pub(crate) fn write_risk(
             .err()
             .map(|it| format!("writes would fail ({})", it.failure.message))),
     }
+}
+
+/// The datanodes that a writer could use but for their space, each with the bytes that it lacks, and
+/// how many of them it needs.
+pub(crate) fn deficits(
+    registry: &Registry,
+    settings: &ClusterSettings,
+    request: &AllocateChunk,
+) -> (Vec<(DatanodeId, u64)>, usize) {
+    let usable = registry
+        .targets()
+        .filter(|it| !request.exclude.contains(&it.id().0));
+    let deficit = |it: &Datanode| (it.id(), it.space().deficit_for_writer(settings.chunk_size));
+    let mut all = Vec::from_iter(usable.map(deficit));
+    let available = all.len();
+    let wanted = match request.replication {
+        0 => settings.replication,
+        wanted => wanted,
+    };
+    all.retain(|it| it.1 > 0);
+    let count = registry
+        .topology()
+        .initial_replicas(wanted as usize, available);
+    let missing = count.saturating_sub(available - all.len());
+    (all, missing)
 }
 
 /// Limits a grant to the writer's share of the free space. The chunk keeps its capacity.

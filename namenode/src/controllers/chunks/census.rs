@@ -1,7 +1,7 @@
 //! One sequential pass over all chunk records, under no lock (ADR 27).
 //!
 //! It finds the chunks that would need attention even if all their replicas were good, and in a
-//! new term it computes their margins, and the digests that let datanodes skip most of their
+//! new term it computes their margins and ranks, and the digests that let datanodes skip most of their
 //! reports. It runs again only when the targets may have changed.
 
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ use roaring::RoaringTreemap;
 
 use super::Chunks;
 use super::decide::is_sparse;
+use super::garbage::{Rank, rank_percent};
 use super::margins::MarginSets;
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::report::ExpectedRange;
@@ -43,10 +44,12 @@ pub(crate) async fn run(chunks: &Chunks) -> Result<Infallible, StoreError> {
             let (advanced, suspects) = blocking(step).await?;
             census = advanced;
             let margins = std::mem::take(&mut census.margins);
+            let garbage = std::mem::take(&mut census.garbage);
             chunks.with(|inventory, _| {
                 inventory.agenda.add_backlog(suspects);
                 if is_first {
                     inventory.margins.extend(margins);
+                    inventory.garbage.extend(garbage);
                 }
             });
         }
@@ -84,6 +87,8 @@ pub(super) struct Census {
     replicas: Vec<(usize, Site)>,
     /// The margins that the last step found, if all replicas are good.
     margins: MarginSets,
+    /// The chunks with unused bytes that the last step found.
+    garbage: Vec<Rank>,
     next: u64,
     /// Later chunks are examined when they are created.
     end: u64,
@@ -120,6 +125,7 @@ impl Census {
             current: ChunkRecord::default(),
             replicas: Vec::new(),
             margins: MarginSets::new(),
+            garbage: Vec::new(),
             end: cluster.next_chunk,
             range_len: with_digests.then_some(cluster.chunk_count / RANGE_COUNT + 1),
             range_start: 0,
@@ -143,6 +149,9 @@ impl Census {
             left -= 1;
             conditions.clear();
             self.add(id, &record, &mut conditions);
+            if let percent @ 1.. = rank_percent(&record) {
+                self.garbage.push(Rank { percent, chunk: id });
+            }
             let (tracked, is_sound) = (
                 record.parent.unwrap_or(id.0),
                 is_sound(&record, &conditions),

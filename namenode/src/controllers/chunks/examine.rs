@@ -17,9 +17,11 @@ use super::agenda::{Assignment, Trigger};
 use super::decide::{
     Action, Circumstances, Decision, Health, decide, health_of_readable, is_sparse,
 };
+use super::garbage::rank_percent;
 use super::margins::is_present;
 use super::proposal::{Proposal, replica_pairs};
 use super::tracker::{CopyStage, Entry};
+use super::unsealed::IDLE_SHORT_MAX;
 use super::view::{ReplicaView, count_targets, holdings, redundancy, views};
 use super::{Chunks, Inventory};
 use crate::controllers::datanodes::ReplicaId;
@@ -259,6 +261,7 @@ impl Inventory {
                 self.tracker.update(id, |entry| *entry = Entry::default());
                 self.unsealed.remove(id);
                 self.margins.remove(id);
+                self.garbage.set(id, 0);
                 self.transfers.clear_origin(id);
                 continue;
             };
@@ -406,18 +409,19 @@ impl Inventory {
     ) {
         let margin = holdings.margin_of(|it| is_present(registry, context, record, it));
         self.margins.update((id, record), margin);
+        self.garbage.set(id, rank_percent(record));
         let is_used = record.live_bytes > 0;
         self.tracker.update(id, |entry| {
             entry.is_at_risk =
                 is_used && margin.is_some_and(|it| it.is_at_risk(holdings.target.margin));
             entry.is_short &= matches!(entry.health, Health::Under | Health::Held | Health::Lossy);
-            entry.original_bytes = match record.is_converted && !is_used {
-                true => record
-                    .stored_bytes(record.length)
-                    .try_into()
-                    .unwrap_or(u32::MAX),
-                false => 0,
-            };
+            let stored_bytes = record
+                .stored_bytes(record.length)
+                .try_into()
+                .unwrap_or(u32::MAX);
+            let unused_bytes = |counts| if counts && !is_used { stored_bytes } else { 0 };
+            entry.original_bytes = unused_bytes(record.is_converted);
+            entry.dead_bytes = unused_bytes(entry.health == Health::Dead);
         });
     }
 
@@ -444,11 +448,16 @@ impl Inventory {
         if is_short && !can_improve {
             self.agenda.wait_for_target(id);
         }
+        let unused_percent = Some(record.unused_percent(record.live_bytes));
+        let idle_max = match self.garbage.urgent_percent {
+            percent @ Some(_) if percent <= unused_percent => IDLE_SHORT_MAX,
+            _ => Duration::MAX,
+        };
         let deadline = self.unsealed.deadline(
             (id, record),
             &redundancy,
             can_improve,
-            options.idle_chunk_max,
+            options.idle_chunk_max.min(idle_max),
             now,
         );
         if let Some(deadline) = deadline.filter(|it| *it > now) {

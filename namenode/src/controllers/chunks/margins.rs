@@ -64,7 +64,8 @@ impl Margins {
         (self.is_complete, self.examined) = (true, RoaringTreemap::new());
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    /// Whether the first census has ended.
+    pub fn is_complete(&self) -> bool {
         self.is_complete
     }
 

@@ -13,12 +13,14 @@ pub(super) mod decide;
 mod deletion;
 pub(super) mod examine;
 mod examine_stripe;
+pub(super) mod garbage;
 pub(super) mod instruct;
 mod margins;
 mod proposal;
 pub(super) mod readiness;
 mod reconcile;
 pub(super) mod reports;
+mod returning;
 pub(super) mod stop;
 pub(super) mod stripe;
 pub(super) mod sync;
@@ -49,7 +51,9 @@ pub(crate) struct Inventory {
     pub tracker: tracker::Tracker,
     pub deletions: deletion::Deletions,
     pub transfers: transfers::Transfers,
-    margins: margins::Margins,
+    pub garbage: garbage::Garbage,
+    pub returning: returning::Returning,
+    pub margins: margins::Margins,
     unsealed: unsealed::UnsealedChunks,
     adoption: adoption::Adoption,
     /// Replicas with bytes that were declared lost. They are neither truncated nor deleted.

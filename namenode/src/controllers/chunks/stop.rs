@@ -26,6 +26,7 @@ use super::{Chunks, Inventory, allocate};
 use crate::controllers::datanodes::datanode::Datanode;
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::term::internal;
+use crate::fsck::describe_users;
 use crate::redundancy::Holdings;
 use crate::store::{CHUNKS, REPLICAS, Read, StoreError, stripe};
 
@@ -200,8 +201,9 @@ fn read_risk(
             used.replication
         ),
     };
+    let users = describe_users(reader, id)?;
     Ok(Some(ReadRisk::New(format!(
-        "data would be unreadable: without datanode{plural} {absent}, chunk {id} {lack}"
+        "data would be unreadable: without datanode{plural} {absent}, chunk {id} {lack}; it holds {users}"
     ))))
 }
 

@@ -17,6 +17,8 @@ pub(crate) struct Entry {
     pub rewrite_bytes: u32,
     /// The bytes that it still takes on all disks, although it has been converted.
     pub original_bytes: u32,
+    /// The bytes that its deletion will free on all disks, once its grace period ends.
+    pub dead_bytes: u32,
     /// Why it needs another replica.
     pub copy: Option<Urgency>,
     pub stage: CopyStage,
@@ -69,7 +71,6 @@ impl CopyStage {
 pub(crate) enum Queue {
     Copy(Urgency),
     Salvage,
-    Compaction,
     /// The unused chunks that no backup holds.
     Dead,
     /// The unavailable chunks whose intact bytes are still being moved.
@@ -97,6 +98,7 @@ pub(crate) enum Tally {
     StuckRepair,
     StuckSpread,
     Originals,
+    DeadBytes,
 }
 
 /// A number of chunks, and their bytes.
@@ -120,7 +122,6 @@ impl Entry {
                 .filter(|_| self.stage == CopyStage::Queued)
                 .map(Queue::Copy),
             self.needs_salvage.then_some(Queue::Salvage),
-            self.is_sparse.then_some(Queue::Compaction),
             (self.health == Health::Dead).then_some(Queue::Dead),
             ((is_rescued || is_copied) && !self.is_salvaged).then_some(Queue::Rescue),
             (matches!(self.health, Health::Unavailable | Health::Lossy) && !self.is_coded)
@@ -146,6 +147,7 @@ impl Entry {
             && self.health != Health::Over;
         let tallies = [
             (self.is_at_risk, Tally::AtRisk, 0),
+            (self.dead_bytes > 0, Tally::DeadBytes, self.dead_bytes),
             (holds_refill, Tally::Refill, 0),
             (needs_repair && self.is_unplaceable, Tally::StuckRepair, 0),
             (

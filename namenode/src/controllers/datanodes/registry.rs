@@ -90,7 +90,7 @@ impl Registry {
     }
 
     /// The datanodes on this host that take replicas.
-    pub(super) fn targets_on(&self, host: &str) -> impl Iterator<Item = &Datanode> {
+    pub fn targets_on(&self, host: &str) -> impl Iterator<Item = &Datanode> {
         let host = self.names.get(host).filter(|_| !host.is_empty()).copied();
         let targets = &self.topology.targets;
         let rest = &targets[targets.partition_point(|it| Some(it.0) < host)..];

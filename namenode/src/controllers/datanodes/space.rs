@@ -108,6 +108,12 @@ impl Space {
         }
     }
 
+    /// The space that must return before a writer gets a grant.
+    pub fn deficit_for_writer(&self, chunk_size: u64) -> u64 {
+        let reserve = reserve_bytes(self.total.capacity_bytes, chunk_size);
+        (reserve + GRANT_BYTES_MIN.min(chunk_size)).saturating_sub(self.total.available_bytes)
+    }
+
     /// Promises shrink later grants but never refuse one: few writers use all of theirs, and the
     /// datanode stops a writer that overfills it.
     pub fn free_for_writer(&self, chunk_size: u64) -> u64 {

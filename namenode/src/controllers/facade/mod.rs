@@ -3,6 +3,7 @@
 mod barrier;
 mod liveness;
 mod requests;
+mod space;
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};

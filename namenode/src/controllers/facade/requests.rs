@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, SessionId};
-use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, RefusedDatanode, SpaceReply};
+use cairn_protocol::messages::admin::{ClusterCounts, DatanodeStatus, RefusedDatanode};
 use cairn_protocol::messages::background::BackgroundStatus;
 use cairn_protocol::messages::clients::ClientDescription;
 use cairn_protocol::messages::datanode::{
@@ -23,7 +23,7 @@ use cairn_protocol::messages::storage::{Layout, LayoutAssessment, StorageUsagePa
 use cairn_protocol::rpc::RpcError;
 use tokio::time::Instant;
 
-use super::Controllers;
+use super::{Controllers, space};
 use crate::controllers::chunks::{allocate, readiness, reports, stop, sync};
 use crate::controllers::datanodes::layouts;
 use crate::controllers::datanodes::liveness;
@@ -122,12 +122,11 @@ impl Controllers {
 /// Writers and readers.
 impl Controllers {
     /// The datanodes for a new chunk, and an idle chunk to use instead if there is one. Fails with
-    /// `NotEnoughDatanodes`, or with `NoSpace` if there are enough but they are full.
+    /// `NotEnoughDatanodes`, or with `NoSpace` if there are enough but they are full and no space is coming.
     pub fn place(&self, request: &AllocateChunk) -> Result<Placement, RpcError> {
         let leader = self.leader()?;
         allocate::place(&leader.chunks, request)
-            .map_err(|error| trash::defer_refusal(&leader.housekeeping, request, error))
-            .map_err(|error| status::explain_refusal(&leader, error))
+            .map_err(|error| space::defer_or_explain(&leader, request, error))
     }
 
     /// Limits a grant to the writer's share of its datanodes' free space.
@@ -365,11 +364,6 @@ impl Controllers {
             .datanodes
             .with(|it| it.await_registrations(&BTreeSet::new(), true))?;
         Ok((!status::is_all_readable(&leader)).then(|| status::fsck_evidence(&leader)))
-    }
-
-    /// The space that backups hold, and the space that is left for files.
-    pub fn space_report(&self) -> Result<SpaceReply, RpcError> {
-        status::space_report(&*self.leader()?).map_err(internal)
     }
 
     /// The space of the live datanodes. Fails until they have had time to register.

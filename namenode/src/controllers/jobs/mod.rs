@@ -6,9 +6,12 @@
 mod balance;
 mod compact;
 pub(super) mod convert;
+pub(super) mod defragment;
 mod encode;
+pub(super) mod forecast;
 mod headroom;
 mod pass;
+mod pressure;
 mod progress;
 mod rebuild;
 mod replicate;
@@ -63,8 +66,11 @@ enum JobError {
 /// What the jobs of one term share.
 pub(crate) struct Jobs {
     chunks: Arc<Chunks>,
-    /// No other lock is taken while this one is held.
+    /// No other lock is taken while one of these four is held.
     progress: Mutex<progress::Progress>,
+    waiters: Mutex<forecast::Waiters>,
+    order: Mutex<Option<compact::order::Order>>,
+    fragmented: Mutex<defragment::Requests>,
     proposals: Semaphore,
     pub conversions: convert::Conversions,
 }
@@ -74,6 +80,9 @@ impl Jobs {
         Self {
             chunks,
             progress: Mutex::default(),
+            waiters: Mutex::default(),
+            order: Mutex::default(),
+            fragmented: Mutex::default(),
             conversions: convert::Conversions::default(),
             proposals: Semaphore::new(PROPOSALS_MAX),
         }

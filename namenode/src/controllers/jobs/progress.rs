@@ -97,6 +97,10 @@ impl Progress {
         (status.backlog_chunks, status.backlog_bytes) = (backlog.chunks, backlog.bytes);
     }
 
+    pub fn add_planning(&mut self, kind: JobKind, time: Duration) {
+        self.0.entry(kind).or_default().status.planning_us += time.as_micros() as u64;
+    }
+
     /// For a kind whose obstacle only its planner knows.
     pub fn set_obstacle(&mut self, kind: JobKind, obstacle: Option<&str>) {
         self.0.entry(kind).or_default().status.obstacle = obstacle.map(str::to_owned);

@@ -3,7 +3,7 @@
 //! 1. `AllocateCompactionChunk`.
 //! 2. Each of its datanodes pulls the pieces, syncs and seals.
 //! 3. `AdvanceSynced` and `SealOpenChunk`.
-//! 4. `Repoint` for each piece: a compare-and-swap of each use.
+//! 4. `Repoint` for each piece: a compare-and-swap of each use. To defragment a file, one `MergeExtents`.
 //!
 //! For a coded chunk, `encode` replaces the first three steps.
 //!
@@ -31,7 +31,7 @@ use crate::controllers::chunks::replica_pairs;
 use crate::controllers::datanodes::ReplicaId;
 use crate::controllers::term::Term;
 use crate::namespace::command::{
-    AdvanceSynced, AllocateCompactionChunk, CommandKind, Repoint, SealOpenChunk,
+    AdvanceSynced, AllocateCompactionChunk, CommandKind, MergeExtents, Repoint, SealOpenChunk,
 };
 use crate::store::records::ChunkRecord;
 use crate::store::{CHUNKS, Read, StoreError, chunk_use};
@@ -46,7 +46,10 @@ const REPOINT_LIMIT: u32 = 250;
 const REPOINTS_AT_ONCE: usize = 32;
 /// Salvage depends on learning of failures quickly.
 const FIRST_POLL: Duration = Duration::from_millis(200);
-/// How long a chunk is left alone after its rewrite failed.
+/// The sources of a failed job wait this many times as long as a failed copy, because each attempt
+/// leaves a chunk behind for the grace period.
+pub(super) const FAILURE_RETRIES: u32 = 6;
+/// The longest that a chunk is left alone after its salvage failed.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// A run of live bytes in a chunk.
@@ -59,6 +62,10 @@ pub(super) struct Claims(BTreeMap<ChunkId, Option<Instant>>);
 impl Claims {
     pub fn contains(&self, chunk: ChunkId) -> bool {
         self.0.contains_key(&chunk)
+    }
+
+    pub fn has_failed(&self, chunk: ChunkId) -> bool {
+        matches!(self.0.get(&chunk), Some(Some(_)))
     }
 
     pub fn claim(&mut self, chunk: ChunkId) {
@@ -155,11 +162,21 @@ impl Rewrite {
 
     /// Moves the pieces, and returns the bytes written on all targets together.
     pub async fn perform(&self, jobs: &Jobs, pieces: &[CopyPiece]) -> Result<u64, JobError> {
+        self.perform_with(jobs, pieces, None).await
+    }
+
+    /// With `merge`, the pieces are extents of its file, which it replaces.
+    pub async fn perform_with(
+        &self,
+        jobs: &Jobs,
+        pieces: &[CopyPiece],
+        merge: Option<&MergeExtents>,
+    ) -> Result<u64, JobError> {
         let next_chunk = ChunkId(jobs.chunks.term.cluster()?.next_chunk);
         jobs.chunks
             .with(|inventory, _| inventory.transfers.begin_rewrite(next_chunk));
         let (sources, bytes) = (self.sources.len(), pieces.iter().map(|it| it.length).sum());
-        let result = self.move_pieces(jobs, pieces, bytes).await;
+        let result = self.move_pieces(jobs, pieces, bytes, merge).await;
         jobs.chunks.with(|inventory, _| {
             inventory.transfers.end_rewrite(next_chunk);
             // The new chunk looked sparse while its uses arrived.
@@ -184,11 +201,22 @@ impl Rewrite {
         jobs: &Jobs,
         pieces: &[CopyPiece],
         length: u64,
+        merge: Option<&MergeExtents>,
     ) -> Result<ChunkId, JobError> {
         let id = match self.layout.code {
             Some(code) => write_stripe(jobs, self, code, pieces, length).await?,
             None => self.write_replicas(jobs, pieces, length).await?,
         };
+        if let Some(merge) = merge {
+            let merge = MergeExtents {
+                chunk: id.0,
+                ..merge.clone()
+            };
+            return jobs
+                .commit(CommandKind::MergeExtents(merge))
+                .await
+                .map(|_| id);
+        }
         let mut target_offset = 0;
         for batch in pieces.chunks(REPOINTS_AT_ONCE) {
             let mut repoints = Vec::new();

@@ -9,7 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
 use super::balance::{Balancer, Move};
-use super::compact::Compactor;
+use super::compact::{Compaction, Compactor};
 use super::convert::{self, Conversion};
 use super::pass::Pass;
 use super::replicate::{CopyOrder, Replicator};
@@ -36,7 +36,7 @@ enum Job {
     Repair(CopyOrder),
     Salvage(Rewrite),
     Spread(CopyOrder),
-    Compaction(Rewrite),
+    Compaction(Compaction),
     Balance(Move),
     Conversion(Conversion),
 }
@@ -49,6 +49,7 @@ impl Job {
             Self::Spread(_) => JobKind::Spread,
             Self::Compaction(_) => JobKind::Compaction,
             Self::Balance(_) => JobKind::Balance,
+            Self::Conversion(it) if it.is_merge() => JobKind::Compaction,
             Self::Conversion(_) => JobKind::Conversion,
         }
     }
@@ -58,18 +59,20 @@ impl Job {
             Self::Repair(copy) | Self::Spread(copy) | Self::Balance(Move { copy, .. }) => {
                 copy.reservation()
             }
-            Self::Salvage(rewrite) | Self::Compaction(rewrite) => rewrite.reservation(),
+            Self::Salvage(rewrite) | Self::Compaction(Compaction { rewrite, .. }) => {
+                rewrite.reservation()
+            }
             Self::Conversion(it) => it.rewrite.reservation(),
         }
     }
 
     /// Compaction runs on all datanodes at once and in normal operation, so it gets only a quarter
-    /// of their bandwidth.
+    /// of their bandwidth, unless space is short.
     fn weight(&self) -> u64 {
-        if matches!(self, Self::Compaction(_)) {
-            4
-        } else {
-            1
+        match self {
+            Self::Compaction(it) if !it.is_urgent => 4,
+            Self::Conversion(it) if it.is_merge() => 4,
+            _ => 1,
         }
     }
 
@@ -81,7 +84,7 @@ impl Job {
             Self::Salvage(rewrite) => salvage::perform(jobs, rewrite).await.inspect_err(|error| {
                 tracing::warn!(chunk = %rewrite.sources[0].chunk, %error, "salvage failed");
             }),
-            Self::Compaction(rewrite) => compact::perform(jobs, rewrite).await,
+            Self::Compaction(it) => compact::perform(jobs, &it.rewrite).await,
             Self::Conversion(it) => it.perform(jobs).await,
         };
         (self, result)
@@ -171,7 +174,9 @@ impl Scheduler {
                 );
             }
         }
-        let compactions = self.compactor.plan(pass.next_turn(), &jobs.conversions)?;
+        let begun = Instant::now();
+        let compactions = self.compactor.plan(pass.next_turn(), jobs)?;
+        lock(&jobs.progress).add_planning(JobKind::Compaction, begun.elapsed());
         planned.extend(compactions.into_iter().map(Job::Compaction));
         if may_move {
             let moves = self.balancer.plan(pass.next_turn())?;
@@ -241,9 +246,7 @@ impl Scheduler {
         match job {
             Job::Repair(_) | Job::Spread(_) | Job::Conversion(_) => {}
             Job::Salvage(rewrite) => self.salvager.finish(rewrite, done, now),
-            Job::Compaction(rewrite) => {
-                self.compactor.finish(&jobs.conversions, rewrite, done, now)
-            }
+            Job::Compaction(it) => self.compactor.finish(jobs, &it.rewrite, done, now),
             Job::Balance(finished) => self.balancer.finish(finished, now),
         }
         Ok(())

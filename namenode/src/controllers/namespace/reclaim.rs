@@ -3,18 +3,21 @@
 //! committed state.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
+use cairn_protocol::level;
 use futures::future::join_all;
+use tokio::time::Instant;
 
 use crate::controllers::chunks::Chunks;
 use crate::controllers::chunks::tracker::Queue;
 use crate::controllers::datanodes::ReplicaId;
 use crate::controllers::term::{NS_PER_MS, settings};
 use crate::namespace;
-use crate::namespace::command::{CommandKind, DropChunk, SettleReplication, Sweep};
-use crate::store::records::ChunkRecord;
+use crate::namespace::command::{CommandKind, DropChunk, Recount, SettleReplication, Sweep};
+use crate::store::records::{ChunkRecord, ChunkState};
 use crate::store::{
     CHUNKS, DEAD_CHUNKS, DEAD_MAPS, DETACHED, GENEROUS_CHUNKS, ORPHANS, OVERCOUNTED_CHUNKS, Read,
     StoreError,
@@ -26,6 +29,9 @@ const LOOK_MAX: usize = 1000;
 /// So long nobody has changed the files of a generous or an overcounted chunk: after the next one all would have to be looked at again.
 const QUIET_NS: u64 = 2_000 * NS_PER_MS;
 
+/// A chunk that is never quiet is counted this often.
+const RECOUNT_PERIOD: Duration = Duration::from_secs(30);
+
 /// Sweeps between two looks.
 const SWEEPS_IN_A_ROW: usize = 16;
 
@@ -35,6 +41,8 @@ struct Walks {
     orphan: InodeId,
     chunk: ChunkId,
     overcounted: ChunkId,
+    /// From then on, the walk over the overcounted chunks includes those that are not quiet.
+    recount_all_at: Option<Instant>,
 }
 
 /// Reclaims while the term lasts.
@@ -79,31 +87,39 @@ async fn step(chunks: &Chunks, walks: &mut Walks) -> Result<bool, StoreError> {
         }
     }
     let more = sweeps && sweep(chunks).await;
-    let recounted = recount(chunks, &mut walks.overcounted).await?;
+    let recounted = recount(chunks, walks).await?;
     Ok(more || (is_full && dropped_any) || recounted)
 }
 
-/// Counts the live bytes of the next overcounted chunk that is quiet. False at the end of their list.
-async fn recount(chunks: &Chunks, walk: &mut ChunkId) -> Result<bool, StoreError> {
-    let store = chunks.term.store();
-    let (mut found, mut looks) = (None, 0);
-    {
-        let snapshot = store.snapshot();
-        let now_ns = chunks.term.now_ns(&snapshot.cluster_record()?);
-        OVERCOUNTED_CHUNKS.scan(&snapshot, *walk, &mut |id, doubt| {
-            looks += 1;
-            *walk = ChunkId(id.0.saturating_add(1));
-            found = (doubt.time_ns.saturating_add(QUIET_NS) <= now_ns).then_some(id);
-            Ok(found.is_none() && looks < LOOK_MAX)
-        })?;
-    }
+/// Counts the live bytes of the next overcounted chunk that is due. False at the end of their list.
+async fn recount(chunks: &Chunks, walks: &mut Walks) -> Result<bool, StoreError> {
+    let (store, cluster, now) = (chunks.term.store(), chunks.term.cluster()?, Instant::now());
+    let includes_all = *walks.recount_all_at.get_or_insert(now + RECOUNT_PERIOD) <= now;
+    let (mut found, mut looks, walk) = (None, 0, &mut walks.overcounted);
+    let now_ns = chunks.term.now_ns(&cluster);
+    OVERCOUNTED_CHUNKS.scan(&store.snapshot(), *walk, &mut |id, doubt| {
+        looks += 1;
+        *walk = ChunkId(id.0.saturating_add(1));
+        found = (includes_all || doubt.time_ns.saturating_add(QUIET_NS) <= now_ns).then_some(id);
+        Ok(found.is_none() && looks < LOOK_MAX)
+    })?;
     let Some(chunk) = found else {
         if looks < LOOK_MAX {
             *walk = ChunkId(0);
+            walks.recount_all_at.take_if(|_| includes_all);
         }
         return Ok(false);
     };
+    // This is read before the count's snapshot, so the chunk gains no bytes after that.
+    let record = CHUNKS.get(&store.snapshot(), chunk)?.unwrap_or_default();
+    let is_upper_bound = cluster.feature_level >= level::V0_5
+        && record.state() == ChunkState::Sealed
+        && !chunks.with(|inventory, _| inventory.transfers.may_be_filling(chunk, &record));
     let counted = blocking(move || namespace::recount(&store.snapshot(), chunk)).await?;
+    let counted = counted.map(|it| Recount {
+        is_upper_bound,
+        ..it
+    });
     // Refused if it has changed meanwhile: the next walk counts again.
     if let Some(command) = counted.map(CommandKind::Recount)
         && let Err(error) = chunks.term.propose(command).await
@@ -233,8 +249,12 @@ async fn drop_chunk(
         // Used again, gone already, or not now: the next walk sees.
         return false;
     }
+    let bytes = record.stripe.map_or(record.length, |it| it.fragment_len());
     chunks.with(|inventory, _| {
         for replica in replicas {
+            inventory
+                .returning
+                .add(replica.datanode, bytes, Instant::now());
             inventory.deletions.push(replica);
         }
     });

@@ -1,21 +1,22 @@
 //! Expires trash entries, and purges files early when datanodes run short of space.
 //!
 //! Purged bytes take `reclaim_grace` to leave the disks. Purging therefore starts at a low-water
-//! mark, and a writer that finds no space meanwhile is told to retry. A file whose purge would free
-//! nothing stays.
+//! mark, and a writer that finds no space meanwhile waits. Only the shortage that compaction cannot
+//! cover counts, and a file whose purge would free nothing stays.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::level;
 use cairn_protocol::messages::operation::AllocateChunk;
-use cairn_protocol::rpc::RpcError;
-use cairn_protocol::{ErrorCode, level};
 use tokio::time::{Instant, sleep};
 
 use super::Housekeeping;
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::datanodes::space::{low_water_mark, reserve_bytes};
+use crate::controllers::jobs::Jobs;
+use crate::controllers::jobs::forecast::Forecast;
 use crate::controllers::term::{NS_PER_MS, Term, lock};
 use crate::namespace::command::{CommandKind, ExpireTrash, SweepDirectories};
 use crate::namespace::{PurgeOrder, trash_retention_ms};
@@ -46,6 +47,8 @@ pub(super) struct TrashProgress {
     /// The highest replication that was refused for lack of space since the last early purge.
     refused_replication: u32,
     last_purge: Option<EarlyPurge>,
+    /// Since when the forecast has left a shortage.
+    short_since: Option<Instant>,
 }
 
 /// Early purges whose space may not have reached the datanodes yet.
@@ -93,18 +96,22 @@ impl TrashProgress {
     }
 
     fn recent_purge(&mut self, cluster: &ClusterRecord) -> Option<EarlyPurge> {
-        let grace_ms = cluster
-            .settings
-            .as_ref()
-            .map_or(0, |it| it.reclaim_grace_ms);
-        let window = Duration::from_millis(grace_ms) + RETURN_DELAY;
         self.last_purge
-            .take_if(|purge| purge.ended.elapsed() > window);
+            .take_if(|purge| purge.ended.elapsed() > return_time(cluster));
         let purge = self.last_purge.as_mut()?;
         let freed_bytes = garbage_bytes(cluster).saturating_sub(purge.garbage_before);
         purge.freed_bytes = purge.freed_bytes.max(freed_bytes);
         Some(*purge)
     }
+}
+
+/// The time in which freed space reaches the datanodes.
+fn return_time(cluster: &ClusterRecord) -> Duration {
+    let grace_ms = cluster
+        .settings
+        .as_ref()
+        .map_or(0, |it| it.reclaim_grace_ms);
+    Duration::from_millis(grace_ms) + RETURN_DELAY
 }
 
 /// Bytes in chunks that no file uses.
@@ -113,12 +120,12 @@ fn garbage_bytes(cluster: &ClusterRecord) -> u64 {
 }
 
 /// Runs while the term lasts.
-pub(crate) async fn run(chores: &Housekeeping) -> Result<Infallible, StoreError> {
+pub(crate) async fn run(chores: &Housekeeping, jobs: &Jobs) -> Result<Infallible, StoreError> {
     loop {
         let mut has_more = false;
         if !chores.chunks.datanodes.is_halted()? {
             has_more = expire(chores).await?;
-            relieve(chores).await?;
+            relieve(chores, jobs).await?;
         }
         if !has_more {
             sleep(chores.term.options.interval).await;
@@ -162,22 +169,42 @@ async fn expire(chores: &Housekeeping) -> Result<bool, StoreError> {
 
 /// Purges files in [`PurgeOrder`] until they cover the shortage. Directories stay, because purging
 /// one would take all entries below it.
-async fn relieve(chores: &Housekeeping) -> Result<(), StoreError> {
+async fn relieve(chores: &Housekeeping, jobs: &Jobs) -> Result<(), StoreError> {
     let store = chores.term.store();
     let cluster = store.snapshot().cluster_record()?;
     let (mut needed, oldest) = {
         let mut progress = lock(&chores.trash);
         progress.rewind_if_due();
         let recent = progress.recent_purge(&cluster);
+        progress.short_since.take_if(|_| cluster.trash_bytes == 0);
         if cluster.trash_bytes == 0 || recent.is_some_and(|it| it.ended.elapsed() < SWEEP_DELAY) {
             return Ok(());
         }
         let shortage = chores
             .chunks
             .datanodes
-            .with(|it| progress.shortage_bytes(it, &cluster));
+            .with(|it| progress.shortage_bytes(it, &cluster, &Forecast::default()));
         let needed = recent.map_or(shortage, |it| it.uncovered(shortage, cluster.live_bytes));
         (needed, progress.oldest)
+    };
+    let forecast = match needed {
+        0 => Forecast::default(),
+        _ => jobs.forecast()?,
+    };
+    needed = {
+        let (mut progress, options) = (lock(&chores.trash), &chores.term.options);
+        let datanodes = &chores.chunks.datanodes;
+        let needed =
+            needed.min(datanodes.with(|it| progress.shortage_bytes(it, &cluster, &forecast)));
+        // A single forecast can miss bytes that are between two stages of reclaim.
+        let delay = if forecast.is_incomplete {
+            return_time(&cluster)
+        } else {
+            options.interval
+        };
+        let since = progress.short_since.unwrap_or_else(Instant::now);
+        progress.short_since = (needed > 0).then_some(since);
+        if since.elapsed() >= delay { needed } else { 0 }
     };
     while needed > 0 {
         let (store, mut order) = (store.clone(), lock(&chores.trash).order.clone());
@@ -249,15 +276,21 @@ async fn purge(chores: &Housekeeping, command: ExpireTrash) -> bool {
 
 impl TrashProgress {
     /// The bytes to free, before replication, so that enough datanodes for a new chunk are above
-    /// their low-water mark.
-    fn shortage_bytes(&self, registry: &Registry, cluster: &ClusterRecord) -> u64 {
+    /// their low-water mark once the forecast space has returned.
+    fn shortage_bytes(
+        &self,
+        registry: &Registry,
+        cluster: &ClusterRecord,
+        forecast: &Forecast,
+    ) -> u64 {
         let settings = cluster.settings.clone().unwrap_or_default();
-        let spaces = registry.targets().map(|it| it.space().total());
+        let spaces = registry.targets().map(|it| (it.id(), it.space().total()));
         let mut shortages: Vec<u64> = spaces
-            .filter(|space| space.capacity_bytes > 0)
-            .map(|space| {
+            .filter(|(_, space)| space.capacity_bytes > 0)
+            .map(|(id, space)| {
                 let reserve = reserve_bytes(space.capacity_bytes, settings.chunk_size);
-                (reserve + low_water_mark(&space)).saturating_sub(space.available_bytes)
+                let expected = space.available_bytes + forecast.bytes_on(id);
+                (reserve + low_water_mark(&space)).saturating_sub(expected)
             })
             .collect();
         shortages.sort_unstable();
@@ -277,22 +310,11 @@ impl TrashProgress {
     }
 }
 
-/// Makes a refusal for lack of space retryable while the trash can still give space back.
-pub(crate) fn defer_refusal(
+/// Whether a purge may give space to a writer that has found none.
+pub(crate) fn will_free_space(
     chores: &Housekeeping,
     request: &AllocateChunk,
-    error: RpcError,
-) -> RpcError {
-    if error.code() != ErrorCode::NoSpace || !will_free_space(chores, request).unwrap_or(false) {
-        return error;
-    }
-    RpcError::new(
-        ErrorCode::Unavailable,
-        "the cluster is full, and the trash is being purged",
-    )
-}
-
-fn will_free_space(chores: &Housekeeping, request: &AllocateChunk) -> Result<bool, StoreError> {
+) -> Result<bool, StoreError> {
     let store = chores.term.store();
     let snapshot = store.snapshot();
     let cluster = snapshot.cluster_record()?;
@@ -322,7 +344,7 @@ fn will_free_space(chores: &Housekeeping, request: &AllocateChunk) -> Result<boo
         && chores
             .chunks
             .datanodes
-            .with(|it| progress.shortage_bytes(it, &cluster))
+            .with(|it| progress.shortage_bytes(it, &cluster, &Forecast::default()))
             > 0;
     Ok(will_purge || progress.recent_purge(&cluster).is_some())
 }

@@ -88,6 +88,7 @@ pub(crate) fn page(
         let mut client = describe(sessions, id, &record);
         if !record.ended && (caller.uid == 0 || client.uid == Some(caller.uid)) {
             add_waits(sessions, &snapshot, &mut paths, &mut client)?;
+            client.unnamed_bytes = crate::namespace::unnamed::bytes_of(&snapshot, id)?;
             bytes += prost::Message::encoded_len(&client);
             reply.clients.push(client);
         }

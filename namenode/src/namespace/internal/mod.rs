@@ -32,6 +32,7 @@ mod extend_login;
 mod forget_datanode;
 mod found_cluster;
 pub(super) mod issue_user_token;
+mod merge_extents;
 mod open_session;
 pub(super) mod raise_level;
 mod recall_delegation;
@@ -102,6 +103,7 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::TakeScheduledSnapshot(cmd) => snapshots::take_scheduled(txn, cmd, ctx),
         CommandKind::RequestFlush(cmd) => Ok(snapshots::request_flush(txn, *cmd)),
         CommandKind::Repoint(cmd) => repoint::apply(txn, cmd, ctx),
+        CommandKind::MergeExtents(cmd) => merge_extents::apply(txn, cmd, ctx),
         CommandKind::AllocateCompactionChunk(cmd) => {
             allocate_compaction_chunk::apply(txn, cmd, ctx)
         }

@@ -1,7 +1,7 @@
 //! Makes the live bytes of an overcounted chunk what the leader has counted in a snapshot.
 //!
 //! The count holds as long as the same bytes are used. In a shared chunk each entry that changes them either makes the chunk longer or
-//! lists it with its own index.
+//! lists it with its own index. A sealed chunk only loses bytes once it is filled, so its count stays an upper bound.
 
 use cairn_protocol::ErrorCode;
 use cairn_protocol::ids::ChunkId;
@@ -26,6 +26,7 @@ pub fn recount(read: &impl Read, id: ChunkId) -> Result<Option<Recount>, StoreEr
         length: chunk.length,
         live_bytes,
         snapshot_bytes,
+        is_upper_bound: false,
     }))
 }
 
@@ -51,7 +52,8 @@ pub(in crate::namespace) fn count_uses(
     Ok((all.0, all.0 - of_files.0))
 }
 
-/// Fails with `PreconditionFailed` unless the chunk is as it was when it was counted.
+/// Fails with `PreconditionFailed` unless the chunk is as it was when it was counted, or the count is
+/// an upper bound. The chunk then stays listed, and keeps a live byte: only an exact count deletes it.
 pub(super) fn apply(txn: &mut Txn, cmd: Recount, ctx: &Context) -> Result<Outcome, OpError> {
     let id = ChunkId(cmd.chunk);
     let mut chunk = chunks::load(txn, id)?;
@@ -60,11 +62,14 @@ pub(super) fn apply(txn: &mut Txn, cmd: Recount, ctx: &Context) -> Result<Outcom
         .map(|doubt| doubt.index);
     let is_unchanged = doubt_index == Some(cmd.doubt_index) && chunk.length == cmd.length;
     let surplus = chunk.live_bytes.checked_sub(cmd.live_bytes);
-    let Some(surplus) = surplus.filter(|_| is_unchanged) else {
+    let is_bounded = cmd.is_upper_bound && cmd.live_bytes > 0 && doubt_index.is_some();
+    let Some(surplus) = surplus.filter(|_| is_unchanged || is_bounded) else {
         let message = format!("chunk {id} has changed since it was counted");
         return Err(OpError::new(ErrorCode::PreconditionFailed, message));
     };
-    store::OVERCOUNTED_CHUNKS.delete(txn, id);
+    if is_unchanged {
+        store::OVERCOUNTED_CHUNKS.delete(txn, id);
+    }
     chunks::remove_live(txn, ctx.stamp, id, &mut chunk, surplus)?;
     chunks::set_snapshot_bytes(txn, &mut chunk, cmd.snapshot_bytes.min(cmd.live_bytes));
     store::CHUNKS.put(txn, id, &chunk);

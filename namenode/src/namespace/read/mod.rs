@@ -13,6 +13,7 @@ mod bucket_settings;
 mod changes;
 mod extents;
 mod find_name;
+pub(crate) mod fragments;
 mod key_order;
 mod list;
 mod list_tree;
@@ -29,6 +30,7 @@ mod stat_object;
 mod statfs;
 pub(super) mod storage;
 mod trash;
+pub(crate) mod unnamed;
 mod usage;
 mod xattr;
 

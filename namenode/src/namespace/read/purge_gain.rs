@@ -1,5 +1,9 @@
 //! Estimates the bytes that purging a file from the trash would free. Bytes that a backup holds, or
-//! that a snapshot, a live copy or an open file uses, stay on the disks.
+//! that a snapshot, a live copy or an open file uses, stay on the disks. So do those in a chunk that
+//! would not be worth compacting even if the whole trash were purged.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use cairn_protocol::ids::{ChunkId, InodeId, MapId};
 use cairn_protocol::messages::backup::BackupHold;
@@ -8,7 +12,7 @@ use crate::namespace::snapshot::prune::is_reachable;
 use crate::namespace::snapshot::tree::Trees;
 use crate::store::chunk_use::{self, UseOwner};
 use crate::store::history::{self, KeptRecord};
-use crate::store::records::ExtentRecord;
+use crate::store::records::{ChunkRecord, ExtentRecord};
 use crate::store::snapshot::SnapshotRecord;
 use crate::store::{self, Read, SnapshotReader, StoreError};
 
@@ -16,12 +20,18 @@ use crate::store::{self, Read, SnapshotReader, StoreError};
 const SAMPLE_EXTENTS: usize = 32;
 /// Most uses of a chunk that are examined for one extent.
 const USES_MAX: usize = 1024;
+/// The uses that stand for a chunk when its share of trash is estimated.
+const SAMPLE_USES: usize = 16_384;
 
 /// The estimator for one view of the store. Its methods block.
 pub struct PurgeGain<'a, R> {
     read: &'a R,
     holds: Vec<BackupHold>,
     snapshots: Vec<SnapshotRecord>,
+    /// Whether a purge could make each chunk worth compacting.
+    is_compactable: RefCell<BTreeMap<ChunkId, bool>>,
+    /// The uses that were read to find that out.
+    pub(super) sampled_uses: Cell<usize>,
 }
 
 impl<'a, R: Read> PurgeGain<'a, R> {
@@ -31,6 +41,8 @@ impl<'a, R: Read> PurgeGain<'a, R> {
             read,
             holds: read.cluster_record()?.holds,
             snapshots: store::snapshot::all(read)?,
+            is_compactable: RefCell::default(),
+            sampled_uses: Cell::new(0),
         })
     }
 
@@ -60,16 +72,39 @@ impl<'a, R: Read> PurgeGain<'a, R> {
         Ok((u128::from(inode.allocated) * freed).div_ceil(sampled.max(1)) as u64)
     }
 
+    /// Whether a backup would keep the chunk after its last use.
+    pub(super) fn is_held(&self, id: ChunkId) -> bool {
+        let covers = |hold: &BackupHold| hold.chunk_limit.is_none_or(|limit| id.0 < limit);
+        self.holds.iter().any(covers)
+    }
+
+    fn is_compactable(&self, id: ChunkId, chunk: &ChunkRecord) -> Result<bool, StoreError> {
+        if let Some(known) = self.is_compactable.borrow().get(&id) {
+            return Ok(*known);
+        }
+        let is_enough = |bytes| chunk.unused_percent(chunk.live_bytes.saturating_sub(bytes)) > 0;
+        let (mut count, mut sampled, mut purgeable) = (0, 0, 0);
+        chunk_use::scan(self.read, id, 0, &mut |it| {
+            (count, sampled) = (count + 1, sampled + it.length);
+            if !self.outlasts_trash(it.owner, it.offset_in_file)? {
+                purgeable += it.length;
+            }
+            Ok(count < SAMPLE_USES && !is_enough(purgeable))
+        })?;
+        self.sampled_uses.update(|sum| sum + count);
+        let estimate = purgeable.saturating_mul(chunk.live_bytes) / sampled.max(1);
+        let result = is_enough(purgeable.max(estimate));
+        self.is_compactable.borrow_mut().insert(id, result);
+        Ok(result)
+    }
+
     fn of_extent(&self, extent: &ExtentRecord) -> Result<u64, StoreError> {
         let id = ChunkId(extent.chunk);
-        if self
-            .holds
-            .iter()
-            .any(|hold| hold.chunk_limit.is_none_or(|limit| id.0 < limit))
-        {
+        let chunk = store::CHUNKS.get(self.read, id)?.unwrap_or_default();
+        let suffices = chunk.unused_percent(chunk.live_bytes.saturating_sub(extent.length)) > 0;
+        if self.is_held(id) || !(suffices || self.is_compactable(id, &chunk)?) {
             return Ok(0);
         }
-        let chunk = store::CHUNKS.get(self.read, id)?.unwrap_or_default();
         let (mut start, end) = (
             extent.offset_in_chunk,
             extent.offset_in_chunk + extent.length,
@@ -108,22 +143,27 @@ impl<'a, R: Read> PurgeGain<'a, R> {
             },
             UseOwner::Map(map) => {
                 let owner = store::MAP_OWNERS.get(self.read, map)?.unwrap_or_default();
-                if has_name(InodeId(owner.inode))? {
-                    return Ok(true);
-                }
-                // Snapshots read this row in place. A purge would move it to the history.
-                let key = store::extent::encode(map, offset_in_file);
-                let value = self.read.get(&key)?.unwrap_or_default();
-                let (born, _) = history::split_born(self.read, &key, &value)?;
-                self.is_in_snapshot(&KeptRecord {
-                    number: 0,
-                    key,
-                    value,
-                    born,
-                    until: u64::MAX,
-                })
+                Ok(has_name(InodeId(owner.inode))?
+                    || self.is_row_in_snapshot(map, offset_in_file)?)
             }
         }
+    }
+
+    /// Whether a snapshot reads this extent in place. Deleting it would move it to the history.
+    pub(super) fn is_row_in_snapshot(&self, map: MapId, offset: u64) -> Result<bool, StoreError> {
+        if self.snapshots.is_empty() {
+            return Ok(false);
+        }
+        let key = store::extent::encode(map, offset);
+        let value = self.read.get(&key)?.unwrap_or_default();
+        let (born, _) = history::split_born(self.read, &key, &value)?;
+        self.is_in_snapshot(&KeptRecord {
+            number: 0,
+            key,
+            value,
+            born,
+            until: u64::MAX,
+        })
     }
 
     fn is_in_snapshot(&self, kept: &KeptRecord) -> Result<bool, StoreError> {

@@ -14,6 +14,8 @@ use crate::store::{Read, StoreError, trash_of_deleter};
 /// The most entries that one step chooses, and that it examines.
 const CHOSEN_MAX: usize = 256;
 const SCANNED_MAX: usize = 4096;
+/// A step also ends after it has read this many uses of chunks.
+const USES_MAX: usize = 1 << 17;
 
 /// The position of a search, so that a file that frees nothing is examined only once.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +56,10 @@ impl PurgeOrder {
                 if deleter.is_none() && !trash_of_deleter::is_legacy(&cluster, id) {
                     return Ok(false);
                 }
-                is_full = freed >= needed || entries.len() == CHOSEN_MAX || scanned == SCANNED_MAX;
+                is_full = freed >= needed
+                    || entries.len() == CHOSEN_MAX
+                    || scanned == SCANNED_MAX
+                    || gain.sampled_uses.get() > USES_MAX;
                 if is_full || bytes < runner_up {
                     *cursor = id;
                     ranking.push((bytes, deleter));

@@ -45,8 +45,8 @@ pub(crate) fn effective_policy(
 /// Some files of a directory.
 #[derive(Default)]
 pub(crate) struct StoragePage {
-    /// Their bytes by chunk, and by the layout and delay of their policy.
-    pub bytes: BTreeMap<(ChunkId, Layout, u64), u64>,
+    /// Their bytes and extents by chunk, and by the layout and delay of their policy.
+    pub bytes: BTreeMap<(ChunkId, Layout, u64), (u64, u64)>,
     pub directories: Vec<Vec<u8>>,
     pub next: Option<UsageCursor>,
     record_count: usize,
@@ -106,10 +106,9 @@ impl StoragePage {
         let policy = resolver.of_file(id)?.policy().unwrap_or_default();
         let found = extents::intersecting(read, &file, &(*offset..file.size), RECORDS_MAX)?;
         for extent in &found {
-            *self
-                .bytes
-                .entry((extent.chunk.into(), policy.layout, policy.after_ms))
-                .or_default() += extent.length;
+            let key = (extent.chunk.into(), policy.layout, policy.after_ms);
+            let (bytes, count) = self.bytes.entry(key).or_default();
+            (*bytes, *count) = (*bytes + extent.length, *count + 1);
             *offset = extent.offset_in_file + extent.length;
         }
         self.record_count += found.len();

@@ -194,6 +194,7 @@ fn commands_of_the_leader_have_these_bytes() {
                 length: 3,
                 live_bytes: 4,
                 snapshot_bytes: 0,
+                is_upper_bound: false,
             }),
             "0801100218032004",
         ),

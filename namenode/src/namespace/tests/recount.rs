@@ -6,6 +6,7 @@ use cairn_protocol::messages::operation::{ChunkGrant, CommitExtent, CommitPlace}
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use super::cluster::{Cluster, piece};
+use super::level_14::raise;
 use super::world::GRACE_NS;
 use crate::namespace::command::{CommandKind, Recount};
 use crate::namespace::recount;
@@ -108,6 +109,34 @@ fn a_count_of_before_another_doubt_is_refused_also_after_a_recount() {
     assert_eq!(chunk.propose(old), Some(ErrorCode::PreconditionFailed));
     assert_eq!(chunk.propose(chunk.count()), None);
     assert_eq!(chunk.live_bytes(), LONG + 3);
+}
+
+#[test]
+fn an_upper_bound_counts_although_the_chunk_keeps_losing_bytes() {
+    let mut chunk = Crowded::new();
+    raise(&mut chunk.cluster.world, cairn_protocol::level::V0_5);
+    chunk
+        .cluster
+        .seal(1, chunk.grant.chunk, chunk.grant.epoch)
+        .unwrap();
+    chunk.cluster.truncate(chunk.long, 500);
+    let bound = Recount {
+        is_upper_bound: true,
+        ..chunk.count()
+    };
+    chunk.cluster.truncate(chunk.long, 100);
+    assert_eq!(
+        chunk.propose(Recount {
+            live_bytes: 0,
+            ..bound
+        }),
+        Some(ErrorCode::PreconditionFailed)
+    );
+    assert_eq!((chunk.propose(bound), chunk.live_bytes()), (None, 511));
+    assert_eq!(
+        (chunk.propose(chunk.count()), chunk.live_bytes()),
+        (None, 111)
+    );
 }
 
 #[test]

@@ -9,6 +9,10 @@ use cairn_protocol::{ErrorCode, level};
 
 use super::cluster::{Cluster, piece};
 use super::world::user;
+use crate::namespace::chunks::replica_set;
+use crate::namespace::command::{
+    AdvanceSynced, AllocateCompactionChunk, Command, CommandKind, MergeExtents, SealOpenChunk,
+};
 use crate::store::records::InodeRecord;
 use crate::store::{self, AppliedState, Txn};
 
@@ -62,6 +66,39 @@ impl Fragmented {
             if_version: self.version,
             ..Commit::default()
         })
+    }
+
+    /// Has the leader merge these ranges into a new chunk of this length.
+    fn merge(&mut self, ranges: &[u64], length: u64) -> Option<ErrorCode> {
+        let allocate = AllocateCompactionChunk {
+            replication: 3,
+            datanodes: vec![1, 2, 3],
+            ..AllocateCompactionChunk::default()
+        };
+        let chunk = self
+            .cluster
+            .world
+            .command(CommandKind::AllocateCompactionChunk(allocate))
+            .id;
+        let set = replica_set(&self.cluster.chunk(chunk).unwrap());
+        let world = &mut self.cluster.world;
+        world.command(CommandKind::AdvanceSynced(AdvanceSynced {
+            chunk,
+            synced_length: length,
+            confirmed_incarnations: set.into_iter().flat_map(<[u64; 2]>::from).collect(),
+        }));
+        world.command(CommandKind::SealOpenChunk(SealOpenChunk {
+            chunk,
+            epoch: 1,
+        }));
+        let outcome = world.command(CommandKind::MergeExtents(MergeExtents {
+            inode: self.file.0,
+            version: self.version,
+            chunk,
+            ranges: ranges.to_vec(),
+        }));
+        self.cluster.check();
+        ErrorCode::from_number(outcome.code)
     }
 
     /// Returns the error code and message, and checks that the file is as it was.
@@ -132,4 +169,64 @@ fn below_its_level_a_rewrite_fails_as_in_older_software() {
     let (code, message) = it.refusal(0, it.rewrite(0, 30, true));
     assert_eq!(code, ErrorCode::InvalidArgument);
     assert_eq!(message, "unknown place 2 of a commit");
+}
+
+#[test]
+fn a_merge_changes_only_the_extents_and_keeps_their_checksum() {
+    let mut it = Fragmented::at_level(level::V0_5);
+    let (before, changes) = (it.inode(), it.cluster.world.changes.len());
+    assert_eq!(it.merge(&[0, 30, 40, 50], 40), None);
+    assert_eq!(
+        (it.inode(), it.cluster.world.changes.len()),
+        (before, changes)
+    );
+    let (_, extents) = it.cluster.extents(it.file);
+    let places = extents
+        .iter()
+        .map(|it| (it.offset_in_file, it.offset_in_chunk, it.length));
+    assert_eq!(places.collect::<Vec<_>>(), [(0, 0, 30), (40, 30, 10)]);
+    assert_eq!(
+        extents[0].crc32c,
+        Some(cairn_protocol::checksum::crc32c(&[1; 30]))
+    );
+    assert_eq!(it.cluster.chunk(it.grant.chunk).unwrap().live_bytes, 0);
+}
+
+#[test]
+fn a_merge_needs_whole_extents_a_whole_copy_and_the_same_version() {
+    let mut it = Fragmented::at_level(level::V0_5);
+    let (before, refused) = (
+        it.cluster.extents(it.file),
+        Some(ErrorCode::PreconditionFailed),
+    );
+    for (ranges, length) in [
+        (&[0, 50][..], 50),
+        (&[5, 30], 25),
+        (&[0, 25], 25),
+        (&[0, 30, 40, 50], 39),
+    ] {
+        assert_eq!(it.merge(ranges, length), refused, "{ranges:?}");
+        assert_eq!(it.cluster.extents(it.file), before);
+    }
+    let write = vec![piece(&it.grant, 500, 0, &[2; 10])];
+    it.cluster
+        .commit(1, it.file, write, CommitPlace::At)
+        .unwrap();
+    assert_eq!(it.merge(&[0, 30], 30), refused);
+    let mut old = Fragmented::at_level(level::V0_4);
+    assert_eq!(old.merge(&[0, 30], 30), Some(ErrorCode::NotSupported));
+}
+
+#[test]
+fn the_bytes_of_a_merge_are_locked() {
+    let merge = Command::from(CommandKind::MergeExtents(MergeExtents {
+        inode: 1,
+        version: 2,
+        chunk: 3,
+        ranges: vec![4, 5],
+    }));
+    assert_eq!(
+        prost::Message::encode_to_vec(&merge),
+        [178, 31, 10, 8, 1, 16, 2, 24, 3, 34, 2, 4, 5]
+    );
 }

@@ -18,3 +18,4 @@ pub(crate) mod walk;
 
 pub(super) use plan::{Conversion, Loans, plan};
 pub(crate) use queue::Conversions;
+pub(super) use queue::{Batch, Merge};

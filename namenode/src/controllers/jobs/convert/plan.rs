@@ -19,15 +19,11 @@ use crate::controllers::datanodes::layouts::choose_stripe;
 use crate::controllers::datanodes::placement::{Refusal, Requirements, choose};
 use crate::controllers::datanodes::registry::Registry;
 use crate::controllers::jobs::pass::{MISSES_MAX, Pass};
-use crate::controllers::jobs::rewrite::{Rewrite, target_bytes};
+use crate::controllers::jobs::rewrite::{FAILURE_RETRIES, Rewrite, target_bytes};
 use crate::controllers::jobs::source::Source;
 use crate::controllers::jobs::{JobError, Jobs};
 use crate::redundancy::Standing;
 use crate::store::{CHUNKS, StoreError, stripe};
-
-/// The sources of a failed job wait this many times as long as a failed copy, because each attempt
-/// leaves a chunk behind for the grace period.
-const FAILURE_RETRIES: u32 = 6;
 
 /// A batch that has its slots.
 pub(in crate::controllers::jobs) struct Conversion {
@@ -57,7 +53,11 @@ pub(in crate::controllers::jobs) fn plan(
         else {
             break;
         };
-        if batch.policy_changes != pass.context.cluster.storage().policy_changes {
+        let is_overdue = batch
+            .merge
+            .as_ref()
+            .is_some_and(|it| it.deadline < pass.context.now);
+        if is_overdue || batch.policy_changes != pass.context.cluster.storage().policy_changes {
             conversions.with(|queue| queue.release(&batch));
             continue;
         }
@@ -121,10 +121,15 @@ fn place(pass: &Pass<'_>, batch: &Batch, loans: &mut Loans) -> Result<Placement,
     };
     let mut borrows = false;
     let targets = pass.chunks.datanodes.with(|registry| {
-        let targets = choose_targets(pass, registry, batch, &own);
+        let preferred = match (&batch.merge, layout.class()) {
+            (Some(_), _) => registry.class_for(&sources[0].record),
+            (None, StorageClass::Any) => StorageClass::Hdd,
+            (None, class) => class,
+        };
+        let targets = choose_targets(pass, registry, (batch, preferred), &own);
         borrows = targets == Err(Refusal::NoTarget) && freed > written;
         if borrows {
-            choose_targets(pass, registry, batch, &with_loan)
+            choose_targets(pass, registry, (batch, preferred), &with_loan)
         } else {
             targets
         }
@@ -200,7 +205,7 @@ fn locate(pass: &Pass<'_>, id: ChunkId) -> Result<Result<Source, Refusal>, Store
 fn choose_targets(
     pass: &Pass<'_>,
     registry: &Registry,
-    batch: &Batch,
+    (batch, preferred): (&Batch, StorageClass),
     free: &dyn Fn(&Datanode) -> u64,
 ) -> Result<Vec<DatanodeId>, Refusal> {
     let (
@@ -214,11 +219,7 @@ fn choose_targets(
     let bytes = target_bytes(layout, batch.bytes());
     let has_class = |it: &Datanode| layout.class().admits(it.class());
     let requirements = Requirements {
-        class: if layout.class() == StorageClass::Any {
-            StorageClass::Hdd
-        } else {
-            layout.class()
-        },
+        class: preferred,
         free_bytes: &|it| Some(free(it)).filter(|free| *free >= bytes && has_class(it)),
         is_busy: &|it| pass.is_target_busy(it.id(), bytes, free(it)),
     };
@@ -242,8 +243,17 @@ fn choose_targets(
 }
 
 impl Conversion {
+    /// Whether it defragments a file.
+    pub fn is_merge(&self) -> bool {
+        self.batch.merge.is_some()
+    }
+
     pub async fn perform(&self, jobs: &Jobs) -> Result<Amount, JobError> {
-        let result = self.rewrite.perform(jobs, &self.batch.pieces).await;
+        let merge = self.batch.merge.as_ref().map(|it| &it.command);
+        let result = self
+            .rewrite
+            .perform_with(jobs, &self.batch.pieces, merge)
+            .await;
         let retry = Instant::now() + jobs.chunks.term.options.retry_after * FAILURE_RETRIES;
         jobs.conversions.with(|queue| match result {
             Ok(_) => queue.release(&self.batch),
@@ -251,7 +261,11 @@ impl Conversion {
         });
         jobs.conversions.drained.notify_one();
         result.map(|bytes| Amount {
-            chunks: self.batch.sources.len() as u64,
+            chunks: if self.is_merge() {
+                0
+            } else {
+                self.batch.sources.len() as u64
+            },
             bytes,
         })
     }

@@ -1,12 +1,13 @@
 //! The soft state that the walk and the scheduler share.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
 use std::sync::Mutex;
 
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::datanode::CopyPiece;
 use roaring::RoaringTreemap;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::survey::Target;
@@ -15,6 +16,7 @@ use crate::controllers::jobs::NO_SPACE;
 use crate::controllers::jobs::headroom::NO_HEADROOM;
 use crate::controllers::jobs::rewrite::Claims;
 use crate::controllers::term::lock;
+use crate::namespace::command::MergeExtents;
 
 /// Why the last look at a chunk did not convert it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +52,7 @@ impl Deferral {
 
 /// The content of one new chunk.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(in crate::controllers::jobs) struct Batch {
     pub target: Target,
     /// Each with the bytes that it contributes. They are claimed.
     pub sources: Vec<(ChunkId, u64)>,
@@ -61,6 +63,18 @@ pub(super) struct Batch {
     pub must_move: bool,
     /// The cluster's count when its first source was surveyed.
     pub policy_changes: u64,
+    pub merge: Option<Merge>,
+}
+
+/// Makes a batch the defragmentation of a file.
+#[derive(Debug)]
+pub(in crate::controllers::jobs) struct Merge {
+    /// Without its chunk.
+    pub command: MergeExtents,
+    /// The batch is dropped if it has not started by then, because its claims hold up compaction.
+    pub deadline: Instant,
+    /// The defragmenter waits until this is dropped.
+    pub _ended: oneshot::Sender<Infallible>,
 }
 
 impl Batch {
@@ -78,6 +92,8 @@ pub(crate) struct Queue {
     pub(super) surveyed: Amount,
     /// Chunks to survey before their turn.
     pub(super) nominated: BTreeSet<ChunkId>,
+    /// The nominated stripes that move even if they have the right layout.
+    pub(super) compacted: BTreeSet<ChunkId>,
     pub(super) ready: VecDeque<Batch>,
     pub(super) claims: Claims,
     pub(super) deferred: BTreeMap<Deferral, RoaringTreemap>,
@@ -101,6 +117,20 @@ impl Queue {
                 .obstacle()
                 .filter(|_| !chunks.is_disjoint(&self.wanted))
         })
+    }
+
+    /// Whether some of the backlog waits for nothing but its turn.
+    pub fn can_proceed(&self) -> bool {
+        let deferred = self
+            .deferred
+            .values()
+            .map(|it| it.intersection_len(&self.wanted));
+        deferred.sum::<u64>() < self.wanted.len()
+    }
+
+    /// The batches and the stripes to compact that have not started.
+    pub fn queued_count(&self) -> usize {
+        self.ready.len() + self.compacted.len()
     }
 
     pub fn obstacle_of(&self, chunk: ChunkId) -> Option<&'static str> {
@@ -133,6 +163,9 @@ impl Queue {
 
     /// Leaves the sources of a batch to a later round.
     pub(super) fn abandon(&mut self, batch: &Batch, reason: Deferral, not_before: Option<Instant>) {
+        if batch.merge.is_some() {
+            return self.release(batch);
+        }
         for &(chunk, _) in &batch.sources {
             self.claims.release(chunk, not_before);
             self.defer(chunk, Some(reason));
@@ -158,8 +191,9 @@ impl Conversions {
         work(&mut lock(&self.queue))
     }
 
-    pub fn is_claimed(&self, chunk: ChunkId) -> bool {
-        self.with(|queue| queue.claims.contains(chunk))
+    /// Whether the chunk is claimed, and whether that is because its last job failed.
+    pub fn claim_state(&self, chunk: ChunkId) -> (bool, bool) {
+        self.with(|queue| (queue.claims.contains(chunk), queue.claims.has_failed(chunk)))
     }
 
     /// Claims all of the chunks, or none. Compaction claims its sources here too: if both jobs copied
@@ -174,8 +208,8 @@ impl Conversions {
         })
     }
 
-    pub fn release(&self, chunk: ChunkId) {
-        self.with(|queue| queue.claims.release(chunk, None));
+    pub fn release(&self, chunk: ChunkId, not_before: Option<Instant>) {
+        self.with(|queue| queue.claims.release(chunk, not_before));
         self.resurvey(chunk);
     }
 
@@ -194,6 +228,31 @@ impl Conversions {
         self.with(|queue| queue.nominated.insert(chunk));
     }
 
+    /// Has a stripe emptied soon.
+    pub fn nominate_for_compaction(&self, chunk: ChunkId) {
+        self.with(|queue| {
+            queue.compacted.insert(chunk);
+            queue.nominated.insert(chunk);
+        });
+        self.drained.notify_one();
+    }
+
+    /// Queues a batch whose sources are claimed.
+    pub(in crate::controllers::jobs) fn submit(&self, batch: Batch) {
+        self.with(|queue| {
+            for &(chunk, _) in &batch.sources {
+                if matches!(
+                    queue.deferral(chunk),
+                    Some(Deferral::TooSmall | Deferral::NoDatanodes)
+                ) {
+                    queue.defer(chunk, None);
+                }
+            }
+            queue.ready.push_back(batch);
+        });
+        self.filled.notify_one();
+    }
+
     /// Waits until a batch may be ready. Cancel-safe.
     pub async fn wait_ready(&self) {
         self.filled.notified().await;
@@ -209,7 +268,9 @@ mod tests {
         let (conversions, sources) = (Conversions::default(), [ChunkId(1), ChunkId(2)]);
         conversions.with(|queue| queue.wanted.insert(2));
         assert!(conversions.claim(sources.into_iter()));
-        sources.into_iter().for_each(|it| conversions.release(it));
+        sources
+            .into_iter()
+            .for_each(|it| conversions.release(it, None));
         conversions.with(|queue| assert_eq!(queue.nominated, [ChunkId(2)].into()));
     }
 }

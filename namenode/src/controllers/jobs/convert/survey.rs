@@ -1,7 +1,7 @@
 //! Decides which bytes of a chunk move, and into which layout. It depends only on the state.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_protocol::ids::ChunkId;
@@ -28,7 +28,7 @@ const TOLERANCE_KEPT: u32 = 2;
 
 /// A kind of new chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Target {
+pub(in crate::controllers::jobs) struct Target {
     pub layout: Layout,
     /// 0 for a coded layout.
     pub replication: u32,
@@ -113,6 +113,8 @@ pub(super) struct Surveyor<'a, R> {
     now_ns: u64,
     compaction_rest: Duration,
     fleet: Fleet,
+    /// The stripes that the compactor wants emptied.
+    pub compacted: BTreeSet<ChunkId>,
     /// The chunks and uses that were read so far.
     pub record_count: usize,
 }
@@ -124,6 +126,7 @@ impl<'a, R: Read> Surveyor<'a, R> {
             resolver: PolicyResolver::new(read),
             now_ns,
             compaction_rest,
+            compacted: BTreeSet::new(),
             record_count: 0,
             fleet,
         }
@@ -168,7 +171,8 @@ impl<'a, R: Read> Surveyor<'a, R> {
             Ok(true)
         })?;
         survey.add(run, winner, actual, has_abstention);
-        survey.conclude(age(record, self.now_ns) >= self.compaction_rest);
+        let is_due = is_sparse(record) && age(record, self.now_ns) >= self.compaction_rest;
+        survey.conclude(record.stripe.is_some() && (is_due || self.compacted.contains(&chunk)));
         Ok(survey)
     }
 
@@ -248,15 +252,14 @@ impl Survey {
     }
 
     /// The bytes that change their layout move first, and then the rest.
-    fn conclude(&mut self, has_rested: bool) {
+    fn conclude(&mut self, is_compacted: bool) {
         let staying = self.moves.remove(&self.current()).unwrap_or_default();
         let changing: u64 = self.moves.values().map(|it| it.bytes).sum();
         let record = &self.record;
         if changing == 0 {
             let is_rest =
                 record.is_converted && record.length - staying.bytes > record.length / REST_DIVISOR;
-            let is_sparse_stripe = record.stripe.is_some() && is_sparse(record) && has_rested;
-            if staying.bytes > 0 && (is_rest || is_sparse_stripe) {
+            if staying.bytes > 0 && (is_rest || is_compacted) {
                 self.moves.insert(self.current(), staying);
             }
         } else if !self.must_move() && changing * SHARE_DIVISOR < changing + staying.bytes {

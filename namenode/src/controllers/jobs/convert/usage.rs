@@ -27,7 +27,7 @@ pub(crate) fn summarize(
     let (cluster, mut sums, mut obstacles) =
         (read.cluster_record()?, BTreeMap::new(), BTreeMap::new());
     let fleet = jobs.chunks.datanodes.with(|registry| Fleet::of(registry));
-    for ((id, wanted, after_ms), bytes) in page.bytes {
+    for ((id, wanted, after_ms), (bytes, extents)) in page.bytes {
         let record = CHUNKS.get(read, id)?.unwrap_or_default();
         let layout = match wanted.class() {
             StorageClass::Any => record.layout(),
@@ -68,19 +68,23 @@ pub(crate) fn summarize(
         };
         let sum = sums
             .entry((layout, wanted, state, reason))
-            .or_insert((0, 0));
-        *sum = (sum.0 + bytes, sum.1 + record.stored_bytes(bytes));
+            .or_insert((0, 0, 0));
+        *sum = (
+            sum.0 + bytes,
+            sum.1 + record.stored_bytes(bytes),
+            sum.2 + extents,
+        );
     }
-    let usage = sums
-        .into_iter()
-        .map(|((layout, wanted, state, reason), (bytes, stored_bytes))| {
+    let usage = sums.into_iter().map(
+        |((layout, wanted, state, reason), (bytes, stored_bytes, extents))| {
             let mut usage = StorageUsage::default();
             (usage.layout, usage.wanted, usage.reason, usage.bytes) =
                 (layout, wanted, reason, bytes);
-            usage.stored_bytes = stored_bytes;
+            (usage.stored_bytes, usage.extents) = (stored_bytes, extents);
             usage.set_state(state);
             usage
-        });
+        },
+    );
     Ok(StorageUsagePage {
         usage: usage.collect(),
         directories: page.directories,

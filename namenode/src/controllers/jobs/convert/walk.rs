@@ -184,9 +184,12 @@ impl Walk<'_> {
             term.options.compaction_rest,
             self.fleet(),
         );
+        let is_compacted = |id: &ChunkId| self.jobs.conversions.with(|it| it.compacted.remove(id));
+        let compacted = chunks.iter().copied().filter(is_compacted).collect();
         let survey_all = move || {
             let snapshot = store.snapshot();
             let mut surveyor = Surveyor::new(&snapshot, now_ns, rest, fleet);
+            surveyor.compacted = compacted;
             let surveys = chunks
                 .into_iter()
                 .map(|id| surveyor.survey(id, &CHUNKS.get(&snapshot, id)?.unwrap_or_default()));
@@ -233,6 +236,7 @@ impl Walk<'_> {
         let mut chunks = BTreeSet::from_iter(counted.by_ref().take(limit).map(ChunkId));
         self.ungathered.start = counted.next().unwrap_or(end);
         chunks.extend(std::iter::from_fn(|| queue.nominated.pop_first()).take(limit));
+        queue.compacted.retain(|id| !queue.claims.contains(*id));
         Some(
             chunks
                 .into_iter()
@@ -300,6 +304,7 @@ impl Walk<'_> {
             input_count: survey.record.stripe.map_or(1, |it| it.code.data as usize),
             must_move: survey.must_move() || target.layout.code.is_none(),
             policy_changes: self.cluster.storage().policy_changes,
+            merge: None,
         });
     }
 
@@ -334,7 +339,7 @@ impl Walk<'_> {
                 if draft.bytes() < batch.bytes() {
                     std::mem::swap(&mut draft, &mut batch);
                 }
-                self.submit(draft);
+                self.jobs.conversions.submit(draft);
                 // The end of a large tree does not stay behind for its size.
                 batch.must_move = true;
             }
@@ -345,28 +350,13 @@ impl Walk<'_> {
     fn flush(&mut self) {
         for batch in std::mem::take(&mut self.drafts).into_values() {
             if batch.must_move || batch.bytes() >= STRIPE_BYTES_MIN.min(self.chunk_size() / 2) {
-                self.submit(batch);
+                self.jobs.conversions.submit(batch);
             } else {
                 self.jobs
                     .conversions
                     .with(|queue| queue.abandon(&batch, Deferral::TooSmall, None));
             }
         }
-    }
-
-    fn submit(&self, batch: Batch) {
-        self.jobs.conversions.with(|queue| {
-            for &(chunk, _) in &batch.sources {
-                if matches!(
-                    queue.deferral(chunk),
-                    Some(Deferral::TooSmall | Deferral::NoDatanodes)
-                ) {
-                    queue.defer(chunk, None);
-                }
-            }
-            queue.ready.push_back(batch);
-        });
-        self.jobs.conversions.filled.notify_one();
     }
 }
 

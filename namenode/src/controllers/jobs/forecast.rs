@@ -1,0 +1,249 @@
+//! Predicts the space that returns without anybody's help (ADR 57).
+//!
+//! A writer waits if that space is enough for it, and the trash is purged only for the rest of a
+//! shortage. A forecast reads a bounded number of records, and estimates the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, MapId};
+use cairn_protocol::messages::operation::AllocateChunk;
+use cairn_protocol::messages::space::UNUSED_PERCENT_MIN;
+use tokio::time::Instant;
+
+use super::pressure::first_unheld;
+use super::{JobKind, Jobs};
+use crate::controllers::chunks::allocate::deficits;
+use crate::controllers::chunks::decide::Health;
+use crate::controllers::chunks::garbage::Rank;
+use crate::controllers::chunks::tracker::{Queue, Tally};
+use crate::controllers::term::lock;
+use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
+use crate::store::{
+    CHUNKS, DEAD_MAPS, DETACHED, IDLE_CHUNKS, ORPHANS, OVERCOUNTED_CHUNKS, Read, StoreError, inode,
+    stripe,
+};
+
+/// The records of each kind that one forecast reads.
+const SAMPLE_MAX: usize = 128;
+/// A forecast that lets a writer wait is reused for this long. That also covers the moments in
+/// which bytes pass from one stage of reclaim to the next.
+const REUSE_TIME: Duration = Duration::from_secs(1);
+/// Waiting writers ask again within this time.
+const RETRY_TIME: Duration = Duration::from_secs(5);
+/// Writers fail if no space has arrived for this long, on top of two grace periods.
+const STALL_TIME: Duration = Duration::from_secs(120);
+
+/// The space that will return.
+#[derive(Debug, Default)]
+pub(crate) struct Forecast {
+    by_datanode: BTreeMap<DatanodeId, u64>,
+    /// What each of those datanodes gets at least, if the sample is incomplete.
+    average_bytes: u64,
+    /// What every datanode gets from large deleted files.
+    spread_bytes: u64,
+    /// Work is under way whose gain is not known.
+    pub is_incomplete: bool,
+}
+
+/// The writers that wait for space.
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    /// When the first of them began, and when the last one asked.
+    times: Option<(Instant, Instant)>,
+    forecast: Option<(Instant, Arc<Forecast>)>,
+}
+
+impl Waiters {
+    pub fn are_waiting(&self, now: Instant) -> bool {
+        self.times.is_some_and(|(_, last)| now < last + RETRY_TIME)
+    }
+}
+
+impl Forecast {
+    pub fn bytes_on(&self, datanode: DatanodeId) -> u64 {
+        let own = self.by_datanode.get(&datanode);
+        own.map_or(0, |it| self.average_bytes.max(*it)) + self.spread_bytes
+    }
+
+    /// Adds a gain of this many bytes of a chunk.
+    fn add(
+        &mut self,
+        read: &impl Read,
+        record: &ChunkRecord,
+        bytes: u64,
+    ) -> Result<(), StoreError> {
+        let share = bytes / record.stripe.map_or(1, |it| it.code.data.into());
+        for holder in holders(read, record)?.into_iter().filter(|_| share > 0) {
+            *self.by_datanode.entry(holder).or_default() += share;
+        }
+        Ok(())
+    }
+
+    /// Adds the deleted files that wait for the sweep.
+    fn add_deleted(&mut self, read: &impl Read, first_unheld: ChunkId) -> Result<(), StoreError> {
+        for (id, orphan) in ORPHANS.page(read, InodeId(0), SAMPLE_MAX)? {
+            let file = inode::get(read, id)?.unwrap_or_default();
+            if !orphan.claims.is_empty() || file.trash_entry != 0 {
+                continue;
+            }
+            if file.map != 0 && first_unheld == ChunkId(0) {
+                self.spread_bytes += file.allocated;
+            }
+            for extent in file
+                .inline_extents
+                .iter()
+                .filter(|it| it.chunk >= first_unheld.0)
+            {
+                let record = CHUNKS.get(read, extent.chunk.into())?.unwrap_or_default();
+                self.add(read, &record, extent.length)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The datanodes that store a chunk or its fragments.
+pub(super) fn holders(
+    read: &dyn Read,
+    record: &ChunkRecord,
+) -> Result<Vec<DatanodeId>, StoreError> {
+    let fragments = stripe::of(read, record)?
+        .map(|it| it.fragments)
+        .unwrap_or_default();
+    let replicas = fragments.iter().chain([record]).flat_map(|it| &it.replicas);
+    Ok(replicas.map(|it| it.datanode.into()).collect())
+}
+
+/// Whether deletions are still to be reflected in the live bytes of chunks.
+pub(super) fn is_sweeping(read: &impl Read, orphans_min: usize) -> Result<bool, StoreError> {
+    let orphans = ORPHANS.page(read, InodeId(0), 8 * SAMPLE_MAX)?;
+    let unclaimed = orphans.iter().filter(|it| it.1.claims.is_empty());
+    Ok(unclaimed.count() >= orphans_min
+        || !DETACHED.page(read, InodeId(0), 1)?.is_empty()
+        || !DEAD_MAPS.page(read, MapId(0), 1)?.is_empty()
+        || !OVERCOUNTED_CHUNKS.page(read, ChunkId(0), 1)?.is_empty())
+}
+
+/// Some idle chunks that have unused bytes. Apply does not report that they lose any.
+pub(super) fn idle_with_garbage(
+    read: &impl Read,
+    cluster: &ClusterRecord,
+    percent_min: u8,
+) -> Result<Vec<ChunkId>, StoreError> {
+    let (mut idle, mut found) = (Vec::new(), Vec::new());
+    IDLE_CHUNKS.scan_all(read, &mut |id| {
+        idle.push(id);
+        idle.len() < SAMPLE_MAX
+    })?;
+    for id in idle.into_iter().filter(|id| *id >= first_unheld(cluster)) {
+        let record = CHUNKS.get(read, id)?.unwrap_or_default();
+        found.extend((record.unused_percent(record.live_bytes) >= percent_min).then_some(id));
+    }
+    Ok(found)
+}
+
+impl Jobs {
+    /// Reads about a thousand records at most.
+    pub fn forecast(&self) -> Result<Forecast, StoreError> {
+        let (store, mut forecast) = (self.chunks.term.store(), Forecast::default());
+        let read = &store.snapshot();
+        let cluster = read.cluster_record()?;
+        let first_unheld = first_unheld(&cluster);
+        let mut ids = BTreeSet::from_iter(idle_with_garbage(read, &cluster, UNUSED_PERCENT_MIN)?);
+        self.chunks.with(|inventory, registry| {
+            for (datanode, bytes) in inventory.returning.unreported(Instant::now()) {
+                *forecast.by_datanode.entry(datanode).or_default() += bytes;
+            }
+            let (garbage, tracker) = (&inventory.garbage, &inventory.tracker);
+            let ranked = garbage.ranked(Rank::default(), UNUSED_PERCENT_MIN, first_unheld);
+            let is_movable = |id: &ChunkId| {
+                *id >= first_unheld
+                    && !garbage.blocked.contains(id.0)
+                    && tracker.get(*id).health != Health::Unavailable
+            };
+            let ranked = ranked.take(16 * SAMPLE_MAX).map(|it| it.chunk);
+            ids.extend(ranked.filter(is_movable).take(SAMPLE_MAX));
+            ids.extend(tracker.queued(Queue::Dead, ChunkId(0)).take(SAMPLE_MAX));
+            if ids.len() >= SAMPLE_MAX && first_unheld == ChunkId(0) {
+                let replication = cluster.settings.as_ref().map_or(1, |it| it.replication);
+                let unused = cluster.chunk_bytes.saturating_sub(cluster.live_bytes);
+                let stored =
+                    (unused * u64::from(replication)).max(tracker.total(Tally::DeadBytes).bytes);
+                forecast.average_bytes = stored / registry.topology().targets.len().max(1) as u64;
+            }
+            ids.extend(
+                inventory
+                    .agenda
+                    .recent()
+                    .take(SAMPLE_MAX)
+                    .filter(is_movable),
+            );
+            forecast.is_incomplete = !inventory.margins.is_complete()
+                || inventory.agenda.recent().nth(SAMPLE_MAX).is_some();
+        });
+        for id in ids {
+            let record = CHUNKS.get(read, id)?.unwrap_or_default();
+            if record.state() != ChunkState::Open
+                && !record.is_fragment()
+                && !record.is_held(id, &cluster)
+                && record.unused_percent(record.live_bytes) > 0
+            {
+                forecast.add(read, &record, record.length - record.live_bytes)?;
+            }
+        }
+        forecast.add_deleted(read, first_unheld)?;
+        forecast.is_incomplete |= is_sweeping(read, SAMPLE_MAX)?
+            || self.status(JobKind::Conversion).running > 0
+            || self.conversions.with(|queue| queue.can_proceed());
+        Ok(forecast)
+    }
+
+    /// Whether enough space is coming for a writer that has found none.
+    pub fn is_space_coming(
+        &self,
+        request: &AllocateChunk,
+        will_purge: bool,
+    ) -> Result<bool, StoreError> {
+        let (cluster, now) = (self.chunks.term.cluster()?, Instant::now());
+        let settings = cluster.settings.clone().unwrap_or_default();
+        let Some((deficits, missing)) = self.chunks.datanodes.with(|registry| {
+            (!registry.is_halted(&cluster)).then(|| deficits(registry, &settings, request))
+        }) else {
+            return Ok(false);
+        };
+        let suffices = |forecast: &Forecast| {
+            let covered = deficits.iter().filter(|it| forecast.bytes_on(it.0) >= it.1);
+            forecast.is_incomplete || covered.count() >= missing
+        };
+        let recent = lock(&self.waiters).forecast.clone();
+        if !will_purge && !recent.is_some_and(|(time, it)| now < time + REUSE_TIME && suffices(&it))
+        {
+            let forecast = self.forecast()?;
+            if !suffices(&forecast) {
+                return Ok(false);
+            }
+            lock(&self.waiters).forecast = Some((now, Arc::new(forecast)));
+        }
+        let latest = self.chunks.with(|inventory, _| {
+            let times = deficits
+                .iter()
+                .filter_map(|it| inventory.returning.latest(it.0));
+            times.max()
+        });
+        let waiters = lock(&self.waiters);
+        let since = waiters.times.filter(|_| waiters.are_waiting(now));
+        let progress = latest
+            .into_iter()
+            .fold(since.map_or(now, |it| it.0), Instant::max);
+        Ok(now < progress + STALL_TIME + 2 * Duration::from_millis(settings.reclaim_grace_ms))
+    }
+
+    /// Records that a writer was asked to wait, which makes compaction accept the fullest chunks.
+    pub fn note_waiting_writer(&self) {
+        let (mut waiters, now) = (lock(&self.waiters), Instant::now());
+        let first = waiters.times.filter(|_| waiters.are_waiting(now));
+        waiters.times = Some((first.map_or(now, |it| it.0), now));
+    }
+}
