@@ -57,6 +57,10 @@ pub(super) fn used_chunks(cluster: &Cluster) -> anyhow::Result<Vec<Chunk>> {
     )))
 }
 
+pub(super) fn capacity(disk: &SimDisk) -> anyhow::Result<u64> {
+    Ok(disk.space(Path::new("/"))?.total_bytes)
+}
+
 /// One datanode's disk.
 #[derive(Clone, Default)]
 pub(super) struct Listing {

@@ -5,6 +5,7 @@
 //! disks     what the disks hold
 //! checks    compares the leader with both
 //! seeded    draws a cluster and the operator's steps
+//! space     fills the cluster, and deletes
 //! stories   fixed sequences of steps
 //! ```
 
@@ -12,6 +13,7 @@ mod checks;
 mod disks;
 mod oracle;
 mod seeded;
+mod space;
 pub(super) mod stories;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -189,10 +189,16 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Heals the cluster, and then destroys as much as the leader says that it survives.
+    /// Heals the cluster, perhaps fills it, and then destroys as much as the leader says that it survives.
     fn finish(&mut self, rng: &mut StdRng) -> Result<()> {
         self.start(self.all());
         self.recommission(self.in_maintenance)?;
+        if rng.random_bool(0.3) {
+            // The hold of a backup ends meanwhile.
+            self.pass(Duration::from_secs(60))?;
+            self.settle()?;
+            self.fill_and_delete(2 << 20, 0)?;
+        }
         let margin =
             reported_margin(&self.settle()?).context("a healed cluster reports no margin")?;
         let level = rng.random_range(0..3_usize);

@@ -27,6 +27,20 @@ pub(crate) fn uneven_hosts() -> Options {
     options(vec![0, 0, 0, 1, 2], vec![0; 5])
 }
 
+pub(crate) fn three_hosts() -> Options {
+    options(vec![0, 1, 2], vec![0; 3])
+}
+
+/// Deleted files return their space to a full cluster, also while one of its datanodes is down.
+pub(crate) fn full_cluster_deletes(cluster: &mut Cluster) -> Result<()> {
+    let mut operator = Operator::new(cluster, RS_2_1)?;
+    for down in [0, 0b100] {
+        operator.fill_and_delete(8 << 20, down)?;
+        operator.settle()?;
+    }
+    Ok(())
+}
+
 /// A repaired rack returns, one datanode after another, and regains its spread without copies.
 pub(crate) fn rack_returns(cluster: &mut Cluster) -> Result<()> {
     let mut operator = Operator::new(cluster, RS_6_3)?;

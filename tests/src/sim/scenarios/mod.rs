@@ -301,6 +301,11 @@ const SCENARIOS: &[Scenario] = &[
         options: stories::uneven_hosts,
         story: |stage| stories::disks_are_replaced(&mut stage.cluster),
     },
+    Scenario {
+        name: "full-cluster-deletes",
+        options: stories::three_hosts,
+        story: |stage| stories::full_cluster_deletes(&mut stage.cluster),
+    },
 ];
 
 /// The seed of what a scenario leaves open, unless another one is asked for.
