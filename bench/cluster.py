@@ -66,7 +66,12 @@ class Cluster(contextlib.ExitStack):
         self.dfs("namenode", "found", self.address)
 
     def add_datanode(
-        self, *tmpfs_mib: int, settings: str = "", ip: str = "127.0.0.1", wrapper: processes.Command = ()
+        self,
+        *tmpfs_mib: int,
+        settings: str = "",
+        ip: str = "127.0.0.1",
+        wrapper: processes.Command = (),
+        http: str = "",
     ) -> int:
         """Follows `found`, and returns the process id. With sizes, it has a volume on tmpfs for each."""
         number, volumes = len(self.datanodes) + 1, []
@@ -77,7 +82,7 @@ class Cluster(contextlib.ExitStack):
             if mib:
                 processes.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m", "none", volume])
                 self.callback(processes.run, ["umount", volume])
-        common = f'http = ""\nnamenodes = ["{self.address}"]\nvolumes = {json.dumps(volumes)}'
+        common = f'http = "{http}"\nnamenodes = ["{self.address}"]\nvolumes = {json.dumps(volumes)}'
         # A host name of its own keeps the client from reading the volume directly.
         settings = f'{common}\nreserve = "64 MiB"\nhost = "h{number}"\n{settings}'
         self.datanodes.append(self._start("datanode", f"{ip}:{self.port + number}", settings, wrapper))

@@ -34,7 +34,12 @@ _ROUNDS = Number("--rounds", 3, "measurements of each figure")
 _LARGE_FILE = Number("--mebibytes", 1024, "size of the large file")
 _PORT = Number("--port", 9400, "the first of 200 free ports", variable="PORT")
 GOALS = ("disks", "hadoop", "distant", "synced", "sharing", "modes")
+AGEING = ("small", "large", "coded", "degraded", "ample", "levels", "read")
 SUITES = {
+    "ageing": [
+        Number("--mib", 220, "MiB on each datanode, in chunks of 1 MiB", least=40),
+        Number("--churn", 3, "how many times the usable space is written"),
+    ],
     "compare": [Number("--rounds", 3, "further runs of the rows that are behind", least=0)],
     "core": [Number("--files", 1_000_000, "files of the large namespace; 0 skips it", 0, "FILES")],
     "durability": [_ROUNDS],
@@ -106,6 +111,9 @@ def parser(suite: str, settings: Settings) -> argparse.ArgumentParser:
         sections = ("large", "small", "peer")
         add("--sections", nargs="+", choices=sections, default=sections, help="default: all")
         add("--weed", type=Path, default=settings.tools / "seaweedfs/env/bin/weed", help="SeaweedFS")
+    if suite == "ageing":
+        add("--sections", nargs="+", choices=AGEING, default=AGEING, help="default: all")
+        add("--baseline", type=_program, help="the dfs of release 0.4.0, for the section `ample`")
     if suite == "tenants":
         parts = ("fairness", "lone", "slow", "top", "limit", "expiry")
         add("--sections", nargs="+", choices=parts, default=parts, help="default: all")

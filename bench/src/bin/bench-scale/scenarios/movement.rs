@@ -89,6 +89,11 @@ pub async fn measure(cluster: &mut Cluster, report: &mut Report, before: &JobSta
     let mut add = |figure, value, goal| report.add(&format!("{kind}: {figure}"), value, goal);
     add("chunks per second", rate, Goal::RatioAtLeast(7.0));
     add("leader cores", cores, Goal::None);
+    if kind == "compaction" {
+        let chunks = (last.completed_chunks - first.completed_chunks).max(1);
+        let micros = (last.planning_us - first.planning_us) as f64 / chunks as f64;
+        add("µs to choose a chunk", micros, Goal::RatioAtMost(1.5));
+    }
     add(
         "failed jobs",
         (last.failed - first.failed) as f64,
