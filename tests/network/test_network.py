@@ -5,6 +5,7 @@ The nodes keep their default listeners. Machine N has the addresses 10.9.0.N and
 
 import json
 import os
+import re
 import resource
 import socket
 import subprocess
@@ -20,6 +21,8 @@ DFS, WORK = os.environ["DFS"], Path(os.environ["WORK"])
 HOSTS = {1: "10.9.0.1", 2: "10.9.0.2", 3: "[fd00::3]"}
 NAMENODES = [f"{host}:9000" for host in HOSTS.values()]
 CLIENT = 7
+# The leader sees the address of its own family.
+AT_CLIENT = r"at (10\.9\.0\.7|\[?fd00::7\]?)\)"
 nodes = {}
 
 
@@ -133,7 +136,7 @@ class Network(unittest.TestCase):
             dfs("mv", f"/{self.name}/b", f"/{self.name}/moved")
             self.assertEqual(sorted(os.listdir(held)), ["a", "c", "d", "moved", "stuck"])
             self.assertEqual((held / "stuck").read_text(), "stuck")
-            eventually(lambda: "at 10.9.0.7) cannot commit" in verdict(), "the status names it")
+            eventually(lambda: re.search(f"{AT_CLIENT} cannot commit", verdict()), "the status names it")
             self.assertNotIn("nreachable", verdict())
             (client,) = self.clients()
             self.assertEqual((client["state"], client["user"]), ("stalled", "root"))
@@ -157,7 +160,7 @@ class Network(unittest.TestCase):
         self.assertEqual(late.communicate()[0], "")
         self.assertNotIn("No such file", stat.communicate()[1])
         if failed.returncode:
-            self.assertRegex(failed.stderr, f'at 10.9.0.7\\) to return its delegation of "/{self.name}"')
+            self.assertRegex(failed.stderr, f'{AT_CLIENT} to return its delegation of "/{self.name}"')
         eventually(lambda: dfs("cat", f"/{self.name}/stuck", check=False).stdout == "stuck", "it is stored")
         self.assertEqual((held / "new").read_text(), "new")
 
