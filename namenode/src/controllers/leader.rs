@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, try_join};
 use super::chunks::{Chunks, census, examine, instruct};
 use super::datanodes::{Datanodes, liveness, reachability};
 use super::jobs::{Jobs, convert, defragment, scheduler};
+use super::memo::Memo;
 use super::namespace::{
     Housekeeping, holds, keys, link_scan, reclaim, snapshots, tails, trash, usage,
 };
@@ -81,6 +82,8 @@ pub(super) struct Leader {
     pub chunks: Arc<Chunks>,
     pub jobs: Jobs,
     pub housekeeping: Housekeeping,
+    /// The bytes of the open files without a name.
+    pub open_bytes: Memo<u64>,
 }
 
 impl Leader {
@@ -99,6 +102,7 @@ impl Leader {
             sessions,
             jobs: Jobs::new(chunks.clone()),
             housekeeping: Housekeeping::new(chunks.clone()),
+            open_bytes: Memo::default(),
             chunks,
         })
     }

@@ -24,6 +24,7 @@ mod datanodes;
 mod facade;
 mod jobs;
 mod leader;
+mod memo;
 mod namespace;
 mod options;
 mod sessions;

@@ -100,10 +100,23 @@ impl Garbage {
         })
     }
 
-    /// All chunks that reach `percent_min`.
-    pub fn at_least(&self, percent_min: u8) -> RoaringTreemap {
-        let ranks = self.ranks.range(..=Reverse(percent_min));
-        ranks.fold(RoaringTreemap::new(), |all, (_, chunks)| all | chunks)
+    /// The chunks of one rank.
+    pub fn at(&self, percent: u8) -> RoaringTreemap {
+        self.ranks
+            .get(&Reverse(percent))
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// The sum of the percentages of all chunks from `first` on.
+    pub fn percent_sum(&self, first: ChunkId) -> u64 {
+        let below =
+            |chunks: &RoaringTreemap| first.0.checked_sub(1).map_or(0, |it| chunks.rank(it));
+        let sums = self
+            .ranks
+            .iter()
+            .map(|(percent, chunks)| u64::from(percent.0) * (chunks.len() - below(chunks)));
+        sums.sum()
     }
 }
 
@@ -138,6 +151,7 @@ mod tests {
         assert_eq!(ids((60, 3), 20, 0), [4, 1, 3]);
         assert_eq!(ids((60, 5), 3, 4), [5]);
         assert_eq!(ids((100, 0), 3, u64::MAX), [2, 4]);
-        assert_eq!(Vec::from_iter(garbage.at_least(20)), [1, 2, 3, 4]);
+        assert_eq!(Vec::from_iter(garbage.at(20)), [1, 3]);
+        assert_eq!([0, 3].map(|it| garbage.percent_sum(ChunkId(it))), [165, 85]);
     }
 }

@@ -57,7 +57,7 @@ fn report(leader: &Leader) -> Result<Extended<SpaceReply, SpaceReplyExtension>, 
         held_bytes: held_bytes(leader),
         writable_bytes: space.writable_bytes,
     };
-    extension.open_bytes = unnamed::total_bytes(&store.snapshot())?;
+    extension.open_bytes = open_bytes(leader)?;
     extension.reserved_bytes = leader.datanodes.with(|registry| {
         let spaces = registry
             .iter()
@@ -71,8 +71,14 @@ fn report(leader: &Leader) -> Result<Extended<SpaceReply, SpaceReplyExtension>, 
     Ok(Extended::new(reply, extension))
 }
 
+fn open_bytes(leader: &Leader) -> Result<u64, StoreError> {
+    leader
+        .open_bytes
+        .get(|| unnamed::total_bytes(&leader.term.store().snapshot()))
+}
+
 fn is_coming(leader: &Leader, request: &AllocateChunk) -> Result<bool, StoreError> {
-    let will_purge = trash::will_free_space(&leader.housekeeping, request)?;
+    let will_purge = trash::will_free_space(&leader.housekeeping)?;
     leader.jobs.is_space_coming(request, will_purge)
 }
 
@@ -85,6 +91,7 @@ pub(super) fn defer_or_explain(
     if error.code() != ErrorCode::NoSpace {
         return error;
     }
+    trash::note_refusal(&leader.housekeeping, request);
     if is_coming(leader, request).unwrap_or(false) {
         leader.jobs.note_waiting_writer();
         let message = format!("{THROTTLED}the cluster is full, and space is being reclaimed");
@@ -92,7 +99,7 @@ pub(super) fn defer_or_explain(
     }
     if let Ok(cluster) = leader.term.cluster() {
         let counts = stored_counts(&cluster, leader.housekeeping.trash_overcount());
-        let open_bytes = unnamed::total_bytes(&leader.term.store().snapshot()).unwrap_or(0);
+        let open_bytes = open_bytes(leader).unwrap_or(0);
         let parts = SpaceBreakdown::new(&counts, Some(held_bytes(leader)));
         let advice = parts.with_open_bytes(open_bytes).advice();
         error.failure.message = format!("{}. {advice}", error.failure.message);

@@ -21,8 +21,8 @@ use crate::controllers::chunks::tracker::{Queue, Tally};
 use crate::controllers::term::lock;
 use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
 use crate::store::{
-    CHUNKS, DEAD_MAPS, DETACHED, IDLE_CHUNKS, ORPHANS, OVERCOUNTED_CHUNKS, Read, StoreError, inode,
-    stripe,
+    CHUNKS, DEAD_MAPS, DETACHED, IDLE_CHUNKS, ORPHANS, OVERCOUNTED_CHUNKS, Read, StoreError,
+    extent, inode, stripe,
 };
 
 /// The records of each kind that one forecast reads.
@@ -52,7 +52,6 @@ pub(crate) struct Forecast {
 pub(super) struct Waiters {
     /// When the first of them began, and when the last one asked.
     times: Option<(Instant, Instant)>,
-    forecast: Option<(Instant, Arc<Forecast>)>,
 }
 
 impl Waiters {
@@ -88,8 +87,16 @@ impl Forecast {
             if !orphan.claims.is_empty() || file.trash_entry != 0 {
                 continue;
             }
-            if file.map != 0 && first_unheld == ChunkId(0) {
-                self.spread_bytes += file.allocated;
+            if file.map != 0 {
+                // The last extent stands for the others.
+                extent::scan_back(read, MapId(file.map), &mut |last| {
+                    self.spread_bytes += if last.chunk >= first_unheld.0 {
+                        file.allocated
+                    } else {
+                        0
+                    };
+                    Ok(false)
+                })?;
             }
             for extent in file
                 .inline_extents
@@ -152,6 +159,7 @@ impl Jobs {
         let cluster = read.cluster_record()?;
         let first_unheld = first_unheld(&cluster);
         let mut ids = BTreeSet::from_iter(idle_with_garbage(read, &cluster, UNUSED_PERCENT_MIN)?);
+        let (mut percent_sum, mut target_count) = (0, 1);
         self.chunks.with(|inventory, registry| {
             for (datanode, bytes) in inventory.returning.unreported(Instant::now()) {
                 *forecast.by_datanode.entry(datanode).or_default() += bytes;
@@ -164,15 +172,16 @@ impl Jobs {
                     && tracker.get(*id).health != Health::Unavailable
             };
             let ranked = ranked.take(16 * SAMPLE_MAX).map(|it| it.chunk);
-            ids.extend(ranked.filter(is_movable).take(SAMPLE_MAX));
-            ids.extend(tracker.queued(Queue::Dead, ChunkId(0)).take(SAMPLE_MAX));
-            if ids.len() >= SAMPLE_MAX && first_unheld == ChunkId(0) {
-                let replication = cluster.settings.as_ref().map_or(1, |it| it.replication);
-                let unused = cluster.chunk_bytes.saturating_sub(cluster.live_bytes);
-                let stored =
-                    (unused * u64::from(replication)).max(tracker.total(Tally::DeadBytes).bytes);
-                forecast.average_bytes = stored / registry.topology().targets.len().max(1) as u64;
+            let best = Vec::from_iter(ranked.filter(is_movable).take(SAMPLE_MAX));
+            let dead = Vec::from_iter(tracker.queued(Queue::Dead, ChunkId(0)).take(SAMPLE_MAX));
+            target_count = registry.topology().targets.len().max(1) as u64;
+            if best.len() == SAMPLE_MAX {
+                percent_sum = garbage.percent_sum(first_unheld);
             }
+            if best.len().max(dead.len()) == SAMPLE_MAX {
+                forecast.average_bytes = tracker.total(Tally::DeadBytes).bytes / target_count;
+            }
+            ids.extend(best.into_iter().chain(dead));
             ids.extend(
                 inventory
                     .agenda
@@ -183,8 +192,10 @@ impl Jobs {
             forecast.is_incomplete = !inventory.margins.is_complete()
                 || inventory.agenda.recent().nth(SAMPLE_MAX).is_some();
         });
+        let (count, mut stored_bytes) = (ids.len().max(1) as u64, 0);
         for id in ids {
             let record = CHUNKS.get(read, id)?.unwrap_or_default();
+            stored_bytes += record.stored_bytes(record.length);
             if record.state() != ChunkState::Open
                 && !record.is_fragment()
                 && !record.is_held(id, &cluster)
@@ -193,6 +204,7 @@ impl Jobs {
                 forecast.add(read, &record, record.length - record.live_bytes)?;
             }
         }
+        forecast.average_bytes += stored_bytes / count / 100 * percent_sum / target_count;
         forecast.add_deleted(read, first_unheld)?;
         forecast.is_incomplete |= is_sweeping(read, SAMPLE_MAX)?
             || self.status(JobKind::Conversion).running > 0
@@ -217,14 +229,14 @@ impl Jobs {
             let covered = deficits.iter().filter(|it| forecast.bytes_on(it.0) >= it.1);
             forecast.is_incomplete || covered.count() >= missing
         };
-        let recent = lock(&self.waiters).forecast.clone();
-        if !will_purge && !recent.is_some_and(|(time, it)| now < time + REUSE_TIME && suffices(&it))
-        {
-            let forecast = self.forecast()?;
-            if !suffices(&forecast) {
-                return Ok(false);
-            }
-            lock(&self.waiters).forecast = Some((now, Arc::new(forecast)));
+        let is_coming = will_purge
+            || self
+                .last_forecast
+                .latest(REUSE_TIME)
+                .is_some_and(|it| suffices(&it))
+            || suffices(&*self.last_forecast.get(|| self.forecast().map(Arc::new))?);
+        if !is_coming {
+            return Ok(false);
         }
         let latest = self.chunks.with(|inventory, _| {
             let times = deficits

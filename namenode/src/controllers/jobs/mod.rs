@@ -31,6 +31,7 @@ use tokio::time::Instant;
 
 use super::chunks::Chunks;
 use super::chunks::tracker::Tally;
+use super::memo::Memo;
 use super::term::lock;
 use crate::namespace::command::{CommandKind, Outcome};
 use crate::store::StoreError;
@@ -71,6 +72,7 @@ pub(crate) struct Jobs {
     waiters: Mutex<forecast::Waiters>,
     order: Mutex<Option<compact::order::Order>>,
     fragmented: Mutex<defragment::Requests>,
+    last_forecast: Memo<Arc<forecast::Forecast>>,
     proposals: Semaphore,
     pub conversions: convert::Conversions,
 }
@@ -81,6 +83,7 @@ impl Jobs {
             chunks,
             progress: Mutex::default(),
             waiters: Mutex::default(),
+            last_forecast: Memo::default(),
             order: Mutex::default(),
             fragmented: Mutex::default(),
             conversions: convert::Conversions::default(),

@@ -19,7 +19,7 @@ use cairn_protocol::level;
 use cairn_protocol::messages::datanode::{CopyPiece, CopyReplica, InstructionKind, SealReplica};
 use cairn_protocol::messages::storage::Layout;
 use cairn_protocol::rpc::RpcError;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
 use super::encode::write_stripe;
@@ -232,7 +232,11 @@ impl Rewrite {
                 repoints.push(repoint(jobs, CommandKind::Repoint(command)));
                 target_offset += piece.length;
             }
-            try_join_all(repoints).await?;
+            // None may be left in flight when the job ends: the chunk then counts as filled.
+            join_all(repoints)
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
         }
         Ok(id)
     }

@@ -310,11 +310,15 @@ impl TrashProgress {
     }
 }
 
+/// Records that a writer has found no space, so that the purge covers its replication.
+pub(crate) fn note_refusal(chores: &Housekeeping, request: &AllocateChunk) {
+    let mut progress = lock(&chores.trash);
+    // The shortage is that of the default replication at least.
+    progress.refused_replication = progress.refused_replication.max(request.replication).max(1);
+}
+
 /// Whether a purge may give space to a writer that has found none.
-pub(crate) fn will_free_space(
-    chores: &Housekeeping,
-    request: &AllocateChunk,
-) -> Result<bool, StoreError> {
+pub(crate) fn will_free_space(chores: &Housekeeping) -> Result<bool, StoreError> {
     let store = chores.term.store();
     let snapshot = store.snapshot();
     let cluster = snapshot.cluster_record()?;
@@ -330,13 +334,6 @@ pub(crate) fn will_free_space(
         return Ok(false);
     }
     let mut progress = lock(&chores.trash);
-    let default = cluster.settings.as_ref().map_or(0, |it| it.replication);
-    let replication = if request.replication == 0 {
-        default
-    } else {
-        request.replication
-    };
-    progress.refused_replication = progress.refused_replication.max(replication);
     let has_unexamined =
         cluster.trash_bytes > 0 && !progress.order.has_examined(cluster.last_trash_entry);
     // Without a shortage, nothing would be purged: the writer has excluded the datanodes with space.

@@ -7,7 +7,6 @@ use cairn_protocol::messages::space::{CompactReply, CompactRequest};
 use roaring::RoaringTreemap;
 use tokio::time::Instant;
 
-use crate::controllers::chunks::decide::Health;
 use crate::controllers::chunks::tracker::Queue;
 use crate::controllers::jobs::forecast::{idle_with_garbage, is_sweeping};
 use crate::controllers::jobs::pressure::first_unheld;
@@ -63,42 +62,45 @@ impl Jobs {
         let is_open = now < order.collects_until;
         let idle = idle_with_garbage(read, &cluster, percent)?;
         reply.is_collecting = is_open && (!idle.is_empty() || is_sweeping(read, 1)?);
-        let (mut movable, dead, is_halted) = self.chunks.with(|inventory, registry| {
-            let ranked = inventory.garbage.at_least(order.percent);
-            let dead = inventory
-                .tracker
-                .queued(Queue::Dead, ChunkId(0))
-                .map(|it| it.0);
-            let dead = RoaringTreemap::from_iter(dead);
-            match is_open {
-                true => order.chunks = &ranked | &dead,
-                false => order.chunks &= &ranked | &dead,
-            }
+        // One rank at a time, to hold the locks briefly. A chunk can only rise, or die.
+        let (mut ranked, mut movable) = (RoaringTreemap::new(), RoaringTreemap::new());
+        for rank in order.percent..=100 {
+            let set = if rank < percent {
+                &mut ranked
+            } else {
+                &mut movable
+            };
+            *set |= self.chunks.with(|inventory, _| inventory.garbage.at(rank));
+        }
+        let (mut dead, blocked, is_halted) = self.chunks.with(|inventory, registry| {
             // A new leader has to read all chunks first.
-            reply.is_collecting |= !inventory.margins.is_complete()
-                || (is_open && inventory.agenda.recent().next().is_some());
             if !inventory.margins.is_complete() {
+                reply.is_collecting = true;
                 order.collects_until = order.collects_until.max(now + COLLECTION_TIME);
             }
-            let mut movable = inventory.garbage.at_least(percent) & &order.chunks;
-            let count = movable.len();
-            movable.remove_range(..first_unheld(&cluster).0);
-            if movable.len() < count {
-                reply.obstacle = "backups hold their data (dfs admin holds)".to_owned();
-            }
+            reply.is_collecting |= is_open && inventory.agenda.recent().next().is_some();
+            idle.iter().for_each(|id| inventory.agenda.touch(*id));
             // The first request gives blocked chunks another try.
             if !is_repeated && !request.is_dry_run {
                 inventory.garbage.blocked.clear();
             }
-            movable -= &inventory.garbage.blocked;
-            let lost = inventory.tracker.queued(Queue::Lost, ChunkId(0));
-            for id in lost.filter(|id| inventory.tracker.get(*id).health == Health::Unavailable) {
-                movable.remove(id.0);
-            }
-            reply.blocked_chunks = count - movable.len();
-            idle.iter().for_each(|id| inventory.agenda.touch(*id));
-            (movable, dead & &order.chunks, registry.is_halted(&cluster))
+            let dead = inventory.tracker.queued(Queue::Dead, ChunkId(0));
+            let dead = RoaringTreemap::from_iter(dead.map(|it| it.0));
+            (
+                dead,
+                inventory.garbage.blocked.clone(),
+                registry.is_halted(&cluster),
+            )
         });
+        let all = ranked | &movable | &dead;
+        order.chunks = if is_open { all } else { all & order.chunks };
+        (movable, dead) = (movable & &order.chunks, dead & &order.chunks);
+        let count = movable.len();
+        if movable.remove_range(..first_unheld(&cluster).0) > 0 {
+            reply.obstacle = "backups hold their data (dfs admin holds)".to_owned();
+        }
+        movable -= blocked;
+        reply.blocked_chunks = count - movable.len();
         if request.is_dry_run {
             movable.extend(idle.iter().map(|it| it.0));
         } else {

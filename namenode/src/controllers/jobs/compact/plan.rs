@@ -26,7 +26,7 @@ use crate::controllers::jobs::pass::{CHUNKS_MAX, MISSES_MAX, Pass};
 use crate::controllers::jobs::pressure::{Pressure, first_unheld};
 use crate::controllers::jobs::rewrite::{FAILURE_RETRIES, Rewrite};
 use crate::controllers::jobs::source::Source;
-use crate::controllers::jobs::{JobKind, Jobs, NO_SOURCE};
+use crate::controllers::jobs::{JobKind, Jobs, NO_SOURCE, NO_SPACE};
 use crate::controllers::term::lock;
 use crate::redundancy::{Margin, Standing};
 use crate::store::records::ChunkRecord;
@@ -42,8 +42,10 @@ const REST_DIVISOR: u32 = 12;
 enum Skip {
     /// It is too young or too full, or a job has it.
     NotDue,
-    /// It can be compacted once other jobs have ended, or their space has returned.
+    /// Its datanodes have other jobs.
     Busy,
+    /// It waits for space that is returning, or for other stripes. That holds up no other chunk.
+    Waiting,
     Blocked(&'static str),
 }
 
@@ -63,6 +65,8 @@ pub(in crate::controllers::jobs) struct Compactor {
     /// The current round skipped a chunk whose datanodes were busy.
     has_skipped: bool,
     paused_until: Option<Instant>,
+    /// When the current round began its first job.
+    first_job_at: Option<Instant>,
     /// Why the last round left a chunk waiting, and why the current one has.
     pub obstacle: Option<&'static str>,
     next_obstacle: Option<&'static str>,
@@ -116,9 +120,9 @@ impl Compactor {
                 percent,
                 chunk: ChunkId(chunk.0 + 1),
             };
-            match planner.consider(chunk, may_begin)? {
+            match planner.consider(Rank { percent, chunk }, may_begin)? {
                 Ok(()) => misses = 0,
-                Err(Skip::NotDue) => {}
+                Err(Skip::NotDue | Skip::Waiting) => {}
                 Err(Skip::Blocked(reason)) => {
                     self.next_obstacle = self.next_obstacle.or(Some(reason))
                 }
@@ -136,10 +140,14 @@ impl Compactor {
             planner.start(draft);
         }
         self.has_skipped |= planner.has_skipped;
+        // A long round must not keep chunks waiting that have become emptier meanwhile.
+        let period = planner.pass.context.options.compaction_interval;
+        is_finished |= planner.is_urgent() && self.first_job_at.is_some_and(|it| it + period < now);
         let started = planner.started;
+        self.first_job_at = self.first_job_at.or((!started.is_empty()).then_some(now));
         pass.is_blocked |= self.has_skipped;
         if is_finished {
-            (self.cursor, self.floor) = (Rank::default(), 0);
+            (self.cursor, self.floor, self.first_job_at) = (Rank::default(), 0, None);
             self.obstacle = self.next_obstacle.take();
             let is_drained = !std::mem::take(&mut self.has_skipped);
             self.paused_until =
@@ -219,8 +227,8 @@ impl<'a, 'b> Planner<'a, 'b> {
             || self.drafts.values().any(|it| it.free_bytes > half)
     }
 
-    fn consider(&mut self, id: ChunkId, may_begin: bool) -> Result<Result<(), Skip>, StoreError> {
-        let jobs = self.jobs;
+    fn consider(&mut self, rank: Rank, may_begin: bool) -> Result<Result<(), Skip>, StoreError> {
+        let (jobs, id) = (self.jobs, rank.chunk);
         let record = CHUNKS.get(self.pass.reader, id)?.unwrap_or_default();
         let (holders, percent) = (holders(self.pass.reader, &record)?, rank_percent(&record));
         let ordered = lock(&jobs.order)
@@ -233,11 +241,8 @@ impl<'a, 'b> Planner<'a, 'b> {
                 .percent_on(registry, &holders)
                 .min(ordered.unwrap_or(u8::MAX));
             // Apply does not report a chunk that gains live bytes.
-            if percent < self.percent_min {
-                inventory.garbage.set(id, percent);
-                inventory
-                    .tracker
-                    .update(id, |it| it.is_sparse &= percent >= SPARSE_PERCENT);
+            if percent < rank.percent {
+                inventory.agenda.touch(id);
             }
             (
                 required,
@@ -269,7 +274,7 @@ impl<'a, 'b> Planner<'a, 'b> {
         jobs.chunks.with(|inventory, _| match result {
             Err(Skip::NotDue) => false,
             Err(Skip::Blocked(_)) => inventory.garbage.blocked.insert(id.0),
-            Ok(()) | Err(Skip::Busy) => inventory.garbage.blocked.remove(id.0),
+            Ok(()) | Err(Skip::Busy | Skip::Waiting) => inventory.garbage.blocked.remove(id.0),
         });
         Ok(result)
     }
@@ -302,7 +307,7 @@ impl<'a, 'b> Planner<'a, 'b> {
         // Queued stripes do not ease the pressure, so a long queue would take more than is needed.
         let queued_max = (target_count / 2).max(2);
         if self.is_urgent() && !fits && conversions.with(|it| it.queued_count()) >= queued_max {
-            return Err(Skip::Busy);
+            return Err(Skip::Waiting);
         }
         let obstacle = conversions.with(|queue| queue.obstacle_of(id));
         if is_placeable {
@@ -310,9 +315,7 @@ impl<'a, 'b> Planner<'a, 'b> {
             self.stripe_bytes = record.live_bytes + if fits { self.stripe_bytes } else { 0 };
         }
         match obstacle.or((!is_placeable).then_some(NO_SOURCE)) {
-            Some(_) if is_placeable && self.is_urgent() && self.is_space_returning => {
-                Err(Skip::Busy)
-            }
+            Some(NO_SPACE) if self.is_urgent() && self.is_space_returning => Err(Skip::Waiting),
             Some(reason) => Err(Skip::Blocked(reason)),
             None => Ok(()),
         }
@@ -371,8 +374,11 @@ impl<'a, 'b> Planner<'a, 'b> {
             .margin()
             .unwrap_or_default()
             .least(target.margin);
-        let no_target = match self.is_urgent() && self.is_space_returning {
-            true => Skip::Busy,
+        // More space would not help if too few datanodes take replicas.
+        let is_placeable = registry.topology().targets.len()
+            > usize::from(margin.datanodes.max(target.margin.datanodes.min(1)));
+        let no_target = match self.is_urgent() && self.is_space_returning && is_placeable {
+            true => Skip::Waiting,
             false => Skip::Blocked(NO_SOURCE),
         };
         let key = (record.replication, record.class);

@@ -63,6 +63,8 @@ pub(in crate::controllers::jobs) struct Batch {
     pub must_move: bool,
     /// The cluster's count when its first source was surveyed.
     pub policy_changes: u64,
+    /// One of its sources is a stripe that keeps its layout.
+    pub has_compaction: bool,
     pub merge: Option<Merge>,
 }
 
@@ -128,9 +130,9 @@ impl Queue {
         deferred.sum::<u64>() < self.wanted.len()
     }
 
-    /// The batches and the stripes to compact that have not started.
+    /// The compactions of stripes that have not started.
     pub fn queued_count(&self) -> usize {
-        self.ready.len() + self.compacted.len()
+        self.ready.iter().filter(|it| it.has_compaction).count() + self.compacted.len()
     }
 
     pub fn obstacle_of(&self, chunk: ChunkId) -> Option<&'static str> {

@@ -304,6 +304,8 @@ impl Walk<'_> {
             input_count: survey.record.stripe.map_or(1, |it| it.code.data as usize),
             must_move: survey.must_move() || target.layout.code.is_none(),
             policy_changes: self.cluster.storage().policy_changes,
+            has_compaction: survey.record.stripe.is_some()
+                && survey.record.layout() == target.layout,
             merge: None,
         });
     }
@@ -334,6 +336,7 @@ impl Walk<'_> {
                 draft.pieces.append(&mut batch.pieces);
                 draft.input_count += batch.input_count;
                 draft.must_move |= batch.must_move;
+                draft.has_compaction |= batch.has_compaction;
                 batch = draft;
             } else {
                 if draft.bytes() < batch.bytes() {
