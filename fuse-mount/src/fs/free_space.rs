@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::MountedFs;
 
@@ -17,6 +17,17 @@ impl MountedFs {
             && let Ok(Ok(report)) = Box::pin(timeout(REFRESH_TIMEOUT, self.client.statfs())).await
         {
             self.free_space.set_report(report);
+        }
+    }
+
+    /// Returns after a while if a commit may be waiting for space. Cancel-safe.
+    pub(super) async fn wait_nearly_full(&self, replication: u32) {
+        loop {
+            sleep(REFRESH_TIMEOUT).await;
+            self.refresh_free_space().await;
+            if self.free_space.is_nearly_full(replication) {
+                return;
+            }
         }
     }
 

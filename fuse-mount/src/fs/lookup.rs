@@ -90,11 +90,18 @@ impl MountedFs {
     /// Fixes the timestamps of an open file's buffered writes, so that the times reported now stay
     /// true after the commit.
     pub(super) async fn decide_times(&self, inode: InodeId) {
-        // The commit may wait for the log, which must not hold up a reader.
+        // The commit may wait for the log or for space, which must not hold up a reader.
         if let Some(file) = self.inodes.file(inode)
             && !self.write_behind.is_overdue()
         {
-            let _ = Box::pin(self.await_log(file.decide_times())).await;
+            let decided = async {
+                tokio::select! {
+                    biased;
+                    _ = self.await_log(file.decide_times()) => {}
+                    () = self.wait_nearly_full(file.replication()) => {}
+                }
+            };
+            Box::pin(decided).await;
         }
     }
 

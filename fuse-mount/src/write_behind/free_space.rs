@@ -82,6 +82,17 @@ impl FreeSpace {
             || report.is_some_and(|it| it.writable_bytes.get(index) == Some(&0))
     }
 
+    /// Whether the last report leaves less than the smallest grant of a chunk.
+    pub(crate) fn is_nearly_full(&self, replication: u32) -> bool {
+        const GRANT_BYTES_MIN: u64 = 4 << 20;
+        let (estimate, index) = (self.lock(), replication.saturating_sub(1) as usize);
+        let writable = estimate
+            .report
+            .as_ref()
+            .and_then(|it| it.writable_bytes.get(index));
+        writable.is_some_and(|bytes| *bytes < GRANT_BYTES_MIN)
+    }
+
     pub(crate) fn accepts_names(&self) -> bool {
         !self
             .lock()

@@ -160,6 +160,11 @@ async fn a_file_that_is_read_is_defragmented_unless_its_data_is_shared() {
     fs.copy_file("/cloned", "/clone", Default::default())
         .await
         .unwrap();
+    // A small clone keeps only its own extent in place.
+    fs.write_file("/part", content(0, 1), &WriteOptions::default())
+        .await
+        .unwrap();
+    fs.clone_range("/file", 0, 1, "/part", 0).await.unwrap();
     for (inode, _) in &inodes[..2] {
         assert!(!fs.defragment(*inode).await.unwrap());
     }

@@ -88,7 +88,10 @@ fn open_and_change(level: u32) {
     if level >= 15 {
         let limits = dfs(&["limit", "ls"]).text();
         assert!(limits.contains("4321") && limits.contains("77"), "{limits}");
-        let rules = dfs(&["expire", "ls"]).text();
+        // The recorded rule is overdue, of which the command warns.
+        let listed = dfs(&["expire", "ls"]);
+        assert_eq!(listed.status, Some(0), "{}", listed.err);
+        let rules = String::from_utf8_lossy(&listed.out);
         assert!(rules.contains("/tree/many"), "{rules}");
     }
 

@@ -146,6 +146,7 @@ const CRATES: &[Crate] = &[
             &["chunks"],
             &["sessions"],
             &["datanodes"],
+            &["memo"],
             &["term"],
             &["options"],
         ],

@@ -54,7 +54,10 @@ impl Compact {
             sleep(POLL_INTERVAL).await;
         };
         let blocked = counted(last.blocked_chunks, "chunk", "chunks");
-        let problem = format!("{blocked} cannot be compacted: {}", last.obstacle);
+        let problem = match last.blocked_chunks {
+            0 => last.obstacle.clone(),
+            _ => format!("{blocked} cannot be compacted: {}", last.obstacle),
+        };
         let is_blocked = !last.obstacle.is_empty();
         if self.dry_run && is_blocked {
             writeln!(session.out, "{problem}")?;

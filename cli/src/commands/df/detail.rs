@@ -34,6 +34,10 @@ pub(super) async fn print(
     let others = space
         .capacity_bytes
         .saturating_sub(space.used_bytes + space.available_bytes);
+    let unused = match status.holds.is_empty() {
+        true => "not yet reclaimed (dfs admin compact)",
+        false => "not yet reclaimed; backups may hold it (dfs admin holds)",
+    };
     let parts = [
         ("files", stored.file_bytes, "live files (dfs du /)"),
         (
@@ -52,11 +56,7 @@ pub(super) async fn print(
             stored.held_bytes,
             "held for backups (dfs admin holds)",
         ),
-        (
-            "unused",
-            stored.unused_bytes,
-            "not yet reclaimed (dfs admin compact)",
-        ),
+        ("unused", stored.unused_bytes, unused),
         (
             "redundancy",
             redundancy,

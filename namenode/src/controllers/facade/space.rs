@@ -102,7 +102,13 @@ pub(super) fn defer_or_explain(
         let open_bytes = open_bytes(leader).unwrap_or(0);
         let parts = SpaceBreakdown::new(&counts, Some(held_bytes(leader)));
         let advice = parts.with_open_bytes(open_bytes).advice();
-        error.failure.message = format!("{}. {advice}", error.failure.message);
+        let obstacle = match parts.unused_bytes {
+            0 => "",
+            _ if cluster.paused => ". Nothing is reclaimed until `dfs admin resume`",
+            _ if !cluster.holds.is_empty() => ". Backups hold deleted data (dfs admin holds)",
+            _ => "",
+        };
+        error.failure.message = format!("{}. {advice}{obstacle}", error.failure.message);
     }
     error
 }

@@ -19,7 +19,7 @@ use crate::controllers::chunks::decide::Health;
 use crate::controllers::chunks::garbage::Rank;
 use crate::controllers::chunks::tracker::{Queue, Tally};
 use crate::controllers::term::lock;
-use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord};
+use crate::store::records::{ChunkRecord, ChunkState, ClusterRecord, InodeRecord};
 use crate::store::{
     CHUNKS, DEAD_MAPS, DETACHED, IDLE_CHUNKS, ORPHANS, OVERCOUNTED_CHUNKS, Read, StoreError,
     extent, inode, stripe,
@@ -82,11 +82,9 @@ impl Forecast {
 
     /// Adds the deleted files that wait for the sweep.
     fn add_deleted(&mut self, read: &impl Read, first_unheld: ChunkId) -> Result<(), StoreError> {
-        for (id, orphan) in ORPHANS.page(read, InodeId(0), SAMPLE_MAX)? {
-            let file = inode::get(read, id)?.unwrap_or_default();
-            if !orphan.claims.is_empty() || file.trash_entry != 0 {
-                continue;
-            }
+        let files = deleted_files(read)?;
+        self.is_incomplete |= files.len() == SAMPLE_MAX;
+        for file in files {
             if file.map != 0 {
                 // The last extent stands for the others.
                 extent::scan_back(read, MapId(file.map), &mut |last| {
@@ -123,12 +121,23 @@ pub(super) fn holders(
     Ok(replicas.map(|it| it.datanode.into()).collect())
 }
 
-/// Whether deletions are still to be reflected in the live bytes of chunks.
-pub(super) fn is_sweeping(read: &impl Read, orphans_min: usize) -> Result<bool, StoreError> {
-    let orphans = ORPHANS.page(read, InodeId(0), 8 * SAMPLE_MAX)?;
-    let unclaimed = orphans.iter().filter(|it| it.1.claims.is_empty());
-    Ok(unclaimed.count() >= orphans_min
-        || !DETACHED.page(read, InodeId(0), 1)?.is_empty()
+/// Some deleted files that have data, and that nothing but their grace period keeps.
+pub(super) fn deleted_files(read: &impl Read) -> Result<Vec<InodeRecord>, StoreError> {
+    let (mut files, mut looks) = (Vec::new(), 0);
+    ORPHANS.scan(read, InodeId(0), &mut |id, orphan| {
+        if orphan.claims.is_empty() {
+            files
+                .extend(inode::get(read, id)?.filter(|it| it.trash_entry == 0 && it.allocated > 0));
+        }
+        looks += 1;
+        Ok(files.len() < SAMPLE_MAX && looks < 16 * SAMPLE_MAX)
+    })?;
+    Ok(files)
+}
+
+/// Whether a removed tree, a truncation or a recount is still to change the live bytes of chunks.
+pub(super) fn is_sweeping(read: &impl Read) -> Result<bool, StoreError> {
+    Ok(!DETACHED.page(read, InodeId(0), 1)?.is_empty()
         || !DEAD_MAPS.page(read, MapId(0), 1)?.is_empty()
         || !OVERCOUNTED_CHUNKS.page(read, ChunkId(0), 1)?.is_empty())
 }
@@ -152,7 +161,7 @@ pub(super) fn idle_with_garbage(
 }
 
 impl Jobs {
-    /// Reads about a thousand records at most.
+    /// Reads a few thousand records at most.
     pub fn forecast(&self) -> Result<Forecast, StoreError> {
         let (store, mut forecast) = (self.chunks.term.store(), Forecast::default());
         let read = &store.snapshot();
@@ -206,9 +215,19 @@ impl Jobs {
         }
         forecast.average_bytes += stored_bytes / count / 100 * percent_sum / target_count;
         forecast.add_deleted(read, first_unheld)?;
-        forecast.is_incomplete |= is_sweeping(read, SAMPLE_MAX)?
+        // After the grace period, the walk needs a round to find the space.
+        let grace_ms = cluster
+            .settings
+            .as_ref()
+            .map_or(0, |it| it.reclaim_grace_ms);
+        let recently =
+            Duration::from_millis(grace_ms) + self.chunks.term.options.compaction_interval * 3;
+        let policy_changes = cluster.storage().policy_changes;
+        forecast.is_incomplete |= is_sweeping(read)?
             || self.status(JobKind::Conversion).running > 0
-            || self.conversions.with(|queue| queue.can_proceed());
+            || self
+                .conversions
+                .with(|queue| queue.can_proceed(policy_changes, recently));
         Ok(forecast)
     }
 

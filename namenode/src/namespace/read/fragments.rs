@@ -3,7 +3,7 @@
 //! An extent stays where it is if a copy would take more space: a clone, a snapshot or a backup may
 //! use its bytes, or they are coded.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use cairn_protocol::ids::{ChunkId, MapId};
@@ -11,7 +11,7 @@ use cairn_protocol::ids::{ChunkId, MapId};
 use super::PurgeGain;
 use crate::namespace::extents;
 use crate::store::records::{ChunkRecord, ChunkState, ExtentRecord, InodeRecord};
-use crate::store::{CHUNKS, Read, StoreError};
+use crate::store::{CHUNKS, Read, StoreError, chunk_use};
 
 /// Fewer extents are not worth a copy.
 const RUN_EXTENTS_MIN: usize = 16;
@@ -24,6 +24,8 @@ const RUN_BYTES_MAX: u64 = 16 << 20;
 const CHUNKS_MAX: usize = 256;
 /// The extents that one search reads.
 const SCANNED_MAX: usize = 2048;
+/// A chunk with clones and more uses than this counts as shared throughout.
+const USES_MAX: usize = 65_536;
 
 /// Whether reading these extents may take over twice the requests that a single one takes.
 pub(crate) fn is_fragmented(count: usize, bytes: u64) -> bool {
@@ -47,7 +49,7 @@ pub(crate) fn find(
     bytes_max: u64,
 ) -> Result<Runs, StoreError> {
     let all = extents::intersecting(read, file, &(offset..file.size), SCANNED_MAX)?;
-    let gain = PurgeGain::new(read)?;
+    let mut sharing = Sharing::new(read)?;
     let (mut found, mut run) = (Runs::default(), Vec::<ExtentRecord>::new());
     let (mut chunks, mut class, mut free_bytes) = (BTreeSet::new(), None, bytes_max);
     found.next = all.get(SCANNED_MAX - 1).map(extents::end);
@@ -56,7 +58,8 @@ pub(crate) fn find(
         let end = run.last().map_or(0, extents::end);
         let mut movable = None;
         if let Some(extent) = extent.filter(|it| it.length < LARGE_EXTENT_BYTES.min(bytes_max)) {
-            movable = movable_chunk(read, &gain, file, extent)?
+            movable = sharing
+                .movable_chunk(file, extent)?
                 .filter(|it| it.state() != ChunkState::Open)
                 .filter(|it| *class.get_or_insert(it.class) == it.class)
                 .map(|_| *extent);
@@ -95,30 +98,71 @@ pub(crate) fn is_rewritable(
     range: &Range<u64>,
 ) -> Result<bool, StoreError> {
     let found = extents::intersecting(read, file, range, SCANNED_MAX)?;
-    let gain = PurgeGain::new(read)?;
+    let mut sharing = Sharing::new(read)?;
     for extent in &found {
-        if movable_chunk(read, &gain, file, extent)?.is_none() {
+        if sharing.movable_chunk(file, extent)?.is_none() {
             return Ok(false);
         }
     }
     Ok(found.len() >= RUN_EXTENTS_MIN)
 }
 
-/// The extent's chunk, if the extent alone keeps its bytes on the disks.
-fn movable_chunk<R: Read>(
-    read: &R,
-    gain: &PurgeGain<'_, R>,
-    file: &InodeRecord,
-    extent: &ExtentRecord,
-) -> Result<Option<ChunkRecord>, StoreError> {
-    let id = ChunkId(extent.chunk);
-    let chunk = CHUNKS.get(read, id)?.unwrap_or_default();
-    let is_movable = file.map != 0
-        && !chunk.shared
-        && !chunk.is_converted
-        && chunk.stripe.is_none()
-        && chunk.lost_bytes == 0
-        && !gain.is_held(id)
-        && !gain.is_row_in_snapshot(MapId(file.map), extent.offset_in_file)?;
-    Ok(is_movable.then_some(chunk))
+/// Finds out whether an extent alone keeps its bytes on the disks.
+struct Sharing<'a, R> {
+    read: &'a R,
+    gain: PurgeGain<'a, R>,
+    /// For chunks with clones, the offsets of the uses that overlap another; `None` if unknown.
+    overlaps: BTreeMap<ChunkId, Option<BTreeSet<u64>>>,
+}
+
+impl<'a, R: Read> Sharing<'a, R> {
+    fn new(read: &'a R) -> Result<Self, StoreError> {
+        Ok(Self {
+            read,
+            gain: PurgeGain::new(read)?,
+            overlaps: BTreeMap::new(),
+        })
+    }
+
+    /// The extent's chunk, unless the extent must stay.
+    fn movable_chunk(
+        &mut self,
+        file: &InodeRecord,
+        extent: &ExtentRecord,
+    ) -> Result<Option<ChunkRecord>, StoreError> {
+        let id = ChunkId(extent.chunk);
+        let chunk = CHUNKS.get(self.read, id)?.unwrap_or_default();
+        let is_movable = file.map != 0
+            && !chunk.is_converted
+            && chunk.stripe.is_none()
+            && chunk.lost_bytes == 0
+            && !self.gain.is_held(id)
+            && !self
+                .gain
+                .is_row_in_snapshot(MapId(file.map), extent.offset_in_file)?
+            && !(chunk.shared && self.overlaps_another(extent)?);
+        Ok(is_movable.then_some(chunk))
+    }
+
+    fn overlaps_another(&mut self, extent: &ExtentRecord) -> Result<bool, StoreError> {
+        let id = ChunkId(extent.chunk);
+        if !self.overlaps.contains_key(&id) {
+            let (mut offsets, mut furthest, mut count) = (BTreeSet::new(), 0..0, 0);
+            chunk_use::scan(self.read, id, 0, &mut |it| {
+                if it.offset_in_chunk < furthest.end {
+                    offsets.extend([furthest.start, it.offset_in_chunk]);
+                }
+                if it.end() > furthest.end {
+                    furthest = it.offset_in_chunk..it.end();
+                }
+                count += 1;
+                Ok(count < USES_MAX)
+            })?;
+            self.overlaps
+                .insert(id, (count < USES_MAX).then_some(offsets));
+        }
+        Ok(self.overlaps[&id]
+            .as_ref()
+            .is_none_or(|it| it.contains(&extent.offset_in_chunk)))
+    }
 }

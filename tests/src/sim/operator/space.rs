@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cairn_client::{FileSystem, SettingsChange};
+use cairn_client::FileSystem;
 use cairn_protocol::ErrorCode;
+use cairn_protocol::messages::maintenance::SettingsChange;
 use futures::future::{join_all, try_join_all};
 
 use super::Operator;

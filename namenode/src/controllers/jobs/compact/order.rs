@@ -8,7 +8,7 @@ use roaring::RoaringTreemap;
 use tokio::time::Instant;
 
 use crate::controllers::chunks::tracker::Queue;
-use crate::controllers::jobs::forecast::{idle_with_garbage, is_sweeping};
+use crate::controllers::jobs::forecast::{deleted_files, idle_with_garbage, is_sweeping};
 use crate::controllers::jobs::pressure::first_unheld;
 use crate::controllers::jobs::{Jobs, NO_SOURCE};
 use crate::controllers::term::lock;
@@ -61,7 +61,8 @@ impl Jobs {
         }
         let is_open = now < order.collects_until;
         let idle = idle_with_garbage(read, &cluster, percent)?;
-        reply.is_collecting = is_open && (!idle.is_empty() || is_sweeping(read, 1)?);
+        reply.is_collecting =
+            is_open && (!idle.is_empty() || is_sweeping(read)? || !deleted_files(read)?.is_empty());
         // One rank at a time, to hold the locks briefly. A chunk can only rise, or die.
         let (mut ranked, mut movable) = (RoaringTreemap::new(), RoaringTreemap::new());
         for rank in order.percent..=100 {

@@ -409,10 +409,18 @@ impl<'a, 'b> Planner<'a, 'b> {
         let (pass, topology, chunk_size) = (&*self.pass, registry.topology(), self.chunk_size());
         let (replication, live_bytes) = (first.replication, first.live_bytes);
         let wanted = (replication as usize).min(topology.member_count).max(1);
+        // An operator's order must not fill a cluster that has space, and can wait for its gains.
+        let spares_writers = self.is_urgent()
+            && self.is_space_returning
+            && self.pressure.percent_min() == SPARSE_PERCENT;
         // The datanodes of one host may share a disk.
         let free = |it: &Datanode| {
             let neighbours = registry.targets_on(&it.record().host).take(wanted).count();
-            it.space().free_for_compaction() / neighbours.max(1) as u64
+            let free = match spares_writers {
+                true => it.space().free_for_conversion(chunk_size, false),
+                false => it.space().free_for_compaction(),
+            };
+            free / neighbours.max(1) as u64
         };
         let requirements = Requirements {
             class: registry.class_for(first),

@@ -256,7 +256,10 @@ impl Conversion {
             .await;
         let retry = Instant::now() + jobs.chunks.term.options.retry_after * FAILURE_RETRIES;
         jobs.conversions.with(|queue| match result {
-            Ok(_) => queue.release(&self.batch),
+            Ok(_) => {
+                queue.succeeded_at = Some(Instant::now());
+                queue.release(&self.batch);
+            }
             Err(_) => queue.abandon(&self.batch, Deferral::Failed, Some(retry)),
         });
         jobs.conversions.drained.notify_one();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use cairn_protocol::ids::ChunkId;
 use cairn_protocol::messages::datanode::CopyPiece;
@@ -98,6 +99,9 @@ pub(crate) struct Queue {
     pub(super) compacted: BTreeSet<ChunkId>,
     pub(super) ready: VecDeque<Batch>,
     pub(super) claims: Claims,
+    /// The cluster's count of policy changes when the last complete count of the backlog began.
+    pub(super) counted_changes: u64,
+    pub(super) succeeded_at: Option<Instant>,
     pub(super) deferred: BTreeMap<Deferral, RoaringTreemap>,
 }
 
@@ -121,13 +125,16 @@ impl Queue {
         })
     }
 
-    /// Whether some of the backlog waits for nothing but its turn.
-    pub fn can_proceed(&self) -> bool {
-        let deferred = self
+    /// Whether some conversions wait for nothing but their turn. Those that lack space do too, if
+    /// another has succeeded within `recently`: its originals will make room.
+    pub fn can_proceed(&self, policy_changes: u64, recently: Duration) -> bool {
+        let is_freeing = self.succeeded_at.is_some_and(|it| it.elapsed() < recently);
+        let stuck = self
             .deferred
-            .values()
-            .map(|it| it.intersection_len(&self.wanted));
-        deferred.sum::<u64>() < self.wanted.len()
+            .iter()
+            .filter(|it| !(is_freeing && *it.0 == Deferral::NoSpace));
+        let stuck = stuck.map(|it| it.1.intersection_len(&self.wanted));
+        self.counted_changes != policy_changes || stuck.sum::<u64>() < self.wanted.len()
     }
 
     /// The compactions of stripes that have not started.

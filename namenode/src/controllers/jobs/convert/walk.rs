@@ -94,6 +94,11 @@ impl Walk<'_> {
         let is_needed = storage.policy_count + storage.stripes > 0;
         self.jobs.conversions.with(|queue| {
             queue.claims.expire(now);
+            if !is_needed {
+                queue.counted_changes = storage.policy_changes;
+            } else if self.uncounted.is_empty() {
+                queue.counted_changes = self.policy_changes;
+            }
             if storage.policy_changes != before.policy_changes {
                 queue.deferred.clear();
             }

@@ -9,11 +9,11 @@ use crate::namespace::command::{BeginBackup, CommandKind};
 use crate::namespace::tests::trash::enable;
 use crate::namespace::tests::world::mkdir;
 
-/// Writes a file of `extents` times 10 bytes.
+/// Writes a file of `extents` times 5,000 bytes.
 fn file(site: &mut Site, path: &str, extents: u64) -> InodeId {
     let id = site.cluster.create(path);
     for index in 0..extents {
-        site.write(path, index * 20, &[7; 10]).unwrap();
+        site.write(path, index * 10_000, &[7; 5000]).unwrap();
     }
     id
 }
@@ -34,16 +34,16 @@ fn bytes_that_a_snapshot_a_live_copy_or_a_backup_keeps_are_no_gain() {
         let files = ["/s/kept", "/free", "/copied"].map(|path| file(&mut site, path, extents));
         let copy = site.cluster.create("/copy");
         site.cluster
-            .clone_range((files[2], 0), extents * 20 - 10, (copy, 0))
+            .clone_range((files[2], 0), extents * 10_000 - 5000, (copy, 0))
             .unwrap();
         site.take("/s", "one").unwrap();
         for path in ["/s/kept", "/free", "/copied"] {
             site.cluster.unlink(path);
         }
-        assert_eq!(files.map(|id| gain(&site, id)), [0, extents * 10, 0]);
+        assert_eq!(files.map(|id| gain(&site, id)), [0, extents * 5000, 0]);
         site.delete("/s", "one");
         site.cluster.unlink("/copy");
-        assert_eq!(files.map(|id| gain(&site, id)), [extents * 10; 3]);
+        assert_eq!(files.map(|id| gain(&site, id)), [extents * 5000; 3]);
         site.command(CommandKind::BeginBackup(BeginBackup { hold_ms: 1000 }));
         assert_eq!(files.map(|id| gain(&site, id)), [0; 3]);
     }
