@@ -114,7 +114,7 @@ def workload(
             usable_bytes = usable_bytes * 3 * 3 // 5
         mount = cluster.root / "mount"
         mount.mkdir()
-        command = [cluster.program, "mount", "-f", mount, "-o", "journal=none"]
+        command: processes.Command = [cluster.program, "mount", "-f", mount, "-o", "journal=none"]
         process = processes.start(command, run.logs / "mount.log", cluster.env)
         cluster.callback(processes.stop, process, 30)
         processes.wait_until("the mount", mount.is_mount, [process])
@@ -170,7 +170,8 @@ def measure_read(run: Run) -> None:
             return extents("/data/0") <= 2 * extents("/fresh")
 
         processes.wait_until("the defragmentation", is_merged, [cluster.process], 300)
-        run.record("The same after background work", "requests", requests_of_get(cluster, "/data/0"), fresh, most=2)
+        merged = requests_of_get(cluster, "/data/0")
+        run.record("The same after background work", "requests", merged, fresh, most=2)
 
 
 def measure(run: Run) -> None:
@@ -196,7 +197,7 @@ def measure(run: Run) -> None:
             with workload(run, mib, dfs=dfs) as load:
                 load.fill(40)
                 results.append(load.churn(run.options.churn) / 3)
-        run.record("40 % full: rewritten, against 0.4.0", "bytes per byte", *results, most=1)
+        run.record("40 % full: rewritten, against 0.4.0", "bytes per byte", results[0], results[1], most=1)
     if "levels" in sections:
         with workload(run, mib // 4) as load:
             load.fill(70)
