@@ -84,6 +84,15 @@ def throughput_and_cpu(script: str, mib: int) -> Probe:
     return Probe([("", "MiB/s"), (": CPU", "s/GiB")], measure)
 
 
+def throughput_and_memory(script: str, mib: int) -> Probe:
+    """The same rate, and the most memory that the mount has used since it started."""
+
+    def measure(target: Target) -> list[float]:
+        return [mib / target.timed(script), host.process_mib(target.system.mount_pid(), "VmHWM")]
+
+    return Probe([("", "MiB/s"), (": the mount's memory", "MiB")], measure)
+
+
 def fsops(operation: str, path: str, threads: int, limit: int) -> Probe:
     """The rate of an operation of load/fsops.c, which explains the arguments."""
     script = f'"$INPUTS/fsops" {operation} {path} {threads} {limit}'
@@ -130,25 +139,37 @@ def s3_stream(arguments: str, mib: int) -> Probe:
     return Probe([("", "MiB/s")], lambda target: [mib / float(target.shell(f"s3 {arguments}"))])
 
 
+def _timed_on_mounts(target: Target, mounts: int, script: str) -> float:
+    """Runs a script on several new mounts at once. Its $0 is the section's directory."""
+    paths = [target.system.directory / f"mount-{index}" for index in range(mounts)]
+    directories = shlex.join(str(path / target.section) for path in paths)
+    try:
+        for path in paths:
+            target.system.mount(path)
+        return target.timed(
+            f"printf '%s\\0' {directories} | xargs -0 -P {mounts} -n 1 sh -c {shlex.quote(script)}"
+        )
+    finally:
+        for path in paths:
+            target.system.unmount(path)
+
+
 def creates_from_mounts(mounts: int, each: int) -> Probe:
     """The rate at which several mounts together create files in one directory."""
 
     def measure(target: Target) -> list[float]:
-        paths = [target.system.directory / f"mount-{index}" for index in range(mounts)]
-        directories = shlex.join(str(path / target.section) for path in paths)
         create = f'head -c {each * 4096} "$INPUTS/stream" | split -b 4096 -a 4 - "$0/$$-" && sync "$0"'
-        script = f"printf '%s\\0' {directories} | xargs -0 -P {mounts} -n 1 sh -c {shlex.quote(create)}"
-        try:
-            for path in paths:
-                target.system.mount(path)
-            rate = mounts * each / target.timed(script)
-        finally:
-            for path in paths:
-                target.system.unmount(path)
+        rate = mounts * each / _timed_on_mounts(target, mounts, create)
         target.shell(f'[ "$(ls | wc -l)" = {mounts * each} ]')
         return [rate]
 
     return Probe([("", "ops/s")], measure)
+
+
+def reads_from_mounts(mounts: int, name: str, mib: int) -> Probe:
+    """The summed rate at which several mounts read a file that holds the start of $INPUTS/stream."""
+    read = f'cmp -n {mib}M "$0/{name}" "$INPUTS/stream"'
+    return Probe([("", "MiB/s")], lambda target: [mounts * mib / _timed_on_mounts(target, mounts, read)])
 
 
 def visibility(rounds: int, duration: int) -> Probe:

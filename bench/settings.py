@@ -20,6 +20,8 @@ class Settings:
     timeout: float
     jars: Path = Path()
     """Hadoop's jars, if they are installed."""
+    disk_mib_per_second: int = 0
+    """The rate of each disk in the suite `disks`."""
 
     @staticmethod
     def parse(environment: Mapping[str, str]) -> "Settings":

@@ -42,6 +42,7 @@ class System(ABC):
         """Added to the environment of the system's programs."""
         self._servers: list[subprocess.Popen[bytes]] = []
         self._mounts: dict[Path, subprocess.Popen[bytes]] = {}
+        self._tmpfs: list[Path] = []
 
     @abstractmethod
     def title(self) -> str:
@@ -79,6 +80,30 @@ class System(ABC):
     def wait_for(self, what: str, ready: Callable[[], bool]) -> None:
         processes.wait_until(what, ready, self._servers)
 
+    def mount_tmpfs(self, path: Path, mib: int) -> Path:
+        """Mounts a disk for a server, until `stop`."""
+        path.mkdir(parents=True)
+        self.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m", "none", path])
+        self._tmpfs.append(path)
+        return path
+
+    def slow_disk_wrapper(self, mib_per_second: int, seek_ms: int, has_cache: bool) -> Command:
+        """Runs a server for which load/slow_disk.c slows down every tmpfs. All must get the same values."""
+        library = self.directory / "slow_disk.so"
+        if not library.exists():
+            compiler = ["cc", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC"]
+            values = [
+                f"-DMIB_PER_SECOND={mib_per_second}",
+                f"-DSEEK_MS={seek_ms}",
+                f"-DHAS_CACHE={has_cache:d}",
+            ]
+            self.run([*compiler, *values, "-o", library, BENCH / "load/slow_disk.c"])
+        return ["env", f"LD_PRELOAD={library}"]
+
+    def mount_pid(self) -> int:
+        """The process that serves `mountpoint`."""
+        return self._mounts[self.mountpoint].pid
+
     def mount(self, path: Path, is_remote: bool = True) -> None:
         """Does nothing if `path` is already mounted."""
         if path in self._mounts:
@@ -112,6 +137,8 @@ class System(ABC):
         finally:
             for server in reversed(self._servers):
                 processes.stop(server)
+            while self._tmpfs:
+                self.run(["umount", "--lazy", self._tmpfs.pop()])
 
 
 def _is_mounted(path: Path) -> bool:

@@ -8,11 +8,10 @@ from pathlib import Path
 import remote
 from cluster import Cluster
 from processes import Command
-from settings import BENCH
 from systems.base import Endpoints, System
 
 _PORT = 9400
-_HTTP_PORT = 9870
+HTTP_PORT = 9870
 _HDFS_PORT = 8020
 _S3_PORT = 9878
 DISK_MIB_PER_SECOND = 25
@@ -37,7 +36,7 @@ class Cairn(System):
         self.env["CAIRN_JOURNAL"] = str(self.directory)
 
     def _start_nodes(self) -> None:
-        ports = [f"--http={_HTTP_PORT}", f"--hdfs={_HDFS_PORT}", f"--s3={_S3_PORT}"]
+        ports = [f"--http={HTTP_PORT}", f"--hdfs={_HDFS_PORT}", f"--s3={_S3_PORT}"]
         self._cluster.up("--processes", f"--namenodes={self.namenodes}", "--datanodes=3", *ports)
 
     def stop(self) -> None:
@@ -55,7 +54,7 @@ class Cairn(System):
         return [self.settings.dfs, "umount", path]
 
     def endpoints(self) -> Endpoints:
-        gateway = f"127.0.0.1:{_HTTP_PORT}"
+        gateway = f"127.0.0.1:{HTTP_PORT}"
         return Endpoints(
             f"hdfs://127.0.0.1:{_HDFS_PORT}", f"http://{gateway}/webhdfs/v1", [self.settings.dfs]
         )
@@ -79,7 +78,7 @@ class Distant(Cairn):
     label, ip = "Cairn, distant datanodes", f"{remote.DISTANT_NETWORK}.1"
 
     def _start_nodes(self) -> None:
-        self._cluster.found(f"""http = "127.0.0.1:{_HTTP_PORT}"
+        self._cluster.found(f"""http = "127.0.0.1:{HTTP_PORT}"
             [gateway]
             auth = "simple"
             hdfs_rpc = "127.0.0.1:{_HDFS_PORT}"
@@ -96,15 +95,11 @@ class OneDisk(Cairn):
     volumes_gib: tuple[int, ...] = (1000,)
 
     def _start_nodes(self) -> None:
-        library = self.directory / "slow_disk.so"
-        compiler = ["cc", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC"]
-        limits = [f"-DMIB_PER_SECOND={DISK_MIB_PER_SECOND}", f"-DSEEK_MS={DISK_SEEK_MS}"]
-        self.run([*compiler, *limits, "-o", library, BENCH / "load/slow_disk.c"])
         self._cluster.found('http = ""\n[cluster]\nreplication = 1')
         self._cluster.add_datanode(
             *(1024 * gib for gib in self.volumes_gib),
             settings='scrub_rate_per_volume = "0"',
-            wrapper=["env", f"LD_PRELOAD={library}"],
+            wrapper=self.slow_disk_wrapper(DISK_MIB_PER_SECOND, DISK_SEEK_MS, has_cache=False),
         )
 
 

@@ -2,8 +2,10 @@
 
 import json
 import shutil
+from pathlib import Path
 from urllib.request import urlopen
 
+from processes import Command
 from systems.base import Endpoints, System
 
 _SERVERS = "org.apache.hadoop.hdfs.server"
@@ -29,16 +31,20 @@ class Hdfs(System):
         ]
         self._start_namenodes(common)
         for index in range(1, self.datanodes + 1):
+            disks, wrapper = self._disks(self.directory / f"datanode-{index}")
             own = [
-                f"-Ddfs.datanode.data.dir={self.directory}/datanode-{index}",
+                f"-Ddfs.datanode.data.dir={','.join(map(str, disks))}",
                 "-Ddfs.datanode.address=127.0.0.1:0",
                 "-Ddfs.datanode.ipc.address=127.0.0.1:0",
                 "-Ddfs.datanode.http.address=127.0.0.1:0",
             ]
-            self.serve(
-                f"datanode-{index}", [*self.hadoop.java, f"{_SERVERS}.datanode.DataNode", *common, *own]
-            )
+            program = [*wrapper, *self.hadoop.java, f"{_SERVERS}.datanode.DataNode"]
+            self.serve(f"datanode-{index}", [*program, *common, *own])
         self.wait_for("the DataNodes", self._has_all_datanodes)
+
+    def _disks(self, state: Path) -> tuple[list[Path], Command]:
+        """Returns a DataNode's directories, and the command that runs the server."""
+        return [state], ()
 
     def _start_namenodes(self, common: list[str]) -> None:
         namenode = [*self.hadoop.java, f"{_SERVERS}.namenode.NameNode", *common]

@@ -9,11 +9,12 @@ from systems.base import System
 
 # MooseFS refuses 127.0.0.0/8 between its servers. These addresses go on the namespace's loopback device.
 _MASTER = "10.99.0.1"
-_CHUNKSERVERS = ["10.99.0.11", "10.99.0.12", "10.99.0.13"]
 
 
 class MooseFs(System):
     suites = ("mount",)
+    chunkservers = 3
+    chunkserver_options: tuple[tuple[str, str], ...] = ()
 
     @property
     def _root(self) -> Path:
@@ -26,10 +27,11 @@ class MooseFs(System):
     def start(self) -> None:
         libraries = {str(library.parent) for library in self._root.rglob("lib*.so.*")}
         self.env["LD_LIBRARY_PATH"] = ":".join(sorted(libraries))
-        for address in [_MASTER, *_CHUNKSERVERS]:
+        addresses = [f"10.99.0.{11 + index}" for index in range(self.chunkservers)]
+        for address in [_MASTER, *addresses]:
             self.run(["ip", "address", "replace", f"{address}/32", "dev", "lo"])
         self._start_master()
-        for address in _CHUNKSERVERS:
+        for address in addresses:
             self._start_chunkserver(address)
         # The tools reach the master through a port of the mount, so this mount is on their host.
         self.mount(self.mountpoint, is_remote=False)
@@ -52,15 +54,21 @@ class MooseFs(System):
 
     def _start_chunkserver(self, address: str) -> None:
         state = self.directory / f"chunkserver-{address}"
-        (state / "chunks").mkdir(parents=True)
-        (state / "disks").write_text(f"{state / 'chunks'}\n")
+        disks, wrapper = self._disks(state)
+        (state / "disks").write_text("".join(f"{it}\n" for it in disks))
         options = {"MASTER_HOST": _MASTER, "BIND_HOST": address, "CSSERV_LISTEN_HOST": address}
-        self._serve("mfschunkserver", state, {**options, "HDD_CONF_FILENAME": str(state / "disks")})
+        options.update(self.chunkserver_options, HDD_CONF_FILENAME=str(state / "disks"))
+        self._serve("mfschunkserver", state, options, wrapper)
 
-    def _serve(self, program: str, state: Path, options: dict[str, str]) -> None:
+    def _disks(self, state: Path) -> tuple[list[Path], Command]:
+        """Creates a chunkserver's directories. Returns them, and the command that runs the server."""
+        (state / "chunks").mkdir(parents=True)
+        return [state / "chunks"], ()
+
+    def _serve(self, program: str, state: Path, options: dict[str, str], wrapper: Command = ()) -> None:
         options = {"WORKING_USER": "root", "WORKING_GROUP": "root", "DATA_PATH": str(state), **options}
         (state / "config").write_text("".join(f"{name} = {value}\n" for name, value in options.items()))
-        self.serve(state.name, [self._root / "usr/sbin" / program, "-f", "-c", state / "config"])
+        self.serve(state.name, [*wrapper, self._root / "usr/sbin" / program, "-f", "-c", state / "config"])
 
     def _stores_three_copies(self) -> bool:
         probe = self.mountpoint / "ready"
