@@ -1,5 +1,6 @@
 import java.io.BufferedReader;
 import java.io.File;
+import java.io.IOException;
 import java.io.InputStreamReader;
 import java.net.URI;
 import java.security.PrivilegedExceptionAction;
@@ -9,6 +10,7 @@ import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.Map;
 import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import org.apache.hadoop.conf.Configuration;
@@ -143,7 +145,12 @@ final class SecureClient {
     PrivilegedExceptionAction<Object> call = () -> new DFSClient(namenode, conf).getFileInfo("/");
     Callable<Object> connect = () -> UserGroupInformation.createProxyUser(user.getUserName(), user).doAs(call);
     for (Future<Object> result : Executors.newFixedThreadPool(8).invokeAll(Collections.nCopies(connections, connect))) {
-      result.get();
+      try {
+        result.get();
+      } catch (ExecutionException error) {
+        // `doAs` would hide the cause of any other checked exception.
+        throw new IOException(error.getCause());
+      }
     }
   }
 
