@@ -141,7 +141,7 @@ async function clients(page) {
   await firstRow(page, "Clients", { Host: `<b>gpu7 (${real.address})`, State: "blocking", "Mount or program": "/mnt/cairn" });
   await page.getByText("Client 900 holds /data, for which clients at 10.0.0.8 wait.").waitFor();
   await violations(page, "clients");
-  await picture(page, "console-clients");
+  is(await page.getByRole("button", { name: "Show all" }).isVisible(), false, "a button to show all of two clients");
   await page.unrouteAll();
 }
 
