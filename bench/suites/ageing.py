@@ -11,7 +11,7 @@ import json
 import os
 import random
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 from urllib.request import urlopen
@@ -99,6 +99,17 @@ class Workload:
                     raise processes.Failed(f"record {record} has wrong bytes")
 
 
+def mount(run: Run, cluster: Cluster, name: str) -> Path:
+    """Starts a mount that ends with the cluster."""
+    path = cluster.root / name
+    path.mkdir()
+    command: processes.Command = [cluster.program, "mount", "-f", path, "-o", "journal=none"]
+    process = processes.start(command, run.logs / "mount.log", cluster.env)
+    cluster.callback(processes.stop, process, 30)
+    processes.wait_until("the mount", path.is_mount, [process])
+    return path
+
+
 @contextlib.contextmanager
 def workload(
     run: Run, mib: int, shape: Shape = MEDIUM, is_coded: bool = False, dfs: Path | None = None
@@ -106,19 +117,14 @@ def workload(
     with run.cluster(dfs) as cluster:
         cluster.found(SETTINGS)
         for number in range(5 if is_coded else 3):
-            cluster.add_datanode(mib + RESERVE_MIB, http=f"127.0.0.1:{cluster.port + 50 + number}")
+            http = f"127.0.0.1:{cluster.port + 50 + number}"
+            cluster.add_datanode(mib + RESERVE_MIB, settings='[gateway]\nauth = "simple"', http=http)
         cluster.dfs("mkdir", "/data")
         usable_bytes = json.loads(cluster.dfs("df", "--json"))["writable_bytes"]
         if is_coded:
             cluster.dfs("storage", "set", "rs-3-2", "--after", "0s", "/data")
             usable_bytes = usable_bytes * 3 * 3 // 5
-        mount = cluster.root / "mount"
-        mount.mkdir()
-        command: processes.Command = [cluster.program, "mount", "-f", mount, "-o", "journal=none"]
-        process = processes.start(command, run.logs / "mount.log", cluster.env)
-        cluster.callback(processes.stop, process, 30)
-        processes.wait_until("the mount", mount.is_mount, [process])
-        result = Workload(cluster, mount / "data", usable_bytes, shape)
+        result = Workload(cluster, mount(run, cluster, "mount") / "data", usable_bytes, shape)
         yield result
         result.verify()
 
@@ -143,24 +149,28 @@ def resources(cluster: Cluster) -> dict[tuple[str, str], float]:
     }
 
 
-def requests_of_get(cluster: Cluster, path: str) -> float:
+def requests_of(cluster: Cluster, read: Callable[[str], object], path: str) -> float:
     def total() -> float:
         pages = (urlopen(f"http://127.0.0.1:{cluster.port + 50 + it}/metrics").read() for it in range(3))
         return sum(map(float, re.findall(rb"(?m)^dfs_datanode_reads_total (\S+)", b"".join(pages))))
 
     before = total()
-    cluster.dfs("get", "-f", path, cluster.root / "file")
+    read(path)
     return total() - before
 
 
 def measure_read(run: Run) -> None:
     with workload(run, run.options.mib, Shape(16 << 10, 1000)) as load:
         cluster = load.cluster
+
+        def get(path: str) -> None:
+            cluster.dfs("get", "-f", path, cluster.root / "file")
+
         load.fill(8)
         load.churn(0.1)
-        aged = requests_of_get(cluster, "/data/0")
+        aged = requests_of(cluster, get, "/data/0")
         cluster.dfs("put", cluster.root / "file", "/fresh")
-        fresh = requests_of_get(cluster, "/fresh")
+        fresh = requests_of(cluster, get, "/fresh")
         run.record("The first `get` of an aged file, against a fresh one", "requests", aged, fresh)
 
         def extents(path: str) -> int:
@@ -170,8 +180,15 @@ def measure_read(run: Run) -> None:
             return extents("/data/0") <= 2 * extents("/fresh")
 
         processes.wait_until("the defragmentation", is_merged, [cluster.process], 300)
-        merged = requests_of_get(cluster, "/data/0")
-        run.record("The same after background work", "requests", merged, fresh, most=2)
+        cold, url = mount(run, cluster, "cold"), f"http://127.0.0.1:{cluster.port + 50}/webhdfs/v1"
+        readers: dict[str, Callable[[str], object]] = {
+            "`get`": get,
+            "a new mount": lambda path: processes.run(["cmp", f"{cold}{path}", cluster.root / "file"]),
+            "WebHDFS": lambda path: urlopen(f"{url}{path}?op=OPEN&user.name=root").read(),
+        }
+        for name, read in readers.items():
+            merged, fresh = (requests_of(cluster, read, path) for path in ("/data/0", "/fresh"))
+            run.record(f"The same after background work, by {name}", "requests", merged, fresh, most=2)
 
 
 def measure(run: Run) -> None:
