@@ -61,7 +61,9 @@ class Credentials(unittest.TestCase):
 
     def test_many_connections_share_one_token(self):
         with Site(gateway="connections_per_address_max = 4000") as site:
-            Java(site, ticket=ticket("ada"))("storm", 2000)
+            # More than a user's 1,000 tokens, and within a user's share of the connections: three
+            # quarters of an eighth of the limit on open files. All stay open, at any speed.
+            Java(site, STAYS_CONNECTED, ticket=ticket("ada"))("storm", 1200)
             self.assertEqual([it["user"] for it in site.tokens()], ["ada"])
 
     def test_a_job_outlives_its_ticket_its_block_tokens_and_the_keytab(self):
