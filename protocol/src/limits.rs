@@ -65,3 +65,6 @@ pub const NAMES_PER_REQUEST_MAX: usize = 512;
 
 /// Most trash entries that one operation purges.
 pub const PURGE_ENTRIES_MAX: usize = 1024;
+
+/// A sequential reader takes this much of a chunk from one replica, whose datanode reads it in order.
+pub const STRETCH_BYTES: u64 = 4 << 20;

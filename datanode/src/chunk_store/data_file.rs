@@ -98,8 +98,18 @@ impl DataFile {
         range: Range<u64>,
         buffer: &mut [u8],
     ) -> io::Result<Option<Range<usize>>> {
+        self.read_or_cache(range, buffer, || false)
+    }
+
+    /// Like [`Self::read`], but a large read uses the page cache too if `is_hot` says so.
+    pub(super) fn read_or_cache(
+        &self,
+        range: Range<u64>,
+        buffer: &mut [u8],
+        is_hot: impl FnOnce() -> bool,
+    ) -> io::Result<Option<Range<usize>>> {
         let length = (range.end - range.start) as usize;
-        if let Some(direct) = self.direct_read(&range, buffer) {
+        if let Some(direct) = self.direct_read(&range, buffer).filter(|_| !is_hot()) {
             let before = (range.start - direct.start) as usize;
             let size = (direct.end - direct.start) as usize;
             let count = self.direct()?.read_at(&mut buffer[..size], direct.start)?;

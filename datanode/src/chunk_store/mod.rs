@@ -17,7 +17,7 @@
 //! journal   one sync for the small writes of all replicas of a volume
 //! read      whole checksum blocks around a range; bad ranges
 //! startup   what a scan finds, what it cuts, what it only reports
-//! data_file O_DIRECT or page cache, byte ranges
+//! data_file O_DIRECT or page cache, byte ranges      recent_reads  which reads are repeated
 //! sum_file  replay of a .sum file        record  its codec        index  checksum blocks in memory
 //! cache     recently read sealed replicas      scrub  verification      health  full and failed disks
 //! under_way calls to the disk that have not returned
@@ -35,6 +35,7 @@ mod index;
 mod journal;
 mod layout;
 mod read;
+mod recent_reads;
 mod record;
 mod replica;
 mod scrub;

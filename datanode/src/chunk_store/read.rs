@@ -69,12 +69,13 @@ impl Volume {
                 end: bad.end,
             });
         }
-        let mut read = self.read_blocks(chunk, &source, range.clone(), buffer);
+        let is_hot = || !verify && self.recent_reads.repeats(chunk, offset);
+        let mut read = self.read_blocks(chunk, &source, range.clone(), buffer, is_hot);
         if matches!(read, Err(StoreError::BadBlock { .. })) && blocks.len() > 1 {
             // Only the block that fails is called bad: its neighbours may be other files, on their last replica.
-            let mut singly = blocks
-                .iter()
-                .map(|block| self.read_blocks(chunk, &source, block.offset..block.end(), buffer));
+            let mut singly = blocks.iter().map(|block| {
+                self.read_blocks(chunk, &source, block.offset..block.end(), buffer, || false)
+            });
             read = singly.find(Result::is_err).unwrap_or(read);
         }
         let read = read.and_then(|bytes| {
@@ -133,12 +134,13 @@ impl Volume {
         source: &Source,
         range: Range<u64>,
         buffer: &mut [u8],
+        is_hot: impl FnOnce() -> bool,
     ) -> Result<Range<usize>, StoreError> {
         if range.end - range.start > buffer.len() as u64 {
             let reason = "the buffer is too small for the checksum blocks around the range";
             return Err(StoreError::InvalidArgument { chunk, reason });
         }
-        match source.data().read(range.clone(), buffer) {
+        match source.data().read_or_cache(range.clone(), buffer, is_hot) {
             Ok(Some(buffer_range)) => Ok(buffer_range),
             Ok(None) => Err(StoreError::BadBlock {
                 chunk,

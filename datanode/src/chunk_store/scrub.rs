@@ -115,7 +115,7 @@ impl Volume {
         let range = first.offset..last.end();
         let mut buffer = buffer::pool().take(BUFFER_LEN);
         step.checked_bytes += range.end - range.start;
-        match self.read_blocks(chunk, source, range, &mut buffer) {
+        match self.read_blocks(chunk, source, range, &mut buffer, || false) {
             Ok(bytes) => {
                 let mut rest = blocks;
                 let mut bytes = &buffer[bytes];

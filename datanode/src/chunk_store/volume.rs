@@ -18,6 +18,7 @@ use super::health::{Health, SPACE_CHECK_BYTES, VolumeState};
 use super::index::BlockIndex;
 use super::journal::Journal;
 use super::layout;
+use super::recent_reads::RecentReads;
 use super::record::{self, HEADER_LEN, Header};
 use super::replica::{Appender, OpenReplica, Opened, Parts};
 use super::startup::Scan;
@@ -112,6 +113,7 @@ pub struct Volume {
     /// Ranges of replicas that reads or scrubs found to be bad. In memory only: found again by the next scrub.
     pub(super) bad: Mutex<BTreeMap<ChunkId, Vec<Range<u64>>>>,
     pub(super) cache: Cache,
+    pub(super) recent_reads: RecentReads,
     /// One creation or deletion at a time, so that a chunk's files always belong to one replica.
     naming: Mutex<()>,
     /// One question for free space at a time.
@@ -160,6 +162,7 @@ impl Volume {
             table: RwLock::new(found.table),
             bad: Mutex::new(found.bad),
             cache: Cache::new(options.index_cache_bytes),
+            recent_reads: RecentReads::new(),
             naming: Mutex::new(()),
             asking_space: Mutex::new(()),
             disk,

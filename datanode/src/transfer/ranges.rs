@@ -76,7 +76,7 @@ async fn serve(
         return Ok(Reply::new(&header).with_payload(payload));
     }
     let read = move |replicas: &Replicas| read_blocking(replicas, chunk, &ranges);
-    match transfer.reads.run(chunk, count, bytes, read).await? {
+    match transfer.reads.run(chunk, count, bytes, None, read).await? {
         Ok(reply) => Ok(reply),
         Err(block) => Err(mismatch(transfer, chunk, block).await),
     }

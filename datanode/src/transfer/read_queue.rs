@@ -5,6 +5,8 @@
 //! Each volume has a queue and a share of the threads, so that reads of one do not wait for the disk of another. Half of the threads are
 //! for whoever needs more than its share, and those that wait for a disk that hangs are not counted among them.
 //!
+//! The sequential reads of one stretch of a chunk run one after the other, so that the disk does not seek among them.
+//!
 //! Bounded: in threads, and in reads that wait; more are refused.
 
 use std::collections::VecDeque;
@@ -19,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use cairn_daemon::blocking;
 use cairn_protocol::ids::ChunkId;
+use cairn_protocol::limits::STRETCH_BYTES;
 use cairn_protocol::{ErrorCode, Failure};
 
 use crate::chunk_store::Volume;
@@ -77,10 +80,52 @@ struct Queue {
     workers: u64,
     /// The last read took longer than [`SLOW_READ`].
     is_slow: bool,
+    /// The sequential reads that run.
+    running: Vec<Position>,
+}
+
+/// Where a sequential read begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    chunk: ChunkId,
+    offset: u64,
+}
+
+impl Position {
+    fn shares_stretch(self, other: Self) -> bool {
+        self.chunk == other.chunk && self.offset / STRETCH_BYTES == other.offset / STRETCH_BYTES
+    }
+}
+
+impl Queue {
+    /// Whether a thread reads in this stretch, and so will serve the job.
+    fn is_taken(&self, position: Option<Position>) -> bool {
+        position.is_some_and(|it| self.running.iter().any(|other| it.shares_stretch(*other)))
+    }
+
+    /// The read that follows `last` in its stretch, or else the oldest one that may run.
+    fn choose(&self, last: Option<Position>) -> Option<usize> {
+        let following = last.and_then(|last| {
+            let jobs = self.jobs.iter().enumerate();
+            let later = jobs.filter_map(|(index, job)| {
+                let it = job
+                    .position
+                    .filter(|it| it.shares_stretch(last) && it.offset > last.offset)?;
+                Some((it.offset, index))
+            });
+            later.min().map(|it| it.1)
+        });
+        following.or_else(|| {
+            self.jobs
+                .iter()
+                .position(|job| !self.is_taken(job.position))
+        })
+    }
 }
 
 struct Job {
     weight: u64,
+    position: Option<Position>,
     /// Reads and sends the answer. Blocks.
     work: Box<dyn FnOnce(&Replicas) + Send>,
 }
@@ -90,6 +135,7 @@ impl Job {
     fn new<T: Send + 'static>(
         range_count: usize,
         bytes: u64,
+        position: Option<Position>,
         read: impl FnOnce(&Replicas) -> T + Send + 'static,
     ) -> (Self, oneshot::Receiver<T>) {
         let (answer, answered) = oneshot::channel();
@@ -100,7 +146,14 @@ impl Job {
             }
         });
         let weight = range_count as u64 + bytes / WEIGHT_BYTES;
-        (Self { weight, work }, answered)
+        (
+            Self {
+                weight,
+                position,
+                work,
+            },
+            answered,
+        )
     }
 }
 
@@ -131,6 +184,7 @@ impl ReadQueue {
             weight: 0,
             workers: 0,
             is_slow: false,
+            running: Vec::new(),
         });
         Self {
             shared: Arc::new(Shared {
@@ -149,10 +203,16 @@ impl ReadQueue {
     }
 
     /// Reads the checksum blocks that cover a range. Does not wait for a disk that hangs.
-    pub(crate) async fn read(&self, chunk: ChunkId, range: Range<u64>) -> Result<Blocks, Failure> {
-        let bytes = range.end - range.start;
+    pub(crate) async fn read(
+        &self,
+        chunk: ChunkId,
+        range: Range<u64>,
+        is_sequential: bool,
+    ) -> Result<Blocks, Failure> {
+        let (bytes, offset) = (range.end - range.start, range.start);
+        let position = is_sequential.then_some(Position { chunk, offset });
         let read = move |replicas: &Replicas| replicas.read_blocking(chunk, range);
-        self.run(chunk, 1, bytes, read).await
+        self.run(chunk, 1, bytes, position, read).await
     }
 
     /// Runs `read` on a thread of the chunk's volume. Does not wait for a disk that hangs.
@@ -161,11 +221,12 @@ impl ReadQueue {
         chunk: ChunkId,
         range_count: usize,
         bytes: u64,
+        position: Option<Position>,
         read: impl FnOnce(&Replicas) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let (number, volume) = self.shared.replicas.volume_of(chunk)?;
         volume.expect_answering()?;
-        let (job, mut answered) = Job::new(range_count, bytes, read);
+        let (job, mut answered) = Job::new(range_count, bytes, position, read);
         let mut works = self.shared.push(number, job)?;
         if !works {
             if let Ok(result) = timeout(HELP_AFTER, &mut answered).await {
@@ -216,8 +277,8 @@ impl Shared {
     /// Counts one more thread if a job waits and the limits allow it. The caller must then provide it.
     fn hire(&self, queues: &mut [Queue], number: usize) -> bool {
         let queue = &queues[number];
-        let hire =
-            !queue.jobs.is_empty() && (queue.workers < self.limits.share || self.has_more(queues));
+        let hire = queue.choose(None).is_some()
+            && (queue.workers < self.limits.share || self.has_more(queues));
         queues[number].workers += u64::from(hire);
         hire
     }
@@ -234,14 +295,19 @@ impl Shared {
 
     /// The next job of this volume; without one the thread that asks has left. Both under one lock: whoever pushes a job either finds
     /// it taken by a thread that will look again, or is told to provide one.
-    fn next(&self, number: usize) -> Option<Job> {
+    fn next(&self, number: usize, last: Option<Position>) -> Option<Job> {
         let mut queues = self.lock();
         let queue = &mut queues[number];
-        let Some(job) = queue.jobs.pop_front() else {
+        queue.running.retain(|it| Some(*it) != last);
+        let Some(job) = queue
+            .choose(last)
+            .and_then(|index| queue.jobs.remove(index))
+        else {
             queue.workers -= 1;
             return None;
         };
         queue.weight -= job.weight;
+        queue.running.extend(job.position);
         Some(job)
     }
 
@@ -256,6 +322,7 @@ struct Worker<'a> {
     shared: &'a Shared,
     number: usize,
     left: bool,
+    position: Option<Position>,
 }
 
 impl<'a> Worker<'a> {
@@ -264,11 +331,13 @@ impl<'a> Worker<'a> {
             shared,
             number,
             left: false,
+            position: None,
         }
     }
 
     fn run(mut self) {
-        while let Some(job) = self.shared.next(self.number) {
+        while let Some(job) = self.shared.next(self.number, self.position) {
+            self.position = job.position;
             let started = Instant::now();
             (job.work)(&self.shared.replicas);
             let is_slow = started.elapsed() > SLOW_READ;
@@ -281,7 +350,9 @@ impl<'a> Worker<'a> {
 impl Drop for Worker<'_> {
     fn drop(&mut self) {
         if !self.left {
-            self.shared.lock()[self.number].workers -= 1;
+            let queue = &mut self.shared.lock()[self.number];
+            queue.workers -= 1;
+            queue.running.retain(|it| Some(*it) != self.position);
         }
     }
 }
@@ -290,7 +361,7 @@ impl Drop for Worker<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use super::{Job, Limits, ReadQueue, WAITING_MAX};
+    use super::{Job, Limits, Position, ReadQueue, WAITING_MAX};
     use crate::changes::Changes;
     use crate::chunk_store::{ChunkStore, Volume, VolumeOptions};
     use crate::metrics::Metrics;
@@ -327,19 +398,38 @@ mod tests {
     }
 
     fn job(length: u64) -> Job {
-        Job::new(1, length, |_| ()).0
+        Job::new(1, length, None, |_| ()).0
+    }
+
+    #[test]
+    fn one_thread_reads_a_stretch_in_order_and_another_the_next() {
+        let (shared, chunk) = (queue(4).shared, ChunkId(1));
+        let at = |mib: u64| {
+            Some(Position {
+                chunk,
+                offset: mib << 20,
+            })
+        };
+        for mib in [0, 3, 1, 4, 2] {
+            shared
+                .push(0, Job::new(1, 1 << 20, at(mib), |_| ()).0)
+                .unwrap();
+        }
+        let next = |last| shared.next(0, last).and_then(|job| job.position);
+        assert_eq!([None; 3].map(next), [at(0), at(4), None]);
+        assert_eq!([0, 1, 2, 3].map(at).map(next), [at(1), at(2), at(3), None]);
     }
 
     #[test]
     fn a_thread_that_found_nothing_is_not_counted_on() {
         let queue = queue(4);
         assert!(queue.shared.push(0, job(1)).unwrap());
-        assert!(queue.shared.next(0).is_some());
+        assert!(queue.shared.next(0, None).is_some());
         assert!(
             !queue.shared.push(0, job(1)).unwrap(),
             "the thread is still there"
         );
-        assert!(queue.shared.next(0).is_some() && queue.shared.next(0).is_none());
+        assert!(queue.shared.next(0, None).is_some() && queue.shared.next(0, None).is_none());
         assert!(queue.shared.push(0, job(1)).unwrap(), "it has left");
     }
 
@@ -382,7 +472,7 @@ mod tests {
         let (queue, all_began) = (queue(8), Arc::new(std::sync::Barrier::new(8)));
         let reads = (0..8).map(|_| {
             let all_began = Arc::clone(&all_began);
-            queue.run(ChunkId(1), 1, 4096, move |_| {
+            queue.run(ChunkId(1), 1, 4096, None, move |_| {
                 Ok(all_began.wait().is_leader())
             })
         });
@@ -408,8 +498,8 @@ mod tests {
             readers.spawn(async move {
                 for _ in 0..2000 {
                     let two = futures::future::join(
-                        queue.read(ChunkId(1), 0..10),
-                        queue.read(ChunkId(2), 0..100_000),
+                        queue.read(ChunkId(1), 0..10, false),
+                        queue.read(ChunkId(2), 0..100_000, false),
                     );
                     assert!(two.await.0.is_err());
                 }
@@ -428,9 +518,9 @@ mod tests {
     #[tokio::test]
     async fn failures_reach_the_reader_and_threads_leave() {
         let queue = queue(2);
-        let error = queue.read(ChunkId(1), 0..10).await.unwrap_err();
+        let error = queue.read(ChunkId(1), 0..10, false).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::WrongLength);
-        let error = queue.read(ChunkId(3), 0..10).await.unwrap_err();
+        let error = queue.read(ChunkId(3), 0..10, false).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::NoReplica);
         while queue.count() > 0 {
             tokio::task::yield_now().await;

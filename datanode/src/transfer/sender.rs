@@ -73,7 +73,10 @@ async fn serve(
         };
         return Ok(Reply::new(&reply).with_payload(payload));
     }
-    let found = transfer.reads.read(chunk, range).await?;
+    let found = transfer
+        .reads
+        .read(chunk, range, request.sequential)
+        .await?;
     let cut = cut(found, granted(&grant));
     let Cut {
         offset,

@@ -90,6 +90,24 @@ pub struct SubscribeReplyExtension {
     /// Some of the changed inodes, as the caller's `Stat` finds them at `upto_index` or later.
     #[prost(message, repeated, tag = "460")]
     pub attributes: Vec<Attributes>,
+    /// Files whose content has changed only within a range. Any other may have changed anywhere.
+    #[prost(message, repeated, tag = "461")]
+    pub ranges: Vec<ChangedRange>,
+}
+
+/// Covers all changes of a file's content in one reply.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct ChangedRange {
+    /// The file.
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// The first byte. If the file has grown, this is at most its old size.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    /// The byte after the last, or `u64::MAX` if the file has grown.
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
 }
 
 /// Requests and returns shared delegations at the leader, without a log entry. The session must
@@ -153,7 +171,7 @@ pub struct RecallsReply {
 mod tests {
     use prost::Message;
 
-    use super::{Attributes, SubscribeReplyExtension, SubscribeRequestExtension};
+    use super::{Attributes, ChangedRange, SubscribeReplyExtension, SubscribeRequestExtension};
 
     #[test]
     fn extensions_are_golden() {
@@ -163,7 +181,13 @@ mod tests {
         };
         assert_eq!(request.encode_to_vec(), [0xE0, 0x1C, 1, 0xEA, 0x1C, 1, 2]);
         let attributes = vec![Attributes::default()];
-        let reply = SubscribeReplyExtension { attributes };
-        assert_eq!(reply.encode_to_vec()[..2], [0xE2, 0x1C]);
+        let ranges = vec![ChangedRange {
+            inode: 1,
+            from: 2,
+            to: 3,
+        }];
+        let reply = SubscribeReplyExtension { attributes, ranges }.encode_to_vec();
+        assert_eq!(reply[..2], [0xE2, 0x1C]);
+        assert!(reply.ends_with(&[0xEA, 0x1C, 6, 8, 1, 16, 2, 24, 3]));
     }
 }

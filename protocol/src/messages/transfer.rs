@@ -117,7 +117,7 @@ pub struct ReadReplica {
     /// Read token that covers the range.
     #[prost(bytes = "vec", tag = "4")]
     pub token: Vec<u8>,
-    /// The reader goes on sequentially. Only a hint: datanodes go by the size of a read.
+    /// The reader goes on sequentially. The datanode serves such reads of one stretch in order.
     #[prost(bool, tag = "5")]
     pub sequential: bool,
 }
