@@ -187,6 +187,7 @@ mod tests {
             parent: InodeId(1),
             what: What::Named,
             name: Bytes::from_static(b"a name"),
+            range: None,
         };
         ChangeSet {
             index,

@@ -23,6 +23,7 @@ mod lease;
 pub mod log_store;
 mod network;
 pub(crate) mod offline;
+mod prefetch;
 mod proposer;
 mod reader;
 mod retention;

@@ -13,7 +13,9 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use prost::Message;
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
+use super::prefetch::Prefetcher;
 use super::snapshot;
 use super::state::State;
 use super::types::{
@@ -37,6 +39,7 @@ pub struct StateMachine {
     state: Arc<State>,
     /// Applies the entries, so that a slow disk cannot delay the library's heartbeats.
     runtime: Handle,
+    prefetcher: Arc<Prefetcher>,
 }
 
 impl StateMachine {
@@ -45,6 +48,7 @@ impl StateMachine {
         Self {
             state,
             runtime: Handle::current(),
+            prefetcher: Arc::default(),
         }
     }
 
@@ -52,11 +56,30 @@ impl StateMachine {
     /// it writes only to memory, and the callers then continue without another thread's wake-up.
     async fn apply_group(&self, group: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let this = self.clone();
-        let write = async move { this.state.timed_write(|| this.write_group(group)) };
+        let write = async move {
+            let mut batches = Vec::new();
+            for (entry, _) in &group {
+                if let Payload::Normal(commands) = &entry.payload {
+                    batches.push(decode_batch(commands.0.clone(), entry.log_id.index)?);
+                }
+            }
+            this.prefetcher.run(this.state.store(), &batches).await;
+            let began = Instant::now();
+            this.state
+                .timed_write(|| this.write_group(group, &batches))?;
+            this.prefetcher.note_write(&batches, began.elapsed());
+            Ok(())
+        };
         self.runtime.spawn(write).await?
     }
 
-    fn write_group(&self, group: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+    /// `batches` has the commands of each entry that has any.
+    fn write_group(
+        &self,
+        group: Vec<EntryResponder<TypeConfig>>,
+        batches: &[Batch],
+    ) -> io::Result<()> {
+        let mut batches = batches.iter();
         let Some((last, _)) = group.last() else {
             return Ok(());
         };
@@ -73,10 +96,9 @@ impl StateMachine {
                 Payload::Membership(members) => {
                     membership = StoredMembership::new(Some(entry.log_id), members);
                 }
-                Payload::Normal(commands) => {
-                    let batch = decode_batch(commands.0, index)?;
-                    let outcomes =
-                        apply_batch(&mut txn, &batch, index).map_err(io::Error::other)?;
+                Payload::Normal(_) => {
+                    let batch = batches.next().expect("each such entry was decoded");
+                    let outcomes = apply_batch(&mut txn, batch, index).map_err(io::Error::other)?;
                     // Only the member that proposed the entry has somebody to tell.
                     if responder.is_some() {
                         applied.outcomes = outcomes

@@ -233,6 +233,7 @@ pub(super) fn note_taken(txn: &mut Txn, directory: &Node) {
         parent: directory.id,
         what: What::Named,
         name: Bytes::new(),
+        range: None,
     });
 }
 

@@ -170,6 +170,7 @@ fn note_name(txn: &mut Txn, parent: InodeId, name: &[u8], child: &Node, what: Wh
         parent,
         what,
         name: Bytes::copy_from_slice(name),
+        range: None,
     });
 }
 

@@ -1,4 +1,5 @@
-//! Answers queries. A short one runs in its connection's task, and a long one in the fair queue.
+//! Answers queries. A short one runs in its connection's task, unless it has to wait for the disk.
+//! Any other one runs on another thread, in a fair queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,24 +188,34 @@ impl NamenodeService {
             Err(_) if self.recalls.is_recalled(session) => None,
             turn => turn?,
         };
-        let (result, scanned) = {
+        let (result, mut scanned, has_missed) = {
             let store = self.group.state().store();
-            let snapshot = store.snapshot().scanning_at_most(INLINE_RECORDS_MAX);
-            (
-                query.run(&snapshot, &self.controllers, self.group.clock()),
-                snapshot.scanned(),
-            )
+            let snapshot = store
+                .snapshot()
+                .scanning_at_most(INLINE_RECORDS_MAX)
+                .cache_only();
+            let result = query.run(&snapshot, &self.controllers, self.group.clock());
+            (result, snapshot.scanned(), snapshot.has_missed())
         };
+        let again = || {
+            let (query, controllers) = (query.clone(), Arc::clone(&self.controllers));
+            let clock = self.group.clock().clone();
+            move |it: &Snapshot<'_>| (query.run(it, &controllers, &clock), it.scanned())
+        };
+        if has_missed {
+            let read = self.read_in_turn(&self.load.misses, charge, INLINE_RECORDS_MAX, again());
+            let result;
+            (result, scanned) = Box::pin(read).await?;
+            if scanned <= INLINE_RECORDS_MAX {
+                return Ok(result);
+            }
+        }
         if scanned > INLINE_RECORDS_MAX {
-            let (query, controllers, clock) = (
-                query.clone(),
-                Arc::clone(&self.controllers),
-                self.group.clock().clone(),
+            return Ok(
+                Box::pin(self.scan_in_turn(&self.load.scans, charge, again()))
+                    .await?
+                    .0,
             );
-            return Box::pin(self.scan_in_turn(&self.load.scans, charge, move |it| {
-                query.run(it, &controllers, &clock)
-            }))
-            .await;
         }
         // A mount names a file by its inode, which would get a row of its own.
         match (&result, &mut charge.directory) {

@@ -37,6 +37,8 @@ pub struct Change {
     pub what: What,
     /// Which name; empty if this is not about a name.
     pub name: Bytes,
+    /// The offsets between which the content has changed, if that is known.
+    pub range: Option<(u64, u64)>,
 }
 
 impl Change {
@@ -107,6 +109,7 @@ mod tests {
             parent,
             what,
             name,
+            range: None,
         }
     }
 

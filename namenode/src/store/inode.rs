@@ -84,6 +84,7 @@ fn change(inode: InodeId, record: &InodeRecord, what: What) -> Change {
         parent: InodeId(record.parent),
         what,
         name: Bytes::new(),
+        range: None,
     }
 }
 

@@ -1,9 +1,9 @@
 //! Reading the state: what a snapshot and a transaction have in common.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_protocol::ids::InodeId;
-use rocksdb::{DBRawIterator, ReadOptions};
+use rocksdb::{DBRawIterator, ErrorKind, ReadOptions, ReadTier};
 
 use super::directories::{Directory, Found, Moment};
 use super::error::StoreError;
@@ -84,6 +84,8 @@ pub struct Snapshot<'a> {
     /// The records that scans have visited.
     scanned: AtomicU64,
     scanned_max: u64,
+    tier: ReadTier,
+    has_missed: AtomicBool,
 }
 
 impl<'a> Snapshot<'a> {
@@ -96,6 +98,8 @@ impl<'a> Snapshot<'a> {
             moment,
             scanned: AtomicU64::new(0),
             scanned_max: u64::MAX,
+            tier: ReadTier::All,
+            has_missed: AtomicBool::new(false),
         }
     }
 
@@ -110,6 +114,34 @@ impl<'a> Snapshot<'a> {
         self.scanned.load(Ordering::Relaxed)
     }
 
+    /// Makes reads fail instead of waiting for the disk. The simulator reads anyway, because what
+    /// RocksDB has cached depends on real time.
+    pub fn cache_only(mut self) -> Self {
+        if !cfg!(cairn_sim) {
+            self.tier = ReadTier::BlockCache;
+        }
+        self
+    }
+
+    /// Whether a read has failed for that reason. The caller must then discard all that it has read.
+    pub fn has_missed(&self) -> bool {
+        self.has_missed.load(Ordering::Relaxed)
+    }
+
+    fn in_tier(&self, mut options: ReadOptions) -> ReadOptions {
+        options.set_read_tier(self.tier);
+        options
+    }
+
+    fn note_error(&self, error: &StoreError) {
+        match error {
+            StoreError::Rocks { source, .. } if source.kind() == ErrorKind::Incomplete => {
+                self.has_missed.store(true, Ordering::Relaxed);
+            }
+            _ => self.store.note_damage(error),
+        }
+    }
+
     fn count_record(&self) -> Result<(), StoreError> {
         match self.scanned.fetch_add(1, Ordering::Relaxed) < self.scanned_max {
             true => Ok(()),
@@ -121,13 +153,15 @@ impl<'a> Snapshot<'a> {
 impl Read for Snapshot<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.tables
-            .get(key)
+            .get_opt(key, self.in_tier(ReadOptions::default()))
             .map_err(StoreError::rocks("read", || name(key)))
-            .inspect_err(|error| self.store.note_damage(error))
+            .inspect_err(|error| self.note_error(error))
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let mut iterator = self.tables.raw_iterator_opt(bounds(start, end));
+        let mut iterator = self
+            .tables
+            .raw_iterator_opt(self.in_tier(bounds(start, end)));
         iterator.seek(start);
         while let Some((key, value)) = iterator.item() {
             self.count_record()?;
@@ -136,11 +170,13 @@ impl Read for Snapshot<'_> {
             }
             iterator.next();
         }
-        finished(&iterator, start).inspect_err(|error| self.store.note_damage(error))
+        finished(&iterator, start).inspect_err(|error| self.note_error(error))
     }
 
     fn scan_back(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let mut iterator = self.tables.raw_iterator_opt(bounds(start, end));
+        let mut iterator = self
+            .tables
+            .raw_iterator_opt(self.in_tier(bounds(start, end)));
         iterator.seek_to_last();
         while let Some((key, value)) = iterator.item() {
             self.count_record()?;
@@ -149,7 +185,7 @@ impl Read for Snapshot<'_> {
             }
             iterator.prev();
         }
-        finished(&iterator, start).inspect_err(|error| self.store.note_damage(error))
+        finished(&iterator, start).inspect_err(|error| self.note_error(error))
     }
 
     fn known_directory(&self, id: InodeId) -> Found {

@@ -12,7 +12,7 @@ use cairn_protocol::ids::{ChunkId, InodeId, SessionId};
 use prost::Message;
 use rocksdb::{DBRawIterator, WriteBatch};
 
-use super::change::{Change, ChangeSet, condense};
+use super::change::{Change, ChangeSet, What, condense};
 use super::error::StoreError;
 use super::key::KeyKind;
 use super::read::{Read, Visit, bounds, finished, name};
@@ -254,6 +254,14 @@ impl<'a> Txn<'a> {
     /// Notes a change for those who cache what they read.
     pub fn note(&mut self, change: Change) {
         self.changes.push(change);
+    }
+
+    /// Limits the change of this inode's content that was just noted to a range.
+    pub fn narrow_content(&mut self, inode: InodeId, range: (u64, u64)) {
+        let mut changes = self.changes.iter_mut().rev();
+        if let Some(change) = changes.find(|it| it.inode == inode && it.what == What::Content) {
+            change.range = Some(range);
+        }
     }
 
     /// The changes that the running command has noted so far.

@@ -65,6 +65,18 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Commit, ctx: &Context) -> Result<Outcom
     } else {
         inode::store_content(txn, ctx, &mut node, cmd.mtime_ns)?;
     }
+    let pieces = cmd.extents.iter().filter(|_| place == CommitPlace::At);
+    let from = pieces
+        .clone()
+        .map(|it| it.offset_in_file)
+        .fold(size_before, u64::min);
+    let to = match node.inode.size == size_before {
+        true => pieces
+            .map(|it| it.offset_in_file + it.length)
+            .fold(from, u64::max),
+        false => u64::MAX,
+    };
+    txn.narrow_content(node.id, (from, to));
     let mut outcome = inode::outcome(&node);
     outcome.offset_in_file = attached.offset_in_file;
     outcome.synced_since = attached.synced.then_some(version_before);

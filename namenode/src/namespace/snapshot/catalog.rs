@@ -59,6 +59,7 @@ pub(in crate::namespace) fn note_entry(
         parent: InodeId(parent),
         what,
         name: Bytes::copy_from_slice(name),
+        range: None,
     });
 }
 

@@ -32,12 +32,16 @@ const QUEUE_TIMEOUT: Duration = Duration::from_millis(1500);
 const OPERATIONS_MAX: u64 = 1536;
 /// Scans that have begun and whose replies are not queued yet, which an unread connection delays.
 const PAGES_MAX: u64 = 128;
+/// Short queries that wait for the disk at once.
+const MISSES_MAX: u64 = 32;
 
 /// The queues, limits and counts of one namenode. All of it is soft state.
 pub(super) struct Load {
     pub(super) scans: FairPool,
     /// For scans of whole trees, which would hold the other permits for seconds.
     pub(super) walks: FairPool,
+    /// For short queries that have missed the cache, which need no processor while they wait.
+    pub(super) misses: FairPool,
     pages: FairPool,
     proposals: FairPool,
     pub(super) contention: contention::Contention,
@@ -55,6 +59,7 @@ impl Load {
         Self {
             scans: FairPool::with_headroom(threads),
             walks: FairPool::with_headroom(threads),
+            misses: FairPool::with_headroom(MISSES_MAX),
             pages: FairPool::with_headroom(PAGES_MAX),
             proposals: FairPool::with_headroom(OPERATIONS_MAX),
             contention: contention::Contention::new(),
@@ -89,6 +94,17 @@ impl NamenodeService {
         charge: Charge<'_>,
         read: impl FnOnce(&Snapshot<'_>) -> T + Send + 'static,
     ) -> Result<T, RpcError> {
+        self.read_in_turn(pool, charge, u64::MAX, read).await
+    }
+
+    /// Like [`Self::scan_in_turn`], on a snapshot whose scans fail beyond `records_max`.
+    pub(super) async fn read_in_turn<T: Send + 'static>(
+        &self,
+        pool: &FairPool,
+        charge: Charge<'_>,
+        records_max: u64,
+        read: impl FnOnce(&Snapshot<'_>) -> T + Send + 'static,
+    ) -> Result<T, RpcError> {
         let (pages, scans) = (self.load.pages.clone(), pool.clone());
         let (uid, store, since) = (charge.payer.uid, self.group.state().store(), Instant::now());
         // In a task of its own, the turn ends even if the connection stops polling its requests.
@@ -98,7 +114,7 @@ impl NamenodeService {
             let (page, scan) = timeout_at(since + QUEUE_TIMEOUT, turn).await.ok()?;
             let waited = since.elapsed();
             cairn_daemon::blocking(move || {
-                let snapshot = store.snapshot();
+                let snapshot = store.snapshot().scanning_at_most(records_max);
                 let result = read(&snapshot);
                 scan.charge(snapshot.scanned());
                 Some((result, snapshot.scanned(), waited, page))
@@ -113,7 +129,7 @@ impl NamenodeService {
             .flatten();
         let Some((result, scanned, waited, _page)) = ended else {
             self.load.top.add(charge, 0, QUEUE_TIMEOUT);
-            return Err(self.throttled(format_args!("too many listings of user {uid} are waiting")));
+            return Err(self.throttled(format_args!("too many reads of user {uid} are waiting")));
         };
         self.pay(charge, scanned, waited);
         Ok(result)

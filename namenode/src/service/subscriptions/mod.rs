@@ -4,7 +4,7 @@ mod router;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::limits::HEADER_BYTES_MAX;
 use cairn_protocol::messages::caching::{
-    SubscribeReply, SubscribeReplyExtension, SubscribeRequest, SubscribeRequestExtension,
+    ChangedRange, SubscribeReply, SubscribeReplyExtension, SubscribeRequest,
+    SubscribeRequestExtension,
 };
 use cairn_protocol::messages::common::{Attributes, Caller, Location};
 use cairn_protocol::messages::feed::ChangesReply;
@@ -30,9 +31,29 @@ use super::handles::Handles;
 use super::principal::Principal;
 use crate::namespace::{self, Interest};
 use crate::store::SESSIONS;
+use crate::store::{Change, What};
 
 /// Most inodes whose attributes one reply carries.
 const PUSHED_MAX: usize = 8;
+/// The most ranges in one reply. Any further file counts as changed everywhere.
+const RANGES_MAX: usize = 256;
+
+/// The ranges of the files whose content these changes affect only in part.
+fn changed_ranges<'a>(changes: impl Iterator<Item = &'a Change>) -> Vec<ChangedRange> {
+    const WHOLE: (u64, u64) = (0, u64::MAX);
+    let mut files = BTreeMap::new();
+    for change in changes.filter(|it| matches!(it.what, What::Content | What::Gone)) {
+        let (from, to) = change.range.unwrap_or(WHOLE);
+        let range = files.entry(change.inode).or_insert((from, to));
+        *range = (range.0.min(from), range.1.max(to));
+    }
+    let partial = files.into_iter().filter(|(_, range)| *range != WHOLE);
+    Vec::from_iter(partial.take(RANGES_MAX).map(|(inode, (from, to))| {
+        let mut range = ChangedRange::default();
+        (range.inode, range.from, range.to) = (inode.0, from, to);
+        range
+    }))
+}
 
 impl NamenodeService {
     pub(super) fn router(&self) -> MutexGuard<'_, Router> {
@@ -127,6 +148,11 @@ impl NamenodeService {
         let changed = page.iter().flat_map(|page| router.changed_inodes(id, page));
         let changed = BTreeSet::from_iter(changed);
         drop(router);
+        let ranges = changed_ranges(
+            page.iter()
+                .flat_map(|page| &page.sets)
+                .flat_map(|it| &it.changes),
+        );
         let mut changes = match page {
             Some(page) => fit(
                 page.reached,
@@ -149,6 +175,7 @@ impl NamenodeService {
                 session: 0,
                 ..caller
             };
+            pushed.ranges = ranges;
             let stat = |inode| self.stat_without_recall(&caller, &handles, inode);
             pushed
                 .attributes

@@ -17,6 +17,7 @@ fn create(router: &mut Router, feed: &Feed, index: u64, (parent, inode): (u64, u
         parent: InodeId(parent),
         what: What::Named,
         name: Bytes::new(),
+        range: None,
     };
     feed.extend(vec![ChangeSet {
         index,
