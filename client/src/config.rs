@@ -21,24 +21,26 @@ pub struct ClusterConfig {
     pub seed: Option<u64>,
     /// How long things may take.
     pub timeouts: Timeouts,
-    /// Bytes sent and not yet committed, over all writers. At least 2 MiB. Default 64 MiB.
+    /// Bytes sent and not yet committed, over all writers. At least 2 MiB. The default is a
+    /// sixteenth of the memory that the process may use, and at most 192 MiB.
     pub in_flight_bytes_max: usize,
-    /// Bytes in flight in one writer's pipeline, 1 MiB to 16 MiB. Default 8 MiB.
+    /// Bytes in flight in each pipeline of a writer, 1 MiB to 16 MiB. Default 8 MiB.
     pub write_window_bytes: usize,
     /// Speak TLS with all of the cluster.
     pub tls: Option<Tls>,
     /// Says who asks, where the cluster believes nobody without.
     pub token: Option<UserToken>,
-    /// Bytes that one sequential reader fetches ahead, 1 MiB to 64 MiB. Default 8 MiB.
+    /// The most that one sequential reader fetches ahead, 1 MiB to 128 MiB. Default 128 MiB.
     pub read_ahead_bytes: usize,
-    /// The same over all files that are open for reads and writes, as those of a mount, with what is still being read out of it. At
-    /// least 2 MiB. Default 64 MiB.
+    /// The same over all readers, as [`crate::MemoryUse::read_ahead_bytes`] counts it. At least
+    /// 2 MiB. The default is that of `in_flight_bytes_max`.
     pub read_ahead_bytes_max: usize,
 }
 
 impl ClusterConfig {
     /// The defaults, for a cluster reached through `namenodes`.
     pub fn new(namenodes: Vec<String>, caller: Caller) -> Self {
+        let budget = crate::memory_limit::default_budget();
         Self {
             namenodes,
             caller,
@@ -46,10 +48,10 @@ impl ClusterConfig {
             host: String::new(),
             seed: None,
             timeouts: Timeouts::default(),
-            in_flight_bytes_max: 64 << 20,
+            in_flight_bytes_max: budget,
             write_window_bytes: 8 << 20,
-            read_ahead_bytes: 8 << 20,
-            read_ahead_bytes_max: 64 << 20,
+            read_ahead_bytes: 128 << 20,
+            read_ahead_bytes_max: budget,
             tls: None,
             token: None,
         }
@@ -59,7 +61,7 @@ impl ClusterConfig {
     pub(crate) fn clamped(mut self) -> Self {
         self.in_flight_bytes_max = self.in_flight_bytes_max.clamp(2 << 20, 1 << 30);
         self.write_window_bytes = self.write_window_bytes.clamp(1 << 20, 16 << 20);
-        self.read_ahead_bytes = self.read_ahead_bytes.clamp(1 << 20, 64 << 20);
+        self.read_ahead_bytes = self.read_ahead_bytes.clamp(1 << 20, 128 << 20);
         self.read_ahead_bytes_max = self.read_ahead_bytes_max.clamp(2 << 20, 1 << 30);
         self
     }

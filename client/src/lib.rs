@@ -45,6 +45,7 @@ pub mod glob;
 mod health;
 mod io;
 mod memory;
+mod memory_limit;
 mod mutex;
 mod open_file;
 mod path;
@@ -125,6 +126,8 @@ pub use io::{AsyncReader, AsyncWriter};
 pub use memory::MemoryUse;
 pub use open_file::{Custodian, InCustody, OpenFile};
 pub use path::{Place, join, normalise};
+#[cfg(feature = "internal")]
+pub use read::ahead::{ReadAhead, ReadAheadLimits};
 pub use read::checksum::FileChecksum;
 #[doc(hidden)]
 pub use read::extents::FileLocation;

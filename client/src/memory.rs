@@ -8,6 +8,7 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::config::ClusterConfig;
+use crate::read::replica::READ_BYTES;
 
 /// Bytes of files that a [`crate::FileSystem`] holds, by its own count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,10 +16,18 @@ pub struct MemoryUse {
     /// Written or on their way, and not yet committed: at most
     /// [`ClusterConfig::in_flight_bytes_max`].
     pub in_flight_bytes: usize,
-    /// Read ahead for open files, including bytes that callers still hold: at most
+    /// Read ahead for open files, and for streams beyond their first 8 MiB, including bytes that
+    /// callers still hold: at most
     /// [`ClusterConfig::read_ahead_bytes_max`].
     pub read_ahead_bytes: usize,
 }
+
+/// The most pipelines of one stream.
+const PIPELINES_MAX: usize = 4;
+
+/// A pipeline stays busy with the memory of this many windows: one in flight, two that wait for
+/// their sync and commit, and one that the writer fills.
+const WINDOWS_PER_PIPELINE: usize = 4;
 
 /// The budgets of one file system. The semaphores are never closed.
 pub(crate) struct Memory {
@@ -32,6 +41,14 @@ pub(crate) struct Memory {
     pub(crate) backpressure: Backpressure,
     /// One permit per byte that is read ahead, over all open files.
     pub(crate) read_ahead: Arc<Semaphore>,
+    /// The part of `read_ahead` that windows do not grow into, so that every reader gets some.
+    read_ahead_reserve: usize,
+    /// The part of `in_flight` that one stream may use.
+    pub(crate) stream_bytes_max: usize,
+    /// How many pipelines that keeps busy.
+    pub(crate) pipelines_max: usize,
+    /// One permit for each pipeline that a stream has beside its first.
+    pub(crate) extra_pipelines: Arc<Semaphore>,
 }
 
 /// Memory for bytes in flight, until it is dropped.
@@ -39,13 +56,30 @@ pub(crate) type Reservation = (OwnedSemaphorePermit, Option<Permit>);
 
 impl Memory {
     pub(crate) fn new(config: &ClusterConfig) -> Self {
+        let total = config.in_flight_bytes_max;
+        let pipeline_bytes = WINDOWS_PER_PIPELINE * config.write_window_bytes;
+        let stream_bytes_max = (total / 2).max(total.saturating_sub(2 * pipeline_bytes));
         Self {
+            stream_bytes_max,
+            pipelines_max: (stream_bytes_max / pipeline_bytes).clamp(1, PIPELINES_MAX),
+            extra_pipelines: Arc::new(Semaphore::new((total / pipeline_bytes).saturating_sub(1))),
+            read_ahead_reserve: config.read_ahead_bytes_max / 4,
             in_flight: Arc::new(Semaphore::new(config.in_flight_bytes_max)),
             by_user: FairPool::with_headroom(config.in_flight_bytes_max as u64),
             headroom: config.in_flight_bytes_max as u64 / 4,
             backpressure: Backpressure::default(),
             read_ahead: Arc::new(Semaphore::new(config.read_ahead_bytes_max)),
         }
+    }
+
+    /// Memory for a block that is read ahead, if there is some. An extra block is one that its
+    /// reader's window has grown by.
+    pub(crate) fn try_read_ahead(&self, is_extra: bool) -> Option<OwnedSemaphorePermit> {
+        if is_extra && self.read_ahead.available_permits() <= self.read_ahead_reserve {
+            return None;
+        }
+        let pool = self.read_ahead.clone();
+        pool.try_acquire_many_owned(READ_BYTES as u32).ok()
     }
 
     /// Whether some writer might have to wait for `bytes`.
@@ -128,7 +162,10 @@ mod tests {
 
     #[test]
     fn a_user_at_its_share_causes_commits_and_leaves_memory_for_others() {
-        let memory = Memory::new(&ClusterConfig::new(Vec::new(), crate::Caller::default()));
+        let memory = Memory::new(&ClusterConfig {
+            in_flight_bytes_max: 64 << 20,
+            ..ClusterConfig::new(Vec::new(), crate::Caller::default())
+        });
         let reserve = |uid| memory.reserve_for(uid, 1 << 20).now_or_never().flatten();
         assert!(!memory.is_short_of(1 << 20));
         let held = Vec::from_iter(std::iter::from_fn(|| reserve(Some(1))));

@@ -72,7 +72,8 @@ pub(crate) struct Mount {
     /// your state directory, and none in a container).
     /// uid=N,gid=N name the local user who stands for the user of the login or token (default: you,
     /// unless you are root or set allow_other).
-    /// read_ahead_max=SIZE limits the memory for read-ahead (default 64M), and cache_size=SIZE
+    /// read_ahead_max=SIZE and write_back_max=SIZE limit the memory for read-ahead and for
+    /// uncommitted writes (default: a sixteenth of the memory each, up to 192M), and cache_size=SIZE
     /// that for cached names, attributes and small files (default 256M). cache_dir=DIR keeps file
     /// data on a local disk across mounts, up to cache_disk=SIZE (default 10G). Mounts are nosuid and
     /// nodev unless you specify otherwise; this includes remount, which resets all flags.
@@ -224,6 +225,9 @@ impl Mount {
         let fs = cluster::connect(&global, "dfs mount", |config| {
             if let Some(bytes) = options.read_ahead_bytes_max {
                 config.read_ahead_bytes_max = bytes;
+            }
+            if let Some(bytes) = options.write_back_bytes_max {
+                config.in_flight_bytes_max = bytes;
             }
         });
         let fs = fs.await?;

@@ -175,7 +175,7 @@ impl ScopedWatch {
         if std::mem::take(&mut self.has_delivered) {
             self.scope.interest.send_modify(Interest::confirm);
         }
-        self.pushed.attributes.clear();
+        self.pushed = SubscribeReplyExtension::default();
         let event = match self.next_subscribed().await? {
             Some(event) => event,
             None => self.next_unfiltered().await?,

@@ -1,7 +1,7 @@
 //! What all open files of one inode share, and how they wait for its write-back.
 
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use cairn_protocol::ids::InodeId;
@@ -11,8 +11,8 @@ use cairn_protocol::{ErrorCode, Failure};
 use tokio::sync::{Notify, RwLock, Semaphore, oneshot};
 
 use super::custody::Custodian;
-use super::readahead::Ahead;
 use super::registry::OpenFiles;
+use super::runs::Runs;
 use super::state::{Flushed, State};
 use super::writeback::Writeback;
 use crate::cancel::unless_given_up;
@@ -25,8 +25,8 @@ use crate::write::context::WriteContext;
 use crate::write::dedicated_chunk::Follower;
 use crate::write::unsynced::UnsyncedAppends;
 
-/// Most bytes of one file that are written and not yet committed: enough for a stream that commits
-/// every 16 MiB to go on meanwhile.
+/// Most bytes of one file that are written and not yet committed, for each pipeline that it has had
+/// at once: enough for a stream that commits every 16 MiB to go on meanwhile.
 const FILE_BYTES_MAX: usize = 32 << 20;
 
 pub(super) struct OpenInode {
@@ -38,7 +38,7 @@ pub(super) struct OpenInode {
     /// How many replicas its bytes get: as the file was when it was last asked for.
     pub(super) replication: AtomicU32,
     pub(super) reader: Reader,
-    pub(super) ahead: Ahead,
+    pub(super) ahead: Runs,
     /// Held for short sections, never across a wait.
     pub(super) state: Mutex<State>,
     /// Read-locked by writes, write-locked by what must happen between them: append, truncate,
@@ -52,7 +52,7 @@ pub(super) struct OpenInode {
     pub(super) failed: Notify,
     /// One permit per byte of this file that is not yet committed.
     pub(super) room: Arc<Semaphore>,
-    pub(super) room_bytes: usize,
+    pub(super) room_bytes: AtomicUsize,
     /// The room is too small for a stream to commit by itself before it is full.
     pub(super) commits_for_room: bool,
     /// Sends the file's commits in place of the write-back task.
@@ -77,6 +77,13 @@ impl Follower for OpenInode {
         lock(&self.state).mtime.promised_ns().unwrap_or(0)
     }
 
+    fn grew_to(&self, pipelines: usize) {
+        let most = self.context.core().memory.stream_bytes_max;
+        let room = most.min(pipelines * FILE_BYTES_MAX);
+        let before = self.room_bytes.fetch_max(room, Ordering::Relaxed);
+        self.room.add_permits(room.saturating_sub(before));
+    }
+
     fn committed(&self, last: u64, outcome: &InodeOutcome) {
         // In this order: see `read`.
         self.forget();
@@ -99,21 +106,20 @@ impl OpenInode {
         // Later opens may act for other callers.
         let context = context.acting(Acting::Connected);
         let inode = InodeId(attributes.inode);
-        let bytes_max = context.core().config.in_flight_bytes_max / 2;
-        let room = bytes_max.min(FILE_BYTES_MAX);
+        let room = context.core().memory.stream_bytes_max.min(FILE_BYTES_MAX);
         Self {
             inode,
             subject: Subject::Inode(inode),
             replication: AtomicU32::new(attributes.replication),
             reader: Reader::unfetched(&context, attributes),
-            ahead: Ahead::default(),
+            ahead: Runs::default(),
             state: Mutex::new(State::new(attributes)),
             order: RwLock::new(()),
             wake: Notify::new(),
             ends_stream: AtomicBool::new(false),
             failed: Notify::new(),
             room: Arc::new(Semaphore::new(room)),
-            room_bytes: room,
+            room_bytes: AtomicUsize::new(room),
             commits_for_room: room < FILE_BYTES_MAX,
             unsynced: UnsyncedAppends::default(),
             custodian: Mutex::new(None),

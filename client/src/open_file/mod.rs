@@ -13,7 +13,7 @@
 //! | `custody` | routes a commit to a custodian or to the namenode |
 //! | `in_doubt` | resolves a commit whose reply was lost |
 //! | `mtime` | the modification time of uncommitted writes |
-//! | `read`, `readahead` | reads through the overlay; read-ahead |
+//! | `read`, `runs` | reads through the overlay; read-ahead |
 //! | `mount_support`, `hand_over` | methods that only the mount calls |
 //!
 //! A write is buffered in memory, like `write(2)`; flush and sync report its result. Bytes stay in
@@ -32,8 +32,8 @@ mod mount_support;
 mod mtime;
 mod overlay;
 mod read;
-mod readahead;
 mod registry;
+mod runs;
 mod state;
 mod writeback;
 

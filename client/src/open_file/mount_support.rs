@@ -81,7 +81,8 @@ impl OpenFile {
     pub fn dirty_bytes(&self) -> u64 {
         let inner = self.inner();
         let free = inner.room.available_permits();
-        inner.room_bytes.saturating_sub(free) as u64
+        let room = inner.room_bytes.load(Ordering::Relaxed);
+        room.saturating_sub(free) as u64
     }
 
     /// The replication with which this file's data is written.

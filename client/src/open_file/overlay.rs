@@ -11,8 +11,6 @@ use bytes::{Bytes, BytesMut};
 
 use crate::write::packet::PACKET_BYTES;
 
-/// Pieces written one after the other are joined while they are smaller than this; larger ones are kept where they are.
-const JOIN_BYTES_MAX: usize = 256 << 10;
 /// Most ranges in one unit: each becomes an extent of a commit.
 pub(super) const UNIT_PIECES_MAX: usize = 1024;
 
@@ -144,7 +142,8 @@ impl Overlay {
         false
     }
 
-    /// Joins a write to the gathered range that ends where it begins, if both are small.
+    /// Joins a write to the gathered range that ends where it begins, within one packet. Sending
+    /// the packet then needs no second copy of it.
     fn extend(&mut self, offset: u64, bytes: &[u8]) -> bool {
         let Some((start, dirty)) = self.ranges.range_mut(..offset).next_back() else {
             return false;
@@ -153,11 +152,7 @@ impl Overlay {
         // At multiples of a packet joined ranges coincide with packets.
         let crosses =
             start / PACKET_BYTES as u64 != (offset + bytes.len() as u64 - 1) / PACKET_BYTES as u64;
-        if dirty.unit.is_some()
-            || start + length as u64 != offset
-            || bytes.len() > JOIN_BYTES_MAX
-            || crosses
-        {
+        if dirty.unit.is_some() || start + length as u64 != offset || crosses {
             return false;
         }
         let total = length + bytes.len();

@@ -25,6 +25,7 @@ use crate::error::{Error, Result};
 use crate::mutex::lock;
 use crate::write::commit::{Batch, CommitError, Doubt, STREAM_BYTES_MIN};
 use crate::write::dedicated_chunk::{self, Follower, StreamHandle, Target};
+use crate::write::packet::PACKET_BYTES;
 use crate::write::placement::Placement;
 use crate::write::unit::{COMMIT_EXTENTS, Unit, extents_of};
 
@@ -85,8 +86,10 @@ struct Work {
     size: u64,
     /// A doubt is to be settled, and nothing else is done.
     settle: bool,
-    /// Nothing else is on its way, and all of it is to be committed at once.
-    alone: bool,
+    /// It is little, nothing else is on its way, and all of it is to be committed at once.
+    is_small: bool,
+    /// The writer waits for memory, so the size of the file cannot be guessed.
+    is_cut_short: bool,
     commit: bool,
     flushes: Vec<Waiter>,
     attempts: Vec<oneshot::Sender<()>>,
@@ -163,6 +166,9 @@ impl Writeback {
         if !state.is_dirty() && state.flushes.is_empty() {
             state.attempts.clear();
             let ending = self.file.ends_stream.swap(false, Ordering::Relaxed) || ending;
+            if state.room_waiters > 0 {
+                self.stream_until = now + STREAM_IDLE;
+            }
             if self.stream.is_none() || ending || now >= self.stream_until {
                 state.running = false;
                 return Next::End;
@@ -185,9 +191,14 @@ impl Writeback {
         }
         let settled = state.is_settled();
         let taken = state.take(due.all);
+        let bytes: usize = taken.iter().map(|it| it.length).sum();
+        // Backpressure cuts a large file into small amounts, whose writer then waits with more.
+        let is_cut_short = state.room_waiters > 0 && state.flushes.is_empty();
+        let is_large = bytes > STREAM_BYTES_MIN || (is_cut_short && bytes >= PACKET_BYTES);
         state.looked(self.stream.is_some() || !due.commit);
         Next::Work(Work {
-            alone: settled && due.commit && self.stream.is_none(),
+            is_small: settled && due.commit && self.stream.is_none() && !is_large,
+            is_cut_short,
             taken,
             size: if due.commit { state.take_size() } else { 0 },
             commit: due.commit,
@@ -350,19 +361,19 @@ impl Writeback {
                 replication.store(now.replication, Ordering::Relaxed);
             }
         }
-        let bytes: usize = taken.iter().map(|taken| taken.length).sum();
-        if work.alone && bytes <= STREAM_BYTES_MIN {
+        if work.is_small {
             return self.write_small(taken).await;
         }
         self.file.end_custody().await?;
         let last = taken.last().map(|taken| taken.unit);
+        let whole = !work.is_cut_short || taken.len() * PACKET_BYTES >= STREAM_BYTES_MIN;
         for taken in taken {
             let EncodedUnit {
                 unit,
                 pieces,
                 packet,
             } = encode(&taken);
-            let stream = self.stream.get_or_insert_with(|| start(&self.file));
+            let stream = self.stream.get_or_insert_with(|| start(&self.file, whole));
             // With the last packet everything before it in its chunk is on disk.
             let sync = work.commit && Some(unit) == last;
             let unit = Unit::scattered(unit, pieces, packet).synced(sync);
@@ -370,7 +381,13 @@ impl Writeback {
             self.stream_until = Instant::now() + STREAM_IDLE;
         }
         match &self.stream {
-            Some(stream) if work.commit => stream.flush().await,
+            Some(stream) if work.commit => {
+                stream.flush().await?;
+                if last.is_some() {
+                    self.stream_until = Instant::now() + STREAM_IDLE;
+                }
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -448,7 +465,7 @@ fn answer(waiters: Vec<Waiter>, report: &Result<Flushed>) {
     }
 }
 
-fn start(file: &Arc<OpenInode>) -> StreamHandle {
+fn start(file: &Arc<OpenInode>, whole: bool) -> StreamHandle {
     let core = file.context.core();
     let target = Target {
         inode: file.inode,
@@ -459,7 +476,7 @@ fn start(file: &Arc<OpenInode>) -> StreamHandle {
     };
     let placement = Placement::new(
         file.replication.load(Ordering::Relaxed),
-        true,
+        whole,
         core.config.write_window_bytes,
     );
     dedicated_chunk::start(core, target, placement, Some(file.clone()))

@@ -8,9 +8,11 @@
 //! | `local` | replicas on this machine, read from their files |
 //! | `reader` | positional reads of a file |
 //! | `sequential` | a file from some offset on, read ahead |
+//! | `ahead` | the window of every sequential reader |
 //! | `fragments` | finds runs of small extents |
 //! | `checksum` | CRC32C of a whole file, mostly without reading it |
 
+pub(crate) mod ahead;
 pub(crate) mod checksum;
 pub(crate) mod extents;
 pub(crate) mod fragments;

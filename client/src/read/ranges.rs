@@ -139,7 +139,7 @@ async fn read_batch(
     let kind = replica::kind_of(members().map(ExtentRange::len).sum());
     let mut replicas = core
         .selector
-        .order(&core.datanodes, &first.extent.replicas, kind);
+        .order(&core.datanodes, &first.extent.replicas, kind, 0);
     replicas.retain(|replica| core.selector.supports_ranges(replica.datanode));
     if replicas.is_empty() {
         return Vec::new();

@@ -424,11 +424,7 @@ impl Reader {
 
     /// The file from `offset` to its end, read ahead.
     pub fn stream(&self, offset: u64) -> ReadStream {
-        ReadStream::new(
-            self.clone(),
-            offset,
-            self.inner.fs.core().config.read_ahead_bytes,
-        )
+        ReadStream::new(self.clone(), self.inner.fs.core().clone(), offset)
     }
 
     /// A range as it is known to be, if it is in one extent whose replica on this machine can be read. Blocks for the disk. Where nobody knows yet whether it can, that is asked in the background.

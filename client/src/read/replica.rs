@@ -73,9 +73,9 @@ pub(super) async fn read_remote(
         token: page_extent.token.to_vec(),
         sequential,
     };
-    let mut replicas = core
-        .selector
-        .order(&core.datanodes, &page_extent.replicas, kind);
+    let mut replicas =
+        core.selector
+            .order(&core.datanodes, &page_extent.replicas, kind, request.offset);
     let mut refused = None;
     loop {
         let (answer, failed) = HedgedRead::run(core, &replicas, &request, kind).await;
@@ -176,15 +176,33 @@ impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
 
     async fn first_good(&mut self) -> Result<Bytes, Failure> {
         let mut last = Failure::new(ErrorCode::NoReplica, "no replica is known");
-        let mut may_hedge = true;
+        // Since the last request, or the last attempt to hedge.
+        let mut since = Instant::now();
         loop {
             if self.waiting.is_empty() {
                 if self.count == self.replicas.len() {
                     return Err(last);
                 }
                 self.ask_next();
+                since = Instant::now();
             }
-            let hedge = may_hedge && self.count < self.replicas.len();
+            let latest = self.replicas[self.count - 1];
+            let silence = self
+                .core
+                .selector
+                .silence(latest.datanode, self.kind, since.elapsed());
+            let left = self.core.hedging.delay(self.kind).saturating_sub(silence);
+            let hedge = self.count < self.replicas.len();
+            if hedge && left.is_zero() {
+                // A whole window may wait at a datanode that has just lost a race.
+                let is_free = self.kind == ReadKind::Sequential
+                    && self.core.datanodes.is_avoided(&latest.address);
+                if is_free || self.core.hedging.spend() {
+                    self.ask_next();
+                }
+                since = Instant::now();
+                continue;
+            }
             tokio::select! {
                 biased;
                 Some((index, took, answer)) = self.waiting.next() => match answer {
@@ -200,22 +218,16 @@ impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
                         }
                     }
                 },
-                () = tokio::time::sleep(self.core.hedging.delay(self.kind)), if hedge => {
-                    may_hedge = self.core.hedging.spend();
-                    if may_hedge {
-                        self.ask_next();
-                    }
-                }
+                () = tokio::time::sleep(left), if hedge => {}
             }
         }
     }
 
     /// Who was asked earlier and is still silent is asked last for a moment.
     fn answered(&mut self, index: usize, took: Duration) {
-        self.core.hedging.note(self.kind, took);
-        self.core
-            .selector
-            .note_latency(self.replicas[index].datanode, self.kind, took);
+        let datanode = self.replicas[index].datanode;
+        let served = self.core.selector.note_latency(datanode, self.kind, took);
+        self.core.hedging.note(self.kind, served, took);
         for slow in self.silent.range(..index) {
             self.core
                 .datanodes

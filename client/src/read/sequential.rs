@@ -1,13 +1,22 @@
 //! A file from some offset on, read ahead: several ranges are on their way while the first is used.
 
-use bytes::Bytes;
-use futures::StreamExt;
-use futures::future::BoxFuture;
-use futures::stream::FuturesOrdered;
+use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::ahead::{ReadAhead, ReadAheadLimits, counted};
 use super::reader::Reader;
 use super::replica::READ_BYTES;
+use crate::cancel::unless_given_up;
+use crate::context::Core;
 use crate::error::{Error, Result};
+
+/// The most blocks that a stream has without the client's budget.
+const KEPT_MAX: u64 = 8;
+/// Further blocks expire when the caller has paused for this long.
+const IDLE_MAX: Duration = Duration::from_secs(3);
 
 /// The bytes of a file in order. Memory is bounded by the read-ahead of [`crate::ClusterConfig`].
 ///
@@ -24,31 +33,32 @@ use crate::error::{Error, Result};
 /// ```
 pub struct ReadStream {
     reader: Reader,
-    /// Requests on their way, in order of the file: at most `depth`.
-    ahead: FuturesOrdered<BoxFuture<'static, Ahead>>,
-    depth: usize,
-    /// First byte that is not yet asked for.
-    asked_to: u64,
+    core: Arc<Core>,
+    ahead: ReadAhead<Result<Bytes>>,
+    kept: u64,
     /// Where the caller is.
     offset: u64,
     /// First byte that is not wanted.
     end: u64,
 }
 
-/// A range that was asked for: where it begins, and what came.
-struct Ahead {
-    start: u64,
-    result: Result<Bytes>,
-}
-
 impl ReadStream {
-    pub(crate) fn new(reader: Reader, offset: u64, read_ahead_bytes: usize) -> Self {
-        let depth = (read_ahead_bytes / READ_BYTES as usize).max(1);
+    pub(crate) fn new(reader: Reader, core: Arc<Core>, offset: u64) -> Self {
+        let most = core.config.read_ahead_bytes as u64 / READ_BYTES;
+        // Many streams together must not dwarf a small budget.
+        let share = core.config.read_ahead_bytes_max as u64 / READ_BYTES / 8;
+        let kept = share.clamp(1, KEPT_MAX).min(most);
+        let limits = ReadAheadLimits {
+            kept,
+            most,
+            idle: IDLE_MAX,
+            timeout: core.config.timeouts.read,
+        };
         Self {
             reader,
-            ahead: FuturesOrdered::new(),
-            depth,
-            asked_to: offset,
+            core,
+            ahead: ReadAhead::new(limits, true),
+            kept,
             offset,
             end: u64::MAX,
         }
@@ -57,7 +67,7 @@ impl ReadStream {
     /// The same, ending before the byte at `end` if the file is longer: nothing beyond is read ahead.
     #[must_use]
     pub fn up_to(mut self, end: u64) -> Self {
-        self.ahead = FuturesOrdered::new();
+        self.ahead.clear();
         self.end = end;
         self
     }
@@ -80,71 +90,53 @@ impl ReadStream {
             None => self.reader.attributes().size,
         };
         self.offset = end.min(self.end).max(begin);
-        self.asked_to = self.asked_to.max(self.offset);
         Ok(self.offset - begin)
     }
 
     /// The next bytes, at most 1 MiB; `None` at the end of the file, which is asked for again with each call. After an error
     /// the same bytes are tried again. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        loop {
-            if self.ahead.is_empty() {
-                self.asked_to = self.offset;
-            }
-            self.ask_ahead().await?;
-            let Some(ahead) = self.ahead.next().await else {
-                return Ok(None);
-            };
-            if ahead.start < self.offset {
-                // Zeros of a hole that was stepped over.
-                continue;
-            }
-            if ahead.start != self.offset {
-                // The range before came short, because the file did: what was asked for then does not follow.
-                self.ahead = FuturesOrdered::new();
-                continue;
-            }
-            match ahead.result {
-                Ok(bytes) if !bytes.is_empty() => {
-                    self.offset += bytes.len() as u64;
-                    return Ok(Some(bytes));
-                }
-                // The file has become shorter.
-                Ok(_) => {
-                    self.ahead = FuturesOrdered::new();
-                    return Ok(None);
-                }
-                Err(error) => {
-                    self.ahead = FuturesOrdered::new();
-                    return Err(error);
-                }
-            }
+        let start = self.offset;
+        if start >= self.end {
+            return Ok(None);
         }
-    }
-
-    async fn ask_ahead(&mut self) -> Result<()> {
-        while self.ahead.len() < self.depth && self.asked_to < self.end {
-            let size = if self.ahead.is_empty() {
-                self.reader.size_at(self.asked_to).await?
-            } else {
-                self.reader.attributes().size
-            };
-            if self.asked_to >= size {
-                return Ok(());
-            }
-            let (start, length) = (self.asked_to, size.min(self.end) - self.asked_to);
-            // At multiples of 1 MiB requests coincide with packets and with the datanodes' own buffers.
-            let length = length.min(READ_BYTES - start % READ_BYTES);
-            let reader = self.reader.clone();
-            self.ahead.push_back(Box::pin(async move {
-                Ahead {
-                    start,
-                    result: read_all(reader, start, length).await,
-                }
-            }));
-            self.asked_to += length;
+        let is_requested = self.ahead.block(start).is_some();
+        let size = match is_requested {
+            true => self.reader.attributes().size,
+            false => self.reader.size_at(start).await?,
+        };
+        let left = start..size.min(self.end).max(start);
+        // At multiples of 1 MiB requests coincide with packets and with the datanodes' own buffers.
+        let length = (left.end - start).min(READ_BYTES - start % READ_BYTES);
+        let mut result = None;
+        if is_requested || start + length < left.end {
+            let (reader, core, kept) = (&self.reader, &self.core, self.kept);
+            let next = self.ahead.next(left, |range, position| {
+                let permit = match position < kept {
+                    true => None,
+                    false => Some(core.memory.try_read_ahead(true)?),
+                };
+                let read = read_all(reader.clone(), range.start, range.end - range.start);
+                Some(async move { Ok(counted(read.await?, permit)) })
+            });
+            let began = Instant::now();
+            let next = unless_given_up(next).await;
+            // An error that is reported at once may date from an outage that has ended.
+            let is_current = began.elapsed() >= core.config.timeouts.read;
+            let next = next.map_err(|_| Error::given_up(reader.subject()))?;
+            result = next.filter(|it| it.is_ok() || is_current);
         }
-        Ok(())
+        let result = match result {
+            Some(result) => result,
+            None => read_all(self.reader.clone(), start, length).await,
+        };
+        let count = result.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        if count == 0 || !(start + count).is_multiple_of(READ_BYTES) {
+            // The file has ended or has a gap here, so the other blocks may not follow.
+            self.ahead.clear();
+        }
+        self.offset += count;
+        result.map(|bytes| Some(bytes).filter(|it| !it.is_empty()))
     }
 }
 

@@ -37,14 +37,15 @@ pub(crate) struct Hedging {
 
 #[derive(Default)]
 struct Latencies {
-    last: Vec<Duration>,
+    /// Each without and with the time behind the same reader's earlier requests.
+    last: Vec<(Duration, Duration)>,
     next: usize,
     /// Found anew after every [`SAMPLES_MIN`] answers.
     high: Option<Duration>,
 }
 
 impl Latencies {
-    fn note(&mut self, took: Duration) {
+    fn note(&mut self, took: (Duration, Duration)) {
         if self.last.len() < SAMPLES {
             self.last.push(took);
         } else {
@@ -54,7 +55,9 @@ impl Latencies {
         if self.next.is_multiple_of(SAMPLES_MIN) {
             let mut sorted = self.last.clone();
             sorted.sort_unstable();
-            self.high = sorted.get(sorted.len() * PERCENTILE / 100).copied();
+            // Pipelined replies follow each other closely even over a long link.
+            let round_trip = sorted.iter().map(|it| it.1).min();
+            self.high = round_trip.max(Some(sorted[sorted.len() * PERCENTILE / 100].0));
         }
     }
 }
@@ -62,7 +65,7 @@ impl Latencies {
 impl Hedging {
     pub(crate) fn new(delay_min: Duration) -> Self {
         Self {
-            delay_min,
+            delay_min: delay_min.max(Duration::from_millis(1)),
             small: Mutex::default(),
             bulk: Mutex::default(),
             budget: AtomicU32::new(HEDGES_MAX * READS_PER_HEDGE),
@@ -84,9 +87,9 @@ impl Hedging {
         }
     }
 
-    /// A read was answered.
-    pub(crate) fn note(&self, kind: ReadKind, took: Duration) {
-        lock(self.latencies(kind)).note(took);
+    /// A read was answered after `took`, of which it spent `served` outside the reader's own queue.
+    pub(crate) fn note(&self, kind: ReadKind, served: Duration, took: Duration) {
+        lock(self.latencies(kind)).note((served, took));
         // Relaxed: a count of its own.
         let _ = self
             .budget
@@ -115,17 +118,33 @@ mod tests {
 
     const FLOOR: Duration = Duration::from_millis(20);
 
+    fn note(hedging: &Hedging, kind: ReadKind, took: Duration) {
+        hedging.note(kind, took, took);
+    }
+
+    #[test]
+    fn the_delay_ignores_a_deep_queue_but_not_a_long_link() {
+        for (round_trip, expected) in [(1, FLOOR), (100, 15 * FLOOR)] {
+            let (hedging, served) = (Hedging::new(FLOOR), Duration::from_millis(2));
+            for queued in 0..SAMPLES as u64 {
+                let took = Duration::from_millis(round_trip + 2 * queued);
+                hedging.note(ReadKind::Sequential, served, took);
+            }
+            assert_eq!(hedging.delay(ReadKind::Sequential), expected);
+        }
+    }
+
     #[test]
     fn the_delay_follows_what_reads_of_the_kind_take() {
         let hedging = Hedging::new(FLOOR);
         assert_eq!(hedging.delay(ReadKind::Small), FLOOR * 10);
         for _ in 0..SAMPLES {
-            hedging.note(ReadKind::Small, Duration::from_millis(1));
+            note(&hedging, ReadKind::Small, Duration::from_millis(1));
         }
         assert_eq!(hedging.delay(ReadKind::Small), FLOOR);
         assert_eq!(hedging.delay(ReadKind::Bulk), FLOOR * 10);
         for _ in 0..SAMPLES {
-            hedging.note(ReadKind::Small, Duration::from_millis(50));
+            note(&hedging, ReadKind::Small, Duration::from_millis(50));
         }
         assert_eq!(hedging.delay(ReadKind::Small), Duration::from_millis(150));
     }
@@ -135,7 +154,7 @@ mod tests {
         let hedging = Hedging::new(FLOOR);
         for index in 0..SAMPLES {
             let took = if index == 7 { 9_000 } else { 10 };
-            hedging.note(ReadKind::Bulk, Duration::from_millis(took));
+            note(&hedging, ReadKind::Bulk, Duration::from_millis(took));
         }
         assert_eq!(
             hedging.delay(ReadKind::Sequential),
@@ -149,10 +168,10 @@ mod tests {
         let spent = (0..1000).filter(|_| hedging.spend()).count();
         assert_eq!(spent, HEDGES_MAX as usize);
         for _ in 0..READS_PER_HEDGE - 1 {
-            hedging.note(ReadKind::Small, FLOOR);
+            note(&hedging, ReadKind::Small, FLOOR);
         }
         assert!(!hedging.spend());
-        hedging.note(ReadKind::Small, FLOOR);
+        note(&hedging, ReadKind::Small, FLOOR);
         assert!(hedging.spend() && !hedging.spend());
     }
 }

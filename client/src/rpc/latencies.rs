@@ -57,6 +57,12 @@ impl Latencies {
         );
     }
 
+    pub(super) fn since_bulk_reply(&self, datanode: u64) -> Duration {
+        let averages = lock(&self.averages);
+        let average = averages.get(&(datanode, false));
+        average.map_or(Duration::MAX, |it| it.updated.elapsed())
+    }
+
     /// Those of the replicas that should be asked last. One without an average counts as quick,
     /// until its own reads show whether all are slow.
     pub(super) fn slow_among(

@@ -2,13 +2,15 @@
 //!
 //! Among equally near replicas, all clients prefer the same one, by rendezvous hashing of the chunk
 //! id. A chunk then occupies the page cache of one datanode instead of all. A client that already
-//! has many requests in flight at that datanode spills over to the next.
+//! has many requests in flight at that datanode spills over to the next. Sequential reads move on to
+//! the next replica with each stretch of the chunk, so that one reader uses all of its disks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use cairn_protocol::limits::STRETCH_BYTES;
 use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::query::{ChunkLocation, rendezvous_weight};
 use cairn_protocol::rpc::is_own_address;
@@ -84,8 +86,19 @@ impl ReplicaSelector {
         }
     }
 
-    pub(crate) fn note_latency(&self, datanode: u64, kind: ReadKind, time: Duration) {
+    /// Records a reply, and returns the time that it took after it had left the queue.
+    pub(crate) fn note_latency(&self, datanode: u64, kind: ReadKind, time: Duration) -> Duration {
+        let time = self.silence(datanode, kind, time);
         self.latencies.note(datanode, kind, time);
+        time
+    }
+
+    /// How much of its wait a read has not spent behind the reader's own earlier ones.
+    pub(crate) fn silence(&self, datanode: u64, kind: ReadKind, waited: Duration) -> Duration {
+        match kind {
+            ReadKind::Sequential => waited.min(self.latencies.since_bulk_reply(datanode)),
+            ReadKind::Small | ReadKind::Bulk => waited,
+        }
     }
 
     /// Bad replicas come last, and before them those that just failed or are slow, then doubtful
@@ -95,14 +108,19 @@ impl ReplicaSelector {
         datanodes: &Datanodes,
         replicas: &'a ReplicaSet,
         kind: ReadKind,
+        offset_in_chunk: u64,
     ) -> Vec<&'a DatanodeAddress> {
+        let stretch = match kind {
+            ReadKind::Sequential => offset_in_chunk / STRETCH_BYTES,
+            ReadKind::Small | ReadKind::Bulk => 0,
+        };
         let host = datanodes.host();
         let preferred = replicas.datanodes[..replicas.preferred_count].iter();
         let responsive = preferred.filter(|it| !datanodes.is_avoided(&it.address));
         let slow = self
             .latencies
             .slow_among(responsive.map(|it| it.datanode), kind);
-        self.order_by(replicas, host, |it| {
+        self.order_by(replicas, host, stretch as usize, |it| {
             slow.contains(&it.datanode) || datanodes.is_avoided(&it.address)
         })
     }
@@ -111,9 +129,11 @@ impl ReplicaSelector {
         &self,
         replicas: &'a ReplicaSet,
         host: &str,
+        stretch: usize,
         is_avoided: impl Fn(&DatanodeAddress) -> bool,
     ) -> Vec<&'a DatanodeAddress> {
         let mut ordered: Vec<_> = replicas.iter().enumerate().collect();
+        ordered[..replicas.preferred_count].rotate_left(stretch % replicas.preferred_count.max(1));
         ordered.sort_by_cached_key(|&(index, datanode)| {
             let is_bad = index >= replicas.usable_count;
             let doubt = (index + 1).saturating_sub(replicas.preferred_count);
@@ -186,7 +206,7 @@ mod tests {
     }
 
     fn order(selector: &ReplicaSelector, replicas: &ReplicaSet, host: &str) -> Vec<u64> {
-        let ordered = selector.order_by(replicas, host, |_| false);
+        let ordered = selector.order_by(replicas, host, 0, |_| false);
         ordered.iter().map(|it| it.datanode).collect()
     }
 
@@ -213,6 +233,19 @@ mod tests {
             }
             assert_eq!(order(&selector, &set, "host2")[0], 2);
         }
+    }
+
+    #[test]
+    fn successive_stretches_go_to_different_good_replicas() {
+        let (selector, set) = (
+            ReplicaSelector::default(),
+            replicas(7, &[1, 2, 3, 4], 3, &[]),
+        );
+        let first = |stretch| selector.order_by(&set, "", stretch, |_| false)[0].datanode;
+        let mut firsts = [0, 1, 2].map(first);
+        assert_eq!([3, 4, 5].map(first), firsts);
+        firsts.sort_unstable();
+        assert_eq!(firsts, [1, 2, 3]);
     }
 
     #[test]

@@ -1,40 +1,42 @@
-//! One large content on its way into a file: a task that owns the pipeline, keeps every byte until it is committed, commits at
-//! least every 16 MiB, and goes on in another chunk when one is full or fails.
-//!
-//! Bytes are, in order of the file: `acked` (all replicas have them; the first `committing` of them are in a commit that
-//! runs), `sent`, `unsent`. A failure moves them to the right, never loses or reorders them.
+//! One large content on its way into a file: a task that owns the pipelines, keeps every byte until
+//! it is committed, and continues in another chunk when one is full or fails.
 //!
 //! Only appends are committed before their sync (ADR 53). Any other stream asks for a sync with an
-//! empty packet, goes on sending, and commits what that sync covers.
+//! empty packet, goes on sending, and commits what that sync covers. Such a stream may use several
+//! pipelines at once (ADR 58).
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cairn_protocol::checksum::combine;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, Location};
-use cairn_protocol::messages::operation::{Commit, CommitExtent, CommitPlace, InodeOutcome};
+use cairn_protocol::messages::operation::{Commit, CommitPlace, InodeOutcome};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::commit::{Doubt, InDoubt};
 use super::packet::{PACKET_BYTES, Packet};
 use super::pipeline::{Pipeline, PipelineFailure, seal};
+use super::pipeline_set::{PipelineEvent, PipelineSet};
 use super::placement::{Placement, lost_the_chunk};
-use super::unit::{COMMIT_EXTENTS, ChunkEpoch, Unit, extents_of};
+use super::unit::Unit;
+use super::unit_queue::UnitQueue;
 use crate::context::Core;
 use crate::error::{Error, Result, Subject};
 use crate::mutex::lock;
 use crate::session::MutateError;
 
-/// Acknowledged bytes are committed when there are this many.
+/// A stream commits when it has sent this many bytes for each of its pipelines.
 const COMMIT_BYTES: u64 = 16 << 20;
 /// Acknowledged bytes of a writer that pauses are committed after this long, so that they do not hold memory.
 const COMMIT_IDLE: Duration = Duration::from_millis(100);
+/// A stream with several pipelines syncs at least this often, so that a slow one frees memory.
+const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// A stream that has had nothing to send for this long keeps only one pipeline.
+const EXTRA_PIPELINES_IDLE: Duration = Duration::from_secs(2);
 /// Pipelines in a row that fail without a single acknowledgement or commit between them, before the writer gives up.
 const FAILURES_MAX: u32 = 8;
 /// Commands that wait in a stream's channel.
@@ -74,6 +76,9 @@ pub(crate) trait Follower: Send + Sync {
     fn mtime_ns(&self) -> u64 {
         0
     }
+
+    /// The stream has this many pipelines, and needs memory for each.
+    fn grew_to(&self, _pipelines: usize) {}
 
     /// Units up to `last` are committed, and the file is as that left it.
     fn committed(&self, last: u64, outcome: &InodeOutcome);
@@ -169,21 +174,24 @@ pub(crate) fn start(
         subject: target.subject.clone(),
         task: None,
     };
+    // A lease's blocks stay on one set of datanodes, for the locality of Hadoop's tasks.
+    let pipelines_max = match target.place == CommitPlace::At && target.lease == 0 {
+        true => core.memory.pipelines_max,
+        false => 1,
+    };
     let stream = Stream {
+        pipelines: PipelineSet::new(pipelines_max, placement.window_bytes),
         core: core.clone(),
         target,
         placement,
         follower,
         commands,
-        unsent: VecDeque::new(),
-        sent: VecDeque::new(),
-        acked: VecDeque::new(),
-        acked_bytes: 0,
+        units: UnitQueue::default(),
         committing: 0,
         commit: None,
         version_before: 0,
         commit_now: false,
-        pipeline: None,
+        sync_asked_at: Instant::now(),
         is_sync_slow: false,
         retiring: Vec::new(),
         flushes: Vec::new(),
@@ -203,17 +211,16 @@ struct Stream {
     placement: Placement,
     follower: Option<Arc<dyn Follower>>,
     commands: mpsc::Receiver<Command>,
-    unsent: VecDeque<Unit>,
-    sent: VecDeque<Unit>,
-    acked: VecDeque<Unit>,
-    acked_bytes: u64,
+    units: UnitQueue,
+    /// How many of them the running commit covers.
     committing: usize,
     commit: Option<CommitFuture>,
     /// What the follower knew when that was sent.
     version_before: u64,
     /// Commit at the next chance, however little it is.
     commit_now: bool,
-    pipeline: Option<Pipeline>,
+    pipelines: PipelineSet,
+    sync_asked_at: Instant,
     /// A pipeline has timed out during a sync. The leader syncs instead, until a chunk is full.
     is_sync_slow: bool,
     /// Chunks that get nothing more, but have bytes that are not yet committed.
@@ -230,7 +237,7 @@ struct Retiring {
 }
 
 enum Event {
-    Progress(std::result::Result<u64, PipelineFailure>),
+    Pipeline(PipelineEvent),
     Committed(CommitResult),
     Command(Option<Command>),
     Idle,
@@ -255,8 +262,7 @@ impl Stream {
             // A caller that has gone does not miss the answer.
             let _ = flush.send(Err(error.clone()));
         }
-        self.retire(Some(0));
-        self.finish_retiring(true);
+        self.retire_all(Some(0));
     }
 
     async fn drive(&mut self) -> std::result::Result<(), StreamFailure> {
@@ -272,24 +278,31 @@ impl Stream {
             }
             self.push_unsent().await?;
             self.request_sync();
-            if self.is_settled() {
+            if self.units.is_empty() {
                 for flush in self.flushes.drain(..) {
                     // A caller that has gone does not miss the answer.
                     let _ = flush.send(Ok(()));
                 }
                 if self.closing {
-                    self.retire(None);
-                    self.finish_retiring(true);
+                    self.retire_all(None);
                     return Ok(());
                 }
             }
             match self.event().await {
-                Event::Progress(Ok(acked_to)) => self.acknowledge(acked_to),
-                Event::Progress(Err(failure)) => self.recover(failure)?,
+                Event::Pipeline(PipelineEvent::Progress(index, Ok(_))) => self.acknowledge(index),
+                Event::Pipeline(PipelineEvent::Progress(index, Err(failure))) => {
+                    self.recover(index, failure)?;
+                }
+                Event::Pipeline(PipelineEvent::Opened) => {
+                    if let Some(follower) = &self.follower {
+                        follower.grew_to(self.pipelines.open.len());
+                    }
+                }
                 Event::Committed(result) => self.committed(result)?,
-                Event::Command(Some(Command::Data(unit))) => self.unsent.push_back(unit),
+                Event::Command(Some(Command::Data(unit))) => self.units.push(unit),
                 Event::Command(Some(Command::Flush(flush))) => self.flushes.push(flush),
                 Event::Command(None) => self.closing = true,
+                Event::Idle if self.units.is_empty() => self.retire(1, None),
                 Event::Idle => self.commit_now = true,
             }
         }
@@ -297,21 +310,17 @@ impl Stream {
 
     /// Waits for whatever comes first.
     async fn event(&mut self) -> Event {
-        let hungry = !self.closing && self.unsent.is_empty();
-        let is_quiet = self.pipeline.as_ref().is_none_or(|it| it.in_flight() == 0);
-        let idle = self.commit.is_none() && !self.acked.is_empty() && is_quiet;
+        let hungry = !self.closing && self.units.next_length().is_none();
+        let idle = match self.units.is_empty() {
+            true => (self.pipelines.open.len() > 1).then_some(EXTRA_PIPELINES_IDLE),
+            false => (self.commit.is_none() && self.pipelines.is_quiet()).then_some(COMMIT_IDLE),
+        };
         let Self {
-            pipeline,
+            pipelines,
             commit,
             commands,
             ..
         } = self;
-        let progress = async {
-            match pipeline {
-                Some(pipeline) => pipeline.progress().await,
-                None => std::future::pending().await,
-            }
-        };
         let committed = async {
             match commit {
                 Some(commit) => commit.await,
@@ -320,64 +329,66 @@ impl Stream {
         };
         tokio::select! {
             biased;
-            progress = progress => Event::Progress(progress),
+            event = pipelines.event() => Event::Pipeline(event),
             result = committed => Event::Committed(result),
             command = commands.recv(), if hungry => Event::Command(command),
-            () = sleep(COMMIT_IDLE), if idle => Event::Idle,
+            () = sleep(idle.unwrap_or_default()), if idle.is_some() => Event::Idle,
         }
     }
 
-    /// Nothing is on its way.
-    fn is_settled(&self) -> bool {
-        self.unsent.is_empty()
-            && self.sent.is_empty()
-            && self.acked.is_empty()
-            && self.commit.is_none()
-    }
-
-    /// Sends what waits, as far as window and chunk allow; opens the next chunk when there is none with room.
+    /// Sends what waits, as far as the windows allow, and opens a chunk when one is needed.
     async fn push_unsent(&mut self) -> Result<()> {
-        while let Some(unit) = self.unsent.front() {
-            let (length, syncs_first) = (unit.packet.len(), self.syncs_first());
-            let Some(pipeline) = &mut self.pipeline else {
-                if self.commit.is_some() || !self.retiring.is_empty() {
-                    // What is put aside keeps its window on its datanodes until it is committed: streams that asked for
-                    // another one meanwhile would wait for each other. And a commit that nobody polls may be the one that
-                    // opens a new session, which finding a chunk would then wait for.
-                    self.start_commit();
+        while let Some(length) = self.units.next_length() {
+            self.retire_full(length);
+            if self.pipelines.open.is_empty() {
+                self.commit_now = true;
+                self.start_commit();
+                // A commit that is not polled may be the one that opens a new session, for which
+                // an allocation would wait.
+                if self.commit.is_some() || self.pipelines.is_opening() {
                     return Ok(());
                 }
                 let subject = &self.target.subject;
                 let opened = self.placement.open(&self.core, subject, length).await?;
-                (self.pipeline, self.commit_now) = (Some(opened), false);
-                continue;
-            };
-            if !pipeline.has_room(length) {
-                if syncs_first && pipeline.bytes_without_sync() > 0 {
-                    pipeline.push(&Packet::default(), true);
-                }
-                if pipeline.in_flight() > 0 {
-                    return Ok(());
-                }
-                self.is_sync_slow = false;
-                self.placement.forgive();
-                self.retire(None);
+                self.pipelines.open.push(opened);
+                self.commit_now = false;
                 continue;
             }
-            if !pipeline.has_credit(length) {
+            let Some(pipeline) = self
+                .pipelines
+                .choose(length)
+                .filter(|it| it.has_credit(length))
+            else {
+                if self.syncs_first() && !self.core.memory.is_short_of(PACKET_BYTES) {
+                    let subject = &self.target.subject;
+                    self.pipelines.grow(&self.core, subject, &self.placement);
+                }
                 return Ok(());
-            }
-            let offset = pipeline.push(&unit.packet, unit.sync && !self.is_sync_slow);
-            let place = ChunkEpoch {
-                chunk: pipeline.chunk,
-                epoch: pipeline.epoch,
             };
-            if let Some(mut unit) = self.unsent.pop_front() {
-                (unit.placed, unit.is_synced) = (Some((place, offset)), false);
-                self.sent.push_back(unit);
-            }
+            self.units.send_next(pipeline, !self.is_sync_slow);
+            let chunk = pipeline.chunk;
+            self.pipelines.note_sent(chunk, length);
         }
         Ok(())
+    }
+
+    /// Syncs the chunks that have no room for a packet, and retires those that have drained.
+    fn retire_full(&mut self, length: u64) {
+        for index in (0..self.pipelines.open.len()).rev() {
+            let syncs_first = self.syncs_first();
+            let pipeline = &mut self.pipelines.open[index];
+            if pipeline.has_room(length) {
+                continue;
+            }
+            if syncs_first && pipeline.bytes_without_sync() > 0 {
+                pipeline.push(&Packet::default(), true);
+            }
+            if pipeline.in_flight() == 0 {
+                self.is_sync_slow = false;
+                self.placement.forgive();
+                self.retire(index, None);
+            }
+        }
     }
 
     /// Whether the pipeline must sync a unit before its commit.
@@ -385,77 +396,57 @@ impl Stream {
         self.target.place == CommitPlace::At && self.target.lease == 0 && !self.is_sync_slow
     }
 
-    /// Asks for the sync that the next commit needs, if it is time to.
+    /// Asks all pipelines for the sync that the next commit needs, if it is time to.
     fn request_sync(&mut self) {
-        let syncs_first = self.syncs_first();
-        let Some(pipeline) = self
-            .pipeline
-            .as_mut()
-            .filter(|it| syncs_first && it.bytes_without_sync() > 0)
-        else {
+        let open = &self.pipelines.open;
+        let unsynced: u64 = open.iter().map(Pipeline::bytes_without_sync).sum();
+        if unsynced == 0 || !self.syncs_first() {
             return;
-        };
-        let is_awaited = (!self.flushes.is_empty() || self.closing) && self.unsent.is_empty();
-        let is_urgent = self.commit_now || self.core.memory.is_short_of(PACKET_BYTES);
-        if pipeline.bytes_without_sync() >= COMMIT_BYTES
-            || is_awaited
-            || (is_urgent && !pipeline.is_syncing())
-        {
-            pipeline.push(&Packet::default(), true);
-            self.commit_now = false;
         }
-    }
-
-    /// The acknowledged units that may be committed.
-    fn committable(&self) -> impl Iterator<Item = &Unit> {
-        let waits = self.syncs_first() && self.pipeline.is_some();
-        self.acked
-            .iter()
-            .take_while(move |unit| unit.is_synced || !waits)
-    }
-
-    fn acknowledge(&mut self, acked_to: u64) {
-        while let Some(unit) = self.sent.pop_front_if(|unit| {
-            unit.placed
-                .is_some_and(|(_, offset)| offset + unit.packet.len() <= acked_to)
-        }) {
-            if !self.syncs_first() {
-                self.placement.note_progress();
-                self.failures = 0;
+        let is_awaited =
+            (!self.flushes.is_empty() || self.closing) && self.units.next_length().is_none();
+        let is_due = is_awaited || unsynced >= COMMIT_BYTES * open.len() as u64;
+        let is_urgent = self.commit_now
+            || self.core.memory.is_short_of(PACKET_BYTES)
+            || (open.len() > 1 && self.sync_asked_at.elapsed() >= SYNC_INTERVAL_MAX);
+        for pipeline in &mut self.pipelines.open {
+            if pipeline.bytes_without_sync() > 0
+                && (is_due || (is_urgent && !pipeline.is_syncing()))
+            {
+                pipeline.push(&Packet::default(), true);
+                (self.commit_now, self.sync_asked_at) = (false, Instant::now());
             }
-            self.acked_bytes += unit.packet.len();
-            self.acked.push_back(unit);
         }
-        // A pipeline opens only after all units of the one before it are committed or taken back.
-        let synced_to = self.pipeline.as_ref().map_or(0, Pipeline::synced_to);
-        for unit in self
-            .acked
-            .iter_mut()
-            .rev()
-            .take_while(|unit| !unit.is_synced)
-        {
-            unit.is_synced = unit.placed.is_some_and(|(_, offset)| offset < synced_to);
+    }
+
+    fn acknowledge(&mut self, index: usize) {
+        if self.units.acknowledge(&self.pipelines.open[index]) && !self.syncs_first() {
+            self.placement.note_progress();
+            self.failures = 0;
         }
     }
 
     /// After a pipeline has failed: what may be committed will be, and the rest goes into another chunk.
-    fn recover(&mut self, failure: PipelineFailure) -> Result<()> {
-        let Some(pipeline) = &self.pipeline else {
-            return Ok(());
-        };
-        tracing::debug!(
-            chunk = pipeline.chunk, datanode = failure.datanode, error = %failure.failure,
-            "pipeline failed"
-        );
-        let (acked_to, was_syncing) = (pipeline.acked_to(), pipeline.is_syncing());
-        self.acknowledge(acked_to);
+    fn recover(&mut self, index: usize, failure: PipelineFailure) -> Result<()> {
+        let pipeline = &self.pipelines.open[index];
+        let (chunk, was_syncing) = (pipeline.chunk, pipeline.is_syncing());
+        tracing::debug!(chunk, datanode = failure.datanode, error = %failure.failure, "pipeline failed");
+        self.acknowledge(index);
         // An acknowledgement without a sync does not survive the datanode's restart.
-        self.take_back(self.committable().count());
+        let kept = self.units.committable_count(self.syncs_first());
+        self.units.take_back(chunk, kept.max(self.committing));
         self.is_sync_slow |= was_syncing && failure.may_be_slow_sync();
-        self.placement.note_end(&failure);
-        self.retire(Some(failure.datanode));
-        self.commit_now = true;
-        self.count_failure(|subject| Error::refused(subject, failure.failure))
+        self.retire(index, Some(failure.datanode));
+        self.pipelines.may_grow = false;
+        // One fault often ends all pipelines, and counts once.
+        let is_last = self.pipelines.open.is_empty();
+        if is_last || !failure.is_straggler {
+            self.placement.note_end(&failure);
+        }
+        match is_last {
+            true => self.count_failure(|subject| Error::refused(subject, failure.failure)),
+            false => Ok(()),
+        }
     }
 
     fn count_failure(&mut self, error: impl FnOnce(&Subject) -> Error) -> Result<()> {
@@ -467,29 +458,22 @@ impl Stream {
         }
     }
 
-    /// Has everything sent again but the first `kept` acknowledged units.
-    fn take_back(&mut self, kept: usize) {
-        for unit in self.acked.drain(kept..).chain(self.sent.drain(..)).rev() {
-            self.unsent.push_front(unit);
-        }
-        self.acked_bytes = self.acked.iter().map(|unit| unit.packet.len()).sum();
-    }
-
     /// Starts a commit of what is acknowledged, if it is time to.
     fn start_commit(&mut self) {
+        if self.commit.is_some() || self.units.committable_count(self.syncs_first()) == 0 {
+            return;
+        }
         let waiting = !self.flushes.is_empty() || self.closing;
-        let all_acked = self.sent.is_empty() && self.unsent.is_empty();
-        let memory_is_short = self.core.memory.is_short_of(PACKET_BYTES);
         let due = self.commit_now
             || self.syncs_first()
             || self.target.lease != 0
-            || self.acked_bytes >= COMMIT_BYTES
-            || (waiting && all_acked)
-            || memory_is_short;
-        if self.commit.is_some() || self.committable().next().is_none() || !due {
+            || self.units.acknowledged_bytes() >= COMMIT_BYTES
+            || (waiting && self.units.is_acknowledged())
+            || self.core.memory.is_short_of(PACKET_BYTES);
+        if !due {
             return;
         }
-        let (extents, count) = self.commit_extents();
+        let (extents, count) = self.units.extents(self.target.place, self.syncs_first());
         self.committing = count;
         self.commit_now = false;
         self.version_before = self.follower.as_ref().map_or(0, |told| told.version());
@@ -512,101 +496,65 @@ impl Stream {
         }));
     }
 
-    /// The extents of the next commit, and of how many units they are. Neighbours in file and chunk are one extent.
-    fn commit_extents(&self) -> (Vec<CommitExtent>, usize) {
-        let first = self.acked.front().and_then(|unit| unit.pieces.first());
-        let base = match self.target.place {
-            CommitPlace::At | CommitPlace::Rewrite => 0,
-            CommitPlace::Append => first.map_or(0, |piece| piece.offset_in_file),
-        };
-        let mut extents: Vec<CommitExtent> = Vec::new();
-        let mut count = 0;
-        for unit in self.committable() {
-            let Some((place, offset_in_chunk)) = unit.placed else {
-                break;
-            };
-            // A unit is never cut: at most one of its pieces continues what is there.
-            if extents.len() + unit.pieces.len() > COMMIT_EXTENTS && !extents.is_empty() {
-                break;
-            }
-            let ChunkEpoch { chunk, epoch } = place;
-            for mut next in extents_of(&unit.pieces, chunk, epoch, offset_in_chunk) {
-                next.offset_in_file -= base;
-                next.synced = unit.is_synced;
-                match extents.last_mut() {
-                    Some(last) if follows(last, &next) => {
-                        last.crc32c = combine(last.crc32c, next.crc32c, next.length);
-                        last.length += next.length;
-                        last.synced = next.synced;
-                    }
-                    _ => extents.push(next),
-                }
-            }
-            count += 1;
-        }
-        (extents, count)
-    }
-
     fn committed(&mut self, result: CommitResult) -> std::result::Result<(), StreamFailure> {
         self.commit = None;
         let count = std::mem::take(&mut self.committing);
+        let last = self.units.last_number(count);
         match result {
             Ok(outcome) => {
                 self.placement.note_progress();
-                self.failures = 0;
-                let mut last = None;
-                for unit in self.acked.drain(..count) {
-                    self.acked_bytes -= unit.packet.len();
-                    last = Some(unit.number);
-                }
+                (self.failures, self.pipelines.may_grow) = (0, true);
+                self.units.remove(count);
                 if let (Some(follower), Some(last)) = (&self.follower, last) {
                     follower.committed(last, &outcome);
                 }
-                self.finish_retiring(false);
+                self.finish_retiring();
                 Ok(())
             }
             Err(MutateError { error, .. }) if lost_the_chunk(&error) => {
-                // Everything uncommitted goes into a new chunk, in order; whichever chunk it was, this is rare.
-                self.take_back(0);
-                self.retire(Some(0));
-                self.finish_retiring(true);
+                // The refusal does not say which chunk it was, but it is rare.
+                self.retire_all(Some(0));
+                self.pipelines.may_grow = false;
                 Ok(self.count_failure(|_| error)?)
             }
             Err(MutateError { error, unanswered }) => {
-                let last = count
-                    .checked_sub(1)
-                    .and_then(|index| self.acked.get(index))
-                    .filter(|_| self.follower.is_some());
+                let last = last.filter(|_| self.follower.is_some());
                 let doubt = unanswered.zip(last).map(|(unanswered, last)| Doubt {
                     sent: InDoubt::Mutation(unanswered),
                     version_before: self.version_before,
-                    last: last.number,
+                    last,
                 });
                 Err(StreamFailure { error, doubt })
             }
         }
     }
 
-    /// Puts the current chunk aside.
-    fn retire(&mut self, failed: Option<u64>) {
-        if let Some(pipeline) = self.pipeline.take() {
-            self.retiring.push(Retiring { pipeline, failed });
-            self.commit_now = true;
-            self.finish_retiring(false);
-        }
+    /// Puts a chunk aside until its units are committed.
+    fn retire(&mut self, index: usize, failed: Option<u64>) {
+        let pipeline = self.pipelines.remove(index);
+        self.units.release(pipeline.chunk);
+        self.retiring.push(Retiring { pipeline, failed });
+        self.commit_now = true;
+        self.finish_retiring();
     }
 
-    /// Gives back or seals the chunks in which nothing waits for a commit any more; with `all`, every one.
-    fn finish_retiring(&mut self, all: bool) {
-        let waits = |chunk: u64| {
-            self.acked
-                .iter()
-                .any(|unit| unit.placed.is_some_and(|(place, _)| place.chunk == chunk))
-        };
-        let (stay, go): (Vec<_>, Vec<_>) = std::mem::take(&mut self.retiring)
-            .into_iter()
-            .partition(|retiring| !all && waits(retiring.pipeline.chunk));
-        self.retiring = stay;
+    /// Ends all chunks, and takes their units back. No commit may be running.
+    fn retire_all(&mut self, failed: Option<u64>) {
+        self.pipelines
+            .abandon_opening(&self.core, &self.target.subject);
+        while !self.pipelines.open.is_empty() {
+            self.retire(0, failed);
+        }
+        for retiring in &self.retiring {
+            self.units.take_back(retiring.pipeline.chunk, 0);
+        }
+        self.finish_retiring();
+    }
+
+    /// Returns or seals the chunks in which nothing waits for a commit any more.
+    fn finish_retiring(&mut self) {
+        let is_done = |it: &mut Retiring| !self.units.has_units_in(it.pipeline.chunk);
+        let go = Vec::from_iter(self.retiring.extract_if(.., is_done));
         for Retiring { pipeline, failed } in go {
             let core = self.core.clone();
             let subject = self.target.subject.clone();
@@ -620,12 +568,4 @@ impl Stream {
             });
         }
     }
-}
-
-/// True if `next` begins where `last` ends, in the file and in the same chunk.
-fn follows(last: &CommitExtent, next: &CommitExtent) -> bool {
-    last.chunk == next.chunk
-        && last.epoch == next.epoch
-        && last.offset_in_chunk + last.length == next.offset_in_chunk
-        && last.offset_in_file + last.length == next.offset_in_file
 }

@@ -8,6 +8,7 @@
 //! | `commit` | the append-and-commit loop for shared chunks; size thresholds |
 //! | `shared_chunk` | small writes share a chunk and a pipeline |
 //! | `dedicated_chunk`, `unit` | a large write streams to chunks of its own, unit by unit |
+//! | `unit_queue`, `pipeline_set` | such a stream's uncommitted units, and its pipelines |
 //! | `placement` | finds a chunk and a pipeline, avoiding failed datanodes |
 //! | `pipeline` | one append stream through the datanodes of one chunk |
 //! | `monitor`, `outlier` | find the datanode that holds up a pipeline |
@@ -26,10 +27,12 @@ pub(crate) mod options;
 mod outlier;
 pub(crate) mod packet;
 pub(crate) mod pipeline;
+mod pipeline_set;
 pub(crate) mod placement;
 pub(crate) mod replication;
 pub(crate) mod shared_chunk;
 pub(crate) mod synced_version;
 pub(crate) mod unit;
+mod unit_queue;
 pub(crate) mod unsynced;
 pub(crate) mod writer;

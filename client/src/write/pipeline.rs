@@ -90,6 +90,7 @@ struct InFlight {
     end: u64,
     /// Its acknowledgement says that it is on the disks.
     sync: bool,
+    pushed_at: Instant,
 }
 
 /// Asks for a chunk to append to.
@@ -252,7 +253,7 @@ impl Pipeline {
 
     /// True if a packet of `length` bytes may be pushed now.
     pub(crate) fn has_credit(&self, length: u64) -> bool {
-        let in_flight = self.sent_to - self.acked_to;
+        let in_flight = self.bytes_in_flight();
         self.in_flight.len() < PACKETS_MAX
             && (in_flight == 0 || in_flight + length <= self.window_bytes)
     }
@@ -260,6 +261,20 @@ impl Pipeline {
     /// Packets that are pushed and not acknowledged.
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.len()
+    }
+
+    pub(super) fn bytes_in_flight(&self) -> u64 {
+        self.sent_to - self.acked_to
+    }
+
+    /// How long the oldest packet in flight has waited for its acknowledgement.
+    pub(super) fn delay(&self) -> Option<Duration> {
+        Some(self.in_flight.front()?.pushed_at.elapsed())
+    }
+
+    /// The offset up to which the chunk may be written.
+    pub(super) fn capacity(&self) -> u64 {
+        self.capacity
     }
 
     /// How far all replicas have acknowledged.
@@ -305,6 +320,7 @@ impl Pipeline {
             sequence: header.sequence,
             end: self.sent_to,
             sync: header.sync,
+            pushed_at: Instant::now(),
         });
         let frame = Frame {
             method: Method::Packet as u16,

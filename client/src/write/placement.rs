@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::operation::{ChunkGrant, OperationKind, ReturnChunk};
+use cairn_protocol::{ErrorCode, Failure};
 
 use super::monitor::Monitor;
 use super::pipeline::{Pipeline, PipelineFailure, allocate, seal};
@@ -25,7 +25,7 @@ const DEGRADED_MIN: u32 = 2;
 const DEPARTURES_MAX: u32 = 3;
 
 /// What chunks a writer wants.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Placement {
     /// Replicas; 0 means the cluster's default.
     pub(crate) replication: u32,
@@ -100,10 +100,7 @@ impl Placement {
         let patience = core.config.timeouts.patience;
         let mut backoff = Backoff::new(&core.namenode.randomness, patience);
         let mut whole = self.whole;
-        let wanted = match self.replication {
-            0 => core.namenode.settings().replication,
-            replication => replication,
-        };
+        let wanted = self.wanted(core);
         let mut replication = wanted;
         // Why there are not as many as the file asks for. That we would make do with fewer explains nothing.
         let mut too_few = None;
@@ -144,26 +141,58 @@ impl Placement {
                 whole = true;
                 continue;
             }
-            let monitor = match grant.targets.len() > 1 && self.departures < DEPARTURES_MAX {
-                true => Monitor::start(core, &grant, self.excluded.iter().copied().collect()),
-                false => Monitor::default(),
-            };
-            match Pipeline::open(core, &grant, self.window_bytes, monitor).await {
-                Ok(pipeline) => {
-                    core.has_written.store(true, Ordering::Relaxed);
-                    return Ok(pipeline);
-                }
-                Err(failure) => {
-                    tracing::debug!(
-                        chunk = grant.chunk, datanode = failure.datanode, error = %failure.failure,
-                        "pipeline refused"
-                    );
-                    self.exclude(&failure);
-                    seal(core, subject, grant.chunk, grant.epoch, failure.datanode).await;
-                    if !backoff.pause().await {
-                        return Err(Error::refused(subject, failure.failure));
-                    }
-                }
+            match self.connect(core, subject, &grant).await {
+                Ok(pipeline) => return Ok(pipeline),
+                Err(_) if backoff.pause().await => {}
+                Err(failure) => return Err(Error::refused(subject, failure)),
+            }
+        }
+    }
+
+    /// One attempt at a pipeline that the writer can do without. It never has fewer replicas than
+    /// the file asks for. Not cancel-safe.
+    pub(super) async fn open_once(
+        mut self,
+        core: &Arc<Core>,
+        subject: &Subject,
+    ) -> Option<Pipeline> {
+        let grant = self
+            .allocate(core, subject, self.wanted(core), self.whole)
+            .await;
+        self.connect(core, subject, &grant.ok()?).await.ok()
+    }
+
+    fn wanted(&self, core: &Core) -> u32 {
+        match self.replication {
+            0 => core.namenode.settings().replication,
+            replication => replication,
+        }
+    }
+
+    /// Opens the pipeline of a grant, or seals its chunk.
+    async fn connect(
+        &mut self,
+        core: &Arc<Core>,
+        subject: &Subject,
+        grant: &ChunkGrant,
+    ) -> std::result::Result<Pipeline, Failure> {
+        let monitor = match grant.targets.len() > 1 && self.departures < DEPARTURES_MAX {
+            true => Monitor::start(core, grant, self.excluded.iter().copied().collect()),
+            false => Monitor::default(),
+        };
+        match Pipeline::open(core, grant, self.window_bytes, monitor).await {
+            Ok(pipeline) => {
+                core.has_written.store(true, Ordering::Relaxed);
+                Ok(pipeline)
+            }
+            Err(failure) => {
+                tracing::debug!(
+                    chunk = grant.chunk, datanode = failure.datanode, error = %failure.failure,
+                    "pipeline refused"
+                );
+                self.exclude(&failure);
+                seal(core, subject, grant.chunk, grant.epoch, failure.datanode).await;
+                Err(failure.failure)
             }
         }
     }

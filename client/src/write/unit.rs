@@ -20,10 +20,6 @@ pub(crate) struct Unit {
     /// It is to be on the disks of all replicas before it is committed, and what came before it in
     /// its chunk, unless that fails.
     pub(super) sync: bool,
-    /// All replicas have synced it.
-    pub(super) is_synced: bool,
-    /// Where it was sent to.
-    pub(super) placed: Option<(ChunkEpoch, u64)>,
 }
 
 /// Consecutive bytes of the file in a packet: they follow those of the piece before.
@@ -47,8 +43,6 @@ impl Unit {
             number: 0,
             _permit: Some(permit),
             sync: false,
-            is_synced: false,
-            placed: None,
         }
     }
 
@@ -62,8 +56,6 @@ impl Unit {
             number,
             _permit: None,
             sync: false,
-            is_synced: false,
-            placed: None,
         }
     }
 

@@ -28,11 +28,12 @@ use crate::metrics::Metrics;
 /// Read ahead for each copy or checksum. Downloads have their own window.
 const READ_AHEAD_BYTES: usize = 2 << 20;
 
-/// Uploaded and not yet part of a file, over all uploads. One user gets three quarters.
-const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
+/// Uploaded and not yet part of a file, over all uploads, of which one user gets three quarters. The
+/// client's default applies between this and `memory_max`.
+const IN_FLIGHT_BYTES_MIN: usize = 32 << 20;
 
-/// What a datanode buffers of one upload.
-const WRITE_WINDOW_BYTES: usize = 4 << 20;
+/// So many uploads can fill their windows at once.
+const FULL_WINDOWS_MIN: usize = 8;
 
 /// Tells whether the namenode of this process leads now.
 pub type Leads = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -80,15 +81,20 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(mut options: GatewayOptions, bound: SocketAddr, tasks: &Tasks) -> Self {
-        options.cluster.read_ahead_bytes = READ_AHEAD_BYTES;
-        options.cluster.in_flight_bytes_max = IN_FLIGHT_BYTES_MAX;
-        options.cluster.write_window_bytes = WRITE_WINDOW_BYTES;
+        let (memory_max, cluster) = (options.settings.memory_max.bytes(), &mut options.cluster);
+        let in_flight = cluster
+            .in_flight_bytes_max
+            .min(memory_max as usize)
+            .max(IN_FLIGHT_BYTES_MIN);
+        cluster.read_ahead_bytes = READ_AHEAD_BYTES;
+        cluster.in_flight_bytes_max = in_flight;
+        cluster.write_window_bytes = cluster.write_window_bytes.min(in_flight / FULL_WINDOWS_MIN);
         let clock = Clock::system();
         Self {
             metrics: Arc::new(Metrics::new(options.metrics.clone())),
             accounts: Accounts::default(),
             rates: Rates::new(options.settings.requests_per_second_max),
-            budget: Budget::new(options.settings.memory_max.bytes()),
+            budget: Budget::new(memory_max),
             audit: AuditLog::start(&options.settings.audit_log, tasks),
             options,
             bound,

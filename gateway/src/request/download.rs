@@ -1,21 +1,14 @@
 //! Reads a download ahead in large pieces while memory is spare, and otherwise in small ones.
 //!
-//! The window grows while the client waits for the datanodes. Pieces beyond the minimum expire, so a
-//! stalled client keeps only that (ADR 51).
+//! The window is the client's. Pieces beyond the minimum expire, so a stalled client keeps only that.
 
-use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Error, Reader};
-use cairn_protocol::trace;
+use cairn_client::{Error, ReadAheadLimits, Reader, Timeouts};
 use futures::future::{TryFutureExt, try_join_all};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use tokio::sync::Mutex;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
 use super::budget::{Budget, FREE_BYTES};
 
@@ -23,19 +16,16 @@ const LARGE_BYTES: u64 = 1 << 20;
 const SMALL_BYTES: u64 = FREE_BYTES;
 
 /// The bounds of a window, in pieces.
-const WINDOW_MIN: usize = 2;
-const WINDOW_MAX: usize = 32;
+const WINDOW_MIN: u64 = 2;
+const WINDOW_MAX: u64 = 128;
 
-/// A window shrinks if a piece spends longer in it, so that reads do not time out in its queue.
-const DELAY_MAX: Duration = Duration::from_millis(250);
-
-/// How long a piece beyond [`WINDOW_MIN`] is kept after it has arrived.
+/// How long a piece beyond [`WINDOW_MIN`] is kept while the client takes nothing.
 const UNUSED_MAX: Duration = Duration::from_secs(1);
 
 /// The small pieces that are being read, and those in the connection's buffer.
 pub(crate) const RESERVED_BYTES: u64 = 4 * SMALL_BYTES;
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
     Cluster(#[from] Error),
@@ -54,7 +44,7 @@ pub(crate) fn pieces(
         let fetch = |range| read(reader.clone(), range);
         let mut pieces = Vec::from_iter(ahead.next(&left, fetch).await?);
         if pieces.is_empty() {
-            let small = split(left.clone(), SMALL_BYTES).take(WINDOW_MIN);
+            let small = split(left.clone(), SMALL_BYTES).take(WINDOW_MIN as usize);
             for piece in try_join_all(small.map(fetch)).await? {
                 // The piece may be a slice of a much larger buffer.
                 pieces.push(Bytes::copy_from_slice(&piece));
@@ -87,25 +77,19 @@ pub(crate) async fn read(reader: Reader, range: Range<u64>) -> Result<Bytes, Rea
 /// The large pieces of one download that are requested and not yet taken.
 pub(crate) struct ReadAhead {
     budget: Budget,
-    window: usize,
-    pieces: VecDeque<Piece>,
-}
-
-struct Piece {
-    requested: Instant,
-    /// Locked until the read ends. Empty once the piece has expired.
-    result: Arc<Mutex<Option<Result<Bytes, ReadError>>>>,
-    /// Reads the piece and expires it, because a stalled connection polls nothing.
-    _task: JoinSet<()>,
+    window: cairn_client::ReadAhead<Result<Bytes, ReadError>>,
 }
 
 impl ReadAhead {
     pub(crate) fn new(budget: Budget) -> Self {
-        Self {
-            budget,
-            window: WINDOW_MIN,
-            pieces: VecDeque::new(),
-        }
+        let limits = ReadAheadLimits {
+            kept: WINDOW_MIN,
+            most: WINDOW_MAX,
+            idle: UNUSED_MAX,
+            timeout: Timeouts::default().read,
+        };
+        let window = cairn_client::ReadAhead::new(limits, true);
+        Self { budget, window }
     }
 
     /// The first piece of `left`, which must begin where the last piece ended. After `None`, the
@@ -118,58 +102,16 @@ impl ReadAhead {
     where
         F: Future<Output = Result<Bytes, ReadError>> + Send + 'static,
     {
-        // Even a slow client waits for a piece that is requested only now.
-        let was_ahead = !self.pieces.is_empty();
-        let ranges = split(left.clone(), LARGE_BYTES).take(self.window);
-        for range in ranges.skip(self.pieces.len()) {
-            let is_extra = self.pieces.len() >= WINDOW_MIN;
-            if left.end - left.start <= SMALL_BYTES || (is_extra && !self.budget.allows_growth()) {
-                break;
+        let budget = &self.budget;
+        let next = self.window.next(left.clone(), |range, position| {
+            let is_extra = position >= WINDOW_MIN;
+            if left.end - left.start <= SMALL_BYTES || (is_extra && !budget.allows_growth()) {
+                return None;
             }
-            let Some(share) = self.budget.spare(LARGE_BYTES) else {
-                break;
-            };
-            let read = fetch(range).map_ok(|piece| share.attach(piece));
-            self.pieces.push_back(Piece::start(read, is_extra));
-        }
-        let Some(piece) = self.pieces.pop_front() else {
-            return Ok(None);
-        };
-        let must_wait = was_ahead && piece.result.try_lock().is_err();
-        let result = piece.result.lock().await.take();
-        if result.is_none() {
-            *self = Self::new(self.budget.clone());
-        } else if piece.requested.elapsed() > DELAY_MAX {
-            self.window = WINDOW_MIN.max(self.window - 1);
-        } else if must_wait {
-            // Two more than were in flight, which memory may have limited.
-            self.window = WINDOW_MAX.min(self.pieces.len() + 3);
-        }
-        result.transpose()
-    }
-}
-
-impl Piece {
-    fn start(
-        read: impl Future<Output = Result<Bytes, ReadError>> + Send + 'static,
-        expires: bool,
-    ) -> Self {
-        let result = Arc::new(Mutex::new(None));
-        let mut guard = result.clone().try_lock_owned().expect("the lock is new");
-        let (slot, mut task) = (result.clone(), JoinSet::new());
-        task.spawn(trace::within(trace::current(), async move {
-            *guard = Some(read.await);
-            drop(guard);
-            if expires {
-                sleep(UNUSED_MAX).await;
-                *slot.lock().await = None;
-            }
-        }));
-        Self {
-            requested: Instant::now(),
-            result,
-            _task: task,
-        }
+            let share = budget.spare(LARGE_BYTES)?;
+            Some(fetch(range).map_ok(|piece| share.attach(piece)))
+        });
+        next.await.transpose()
     }
 }
 
@@ -180,9 +122,7 @@ mod tests {
 
     use tokio::time::sleep;
 
-    use super::{
-        Budget, DELAY_MAX, LARGE_BYTES as MIB, ReadAhead, UNUSED_MAX, WINDOW_MAX, WINDOW_MIN,
-    };
+    use super::{Budget, LARGE_BYTES as MIB, ReadAhead, UNUSED_MAX};
 
     const NEAR: Duration = Duration::from_millis(5);
 
@@ -222,27 +162,13 @@ mod tests {
         let budget = Budget::new(192 * MIB);
         let (all, mut download) = (spare_pieces(&budget), Download::new(&budget));
         assert_eq!(download.take(400, NEAR).await, 0);
-        assert_eq!(all - spare_pieces(&budget), WINDOW_MAX - 1);
+        assert_eq!(all - spare_pieces(&budget), 47);
         sleep(2 * UNUSED_MAX).await;
         assert_eq!(spare_pieces(&budget), all);
-        assert_eq!(download.take(400, NEAR).await, 1);
+        assert_eq!(download.take(400, NEAR).await, 0);
         drop(download);
         sleep(NEAR).await;
         assert_eq!(spare_pieces(&budget), all);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn slow_datanodes_and_slow_clients_get_the_minimum() {
-        let mut download = Download::new(&Budget::new(192 * MIB));
-        download.take(400, NEAR).await;
-        download.take(100, 2 * DELAY_MAX).await;
-        assert_eq!(download.0.window, WINDOW_MIN);
-        download.0.pieces.clear();
-        for _ in 0..10 {
-            assert_eq!(download.0.window, WINDOW_MIN);
-            sleep(2 * UNUSED_MAX).await;
-            assert_eq!(download.take(1, NEAR).await, 0);
-        }
     }
 
     #[tokio::test(start_paused = true)]

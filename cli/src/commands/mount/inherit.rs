@@ -112,6 +112,10 @@ impl Mount {
                 "read_ahead_max",
                 options.read_ahead_bytes_max.map(|it| it as u64),
             ),
+            size(
+                "write_back_max",
+                options.write_back_bytes_max.map(|it| it as u64),
+            ),
             size("cache_size", options.cache_bytes.map(|it| it as u64)),
             size("cache_disk", options.cache_disk_bytes),
             options

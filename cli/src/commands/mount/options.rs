@@ -13,7 +13,7 @@ use super::journal::JournalSetting;
 use crate::quantity;
 
 /// What may be read ahead by all open files together, in bytes.
-const READ_AHEAD: RangeInclusive<u64> = 2 << 20..=1 << 30;
+const BUDGET: RangeInclusive<u64> = 2 << 20..=1 << 30;
 
 /// Allowed values of `cache_size`, in bytes.
 const CACHE: RangeInclusive<u64> = 16 << 20..=64 << 30;
@@ -39,6 +39,7 @@ pub(super) struct Options {
     pub(super) token_file: Option<PathBuf>,
     /// Most bytes that are held for what is read ahead.
     pub(super) read_ahead_bytes_max: Option<usize>,
+    pub(super) write_back_bytes_max: Option<usize>,
     /// Memory for cached names, attributes and small files.
     pub(super) cache_bytes: Option<usize>,
     /// The directory and the size of the disk cache.
@@ -70,6 +71,7 @@ impl Options {
             ("log", self.log.is_some()),
             ("token_file", self.token_file.is_some()),
             ("read_ahead_max", self.read_ahead_bytes_max.is_some()),
+            ("write_back_max", self.write_back_bytes_max.is_some()),
             ("cache_size", self.cache_bytes.is_some()),
             ("cache_dir", self.cache_dir.is_some()),
             ("cache_disk", self.cache_disk_bytes.is_some()),
@@ -122,13 +124,17 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
                 options.log = Some(log.with_context(|| format!("mount option `{word}`"))?);
             }
             ("token_file", Some(value)) => options.token_file = Some(value.into()),
-            ("read_ahead_max", Some(value)) => {
+            (name @ ("read_ahead_max" | "write_back_max"), Some(value)) => {
                 let bytes = quantity::size(value).map_err(anyhow::Error::msg);
                 let bytes = bytes.with_context(|| format!("mount option `{word}`"))?;
-                if !READ_AHEAD.contains(&bytes) {
+                if !BUDGET.contains(&bytes) {
                     bail!("mount option `{word}`: the size must be from 2M to 1G, where M is MiB");
                 }
-                options.read_ahead_bytes_max = Some(bytes as usize);
+                let budget = match name {
+                    "read_ahead_max" => &mut options.read_ahead_bytes_max,
+                    _ => &mut options.write_back_bytes_max,
+                };
+                *budget = Some(bytes as usize);
             }
             ("cache_size", Some(value)) => {
                 let bytes = quantity::size(value).map_err(anyhow::Error::msg);
@@ -296,13 +302,14 @@ mod tests {
 
     #[test]
     fn words_of_fstab_are_understood() {
-        let line = "rw,_netdev,nofail,x-systemd.automount,comment=data,timeout=5m,hard,suid,log=/var/log/m,user=ada,token_file=/etc/t,read_ahead_max=256M";
+        let line = "rw,_netdev,nofail,x-systemd.automount,comment=data,timeout=5m,hard,suid,log=/var/log/m,user=ada,token_file=/etc/t,read_ahead_max=256M,write_back_max=1G";
         let expected = Options {
             hard: true,
             timeout: Some(Duration::from_secs(300)),
             log: Some("/var/log/m".into()),
             token_file: Some("/etc/t".into()),
             read_ahead_bytes_max: Some(256 << 20),
+            write_back_bytes_max: Some(1 << 30),
             kernel: words("suid"),
             ..Options::default()
         };
@@ -371,6 +378,7 @@ mod tests {
             "read_ahead_max=much",
             "read_ahead_max=1M",
             "read_ahead_max=2G",
+            "write_back_max=1M",
         ] {
             let error = parse(&words(word), false).unwrap_err();
             assert!(format!("{error:#}").contains(word), "{error:#}");
