@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::caching::ChangedRange;
 use cairn_protocol::messages::feed::{Change, ChangeKind, ChangeSet};
 use tokio::time::Instant;
 
@@ -103,6 +104,22 @@ pub(crate) fn invalidation_of(key: Key) -> Invalidation {
             parent: inode,
             name,
         },
+    }
+}
+
+/// Limits an invalidation of a file's pages to the range that has changed, if that is known.
+pub(crate) fn narrowed(what: Invalidation, ranges: &[ChangedRange]) -> Invalidation {
+    let Invalidation::Pages { inode, .. } = what else {
+        return what;
+    };
+    match ranges.iter().find(|it| it.inode == inode.0) {
+        Some(&ChangedRange {
+            from, to: u64::MAX, ..
+        }) => Invalidation::Pages { inode, from },
+        Some(&ChangedRange { from, to, .. }) if from < to => {
+            Invalidation::PagesOf { inode, from, to }
+        }
+        _ => what,
     }
 }
 

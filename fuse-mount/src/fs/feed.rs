@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use cairn_client::{ScopedWatch, WatchEvent};
 use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::caching::ChangedRange;
 use cairn_protocol::messages::feed::{ChangeKind, ChangeSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::MountedFs;
-use crate::coherence::changes::{RemoteChanges, RepeatQueue, inodes_of, invalidation_of};
+use crate::coherence::changes::{RemoteChanges, RepeatQueue, inodes_of, invalidation_of, narrowed};
 use crate::coherence::invalidate::Invalidation;
 use crate::coherence::tracker::SETTLING;
 
@@ -156,7 +157,10 @@ impl MountedFs {
             self.everything()
         };
         let open = forget.iter().filter_map(|what| match *what {
-            Invalidation::Pages { inode, from: 0 } => Some((inode, self.inodes.ends(inode)?)),
+            Invalidation::Pages { inode, from } => {
+                let (end, ends) = self.inodes.padding(inode)?;
+                (from <= end).then_some((inode, ends))
+            }
             _ => None,
         });
         let open: Vec<_> = open.collect();
@@ -179,7 +183,7 @@ impl MountedFs {
             let mut forget = again.due(Instant::now());
             if !sets.is_empty() {
                 self.note_flush_requests(&sets);
-                forget.extend(self.note_changes(&sets, again));
+                forget.extend(self.note_changes(&sets, &watch.pushed().ranges, again));
             }
             self.note_pushed(&watch);
             if again.0.len() > AGAIN_MAX {
@@ -222,11 +226,10 @@ impl MountedFs {
     /// has such an inode, so it discards replies that predate an invalidation by itself.
     pub(super) fn knows_itself(&self, what: &Invalidation) -> bool {
         match what {
-            Invalidation::Pages { inode, .. } | Invalidation::Attributes { inode } => {
-                self.inodes.is_open_for(*inode, SETTLING)
-            }
-            Invalidation::PagesOf { .. }
-            | Invalidation::Name { .. }
+            Invalidation::Pages { inode, .. }
+            | Invalidation::PagesOf { inode, .. }
+            | Invalidation::Attributes { inode } => self.inodes.is_open_for(*inode, SETTLING),
+            Invalidation::Name { .. }
             | Invalidation::RemovedName { .. }
             | Invalidation::SmallerSize { .. } => false,
         }
@@ -236,6 +239,7 @@ impl MountedFs {
     pub(super) fn note_changes(
         &self,
         sets: &[ChangeSet],
+        ranges: &[ChangedRange],
         again: &mut RepeatQueue,
     ) -> Vec<Invalidation> {
         let mut forget = self.note_removed_names(sets);
@@ -261,7 +265,7 @@ impl MountedFs {
         let now = Instant::now();
 
         for (key, at) in cached {
-            let what = invalidation_of(key);
+            let what = narrowed(invalidation_of(key), ranges);
             if now < at + SETTLING && !self.knows_itself(&what) {
                 again.0.push((now + SETTLING, what.clone()));
             }
@@ -280,7 +284,7 @@ impl MountedFs {
             .pages
             .iter()
             .filter(|&&inode| self.inodes.file(inode).is_some());
-        forget.extend(open.map(|&inode| Invalidation::Pages { inode, from: 0 }));
+        forget.extend(open.map(|&inode| narrowed(Invalidation::Pages { inode, from: 0 }, ranges)));
         forget
     }
 }

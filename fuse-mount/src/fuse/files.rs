@@ -98,6 +98,8 @@ impl Adapter {
         // After any other write the kernel sends an fsync.
         let sync = direct && flags.0 & libc::O_DSYNC != 0;
         let who = requester(&self.fs, request);
+        let has_pieces = append && flags.0 & libc::O_DIRECT != 0;
+        let order = has_pieces.then(|| (self.append_order.clone(), fs.clone()));
         let work = async move {
             if drop_set_ids {
                 fs.drop_set_ids(who, inode_id(inode)).await?;
@@ -117,7 +119,14 @@ impl Adapter {
             }
             Ok(())
         };
-        self.answer(request, reply, work, move |reply, ()| reply.written(length));
+        let accept = move |reply: ReplyWrite, ()| reply.written(length);
+        let Some((order, fs)) = order else {
+            return self.answer(request, reply, work, accept);
+        };
+        let inode = inode_id(inode);
+        let size = move || fs.inodes.file(inode).map_or(offset, |it| it.size());
+        let ordered = async move { order.run(inode, (offset, length.into()), size, work).await };
+        self.answer(request, reply, ordered, accept);
     }
 
     pub(super) fn close_descriptor(

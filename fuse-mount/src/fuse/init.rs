@@ -6,8 +6,8 @@ use fuser::{InitFlags, KernelConfig};
 
 use super::{Adapter, REQUEST_BYTES_MAX};
 
-/// Most background requests that the kernel has in flight.
-const BACKGROUND_MAX: u16 = 64;
+/// Most background requests that the kernel has in flight: read-ahead, and direct I/O.
+const BACKGROUND_MAX: u16 = 128;
 
 impl Adapter {
     pub(super) fn negotiate(&mut self, config: &mut KernelConfig) -> io::Result<()> {
@@ -17,6 +17,9 @@ impl Adapter {
             InitFlags::FUSE_READDIRPLUS_AUTO,
             InitFlags::FUSE_PARALLEL_DIROPS,
             InitFlags::FUSE_MAX_PAGES,
+            InitFlags::FUSE_ASYNC_DIO,
+            // Otherwise a new size makes the kernel drop all pages, also those before an append.
+            InitFlags::FUSE_EXPLICIT_INVAL_DATA,
             // File handles, for an NFS export: the kernel looks up "." and ".." to decode one.
             InitFlags::FUSE_EXPORT_SUPPORT,
             // Without these the kernel would grant locks itself, valid only among its own

@@ -4,6 +4,7 @@
 //! as a tracked task, so that a slow one blocks no other. A request's future is copied before it
 //! runs, so here and in `fs` the rare paths of frequent requests are boxed.
 
+mod append_order;
 mod convert;
 mod dispatch;
 mod files;
@@ -54,6 +55,7 @@ pub(crate) struct Adapter {
     pub(crate) interrupts: Interrupts,
     gate: Arc<Gate>,
     waiting: Arc<journaling::WaitingRequests>,
+    append_order: Arc<append_order::AppendOrder>,
     /// The kernel can map a file that bypasses its cache. Known from `init` on.
     pub(crate) maps_direct: bool,
 }

@@ -118,6 +118,7 @@ impl Standby {
         rescuer.spawn_on(async move { requests.rescue(&tracker).await }, runtime);
         let adapter = Adapter {
             waiting,
+            append_order: Arc::default(),
             fs: fs.clone(),
             runtime: runtime.clone(),
             tasks: tasks.clone(),

@@ -200,11 +200,6 @@ impl InodeTable {
         }
     }
 
-    /// Returns the snapshot for [`InodeTable::has_dropped`], or `None` if the file is not open.
-    pub(crate) fn ends(&self, inode: InodeId) -> Option<Ends> {
-        self.lock().open.get(&inode).map(|open| open.ends)
-    }
-
     /// Returns the offset from which a cached page may be zero-padded, and the snapshot for
     /// [`InodeTable::has_dropped`]. Returns `None` if no page is padded.
     pub(crate) fn padding(&self, inode: InodeId) -> Option<(u64, Ends)> {
@@ -213,7 +208,7 @@ impl InodeTable {
         Some((open.padded_from?, open.ends))
     }
 
-    /// Records that the kernel has dropped all pages that it had of an open file at the snapshot.
+    /// Records that the kernel has dropped the last page that it had of an open file at the snapshot.
     pub(crate) fn has_dropped(&self, inode: InodeId, then: Ends) {
         if let Some(open) = self.lock().open.get_mut(&inode)
             && open.ends == then
