@@ -71,6 +71,9 @@ fn main() -> ExitCode {
         .or_else(|_| overview::with_groups(grammar()).try_get_matches_from(&line));
     let matches = matches.unwrap_or_else(|error| with_whole_usage(error, &line).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if matches.subcommand_name() == Some("mount") {
+        cairn_fuse_mount::limit_heaps();
+    }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -33,7 +33,7 @@ pub struct ClusterConfig {
     /// The most that one sequential reader fetches ahead, 1 MiB to 128 MiB. Default 128 MiB.
     pub read_ahead_bytes: usize,
     /// The same over all readers, as [`crate::MemoryUse::read_ahead_bytes`] counts it. At least
-    /// 2 MiB. The default is that of `in_flight_bytes_max`.
+    /// 2 MiB. The default is two thirds of that of `in_flight_bytes_max`.
     pub read_ahead_bytes_max: usize,
 }
 
@@ -51,7 +51,7 @@ impl ClusterConfig {
             in_flight_bytes_max: budget,
             write_window_bytes: 8 << 20,
             read_ahead_bytes: 128 << 20,
-            read_ahead_bytes_max: budget,
+            read_ahead_bytes_max: budget / 3 * 2,
             tls: None,
             token: None,
         }

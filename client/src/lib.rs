@@ -124,6 +124,8 @@ pub use health::{
 };
 pub use io::{AsyncReader, AsyncWriter};
 pub use memory::MemoryUse;
+#[doc(hidden)]
+pub use memory_limit::default_budget;
 pub use open_file::{Custodian, InCustody, OpenFile};
 pub use path::{Place, join, normalise};
 #[cfg(feature = "internal")]

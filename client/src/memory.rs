@@ -63,7 +63,7 @@ impl Memory {
             stream_bytes_max,
             pipelines_max: (stream_bytes_max / pipeline_bytes).clamp(1, PIPELINES_MAX),
             extra_pipelines: Arc::new(Semaphore::new((total / pipeline_bytes).saturating_sub(1))),
-            read_ahead_reserve: config.read_ahead_bytes_max / 4,
+            read_ahead_reserve: config.read_ahead_bytes_max / 8,
             in_flight: Arc::new(Semaphore::new(config.in_flight_bytes_max)),
             by_user: FairPool::with_headroom(config.in_flight_bytes_max as u64),
             headroom: config.in_flight_bytes_max as u64 / 4,

@@ -1,17 +1,16 @@
-//! Derives the default of the client's budgets from the memory that the process may use.
+//! Derives the default budget for writes from the memory that the process may use.
 
 use std::fs::read_to_string;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// Both budgets together take an eighth, which leaves as much for the rest of a client that is to
-/// stay within a quarter.
+/// This leaves enough for the other budgets and the rest of a client that is to stay within a quarter.
 const DIVISOR: u64 = 16;
 const BUDGET_BYTES_MIN: u64 = 4 << 20;
 const BUDGET_BYTES_MAX: u64 = 192 << 20;
 
 /// Reads a few files of /proc and /sys at its first call.
-pub(crate) fn default_budget() -> usize {
+pub fn default_budget() -> usize {
     static LIMIT: LazyLock<Option<u64>> = LazyLock::new(|| limit(Path::new("/")));
     // A simulation must not depend on its host.
     let limit = if cfg!(cairn_sim) { None } else { *LIMIT };

@@ -15,7 +15,7 @@ pub enum AccessTimes {
     On,
 }
 
-/// The default of [`MountConfig::cache_bytes`].
+/// The default of [`MountConfig::cache_bytes`], unless memory is short.
 pub(crate) const CACHE_BYTES_DEFAULT: usize = 256 << 20;
 
 /// The longest TTL on a mount with a holder. After a crash the successor does not know what the
@@ -94,7 +94,8 @@ impl MountConfig {
             allow_other: false,
             local_user: None,
             cache: Duration::from_secs(3600),
-            cache_bytes: CACHE_BYTES_DEFAULT,
+            cache_bytes: (cairn_client::default_budget() / 3 * 4)
+                .clamp(16 << 20, CACHE_BYTES_DEFAULT),
             delegations: true,
             journal: None,
             access_times: AccessTimes::On,

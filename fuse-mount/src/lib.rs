@@ -57,4 +57,5 @@ pub use mount::{
     mounted_before, previous_arguments, release_killed, remount, remove_if_unused,
     serving_instance,
 };
+pub use sys::limit_heaps;
 pub use write_behind::replay::{Replay, replay};

@@ -72,9 +72,10 @@ pub(crate) struct Mount {
     /// your state directory, and none in a container).
     /// uid=N,gid=N name the local user who stands for the user of the login or token (default: you,
     /// unless you are root or set allow_other).
-    /// read_ahead_max=SIZE and write_back_max=SIZE limit the memory for read-ahead and for
-    /// uncommitted writes (default: a sixteenth of the memory each, up to 192M), and cache_size=SIZE
-    /// that for cached names, attributes and small files (default 256M). cache_dir=DIR keeps file
+    /// write_back_max=SIZE limits the memory for uncommitted writes (default 192M),
+    /// read_ahead_max=SIZE that for read-ahead (default 128M), and cache_size=SIZE that for cached
+    /// names, attributes and small files (default 256M). These defaults shrink in proportion on a
+    /// machine or in a cgroup with less than 3 GiB. cache_dir=DIR keeps file
     /// data on a local disk across mounts, up to cache_disk=SIZE (default 10G). Mounts are nosuid and
     /// nodev unless you specify otherwise; this includes remount, which resets all flags.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]

@@ -128,6 +128,7 @@ pub(super) struct State {
     /// The cluster's time when the first of what is gathered was written.
     gathered_since_ms: u64,
     written_at: Instant,
+    postponed_at: Instant,
     /// The version at which the dirty bytes first failed to be written.
     failed_version: Option<u64>,
     retry_at: Option<Instant>,
@@ -182,6 +183,7 @@ impl State {
             dirty_since: None,
             gathered_since_ms: 0,
             written_at: Instant::now(),
+            postponed_at: Instant::now(),
             failed_version: None,
             retry_at: None,
             retry_pause: RETRY_PAUSE_MIN,
@@ -444,13 +446,20 @@ impl State {
         }
     }
 
+    /// Counts the dirty bytes as written now, unless they are being retried.
+    pub(super) fn postpone_flush(&mut self, now: Instant) {
+        if self.is_dirty() && !self.is_retrying() {
+            (self.dirty_since, self.postponed_at) = (Some(now), now);
+        }
+    }
+
     /// What is to be done at `now`; else until when nothing is.
     pub(super) fn due(&self, now: Instant, urgent: bool) -> std::result::Result<Due, Instant> {
         let asked = !self.flushes.is_empty() || !self.attempts.is_empty();
         let aged_at = self
             .dirty_since
             .map_or(now + AGE_MAX, |since| since + AGE_MAX)
-            .min(self.written_at + QUIET);
+            .min(self.written_at.max(self.postponed_at) + QUIET);
         let aged = now >= aged_at;
         if let Some(retry_at) = self.retry_at.filter(|&at| at > now)
             && !asked

@@ -177,6 +177,10 @@ impl Writeback {
         }
         let starved = state.room_waiters > 0 && self.file.commits_for_room;
         let urgent = ending || core.memory.backpressure.exists() || starved;
+        // Such a stream commits by itself, and a flush would drain its pipelines.
+        if state.room_waiters > 0 && self.stream.as_ref().is_some_and(|it| !it.has_ended()) {
+            state.postpone_flush(now);
+        }
         let due = match state.due(now, urgent) {
             Ok(due) => due,
             Err(until) => return Next::Sleep(until),

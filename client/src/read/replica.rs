@@ -187,11 +187,7 @@ impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
                 since = Instant::now();
             }
             let latest = self.replicas[self.count - 1];
-            let silence = self
-                .core
-                .selector
-                .silence(latest.datanode, self.kind, since.elapsed());
-            let left = self.core.hedging.delay(self.kind).saturating_sub(silence);
+            let left = self.time_to_hedge(latest.datanode, since.elapsed());
             let hedge = self.count < self.replicas.len();
             if hedge && left.is_zero() {
                 // A whole window may wait at a datanode that has just lost a race.
@@ -221,6 +217,17 @@ impl<'a, R: ReplicaRequest> HedgedRead<'a, R> {
                 () = tokio::time::sleep(left), if hedge => {}
             }
         }
+    }
+
+    /// A sequential read may wait behind its reader's others, for as long as those are answered.
+    fn time_to_hedge(&self, datanode: u64, waited: Duration) -> Duration {
+        let (hedging, selector) = (&self.core.hedging, &self.core.selector);
+        let left = hedging.delay(self.kind).saturating_sub(waited);
+        if self.kind != ReadKind::Sequential {
+            return left;
+        }
+        let silence = selector.silence(datanode, self.kind, waited);
+        left.min(hedging.silence_max().saturating_sub(silence))
     }
 
     /// Who was asked earlier and is still silent is asked last for a moment.

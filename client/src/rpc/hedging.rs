@@ -41,7 +41,7 @@ struct Latencies {
     last: Vec<(Duration, Duration)>,
     next: usize,
     /// Found anew after every [`SAMPLES_MIN`] answers.
-    high: Option<Duration>,
+    high: Option<(Duration, Duration)>,
 }
 
 impl Latencies {
@@ -57,7 +57,10 @@ impl Latencies {
             sorted.sort_unstable();
             // Pipelined replies follow each other closely even over a long link.
             let round_trip = sorted.iter().map(|it| it.1).min();
-            self.high = round_trip.max(Some(sorted[sorted.len() * PERCENTILE / 100].0));
+            let index = sorted.len() * PERCENTILE / 100;
+            let served = sorted[index].0.max(round_trip.unwrap_or_default());
+            sorted.sort_unstable_by_key(|it| it.1);
+            self.high = Some((served, sorted[index].1));
         }
     }
 }
@@ -81,7 +84,16 @@ impl Hedging {
 
     /// How long to wait for an answer before another replica is asked, too.
     pub(crate) fn delay(&self, kind: ReadKind) -> Duration {
-        match lock(self.latencies(kind)).high {
+        self.late(lock(self.latencies(kind)).high.map(|it| it.1))
+    }
+
+    /// The same for a datanode that answers none of a sequential reader's requests.
+    pub(crate) fn silence_max(&self) -> Duration {
+        self.late(lock(&self.bulk).high.map(|it| it.0))
+    }
+
+    fn late(&self, high: Option<Duration>) -> Duration {
+        match high {
             Some(high) => high.saturating_mul(LATE_FACTOR).max(self.delay_min),
             None => self.delay_min.saturating_mul(UNKNOWN_FACTOR),
         }
@@ -123,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_ignores_a_deep_queue_but_not_a_long_link() {
+    fn the_allowed_silence_ignores_a_deep_queue_but_not_a_long_link() {
         for (round_trip, expected) in [(1, FLOOR), (100, 15 * FLOOR)] {
             let (hedging, served) = (Hedging::new(FLOOR), Duration::from_millis(2));
             for queued in 0..SAMPLES as u64 {
                 let took = Duration::from_millis(round_trip + 2 * queued);
                 hedging.note(ReadKind::Sequential, served, took);
             }
-            assert_eq!(hedging.delay(ReadKind::Sequential), expected);
+            assert_eq!(hedging.silence_max(), expected);
         }
     }
 

@@ -141,6 +141,10 @@ impl StreamHandle {
         answered.await.map_err(|_| self.error())?
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.commands.is_closed()
+    }
+
     /// The commit in whose midst a stream that followers listen to has ended.
     pub(crate) fn take_doubt(&self) -> Option<Doubt> {
         lock(&self.failed).as_mut()?.doubt.take()

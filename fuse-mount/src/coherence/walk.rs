@@ -23,6 +23,8 @@ const BATCH_MAX: usize = 64;
 const BATCH_ENTRIES_MAX: u64 = 4096;
 /// A larger directory is not fetched ahead: one round trip is a small part of its cost.
 pub(crate) const ENTRIES_MAX: u32 = 512;
+/// Such a listing costs about as much as two lookups.
+const CHEAP_ENTRIES_MAX: u64 = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
@@ -49,6 +51,7 @@ struct Directory {
     /// The last walks that used it, and that listed it.
     visited_in: u64,
     listed_in: u64,
+    lookup_count: u32,
 }
 
 impl Walk {
@@ -80,6 +83,7 @@ impl Walk {
                 owner,
                 visited_in: 0,
                 listed_in: 0,
+                lookup_count: 0,
             };
             self.directories.insert(InodeId(it.inode), directory);
         }
@@ -115,6 +119,14 @@ impl Walk {
             self.credit = BATCH_MAX.min(self.credit + CREDIT_PER_VISIT);
         }
         is_first
+    }
+
+    /// Counts a lookup. Returns true, once, when lookups repeat in a directory that is cheap to list.
+    pub(crate) fn repeats_lookup(&mut self, directory: InodeId) -> bool {
+        self.directories.get_mut(&directory).is_some_and(|it| {
+            it.lookup_count = it.lookup_count.saturating_add(1);
+            it.lookup_count == 2 && it.entries <= CHEAP_ENTRIES_MAX
+        })
     }
 
     /// The directories from this one on whose listings are to be fetched now.
@@ -257,6 +269,14 @@ mod tests {
         );
         assert_eq!(plan(44, true, 0, 431), 0, "the last batch was not used");
         assert_eq!(plan(45, true, 7, 999), 0, "another owner");
+    }
+
+    #[test]
+    fn only_the_second_lookup_in_a_known_directory_fetches_it() {
+        let mut walk = Walk::default();
+        add(&mut walk, 1, 10..11);
+        let fetches = [10, 11, 10, 11, 10].map(|it| walk.repeats_lookup(InodeId(it)));
+        assert_eq!(fetches, [false, false, true, false, false]);
     }
 
     #[test]

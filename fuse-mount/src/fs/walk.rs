@@ -26,8 +26,16 @@ impl MountedFs {
     /// Records a lookup in a directory, or its listing, and fetches the next batch if that is due.
     pub(super) async fn visit(&self, directory: InodeId, is_listed: bool) {
         let is_first = self.walk().visit(directory, is_listed);
-        if is_first && self.tracker.is_subscribed() && self.lacks_listing(directory) {
-            let _ = timeout(BATCH_TIMEOUT, Box::pin(self.list_ahead(directory))).await;
+        let is_repeated = !is_listed && self.walk().repeats_lookup(directory);
+        if (is_first || is_repeated)
+            && self.tracker.is_subscribed()
+            && self.lacks_listing(directory)
+        {
+            let _ = timeout(
+                BATCH_TIMEOUT,
+                Box::pin(self.list_ahead(directory, is_repeated)),
+            )
+            .await;
         }
     }
 
@@ -37,12 +45,15 @@ impl MountedFs {
                 || !self.tracker.listings().is_complete(directory))
     }
 
-    async fn list_ahead(&self, from: InodeId) {
+    async fn list_ahead(&self, from: InodeId, is_alone: bool) {
         let _turn = self.listing_ahead.lock().await;
         if !self.lacks_listing(from) {
             return;
         }
-        let planned = self.walk().plan_listings(from, |it| self.lacks_listing(it));
+        let planned = match is_alone {
+            true => vec![from],
+            false => self.walk().plan_listings(from, |it| self.lacks_listing(it)),
+        };
         let granted = self.shared.acquire(planned).await;
         // The walk meets any failure itself.
         join_all(
