@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::commit::{Doubt, InDoubt};
 use super::packet::{PACKET_BYTES, Packet};
@@ -29,12 +29,10 @@ use crate::error::{Error, Result, Subject};
 use crate::mutex::lock;
 use crate::session::MutateError;
 
-/// A stream commits when it has sent this many bytes for each of its pipelines.
+/// A stream commits when it has sent this many bytes.
 const COMMIT_BYTES: u64 = 16 << 20;
 /// Acknowledged bytes of a writer that pauses are committed after this long, so that they do not hold memory.
 const COMMIT_IDLE: Duration = Duration::from_millis(100);
-/// A stream with several pipelines syncs at least this often, so that a slow one frees memory.
-const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// A stream that has had nothing to send for this long keeps only one pipeline.
 const EXTRA_PIPELINES_IDLE: Duration = Duration::from_secs(2);
 /// Pipelines in a row that fail without a single acknowledgement or commit between them, before the writer gives up.
@@ -195,7 +193,6 @@ pub(crate) fn start(
         commit: None,
         version_before: 0,
         commit_now: false,
-        sync_asked_at: Instant::now(),
         is_sync_slow: false,
         retiring: Vec::new(),
         flushes: Vec::new(),
@@ -224,7 +221,6 @@ struct Stream {
     /// Commit at the next chance, however little it is.
     commit_now: bool,
     pipelines: PipelineSet,
-    sync_asked_at: Instant,
     /// A pipeline has timed out during a sync. The leader syncs instead, until a chunk is full.
     is_sync_slow: bool,
     /// Chunks that get nothing more, but have bytes that are not yet committed.
@@ -409,16 +405,14 @@ impl Stream {
         }
         let is_awaited =
             (!self.flushes.is_empty() || self.closing) && self.units.next_length().is_none();
-        let is_due = is_awaited || unsynced >= COMMIT_BYTES * open.len() as u64;
-        let is_urgent = self.commit_now
-            || self.core.memory.is_short_of(PACKET_BYTES)
-            || (open.len() > 1 && self.sync_asked_at.elapsed() >= SYNC_INTERVAL_MAX);
+        let is_due = is_awaited || unsynced >= COMMIT_BYTES;
+        let is_urgent = self.commit_now || self.core.memory.is_short_of(PACKET_BYTES);
         for pipeline in &mut self.pipelines.open {
             if pipeline.bytes_without_sync() > 0
                 && (is_due || (is_urgent && !pipeline.is_syncing()))
             {
                 pipeline.push(&Packet::default(), true);
-                (self.commit_now, self.sync_asked_at) = (false, Instant::now());
+                self.commit_now = false;
             }
         }
     }
