@@ -8,6 +8,7 @@ mod open_files;
 mod reading;
 mod released;
 mod sessions;
+mod striping;
 mod syncing;
 mod tampered;
 mod writing;

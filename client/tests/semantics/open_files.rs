@@ -517,26 +517,31 @@ async fn each_of_those_who_read_in_turns_is_read_ahead_of() {
     assert!(reads < 200, "{reads} requests for 2,048 pages of 16 blocks");
 }
 
+/// The reads are those of a kernel, which adds up to 2 MiB to each range of a program.
 #[tokio::test]
-async fn who_seeks_leaves_no_blocks_behind() {
+async fn short_runs_fetch_nothing_ahead_and_runs_in_turns_nothing_twice() {
     let cluster = FakeCluster::start(1, 3).await;
     let fs = cluster.connect().await;
-    let (file, content) = unread(&cluster, &fs, 40 << 20).await;
-    for at in (0..4 << 20).step_by(128 << 10) {
-        assert!(file.read(at as u64, 128 << 10).await.unwrap() == content[at..at + (128 << 10)]);
+    let (file, content) = unread(&cluster, &fs, 48 << 20).await;
+    let ranges = |length| Vec::from_iter([33, 9, 21].into_iter().flat_map(|at| at..at + length));
+    let halves = Vec::from_iter(
+        (0..24)
+            .step_by(4)
+            .flat_map(|at| (at..at + 4).chain(at + 24..at + 28)),
+    );
+    for blocks in [ranges(3), ranges(6), halves] {
+        file.invalidate();
+        let before = cluster.state().reads;
+        for at in blocks.iter().map(|mib: &usize| mib << 20) {
+            assert!(file.read(at as u64, 1 << 20).await.unwrap() == content[at..at + (1 << 20)]);
+        }
+        // A busy machine may cause a few hedges.
+        let reads = cluster.state().reads - before;
+        assert!(
+            reads <= blocks.len() * 5 / 4,
+            "{reads} requests for {blocks:?}"
+        );
     }
-    assert!(fs.memory_use().read_ahead_bytes > 0);
-    // They have come when they can be read.
-    for block in 4..12 {
-        file.read(block << 20, 1).await.unwrap();
-    }
-    for at in [20 << 20, 30 << 20] {
-        assert!(file.read(at as u64, 1 << 20).await.unwrap() == content[at..at + (1 << 20)]);
-    }
-    let before = cluster.state().reads;
-    // It was read ahead, and is asked for again.
-    file.read(5 << 20, 1).await.unwrap();
-    assert!(cluster.state().reads > before);
 }
 
 #[tokio::test]

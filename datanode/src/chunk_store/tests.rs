@@ -863,3 +863,20 @@ fn the_cache_of_indexes_is_bounded_and_changes_nothing() {
         );
     }
 }
+
+#[test]
+fn only_a_repeated_large_read_uses_the_page_cache() {
+    let volume = open(&SimDisk::new());
+    let appender = volume.create(ChunkId(1), 1.into(), 1.into()).unwrap();
+    append(&appender, &bytes(1, 100_000), 1000).unwrap();
+    let mut buffer = cairn_protocol::buffer::pool().take(200_000);
+    // A direct read begins at the page before the range.
+    let mut is_direct = |verify| {
+        let found = volume.read(ChunkId(1), 1000, 50_000, &mut buffer, verify);
+        found.unwrap().buffer.start > 0
+    };
+    assert_eq!(
+        [false, false, false, true].map(&mut is_direct),
+        [true, false, false, true]
+    );
+}

@@ -371,3 +371,31 @@ fn table_files_have_the_format_that_every_release_reads() {
     let footer = bytes.last_chunk::<53>().unwrap();
     assert_eq!((footer[0], &footer[41..45]), (4, &[7, 0, 0, 0][..]));
 }
+
+#[test]
+fn a_record_that_is_not_cached_is_never_reported_as_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = |index: u64| [&[200][..], &index.to_be_bytes()].concat();
+    let store = open(dir.path());
+    (1..2000).for_each(|index| put_and_commit(&store, &key(index), index));
+    store.flush().unwrap();
+    drop(store);
+    let store = open(dir.path());
+    let get = |it: &super::Snapshot<'_>| it.get(&key(10)).map(|it| usize::from(it.is_some()));
+    let count = |it: &super::Snapshot<'_>| {
+        let mut count = 0;
+        let scanned = it.scan(&key(0), &key(2000), &mut |_, _| {
+            count += 1;
+            Ok(true)
+        });
+        scanned.map(|()| count)
+    };
+    let reads: [(&dyn Fn(&super::Snapshot<'_>) -> _, _); 2] = [(&get, 1), (&count, 1999)];
+    for (read, expected) in reads {
+        let cold = store.snapshot().cache_only();
+        assert!(read(&cold).is_err() && cold.has_missed());
+        assert_eq!(read(&store.snapshot()).unwrap(), expected);
+        let warm = store.snapshot().cache_only();
+        assert_eq!((read(&warm).unwrap(), warm.has_missed()), (expected, false));
+    }
+}

@@ -51,6 +51,7 @@ mod name_servers;
 mod named_clusters;
 mod node_faults;
 mod nodes;
+mod overlap;
 mod patterns;
 mod preserve;
 mod program;

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::held::mounted::Mode;
 use super::super::options::Options;
 use super::stage::Stage;
+use super::striping;
 use super::stuck_mount::{self, Cues, MOUNT};
 use crate::harness::content;
 
@@ -77,11 +78,23 @@ pub(super) fn three_faults(stage: &mut Stage) -> anyhow::Result<()> {
             MountWithoutDatanodes(Mode::Journal, 0),
             DropsLargePackets,
         ],
+        false,
     )
 }
 
-/// Up to one sick mount, namenode and datanode, in any order.
 pub(super) fn drawn(stage: &mut Stage) -> anyhow::Result<()> {
+    let faults = draw(stage);
+    endure(stage, &faults, false)
+}
+
+/// Each fault begins while another client writes over several pipelines.
+pub(super) fn drawn_during_stripes(stage: &mut Stage) -> anyhow::Result<()> {
+    let faults = draw(stage);
+    endure(stage, &faults, true)
+}
+
+/// Up to one sick mount, namenode and datanode, in any order.
+fn draw(stage: &mut Stage) -> Vec<Fault> {
     use Fault::*;
     let kinds: [&[Fault]; 3] = [
         &[
@@ -110,7 +123,7 @@ pub(super) fn drawn(stage: &mut Stage) -> anyhow::Result<()> {
     let mut faults = Vec::from_iter(kinds.iter().filter_map(|it| it.choose(rng).copied()));
     faults.shuffle(rng);
     faults.truncate(rng.random_range(1..=3));
-    endure(stage, &faults)
+    faults
 }
 
 /// Drops what `from` sends to `to`: to one port or all, in writes of at least `bytes_min`.
@@ -228,7 +241,7 @@ struct Core {
     rounds: RefCell<Vec<Duration>>,
 }
 
-fn endure(stage: &mut Stage, faults: &[Fault]) -> anyhow::Result<()> {
+fn endure(stage: &mut Stage, faults: &[Fault], has_stripes: bool) -> anyhow::Result<()> {
     let mode = faults.iter().find_map(|it| match it {
         Fault::MountWithoutDatanodes(mode, _) => Some(*mode),
         _ => None,
@@ -252,7 +265,12 @@ fn endure(stage: &mut Stage, faults: &[Fault]) -> anyhow::Result<()> {
         .context("no call has ended")?;
 
     let mut sick = Vec::new();
-    for &fault in faults {
+    for (seed, &fault) in (0..).zip(faults) {
+        if has_stripes {
+            striping::begin_write(stage, seed);
+            striping::await_stripes(stage)?;
+            striping::expect(stage, seed);
+        }
         sick.push(inflict(stage, fault)?);
         if sick.last().is_some_and(|it| it.0 == MOUNT) {
             cues.has_contact

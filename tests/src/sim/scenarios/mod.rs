@@ -25,6 +25,7 @@ mod scheduler;
 mod sealing;
 mod shortening;
 mod stage;
+mod striping;
 mod stuck_mount;
 mod write_leases;
 
@@ -170,6 +171,16 @@ const SCENARIOS: &[Scenario] = &[
         name: "liveness",
         options: liveness::options,
         story: liveness::drawn,
+    },
+    Scenario {
+        name: "stripes-under-lasting-faults",
+        options: striping::liveness_options,
+        story: liveness::drawn_during_stripes,
+    },
+    Scenario {
+        name: "stripes-under-power-losses",
+        options: striping::options,
+        story: striping::power_losses,
     },
     Scenario {
         name: "three-sick-machines",
