@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_protocol::frame::{Flags, Frame};
+use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::operation::{
     AllocateChunk, ChunkGrant, OperationKind, OutcomeKind, ReturnChunk, SealChunk,
 };
@@ -61,6 +62,7 @@ pub(crate) struct Pipeline {
     pub(crate) epoch: u64,
     capacity: u64,
     window_bytes: u64,
+    pub(super) datanodes: Vec<DatanodeAddress>,
     /// Blamed when the connection itself fails.
     first_datanode: u64,
     stall_timeout: Duration,
@@ -227,6 +229,7 @@ impl Pipeline {
             epoch: grant.epoch,
             capacity: grant.capacity,
             window_bytes: window_bytes as u64,
+            datanodes: Vec::from_iter(grant.targets.iter().map(|it| it.datanode.clone())),
             first_datanode: first.datanode,
             stall_timeout: core.config.timeouts.pipeline,
             sender,

@@ -3,10 +3,12 @@
 //! Each gets a run of one window, and then the least busy one is next. Further pipelines only add
 //! speed. They open beside the running ones, with one attempt, and their failure to open fails nothing.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_protocol::messages::common::DatanodeAddress;
 use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
 use tokio::sync::OwnedSemaphorePermit;
@@ -64,9 +66,17 @@ impl PipelineSet {
 
     /// The pipeline for the next packet, which may lack the credit for it. `None` if all are full.
     pub(super) fn choose(&mut self, length: u64) -> Option<&mut Pipeline> {
+        let has_idle = self
+            .open
+            .iter()
+            .any(|it| it.in_flight() == 0 && it.has_room(length));
+        let (chunk, left) = self.run.unwrap_or_default();
+        // A slow pipeline gets only half a run while another has nothing to do.
+        let may_end = has_idle && left <= self.run_bytes / 2;
+        let continues =
+            |it: &Pipeline| it.chunk == chunk && left > 0 && (!may_end || it.has_credit(length));
         let usable = self.open.iter_mut().filter(|it| it.has_room(length));
-        let running = self.run.filter(|(_, left)| *left > 0).map(|it| it.0);
-        usable.min_by_key(|it| (Some(it.chunk) != running, it.bytes_in_flight()))
+        usable.min_by_key(|it| (!continues(it), it.bytes_in_flight()))
     }
 
     pub(super) fn note_sent(&mut self, chunk: u64, length: u64) {
@@ -102,7 +112,17 @@ impl PipelineSet {
         let (core, subject, mut placement) = (core.clone(), subject.clone(), placement.clone());
         // A short stream fills the chunks that others have left, instead of leaving more.
         placement.whole = self.sent_bytes >= chunk_size;
+        placement.crowded = self.most_used(core.datanodes.host());
         self.opening = Some(async move { placement.open_once(&core, &subject).await }.boxed());
+    }
+
+    /// The remote datanode that is in the most pipelines, if they show that a chunk can do without it.
+    fn most_used(&self, host: &str) -> Option<DatanodeAddress> {
+        let all = || self.open.iter().flat_map(|it| &it.datanodes);
+        let count = |id| all().filter(|it| it.datanode == id).count();
+        let distinct = BTreeSet::from_iter(all().map(|it| it.datanode)).len();
+        let most = all().max_by_key(|it| (it.host != host, count(it.datanode)))?;
+        (distinct > self.open.first()?.datanodes.len()).then(|| most.clone())
     }
 
     pub(super) fn remove(&mut self, index: usize) -> Pipeline {

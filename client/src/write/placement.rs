@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cairn_protocol::messages::common::DatanodeAddress;
 use cairn_protocol::messages::operation::{ChunkGrant, OperationKind, ReturnChunk};
 use cairn_protocol::{ErrorCode, Failure};
 
@@ -32,6 +33,8 @@ pub(crate) struct Placement {
     /// A chunk of its own, for a large stream; else any with room.
     pub(crate) whole: bool,
     pub(crate) window_bytes: usize,
+    /// A datanode that the writer keeps busy already. Only stragglers are avoided before it.
+    pub(super) crowded: Option<DatanodeAddress>,
     excluded: BTreeSet<u64>,
     /// One of them said that it is full, which the leader may not know yet.
     is_full: bool,
@@ -45,6 +48,7 @@ impl Placement {
             replication,
             whole,
             window_bytes,
+            crowded: None,
             excluded: BTreeSet::new(),
             is_full: false,
             departures: 0,
@@ -206,7 +210,10 @@ impl Placement {
         whole: bool,
     ) -> Result<ChunkGrant> {
         let excluded = Vec::from_iter(self.excluded.iter().copied());
-        let avoided = core.stragglers.current();
+        let mut avoided = core.stragglers.current();
+        if avoided.is_empty() {
+            avoided.extend(self.crowded.clone());
+        }
         if !avoided.is_empty() {
             let both = avoided
                 .iter()

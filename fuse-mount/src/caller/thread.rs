@@ -141,8 +141,14 @@ impl Thread {
             return pending().await;
         }
         sleep(PATIENCE).await;
+        // A thread that has queued asynchronous I/O ends before its process, which waits for that.
+        let status = self.read("status").unwrap_or_default();
+        let process = status
+            .lines()
+            .find_map(|it| it.strip_prefix("Tgid:")?.trim().parse().ok());
         loop {
-            let is_ending = self.read("stat").is_some_and(|stat| is_killed(&stat));
+            let stat = self.read("stat").or_else(|| Self(process?).read("stat"));
+            let is_ending = stat.is_some_and(|stat| is_killed(&stat));
             let status = self.read("status");
             if is_ending || status.is_some_and(|status| Signals::parse(&status).kill()) {
                 return;

@@ -164,19 +164,25 @@ impl MountedFs {
 
     /// Prepares the kernel for a reply with attributes. Await this before replying.
     ///
-    /// The kernel pads the last page of a file with zeros. When it learns of a larger size, it
-    /// adopts the size first and drops its pages afterwards, so a program that reads in between,
-    /// such as `tail -f`, gets the zeros. This call invalidates the pages first, unless the change
+    /// The kernel pads the last page of a file with zeros. When it learns of a larger size, a
+    /// program that reads on, such as `tail -f`, gets the zeros. This call invalidates the pages first, unless the change
     /// feed already has. The kernel then discards the pending reply, and the mount sets the size
-    /// separately. For that reason a reply that changes who may open the file skips all this.
+    /// separately. For that reason a reply that changes who may open the file leaves the pages to
+    /// the feed.
     pub async fn before_reply(&self, attributes: &Attributes) {
-        if attributes.kind == InodeKind::File as i32
-            && !self.inodes.changes_access(attributes)
-            && self
-                .inodes
-                .is_padded_before(InodeId(attributes.inode), attributes.size)
-        {
+        if attributes.kind != InodeKind::File as i32 {
+            return;
+        }
+        let inode = InodeId(attributes.inode);
+        let changes_access = self.inodes.changes_access(attributes);
+        if !self.inodes.is_padded_before(inode, attributes.size) {
+            return;
+        }
+        if !changes_access {
             Box::pin(self.show_size(attributes)).await;
+        } else if !self.tracker.is_subscribed() {
+            self.invalidator
+                .invalidate_soon(Invalidation::Pages { inode, from: 0 });
         }
     }
 

@@ -17,6 +17,7 @@ mod close;
 mod create;
 mod deadline;
 mod delegations;
+pub(crate) mod direct_reads;
 mod feed;
 mod file;
 mod flusher;
@@ -104,6 +105,7 @@ pub struct MountedFs {
     shared_memory: SharedMemory,
     pub(crate) openers: Openers,
     pub(crate) activity: Activity,
+    pub(crate) direct_reads: direct_reads::DirectReads,
     /// Replaced when the token's groups change.
     id_map: Option<tokio::sync::watch::Sender<Arc<IdMap>>>,
     last_handle: AtomicU64,
@@ -173,6 +175,7 @@ impl MountedFs {
             shared_memory: SharedMemory::default(),
             openers: Openers::default(),
             activity: Activity::default(),
+            direct_reads: direct_reads::DirectReads::default(),
             id_map: None,
             last_handle: AtomicU64::new(0),
             lineage: recovery::Lineage::default(),

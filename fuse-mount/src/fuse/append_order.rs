@@ -1,8 +1,9 @@
-//! Orders the pieces of an append with `O_DIRECT`.
+//! Orders the pieces of an asynchronous or direct append.
 //!
-//! The kernel may send all pieces of a large write at once, and several threads receive them. Each
-//! is appended wherever the file ends, so they must take turns. They carry the offsets that the
-//! kernel assumes, and it sends one append to a file at a time.
+//! The kernel sends all pieces of such a write at once, and several threads receive them. Each is
+//! appended wherever the file ends, so they must take turns. They carry the offsets that the kernel
+//! assumes, and it sends one append to a file at a time. Nothing marks a first piece: it usually
+//! begins where the last append ended, and any other piece waits briefly for earlier ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,29 +11,45 @@ use std::time::Duration;
 
 use cairn_protocol::ids::InodeId;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, timeout_at};
 
 use crate::errno::{Errno, Outcome};
 
-/// How long a piece beyond the end waits for those before it. None comes after a remote truncate.
+/// How long a piece beyond the end of the file waits for those before it.
 const GAP_WAIT: Duration = Duration::from_secs(2);
-/// The same before the end, where the kernel has missed another client's append.
-const STALE_WAIT: Duration = Duration::from_millis(20);
+/// The same within the file, to which another client has appended much.
+const DOUBT_WAIT: Duration = Duration::from_millis(100);
+/// The kernel cuts a large buffer into pieces of more than this.
+const PIECE_BYTES_MIN: u64 = 512 << 10;
 
 #[derive(Default)]
 pub(super) struct AppendOrder {
-    /// Has an entry while a piece waits or runs. Never held across a wait.
+    /// Has an entry from a file's first append until a close. Never held across a wait.
     files: Mutex<BTreeMap<InodeId, Pieces>>,
     ended: Notify,
 }
 
 #[derive(Default)]
 struct Pieces {
+    /// The offsets of those that wait or run.
     offsets: BTreeSet<u64>,
-    /// The kernel's offset after the last piece that succeeded.
-    next: Option<u64>,
-    /// The later pieces must not follow a gap.
+    /// Where the last one ended, as the kernel counts.
+    end: Option<u64>,
+    /// Why that one failed, if the write may have further pieces.
     failure: Option<Errno>,
+}
+
+impl Pieces {
+    /// How long the lowest piece waits for a lower one, in a file of `size` bytes.
+    fn wait(&self, offset: u64, size: u64) -> Duration {
+        let gap = offset.checked_sub(self.end.unwrap_or(size));
+        match gap {
+            Some(0) => Duration::ZERO,
+            _ if offset > size => GAP_WAIT,
+            _ if gap.unwrap_or(offset) < PIECE_BYTES_MIN => Duration::ZERO,
+            _ => DOUBT_WAIT,
+        }
+    }
 }
 
 struct Turn<'a> {
@@ -43,12 +60,8 @@ struct Turn<'a> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut files = self.order.lock();
-        let pieces = files.entry(self.inode).or_default();
-        pieces.offsets.remove(&self.offset);
-        if pieces.offsets.is_empty() {
-            files.remove(&self.inode);
-        }
+        self.order
+            .with(self.inode, |it| it.offsets.remove(&self.offset));
         self.order.ended.notify_waiters();
     }
 }
@@ -58,50 +71,66 @@ impl AppendOrder {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `append` after the pieces before it. `size` returns the file's size as the mount knows it.
+    fn with<T>(&self, inode: InodeId, change: impl FnOnce(&mut Pieces) -> T) -> T {
+        change(self.lock().entry(inode).or_default())
+    }
+
+    /// Call this when the last handle of a file is closed.
+    pub(super) fn forget(&self, inode: InodeId) {
+        let mut files = self.lock();
+        if files.get(&inode).is_some_and(|it| it.offsets.is_empty()) {
+            files.remove(&inode);
+        }
+    }
+
+    /// Runs `append` after the pieces before it, and returns the bytes written. `size` returns the
+    /// size of the file as the mount knows it.
     pub(super) async fn run(
         &self,
         inode: InodeId,
-        (offset, length): (u64, u64),
+        (offset, length): (u64, u32),
         size: impl Fn() -> u64,
         append: impl Future<Output = Outcome<()>>,
-    ) -> Outcome<()> {
-        self.lock().entry(inode).or_default().offsets.insert(offset);
-        let (order, arrived) = (self, Instant::now());
-        let turn = Turn {
+    ) -> Outcome<u32> {
+        self.with(inode, |it| it.offsets.insert(offset));
+        let (order, arrived, mut has_predecessor) = (self, Instant::now(), false);
+        let _turn = Turn {
             order,
             inode,
             offset,
         };
         loop {
             let (ended, size) = (self.ended.notified(), size());
-            let wait = {
-                let mut files = self.lock();
-                let pieces = files.entry(inode).or_default();
-                pieces.failure.map_or(Ok(()), Err)?;
-                match offset {
-                    _ if pieces.offsets.first().is_some_and(|it| *it < offset) => None,
-                    _ if pieces.next.unwrap_or(size) == offset => break,
-                    _ if pieces.next.unwrap_or(size) < offset => Some(GAP_WAIT),
-                    _ => Some(STALE_WAIT),
+            let is_lowest = |it: &Pieces| it.offsets.first().is_none_or(|it| *it == offset);
+            match self.with(inode, |it| is_lowest(it).then(|| it.wait(offset, size))) {
+                Some(wait) if arrived + wait <= Instant::now() => break,
+                Some(wait) => {
+                    let _ = timeout_at(arrived + wait, ended).await;
+                    has_predecessor |= self.with(inode, |it| it.end == Some(offset));
                 }
-            };
-            match wait.map(|it| arrived + it) {
-                Some(deadline) if deadline <= Instant::now() => break,
-                Some(deadline) => tokio::select! {
-                    biased;
-                    () = ended => {}
-                    () = sleep_until(deadline) => {}
-                },
-                None => ended.await,
+                None => {
+                    has_predecessor = true;
+                    ended.await;
+                }
             }
         }
-        let result = append.await;
-        if let Some(pieces) = self.lock().get_mut(&inode) {
-            (pieces.next, pieces.failure) = (Some(offset + length), result.err());
+        let result = match self.with(inode, |it| it.failure.filter(|_| it.end == Some(offset))) {
+            Some(failure) => Err(failure),
+            None => append.await,
+        };
+        let failure = result
+            .err()
+            .filter(|_| u64::from(length) >= PIECE_BYTES_MIN);
+        self.with(inode, |it| {
+            (it.end, it.failure) = (Some(offset + u64::from(length)), failure)
+        });
+        match result {
+            Ok(()) => Ok(length),
+            // This makes the write short. After an error the kernel would truncate the file to
+            // the size that it knows, and so cut off other clients' appends.
+            Err(_) if has_predecessor => Ok(0),
+            Err(errno) => Err(errno),
         }
-        drop(turn);
-        result
     }
 }
 
@@ -114,43 +143,74 @@ mod tests {
 
     use super::*;
 
-    /// Pieces of one byte arrive `gap_ms` apart at a file of `size` bytes. Returns the appended ones.
-    async fn append(size: u64, arrivals: &[u64], gap_ms: u64, failing: u64) -> Vec<u64> {
+    const MIB: u64 = 1 << 20;
+    const FILE: InodeId = InodeId(2);
+
+    /// Pieces of 1 MiB arrive `gap_ms` apart, after an append that ended at 10 MiB. Returns the
+    /// appended ones, and all replies in the order of arrival.
+    async fn append(
+        size: u64,
+        arrivals: &[u64],
+        gap_ms: u64,
+        failing: u64,
+    ) -> (Vec<u64>, Vec<Outcome<u32>>) {
         let (order, file) = (&AppendOrder::default(), &RefCell::new(Vec::new()));
-        join_all(arrivals.iter().zip(0..).map(|(&offset, index)| async move {
+        order.with(FILE, |it| it.end = Some(10 * MIB));
+        let replies = join_all(arrivals.iter().zip(0..).map(|(&mib, index)| async move {
             sleep(Duration::from_millis(index * gap_ms)).await;
             let append = async {
                 sleep(Duration::from_millis(50)).await;
-                if offset == failing {
+                if mib == failing {
                     return Err(Errno::ENOSPC);
                 }
-                file.borrow_mut().push(offset);
+                file.borrow_mut().push(mib);
                 Ok(())
             };
-            let size = || size + file.borrow().len() as u64;
-            order.run(InodeId(2), (offset, 1), size, append).await
-        }))
-        .await;
-        assert!(order.lock().is_empty());
-        file.take()
+            let size = || (size + file.borrow().len() as u64) * MIB;
+            order.run(FILE, (mib * MIB, MIB as u32), size, append).await
+        }));
+        let replies = replies.await;
+        (file.take(), replies)
     }
 
     #[tokio::test(start_paused = true)]
     async fn pieces_are_appended_in_order_whatever_size_the_kernel_assumes() {
         assert_eq!(
-            append(10, &[13, 11, 12, 10], 300, 0).await,
+            append(10, &[13, 11, 12, 10], 300, 0).await.0,
             [10, 11, 12, 13]
         );
-        for size in [0, 99] {
+        for size in [0, 11, 12, 99] {
             assert_eq!(
-                append(size, &[12, 10, 13, 11], 5, 0).await,
+                append(size, &[12, 11, 10, 13], 5, 0).await.0,
                 [10, 11, 12, 13]
             );
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_piece_follows_one_that_failed() {
-        assert_eq!(append(10, &[12, 10, 13, 11], 5, 11).await, [10]);
+    async fn a_later_piece_that_fails_makes_the_write_short() {
+        let replies = vec![Ok(0), Ok(MIB as u32), Ok(0), Ok(0)];
+        assert_eq!(
+            append(10, &[12, 10, 13, 11], 5, 11).await,
+            (vec![10], replies)
+        );
+        let replies = vec![Err(Errno::ENOSPC); 2];
+        assert_eq!(append(10, &[10, 11], 300, 10).await, (vec![], replies));
+    }
+
+    #[test]
+    fn the_records_of_a_shared_or_truncated_log_do_not_wait() {
+        let pieces = Pieces {
+            end: Some(10 * MIB),
+            ..Pieces::default()
+        };
+        for (offset, size) in [
+            (10 * MIB, 0),
+            (10 * MIB, 99 * MIB),
+            (10 * MIB + 99, 11 * MIB),
+            (5, 5),
+        ] {
+            assert_eq!(pieces.wait(offset, size), Duration::ZERO);
+        }
     }
 }

@@ -50,10 +50,10 @@ impl Adapter {
     pub(super) fn read_file(
         &self,
         request: &Request,
-        inode: INodeNo,
-        handle: FileHandle,
+        (inode, handle): (INodeNo, FileHandle),
         offset: u64,
         size: u32,
+        flags: OpenFlags,
         reply: ReplyData,
     ) {
         if self.is_lost(handle) {
@@ -63,13 +63,19 @@ impl Adapter {
             return reply.data(&bytes);
         }
         let fs = self.fs.clone();
+        let direct = (bypasses_cache(handle) || flags.0 & libc::O_DIRECT != 0).then(|| fs.clone());
         let work = async move {
             match bypasses_cache(handle) {
                 true => Box::pin(fs.read(inode_id(inode), offset, size as usize)).await,
                 false => fs.read_pages(inode_id(inode), offset, size as usize).await,
             }
         };
-        self.answer(request, reply, work, |reply, bytes| reply.data(&bytes));
+        let accept = |reply: ReplyData, bytes: Bytes| reply.data(&bytes);
+        let Some(fs) = direct else {
+            return self.answer(request, reply, work, accept);
+        };
+        let work = async move { fs.direct_reads.run(inode_id(inode), size, work).await };
+        self.answer(request, reply, work, accept);
     }
 
     pub(super) fn write_file(
@@ -95,11 +101,11 @@ impl Adapter {
         let append = flags.0 & libc::O_APPEND != 0 && !from_cache;
         let drop_set_ids = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let direct = bypasses_cache(handle);
-        // After any other write the kernel sends an fsync.
-        let sync = direct && flags.0 & libc::O_DSYNC != 0;
+        // The kernel sends an fsync after a write to its cache, but not after an asynchronous one.
+        let is_uncached = direct || (flags.0 & libc::O_DIRECT != 0 && !from_cache);
+        let sync = is_uncached && flags.0 & libc::O_DSYNC != 0;
         let who = requester(&self.fs, request);
-        let has_pieces = append && flags.0 & libc::O_DIRECT != 0;
-        let order = has_pieces.then(|| (self.append_order.clone(), fs.clone()));
+        let order = (append && is_uncached).then(|| (self.append_order.clone(), fs.clone()));
         let work = async move {
             if drop_set_ids {
                 fs.drop_set_ids(who, inode_id(inode)).await?;
@@ -119,14 +125,13 @@ impl Adapter {
             }
             Ok(())
         };
-        let accept = move |reply: ReplyWrite, ()| reply.written(length);
         let Some((order, fs)) = order else {
-            return self.answer(request, reply, work, accept);
+            return self.answer(request, reply, work, move |reply, ()| reply.written(length));
         };
         let inode = inode_id(inode);
         let size = move || fs.inodes.file(inode).map_or(offset, |it| it.size());
-        let ordered = async move { order.run(inode, (offset, length.into()), size, work).await };
-        self.answer(request, reply, ordered, accept);
+        let ordered = async move { order.run(inode, (offset, length), size, work).await };
+        self.answer(request, reply, ordered, ReplyWrite::written);
     }
 
     pub(super) fn close_descriptor(

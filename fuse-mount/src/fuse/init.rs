@@ -5,9 +5,7 @@ use std::io;
 use fuser::{InitFlags, KernelConfig};
 
 use super::{Adapter, REQUEST_BYTES_MAX};
-
-/// Most background requests that the kernel has in flight: read-ahead, and direct I/O.
-const BACKGROUND_MAX: u16 = 128;
+use crate::fs::direct_reads::background_max;
 
 impl Adapter {
     pub(super) fn negotiate(&mut self, config: &mut KernelConfig) -> io::Result<()> {
@@ -52,7 +50,7 @@ impl Adapter {
             self.fs.tracker.use_brief_names();
         }
         let _ = config.set_max_write(REQUEST_BYTES_MAX);
-        let _ = config.set_max_background(BACKGROUND_MAX);
+        let _ = config.set_max_background(background_max());
         Ok(())
     }
 }

@@ -330,11 +330,11 @@ impl Filesystem for Adapter {
         handle: FileHandle,
         offset: u64,
         size: u32,
-        _flags: OpenFlags,
+        flags: OpenFlags,
         _owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.read_file(request, inode, handle, offset, size, reply);
+        self.read_file(request, (inode, handle), offset, size, flags, reply);
     }
 
     fn write(
@@ -384,8 +384,14 @@ impl Filesystem for Adapter {
             self.fs.release_lost(handle.0);
             return reply.error(fuser::Errno::EIO);
         }
-        let fs = self.fs.clone();
-        let work = async move { fs.release_for(inode_id(inode), handle.0).await };
+        let (fs, order, inode) = (self.fs.clone(), self.append_order.clone(), inode_id(inode));
+        let work = async move {
+            let released = fs.release_for(inode, handle.0).await;
+            if !fs.inodes.is_open(inode) {
+                order.forget(inode);
+            }
+            released
+        };
         self.answer(request, reply, work, |reply, ()| reply.ok());
     }
 

@@ -97,6 +97,9 @@ impl Mount {
         let entry = mounted_at(&mountpoint);
         if let Some(entry) = &entry {
             raise_read_ahead(&entry.device);
+            if let Err(error) = fs.direct_reads.open_control(&entry.device) {
+                tracing::debug!(%error, "cannot open the connection's control files");
+            }
             let _runtime = runtime.enter();
             let (fs, top, device) = (fs.clone(), mountpoint.clone(), entry.device.clone());
             keepers.component("working directory tracker", |_| async move {

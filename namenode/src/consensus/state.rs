@@ -103,9 +103,9 @@ impl State {
     }
 
     /// Runs one write of apply, which the watchdog observes through [`Self::write_in_progress`].
-    pub(super) fn timed_write<T>(&self, write: impl FnOnce() -> T) -> T {
+    pub(super) async fn timed_write<T>(&self, write: impl Future<Output = T>) -> T {
         self.write_edges.fetch_add(1, Ordering::Relaxed);
-        let written = write();
+        let written = write.await;
         self.write_edges.fetch_add(1, Ordering::Relaxed);
         written
     }

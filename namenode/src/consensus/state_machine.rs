@@ -63,12 +63,14 @@ impl StateMachine {
                     batches.push(decode_batch(commands.0.clone(), entry.log_id.index)?);
                 }
             }
-            this.prefetcher.run(this.state.store(), &batches).await;
-            let began = Instant::now();
-            this.state
-                .timed_write(|| this.write_group(group, &batches))?;
-            this.prefetcher.note_write(&batches, began.elapsed());
-            Ok(())
+            let write = async {
+                this.prefetcher.run(this.state.store(), &batches).await;
+                let began = Instant::now();
+                this.write_group(group, &batches)?;
+                this.prefetcher.note_write(&batches, began.elapsed());
+                Ok(())
+            };
+            this.state.timed_write(write).await
         };
         self.runtime.spawn(write).await?
     }

@@ -9,18 +9,18 @@ use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::mounted::{Mounted, can_mount, shell};
 use crate::program::{Cluster, Running, content, eventually, finish, free_ports, signal};
-use crate::tools::{has, repository};
+use crate::tools::{can_unshare, has, repository};
 
 const MIB: usize = 1 << 20;
 
 #[test]
-fn the_pieces_of_a_direct_read_are_in_flight_together() {
-    if !can_mount() {
+fn a_stuck_direct_read_has_all_its_pieces_in_flight_and_so_blocks_no_other() {
+    if !can_mount() || !can_unshare() {
         return;
     }
     let work = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::up(&work, &["--processes", "--datanodes", "1"]);
-    let bytes = content(1, 16 * MIB + 777);
+    let bytes = content(1, 80 * MIB + 777);
     cluster.run_with(["put", "-", "/file"], &bytes).ok();
     // Under another host name, it cannot read the replica itself.
     let mut far = Command::new("unshare");
@@ -39,11 +39,11 @@ fn the_pieces_of_a_direct_read_are_in_flight_together() {
     signal("STOP", datanode);
     let mut dd = Command::new("dd");
     let reader = Running::start(
-        dd.args(["if=mnt/file", "bs=32M", "iflag=direct"])
+        dd.args(["if=mnt/file", "bs=128M", "iflag=direct"])
             .current_dir(&work),
     );
     eventually("the mount has all pieces", || {
-        mounted.requests() >= before + 17
+        mounted.requests() >= before + 81
     });
     signal("CONT", datanode);
     assert!(reader.finish().ok() == bytes);
@@ -70,6 +70,34 @@ fn the_pieces_of_a_direct_append_stay_in_order() {
     mounted.unmount();
     let expected = parts.map(|part| [&part[..], b"remote"].concat()).concat();
     assert!(cluster.run(["cat", "/log"]).ok() == expected);
+}
+
+#[test]
+fn a_queued_write_with_o_dsync_outlives_the_mount_and_a_queued_append_stays_in_order() {
+    if !can_mount() || !has("python3") {
+        return;
+    }
+    let work = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::up(&work, &[]).with_short_sessions();
+    cluster.run_with(["put", "-", "/disk"], &[0; 8192]).ok();
+    let mut mounted = Mounted::on(&cluster, work.path().join("mnt"), &[]);
+    let bytes = content(1, 12 * MIB);
+    fs::write(work.path().join("source"), &bytes).expect("write");
+    let script = repository("tests/tests/e2e/queued_write.py");
+    let mut python = Command::new("python3");
+    let writer = Running::start(
+        python
+            .arg(script)
+            .args(["source", "mnt/log", "mnt/disk", "done"])
+            .current_dir(&work),
+    );
+    eventually("both writes have returned", || {
+        work.path().join("done").exists()
+    });
+    mounted.kill();
+    writer.kill();
+    assert!(cluster.run(["cat", "/disk"]).ok() == [&bytes[..4096], &[0; 4096]].concat());
+    assert!(cluster.run(["cat", "/log"]).ok() == bytes);
 }
 
 #[test]

@@ -36,7 +36,7 @@ use crate::store::{Change, What};
 /// Most inodes whose attributes one reply carries.
 const PUSHED_MAX: usize = 8;
 /// The most ranges in one reply. Any further file counts as changed everywhere.
-const RANGES_MAX: usize = 256;
+const RANGES_MAX: usize = 32;
 
 /// The ranges of the files whose content these changes affect only in part.
 fn changed_ranges<'a>(changes: impl Iterator<Item = &'a Change>) -> Vec<ChangedRange> {
@@ -175,11 +175,16 @@ impl NamenodeService {
                 session: 0,
                 ..caller
             };
-            pushed.ranges = ranges;
             let stat = |inode| self.stat_without_recall(&caller, &handles, inode);
             pushed
                 .attributes
                 .extend(changed.into_iter().take(PUSHED_MAX).filter_map(stat));
+            // A range tells a size, so it needs the same permission.
+            let is_visible = |inode| {
+                pushed.attributes.iter().any(|it| it.inode == inode)
+                    || stat(InodeId(inode)).is_some()
+            };
+            pushed.ranges = Vec::from_iter(ranges.into_iter().filter(|it| is_visible(it.inode)));
         }
         let reply = SubscribeReply {
             subscription: id,

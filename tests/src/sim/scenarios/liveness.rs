@@ -267,8 +267,7 @@ fn endure(stage: &mut Stage, faults: &[Fault], has_stripes: bool) -> anyhow::Res
     let mut sick = Vec::new();
     for (seed, &fault) in (0..).zip(faults) {
         if has_stripes {
-            striping::begin_write(stage, seed);
-            striping::await_stripes(stage)?;
+            striping::begin_write(stage, seed)?;
             striping::expect(stage, seed);
         }
         sick.push(inflict(stage, fault)?);

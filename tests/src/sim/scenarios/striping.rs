@@ -53,29 +53,25 @@ async fn write(fs: &FileSystem, seed: u64) -> cairn_client::Result<()> {
     file.flush().await.map(drop)
 }
 
-/// Starts a client that does so. The flag is set when it has succeeded.
-pub(super) fn begin_write(stage: &mut Stage, seed: u64) -> Rc<Cell<bool>> {
-    let done = Rc::new(Cell::new(false));
+/// Starts a client that does so, and runs until it has three pipelines, and a little longer. The
+/// flag is set when it has succeeded, which under a fault may be with fewer.
+pub(super) fn begin_write(stage: &mut Stage, seed: u64) -> anyhow::Result<Rc<Cell<bool>>> {
+    let streams = |cluster: &Cluster| cluster.counted("dfs_datanode_write_streams ");
+    let (before, done) = (streams(&stage.cluster), Rc::new(Cell::new(false)));
     let own = done.clone();
     stage.begin(move |fs| async move {
         in_time("a striped write", write(&fs, seed)).await?;
         own.set(true);
         Ok(())
     });
-    done
-}
-
-/// Runs until a client has three pipelines, and a little longer.
-pub(super) fn await_stripes(stage: &mut Stage) -> anyhow::Result<()> {
-    let streams = |cluster: &Cluster| cluster.counted("dfs_datanode_write_streams ");
-    let before = streams(&stage.cluster);
-    stage
-        .cluster
-        .run_until(liveness::SESSION_TTL, "three pipelines", |it, _| {
-            streams(it) > before + 2 * 3
-        })?;
+    let limit = 2 * liveness::SESSION_TTL;
+    stage.cluster.run_until(limit, "three pipelines", |it, _| {
+        done.get() || streams(it) > before + 2 * 3
+    })?;
+    ensure!(seed > 0 || !done.get(), "the first file was not striped");
     let pause = stage.cluster.rng.random_range(0..40);
-    stage.pass(pause)
+    stage.pass(pause)?;
+    Ok(done)
 }
 
 pub(super) fn expect(stage: &mut Stage, seed: u64) {
@@ -95,8 +91,7 @@ async fn check_prefix(fs: &FileSystem, seed: u64) -> anyhow::Result<()> {
 /// Some or all datanodes lose power during a write, and all of them right after it.
 pub(super) fn power_losses(stage: &mut Stage) -> anyhow::Result<()> {
     for seed in 0..2 {
-        let done = begin_write(stage, seed);
-        await_stripes(stage)?;
+        let done = begin_write(stage, seed)?;
         let first = stage.cluster.rng.random_range(0..4);
         super::power::cut(stage, first..4);
         if seed == 0 {
