@@ -58,12 +58,12 @@ debug: bootstrap-debug
 package: ## Builds a Debian package and a tarball in dist/.
 	-@scripts/tools --install dpkg-shlibdeps
 	@scripts/bootstrap --from-source
-	@$(ENV) cargo build --locked --release -p cairn-cli && scripts/package $(RELEASE_DFS) dist
+	@$(ENV) CARGO_PROFILE_RELEASE_LTO=thin cargo build --locked --release -p cairn-cli && scripts/package $(RELEASE_DFS) dist
 
 image: # Builds a container image in dist/, without a daemon.
 	-@scripts/tools --install umoci gssapi ca-roots
 	@scripts/bootstrap --from-source
-	@$(ENV) cargo build --locked --release -p cairn-cli && scripts/image $(RELEASE_DFS) dist
+	@$(ENV) CARGO_PROFILE_RELEASE_LTO=thin cargo build --locked --release -p cairn-cli && scripts/image $(RELEASE_DFS) dist
 
 # Selecting cairn-cli too gives dependencies the same features as in `make build`, so nothing compiles twice.
 wheel: build # Builds the Python package cairnfs, which carries dfs, in dist/python/.
