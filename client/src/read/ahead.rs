@@ -344,7 +344,7 @@ mod tests {
     async fn a_reader_that_trickles_returns_its_memory() {
         let mut reader = Reader::new();
         reader.take(600, NEAR).await;
-        for _ in 0..30 {
+        for _ in 0..60 {
             sleep(LIMITS.idle / 2).await;
             reader.take(1, NEAR).await;
         }

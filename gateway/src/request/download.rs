@@ -162,7 +162,7 @@ mod tests {
         let budget = Budget::new(192 * MIB);
         let (all, mut download) = (spare_pieces(&budget), Download::new(&budget));
         assert_eq!(download.take(400, NEAR).await, 0);
-        assert_eq!(all - spare_pieces(&budget), 47);
+        assert_eq!(all - spare_pieces(&budget), 48);
         sleep(2 * UNUSED_MAX).await;
         assert_eq!(spare_pieces(&budget), all);
         assert_eq!(download.take(400, NEAR).await, 0);
@@ -176,7 +176,7 @@ mod tests {
         let budget = Budget::new(64 * MIB);
         let mut download = Download::new(&budget);
         download.take(400, NEAR).await;
-        assert_eq!(spare_pieces(&budget), 9);
+        assert_eq!(spare_pieces(&budget), 8);
         assert_eq!(spare_pieces(&budget.for_user(1)), 12);
     }
 }

@@ -381,21 +381,24 @@ fn a_record_that_is_not_cached_is_never_reported_as_missing() {
     store.flush().unwrap();
     drop(store);
     let store = open(dir.path());
-    let get = |it: &super::Snapshot<'_>| it.get(&key(10)).map(|it| usize::from(it.is_some()));
-    let count = |it: &super::Snapshot<'_>| {
-        let mut count = 0;
-        let scanned = it.scan(&key(0), &key(2000), &mut |_, _| {
-            count += 1;
-            Ok(true)
-        });
-        scanned.map(|()| count)
-    };
-    let reads: [(&dyn Fn(&super::Snapshot<'_>) -> _, _); 2] = [(&get, 1), (&count, 1999)];
-    for (read, expected) in reads {
-        let cold = store.snapshot().cache_only();
-        assert!(read(&cold).is_err() && cold.has_missed());
-        assert_eq!(read(&store.snapshot()).unwrap(), expected);
-        let warm = store.snapshot().cache_only();
-        assert_eq!((read(&warm).unwrap(), warm.has_missed()), (expected, false));
+    for (is_scan, expected) in [(false, 1), (true, 1999)] {
+        let read = |snapshot: super::Snapshot<'_>| {
+            let mut count = 0;
+            let read = match is_scan {
+                true => snapshot.scan(&key(0), &key(2000), &mut |_, _| {
+                    count += 1;
+                    Ok(true)
+                }),
+                false => snapshot.with_value(&key(1000), &mut |_| count += 1),
+            };
+            (read.ok().map(|()| count), snapshot.has_missed())
+        };
+        assert_eq!(
+            read(store.snapshot().cache_only()),
+            (None, true),
+            "{is_scan}"
+        );
+        assert_eq!(read(store.snapshot()), (Some(expected), false));
+        assert_eq!(read(store.snapshot().cache_only()), (Some(expected), false));
     }
 }

@@ -39,7 +39,7 @@ fn a_stuck_direct_read_has_all_its_pieces_in_flight_and_so_blocks_no_other() {
     signal("STOP", datanode);
     let mut dd = Command::new("dd");
     let reader = Running::start(
-        dd.args(["if=mnt/file", "bs=128M", "iflag=direct"])
+        dd.args(["if=mnt/file", "bs=128M", "iflag=direct", "status=none"])
             .current_dir(&work),
     );
     eventually("the mount has all pieces", || {
