@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cairn_protocol::fair::{FairPool, Permit};
+use cairn_protocol::limits::BUFFER_BYTES;
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::config::ClusterConfig;
-use crate::read::replica::READ_BYTES;
 
 /// Bytes of files that a [`crate::FileSystem`] holds, by its own count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Memory {
             return None;
         }
         let pool = self.read_ahead.clone();
-        pool.try_acquire_many_owned(READ_BYTES as u32).ok()
+        pool.try_acquire_many_owned(BUFFER_BYTES as u32).ok()
     }
 
     /// Whether some writer might have to wait for `bytes`.

@@ -112,13 +112,14 @@ pub(crate) fn narrowed(what: Invalidation, ranges: &[ChangedRange]) -> Invalidat
     let Invalidation::Pages { inode, .. } = what else {
         return what;
     };
-    match ranges.iter().find(|it| it.inode == inode.0) {
-        Some(&ChangedRange {
-            from, to: u64::MAX, ..
-        }) => Invalidation::Pages { inode, from },
-        Some(&ChangedRange { from, to, .. }) if from < to => {
-            Invalidation::PagesOf { inode, from, to }
-        }
+    let Some(range) = ranges.iter().find(|it| it.inode == inode.0) else {
+        return what;
+    };
+    // The kernel drops whole pages.
+    let (from, to) = (range.from - range.from % 4096, range.to);
+    match to {
+        u64::MAX => Invalidation::Pages { inode, from },
+        _ if from < to => Invalidation::PagesOf { inode, from, to },
         _ => what,
     }
 }

@@ -1037,7 +1037,7 @@ async fn a_kernel_that_is_held_up_keeps_nobody_out_of_a_directory() {
         let mut held = Some(held);
         let mut kept = Vec::new();
         while let Some(forget) = forgets.next().await {
-            if forget.what == (Invalidation::Pages { inode, from: 0 }) {
+            if matches!(forget.what, Invalidation::Pages { inode: it, .. } | Invalidation::PagesOf { inode: it, .. } if it == inode) {
                 held.take().map(|held| held.send(()));
                 kept.push(forget);
             } else {

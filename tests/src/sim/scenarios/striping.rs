@@ -18,8 +18,8 @@ use crate::harness::content;
 
 /// The smallest, which makes runs of one packet.
 const WINDOW: usize = 1 << 20;
-const CHUNK_BYTES: u64 = 4 << 20;
-const FILE_BYTES: usize = (14 << 20) + 4_321;
+const CHUNK_BYTES: u64 = 16 << 20;
+const FILE_BYTES: usize = (40 << 20) + 4_321;
 
 pub(super) fn options() -> Options {
     Options {
@@ -69,7 +69,8 @@ pub(super) fn begin_write(stage: &mut Stage, seed: u64) -> anyhow::Result<Rc<Cel
         done.get() || streams(it) > before + 2 * 3
     })?;
     ensure!(seed > 0 || !done.get(), "the first file was not striped");
-    let pause = stage.cluster.rng.random_range(0..40);
+    let pause =
+        stage.cluster.rng.random_range(0..40) * stage.cluster.options.tick.as_millis() as u64;
     stage.pass(pause)?;
     Ok(done)
 }
