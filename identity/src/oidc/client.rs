@@ -5,6 +5,7 @@ use std::error::Error;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use oauth2::url::form_urlencoded;
@@ -56,6 +57,8 @@ pub struct IssuerClient {
     pub(super) issuer: String,
     pub(super) client_id: String,
     auth: ClientAuth,
+    /// The issuer has refused the first choice of how to send the secret, and accepted the other.
+    is_method_switched: AtomicBool,
     http: Client,
 }
 
@@ -110,6 +113,12 @@ async fn send(url: &str, request: RequestBuilder) -> Result<Reply> {
     Ok((response.status().as_u16(), body))
 }
 
+/// Whether the issuer has refused the client itself, which uses up no code or refresh token.
+fn is_invalid_client((status, body): &Reply) -> bool {
+    let reply: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    reply["error"] == "invalid_client" || (*status == 401 && reply["error"].is_null())
+}
+
 pub(super) fn encode_form<K: AsRef<str>, V: AsRef<str>>(pairs: &[(K, V)]) -> Vec<u8> {
     form_urlencoded::Serializer::new(String::new())
         .extend_pairs(pairs)
@@ -146,6 +155,7 @@ impl IssuerClient {
             issuer: issuer.to_owned(),
             client_id: client_id.to_owned(),
             auth: ClientAuth::Public,
+            is_method_switched: AtomicBool::new(false),
             http: builder
                 .build()
                 .map_err(|error| root_cause(issuer, &error))?,
@@ -176,30 +186,54 @@ impl IssuerClient {
         &self,
         endpoints: &Endpoints,
         url: &str,
-        mut form: Vec<u8>,
+        form: Vec<u8>,
     ) -> Result<Reply> {
-        let mut request = self.http.post(secure_url(url)?).timeout(GRANT_TIMEOUT);
-        let methods = &endpoints.token_endpoint_auth_methods_supported;
-        let encode =
-            |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
-        match &self.auth {
-            ClientAuth::Public => {}
+        let secret = match &self.auth {
+            ClientAuth::Public => return send(url, self.form_request(url, form)?).await,
             ClientAuth::Relay(relay) => {
                 return relay(url.to_owned(), form)
                     .await
                     .map_err(|cause| failed(url, cause));
             }
-            ClientAuth::Secret(secret) if methods.iter().any(|it| it == "client_secret_post") => {
-                form.extend(format!("&client_secret={}", encode(secret)).bytes());
-            }
-            ClientAuth::Secret(secret) => {
-                request = request.basic_auth(encode(&self.client_id), Some(encode(secret)))
-            }
+            ClientAuth::Secret(secret) => secret,
+        };
+        let encode =
+            |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
+        let attempt = async |in_form: bool| {
+            let request = match in_form {
+                true => {
+                    let field = format!("&client_secret={}", encode(secret));
+                    self.form_request(url, [&form, field.as_bytes()].concat())?
+                }
+                false => self
+                    .form_request(url, form.clone())?
+                    .basic_auth(encode(&self.client_id), Some(encode(secret))),
+            };
+            send(url, request).await
+        };
+        // An issuer lists the methods of all its clients, and may hold each to the one that it registered.
+        let methods = &endpoints.token_endpoint_auth_methods_supported;
+        let lists_form = methods.iter().any(|it| it == "client_secret_post");
+        let is_switched = self.is_method_switched.load(Ordering::Relaxed);
+        let first = attempt(lists_form != is_switched).await?;
+        if !is_invalid_client(&first) {
+            return Ok(first);
         }
-        let request = request
+        let second = attempt(lists_form == is_switched).await?;
+        if is_invalid_client(&second) {
+            return Ok(first);
+        }
+        self.is_method_switched
+            .store(!is_switched, Ordering::Relaxed);
+        Ok(second)
+    }
+
+    fn form_request(&self, url: &str, form: Vec<u8>) -> Result<RequestBuilder> {
+        let request = self.http.post(secure_url(url)?).timeout(GRANT_TIMEOUT);
+        Ok(request
             .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        send(url, request.body(form)).await
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(form))
     }
 
     /// Posts the form of an unauthenticated caller, if `dfs` could have sent it. No grant passes for

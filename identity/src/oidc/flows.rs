@@ -13,6 +13,7 @@ use oauth2::{
     StandardRevocableToken, StandardTokenResponse, TokenResponse, TokenUrl, http,
 };
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::client::{encode_form, failed, root_cause, secure_url, unexpected_status};
 use super::{Endpoints, IssuerClient, UnverifiedClaims};
@@ -78,12 +79,38 @@ impl<'c> AsyncHttpClient<'c> for Transport<'_> {
             if status >= 500 || matches!(status, 408 | 429) {
                 return Err(unexpected_status(self.url, status));
             }
+            let body = normalised(body);
             // Some issuers send errors with status 200.
             let is_error = serde_json::from_slice::<DeviceCodeErrorResponse>(&body).is_ok();
             let response = http::Response::builder().status(if is_error { 400 } else { status });
             response.body(body).map_err(|error| failed(self.url, error))
         })
     }
+}
+
+/// Rewrites what real issuers send into the strict form that `oauth2` reads: numbers that come as
+/// text or as fractions, a list of scopes, and the absence of fields that Cairn does not use.
+fn normalised(body: Vec<u8>) -> Vec<u8> {
+    let Ok(Value::Object(mut reply)) = serde_json::from_slice(&body) else {
+        return body;
+    };
+    reply.retain(|_, value| !value.is_null());
+    for name in ["expires_in", "refresh_expires_in", "interval"] {
+        let value = reply.remove(name).unwrap_or_default();
+        let number = value
+            .as_f64()
+            .or_else(|| value.as_str()?.trim().parse().ok());
+        reply.extend(number.map(|it| (name.to_owned(), Value::from(it as u64))));
+    }
+    if let Some(Value::Array(scopes)) = reply.get("scope") {
+        let scope = Vec::from_iter(scopes.iter().filter_map(Value::as_str)).join(" ");
+        reply.insert("scope".to_owned(), scope.into());
+    }
+    if reply.contains_key("id_token") || reply.contains_key("access_token") {
+        reply.entry("access_token").or_insert("".into());
+        reply.entry("token_type").or_insert("Bearer".into());
+    }
+    Value::Object(reply).to_string().into_bytes()
 }
 
 fn has_code<T>(result: &std::result::Result<T, FlowError>, codes: &[&str]) -> bool {

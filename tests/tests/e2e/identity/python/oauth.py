@@ -37,7 +37,10 @@ class Request(BaseHTTPRequestHandler):
 
 
 class StrictIssuer(ThreadingHTTPServer):
-    """Demands PKCE, denies offline access, and accepts each refresh token once."""
+    """Demands PKCE, denies offline access, and accepts each refresh token once.
+
+    It lists a way to send the secret that it refuses, and sends numbers as text.
+    """
 
     def __init__(self, authorization):
         super().__init__(("127.0.0.1", 0), Request)
@@ -60,7 +63,7 @@ class StrictIssuer(ThreadingHTTPServer):
                 "device_code": form["code_challenge"],
                 "user_code": "U",
                 "verification_url": self.url,
-                "expires_in": 600,
+                "expires_in": "600",
                 "interval": 0,
             }
         return {
@@ -70,6 +73,7 @@ class StrictIssuer(ThreadingHTTPServer):
             "device_authorization_endpoint": f"{self.url}/device",
             "revocation_endpoint": f"{self.url}/revoke",
             "scopes_supported": ["openid", "offline_access"],
+            "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
         }
 
     def grant(self, form, fault):
@@ -84,7 +88,7 @@ class StrictIssuer(ThreadingHTTPServer):
             return {"error": "invalid_grant"}
         self.serial += 1
         time.sleep(6 if fault == "slow" else 0)
-        reply = {"access_token": "opaque", "token_type": "Bearer", "refresh_token": str(self.serial)}
+        reply = {"access_token": "opaque", "expires_in": "3599", "refresh_token": str(self.serial)}
         return reply if fault == "no ID token" else reply | {"id_token": signer.jwt("ada", iss=self.url)}
 
 
