@@ -41,6 +41,8 @@ class FileWriter(io.RawIOBase):
         self._has_ended = False
         self._is_being_wrapped = False
         self._is_garbage = False
+        # The content of a file that a wrapper has closed as garbage.
+        self._unclosed: _native.Writer | None = None
         if autocommit:
             _autoclosing[id(self)] = self
             native.set_autoclose([])
@@ -104,13 +106,22 @@ class FileWriter(io.RawIOBase):
                     raise
 
     def close(self) -> None:
-        if self.closed:
+        self._take_back()
+        if self._is_finished():
             return
         self._end_without_block()
         if self._autocommit:
             self._publish()
         else:
             super().close()
+
+    def _is_finished(self) -> bool:
+        return self.closed and not (self._autocommit and self._native)
+
+    def _take_back(self) -> None:
+        """The program still uses the file, so it decides what a garbage wrapper's `close` has left open."""
+        if self._unclosed:
+            self._native, self._unclosed, self._is_garbage = self._unclosed, None, False
 
     def commit(self) -> None:
         """Publishes a closed file. An fsspec transaction calls this when it ends."""
@@ -143,6 +154,7 @@ class FileWriter(io.RawIOBase):
 
     def discard(self) -> None:
         """Closes the file without publishing it. Appended bytes may or may not stay."""
+        self._take_back()
         self._abandon()
         super().close()
 
@@ -157,6 +169,7 @@ class FileWriter(io.RawIOBase):
         self.close()
 
     def _end_block(self, exception: BaseException | None) -> None:
+        self._take_back()
         if self._owner != os.getpid():
             self._abandon()
         self._end(ending_of_block(exception))
@@ -169,7 +182,7 @@ class FileWriter(io.RawIOBase):
             self._end("unknown" if _collector.is_running and ending == "failure" else ending)
 
     def _end(self, ending: Ending) -> None:
-        if self._has_ended or self.closed or self.mode == "ab":
+        if self._has_ended or self._is_finished() or self.mode == "ab":
             return
         self._has_ended = True
         if ending == "failure":

@@ -7,7 +7,7 @@ import io
 import os
 import pickle
 import zipfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import cairnfs
 import fsspec
@@ -63,6 +63,25 @@ def test_garbage_collection_stores_a_file_in_a_cycle(fs, top, path, cluster, kin
     content = gzip.decompress(fs.cat(path)) if "gzip" in kind else fs.cat(path)
     assert content == (LARGE if kind == "large" else b"new")
     assert path in cluster.dfs("trash", "ls", top)
+
+
+@pytest.mark.parametrize("ending", ["block", "close", "exception"])
+def test_a_garbage_wrapper_leaves_the_decision_to_the_program(fs, path, ending):
+    def save(file):
+        io.TextIOWrapper(file, encoding="utf-8").write("new")
+
+    with suppress(KeyError), fs.open(path, "wb") as file:
+        save(file)
+        if ending == "exception":
+            raise KeyError
+        if ending == "close":
+            file.close()
+            assert fs.cat(path) == b"new"
+    expected = b"old" if ending == "exception" else b"new"
+    assert fs.cat(path) == expected
+    del file
+    gc.collect()
+    assert fs.cat(path) == expected
 
 
 def test_code_that_handles_an_exception_can_publish(fs, path):
