@@ -10,7 +10,7 @@ OPERATIONS ?= 100000
 # everywhere, so nothing compiles twice.
 TESTED := --workspace --exclude cairn-bench
 # What test-ci runs after test. These steps often wait, so `checks` runs beside them.
-CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines test-network test-package test-python
+CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines test-network test-proxy test-package test-python
 LAST_RELEASE := 9906d3cb
 
 # No target in this file makes a file of its name.
@@ -35,7 +35,7 @@ test-ci: ## What CI runs: test, the lints, and the tests that need root or other
 test-long: ## All tests, with the heavy drills and the release packages; before a release.
 	@export NEW_SEED=$${NEW_SEED:-$$((RANDOM << 15 | RANDOM))} && echo "NEW_SEED=$$NEW_SEED" && \
 		SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) doc tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
-		test-terasort test-hbase test-power test-shares test-upgrade mount-proof test-release test-git-install test-pip-git
+		test-terasort test-hbase test-power test-shares test-lifecycle test-upgrade mount-proof test-release test-git-install test-pip-git
 
 check: ## Formatting, lints and the quickest tests; while you work.
 	@scripts/steps debug -- fmt-check clippy lint tier-check
@@ -84,7 +84,7 @@ last-release: bootstrap-debug
 	@scripts/test-upgrade --build $(LAST_RELEASE)
 
 # These prove nothing without their tools, so a missing one fails them.
-test-long test-guest test-deploy test-csi test-hbase test-power test-shares mount-proof: export CAIRN_TOOLS ?= required
+test-long test-guest test-deploy test-csi test-hbase test-power test-shares test-lifecycle mount-proof: export CAIRN_TOOLS ?= required
 
 test-release: package
 	@scripts/test-install dist/*.deb dist/*.tar.gz
@@ -137,6 +137,12 @@ test-csi: debug # csi-sanity and the other tests of the CSI driver; needs root a
 test-network: debug # Firewalls around mounts and datanodes; needs root.
 	@scripts/test-upgrade --build 9906d3cb
 	@tests/network/run
+
+test-proxy: debug # Jobs, S3 and the console behind nginx, while gateways are killed; needs root.
+	@tests/http/run proxy
+
+test-lifecycle: debug # MinIO's mc and Terraform set and read lifecycle rules; needs root.
+	@tests/http/run lifecycle
 
 test-power: debug # Real power cuts under databases and uploads; needs root: make test-power CUTS=5
 	@scripts/test-upgrade --build 9906d3cb

@@ -3,6 +3,8 @@
 
 use std::ffi::OsString;
 
+use clap::error::ErrorKind;
+
 use crate::arguments::grammar;
 
 /// Options before the command that have a value behind them.
@@ -286,6 +288,31 @@ pub(crate) fn translated(line: impl Iterator<Item = OsString>) -> Vec<OsString> 
     line
 }
 
+/// Whether the parser has printed help for an `-h` that stands beside operands or other options. It
+/// then meant something else, as in `chown -Rh`, and exit 0 would say that the work was done.
+pub(crate) fn is_misread_help(error: &clap::Error, line: &[OsString]) -> bool {
+    if error.kind() != ErrorKind::DisplayHelp {
+        return false;
+    }
+    let (mut command, mut words) = (grammar(), line.iter().skip(1));
+    let mut has_others = false;
+    while let Some(word) = words.next() {
+        let name = word
+            .to_str()
+            .unwrap_or_default()
+            .split('=')
+            .next()
+            .unwrap_or_default();
+        match command.find_subcommand(word) {
+            Some(below) if !has_others => command = below.clone(),
+            _ if word == "--help" || (word == "help" && command.has_subcommands()) => return false,
+            _ if WITH_VALUE.contains(&name) && word == name => drop(words.next()),
+            _ => has_others |= word != "-h" && !WITH_VALUE.contains(&name),
+        }
+    }
+    has_others
+}
+
 /// Behind the options of every command.
 fn place_of_command(line: &[OsString]) -> Option<usize> {
     let mut words = line.iter().enumerate().skip(1);
@@ -348,6 +375,38 @@ fn extend_with_options(
 #[cfg(test)]
 mod tests {
     use super::{advice, translated};
+
+    #[test]
+    fn a_short_help_flag_beside_operands_is_a_usage_error() {
+        let is_misread = |line: &str| {
+            let words: Vec<_> = line
+                .split_whitespace()
+                .map(std::ffi::OsString::from)
+                .collect();
+            super::is_misread_help(
+                &super::grammar().try_get_matches_from(&words).unwrap_err(),
+                &words,
+            )
+        };
+        for line in [
+            "dfs -h",
+            "dfs --user u rm -h",
+            "dfs expire set -h",
+            "dfs rm -r /a --help",
+            "dfs help rm",
+        ] {
+            assert!(!is_misread(line), "{line}");
+        }
+        for line in [
+            "dfs chown -Rh 1 /a",
+            "dfs rm /a -h",
+            "dfs touch -h /a",
+            "dfs -h rm /a",
+            "dfs rm -h help",
+        ] {
+            assert!(is_misread(line), "{line}");
+        }
+    }
 
     #[test]
     fn down_and_stop_say_how_a_cluster_is_stopped() {

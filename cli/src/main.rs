@@ -69,6 +69,15 @@ fn main() -> ExitCode {
     let matches = grammar()
         .try_get_matches_from(&line)
         .or_else(|_| overview::with_groups(grammar()).try_get_matches_from(&line));
+    if matches
+        .as_ref()
+        .is_err_and(|error| habits::is_misread_help(error, &line))
+    {
+        session::complain(
+            "-h is not an option of this command, and nothing was done; --help lists the options",
+        );
+        return Ending::Usage.into();
+    }
     let matches = matches.unwrap_or_else(|error| with_whole_usage(error, &line).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if matches.subcommand_name() == Some("mount") {

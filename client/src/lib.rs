@@ -118,6 +118,8 @@ pub use fs::summary::ContentSummary;
 pub use fs::tokens::{TokenName, TokenWish};
 pub use fs::trash::{RestoreReport, TrashFilter, TrashRestoreOptions, TrashRestoreReport};
 pub use fs::watch::{Watch, WatchEvent, WatchOptions, WatchScope};
+#[cfg(feature = "internal")]
+pub use fs::whole_writes::StagedAppend;
 pub use health::{
     Safety, Verdict, cannot_leave, cannot_write, counted, datanodes_in_service, has_quorum,
     is_almost_full, is_awaited, is_full, is_gone, verdict, verdict_with_background,

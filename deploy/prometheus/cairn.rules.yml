@@ -236,6 +236,13 @@ groups:
         annotations:
           summary: "The mirror of {{ $labels.path }} is more than an hour behind"
           description: "A loss of the source would lose every change since. See the log of dfs mirror run, and docs/guide/mirror.md."
+      - alert: CairnExpiryStopped
+        expr: max(dfs_namenode_cluster_expiry_suspended + dfs_namenode_cluster_expiry_overdue) > 0
+        for: 1h
+        labels: {severity: warn}
+        annotations:
+          summary: "Expiry rules are suspended or overdue"
+          description: "Old files are not being deleted. dfs expire ls names the directories: see docs/guide/expiry.md."
       - alert: CairnPaused
         expr: max(dfs_namenode_cluster_paused and dfs_namenode_cluster_answers == 1) > 0
         for: 4h

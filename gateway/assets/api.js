@@ -43,7 +43,7 @@ function operationOf(path, method, operation) {
     el("ul", {}, Object.entries(operation.responses).map(([status, response]) => el("li", {}, el("code", {}, status), ` ${response.description}.`, contents(response.content)))));
 }
 
-const document_ = await (await fetch("/api/v1/openapi.json")).json();
+const document_ = await (await fetch("openapi.json")).json();
 const operations = Object.entries(document_.paths).flatMap(([path, methods]) =>
   Object.entries(methods).map(([method, operation]) => operationOf(path, method, operation)));
 const schemas = Object.entries(document_.components.schemas).map(([name, schema]) =>

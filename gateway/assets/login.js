@@ -6,7 +6,7 @@ import { api, post, who } from "./server.js";
 
 // Holds the flow while the tab is at the issuer.
 const PENDING = "cairn.login";
-const REDIRECT_URI = `${location.origin}/`;
+const REDIRECT_URI = `${location.origin}${location.pathname}`;
 
 /** @param {Uint8Array} bytes */
 const base64url = (bytes) => btoa(String.fromCharCode(...bytes)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
@@ -51,7 +51,7 @@ export async function finishLogin() {
   if (!reply.has("state")) return;
   const { issuer, state, verifier, page = "" } = JSON.parse(sessionStorage.getItem(PENDING) ?? "{}");
   sessionStorage.removeItem(PENDING);
-  history.replaceState(null, "", `/${page}`);
+  history.replaceState(null, "", `${location.pathname}${page}`);
   if (reply.get("state") !== state || (reply.get("iss") ?? issuer) !== issuer) throw new Error("this tab did not start it");
   const code = reply.get("code");
   if (!code) throw new Error(reply.get("error_description") ?? reply.get("error") ?? "the issuer sent no code");

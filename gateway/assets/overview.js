@@ -164,6 +164,7 @@ export function overviewPage(main) {
   const refused = problemList();
   const maintenance = maintenanceSection();
   const mirrors = mirrorsSection();
+  const expiry = problemList();
   const space = facts(["Capacity", "Used", "Available", "Full in"]);
   const used = svg("rect", { x: 0, y: 0, height: 10, width: 0 });
   const bar = svg("svg", { class: "bar", viewBox: "0 0 1000 10", preserveAspectRatio: "none", role: "img", "aria-label": "Used space" }, used);
@@ -200,6 +201,9 @@ export function overviewPage(main) {
       maintenance.show(status);
       mirrors.show(status.mirrors);
     }
+    const { suspended = 0, overdue = 0 } = overview.expiry ?? {};
+    const rules = Object.entries({ suspended, overdue }).filter(([, count]) => count);
+    expiry.show(rules.map(([state, count]) => `Expiry is ${state} in ${count} ${count === 1 ? "directory" : "directories"}: see dfs expire ls.`));
     const { capacity_bytes, used_bytes, available_bytes, full_in_seconds, samples } = overview.space;
     const unknown = !status || status.datanodes.some((node) => node.state === "not known");
     setText(stale, unknown ? "These figures may be out of date: some datanodes have not reported yet." : "");
@@ -223,7 +227,7 @@ export function overviewPage(main) {
     el("h2", {}, "Datanodes"), racks.node, datanodes.node, refused.node, more,
     el("h2", {}, "Space"), stale, space.node, el("p", {}, bar), curve, stored.node, counts.node,
     el("h2", {}, "Repairs and other work"), work, background.node,
-    el("h2", {}, "Backup and maintenance"), maintenance.node,
+    el("h2", {}, "Backup and maintenance"), maintenance.node, expiry.node,
     mirrors.node,
   );
   return { show, changed() {}, refresh() {}, close() {} };

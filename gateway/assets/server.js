@@ -1,4 +1,4 @@
-// Requests to the gateway that this page is from: WebHDFS and /api/v1.
+// Requests to the gateway that this page is from: WebHDFS and /api/v1. URLs are relative, because a proxy may add a prefix.
 
 const SECOND_STEP = "namenoderpcaddress=console";
 
@@ -76,18 +76,18 @@ async function json(response) {
 }
 
 export async function api(path, query, method = "GET") {
-  return json(await send(`/api/v1${path}`, query, { method }));
+  return json(await send(`api/v1${path}`, query, { method }));
 }
 
 // Sends no token, so that the gateway can ask the browser for a Kerberos ticket.
 export async function post(path, body) {
-  const response = await fetch(`/api/v1${path}`, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+  const response = await fetch(`api/v1${path}`, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
   if (!response.ok) throw await refused(response);
   return json(response);
 }
 
 // Paths here are percent-encoded, as listings have them: they may be bytes that are no text.
-const hdfs = (path) => `/webhdfs/v1${path}`;
+const hdfs = (path) => `webhdfs/v1${path}`;
 
 export async function webhdfs(method, path, query) {
   const answer = await json(await send(hdfs(path), query, { method }));
@@ -142,7 +142,7 @@ export async function events(path, signal, onevent, onstate) {
   while (!signal.aborted) {
     const silent = silence(signal);
     try {
-      const response = await send(`/api/v1${path}`, "", { signal: silent.signal, cache: "no-store" });
+      const response = await send(`api/v1${path}`, "", { signal: silent.signal, cache: "no-store" });
       onstate("live");
       await read(response.body, silent.heard, onevent);
     } catch (error) {

@@ -1,6 +1,7 @@
 //! Accepts connections and serves HTTP/1.1 on them, within limits: connections in all and from one address, size and number of
 //! headers, and time without progress.
 
+mod forwarded;
 mod heads;
 mod request_body;
 
@@ -83,7 +84,7 @@ pub(crate) async fn serve(
     ));
     let by_user = FairPool::with_headroom(settings.connections_max.into());
     let farewells = Arc::new(Semaphore::new(FAREWELLS_MAX));
-    let idle = settings.idle_timeout;
+    let settings = Arc::new(settings);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -102,10 +103,10 @@ pub(crate) async fn serve(
             Ok(place) => {
                 let router = router.clone();
                 let stop = stop.clone();
-                let (tls, by_user) = (tls.clone(), by_user.clone());
+                let (tls, by_user, settings) = (tls.clone(), by_user.clone(), settings.clone());
                 tasks.request("http connection", async move {
                     if let Some(stream) = secure(stream, from, tls).await {
-                        let serving = connection(stream, from, router, idle, stop);
+                        let serving = connection(stream, from, router, settings, stop);
                         connection_user::scope(by_user, serving).await;
                     }
                     drop(place);
@@ -157,13 +158,15 @@ async fn connection(
     stream: Stream,
     from: SocketAddr,
     router: Router,
-    idle: Duration,
+    settings: Arc<GatewaySettings>,
     stop: CancellationToken,
 ) {
+    let idle = settings.idle_timeout;
     let stream = Watched::new(stream, body_patience(idle));
     let service = From {
         inner: TowerToHyperService::new(router),
         from,
+        settings,
         answers: stream.answers.clone(),
     };
     let mut serving = http1::Builder::new()
@@ -216,6 +219,7 @@ async fn farewell(mut stream: Stream, status: StatusCode, why: &str) {
 struct From {
     inner: TowerToHyperService<Router>,
     from: SocketAddr,
+    settings: Arc<GatewaySettings>,
     answers: Answers,
 }
 
@@ -230,7 +234,8 @@ impl Service<Request<Incoming>> for From {
         futures::future::BoxFuture<'static, Result<axum::response::Response, Self::Error>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        request.extensions_mut().insert(ClientAddress(self.from));
+        let client = forwarded::client(self.from, request.headers(), &self.settings);
+        request.extensions_mut().insert(ClientAddress(client));
         let open = self.answers.begin();
         // Of the ways to wrap a body, this one keeps its length known.
         let holding = move |error| {
@@ -291,7 +296,7 @@ impl Places {
             Some(format!(
                 "{max} connections are open, and no more are allowed (gateway.connections_max)\n"
             ))
-        } else if here >= max_here {
+        } else if here >= max_here && !places.settings.is_trusted_proxy(address) {
             Some(format!(
                 "{max_here} connections from {address} are open, and no more are allowed (gateway.connections_per_address_max)\n"
             ))

@@ -3,8 +3,9 @@
 
 use anyhow::{Result, ensure};
 use cairn_client::{ErrorCode, FileSystem, Subject};
+use cairn_daemon::config::duration;
 use cairn_protocol::messages::expiry::{
-    DAY_MS, ExpiredName, ExpiryAction, ExpiryChange, ExpiryPolicy, ExpiryRule, ExpiryStatus,
+    ExpiredName, ExpiryAction, ExpiryChange, ExpiryPolicy, ExpiryRule, ExpiryStatus,
     FindExpiredReply, FindExpiredRequest,
 };
 use cairn_protocol::method::MethodExtension;
@@ -13,65 +14,142 @@ use crate::text::{duration_short, escape};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Parses an age into milliseconds. It refuses `30` and `1m`, which may mean days and months.
-pub fn parse_age(text: &str) -> Result<u64, &'static str> {
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit_ms: u64 = match unit.trim() {
-        "s" => 1000,
-        "min" => 60_000,
-        "h" => HOUR_MS,
-        "d" | "day" | "days" => DAY_MS,
-        "w" => 7 * DAY_MS,
-        _ => 0,
-    };
-    let age = number.parse().ok().and_then(|it| unit_ms.checked_mul(it));
-    age.filter(|it| *it > 0)
-        .ok_or("write a whole number above 0 and one of the units s, min, h, d and w, such as 30d")
+/// Parses an age into milliseconds, as every other duration is parsed. Only a lone `m` is refused:
+/// in a rule that deletes files, it may mean months.
+pub fn parse_age(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
+    if unit == "m" {
+        return Err("`m` could mean minutes or months: write min, or use days or weeks".to_owned());
+    }
+    let age = duration::parse(text).or_else(|error| {
+        // An age may exceed the 584 years of other durations.
+        let one = duration::parse(&format!("1{unit}")).ok();
+        let factor = number
+            .parse()
+            .ok()
+            .filter(|_| unit.chars().all(char::is_alphabetic));
+        let age = one
+            .zip(factor)
+            .and_then(|(one, factor)| one.checked_mul(factor));
+        age.ok_or_else(|| error.to_string())
+    })?;
+    let age_ms = u64::try_from(age.as_millis()).ok().filter(|it| *it >= 1000);
+    age_ms.ok_or_else(|| "an age is at least 1s, and has a unit, as in 30d".to_owned())
 }
 
-/// Replaces the rules of a directory with one for all its files.
-pub async fn set(
-    fs: &FileSystem,
-    path: &[u8],
-    after_ms: u64,
-    allows_permanent: bool,
-) -> Result<()> {
+/// A rule for the files whose paths below the directory start with `prefix`.
+#[derive(Clone, Copy)]
+pub struct NewRule<'a> {
+    /// `None` for a rule that replaces all others.
+    pub prefix: Option<&'a str>,
+    /// The age at which files expire.
+    pub after_ms: u64,
+    /// Files expire even where the trash is off.
+    pub allows_permanent: bool,
+}
+
+/// Sets a rule on a directory. Returns the former policy if the change has dropped rules of it.
+pub async fn set(fs: &FileSystem, path: &[u8], new: NewRule<'_>) -> Result<Option<ExpiryPolicy>> {
     let (mut policy, mut rule) = (ExpiryPolicy::default(), ExpiryRule::default());
-    (rule.after_ms, policy.allows_permanent) = (after_ms, allows_permanent);
-    (policy.path, policy.rules) = (cairn_client::normalise(path)?, vec![rule]);
+    (policy.path, policy.allows_permanent) = (cairn_client::normalise(path)?, new.allows_permanent);
+    (rule.prefix, rule.after_ms) = (new.prefix.unwrap_or_default().to_owned(), new.after_ms);
+    let old = match <[_; 1]>::try_from(find(fs, &policy.path).await?) {
+        Ok([old]) => old,
+        Err(_) => ExpiryStatus::default(),
+    };
+    let (shown, others) = (escape(&policy.path), describe(&old.policy));
+    let is_other = |it: &&ExpiryRule| it.prefix != rule.prefix || it.after_ms == 0;
+    let kept: Vec<_> = old.policy.rules.iter().filter(is_other).cloned().collect();
+    let drops_rules = new.prefix.is_none() && !kept.is_empty();
+    if !kept.is_empty() {
+        ensure!(
+            old.suspension.is_empty(),
+            "{shown}: it has suspended rules ({others}): `dfs expire resume` applies them again, and `dfs expire clear` removes them"
+        );
+    }
+    if new.prefix.is_some() {
+        let covers = |it: &ExpiryRule| !it.is_disabled && rule.prefix.starts_with(&it.prefix);
+        ensure!(
+            !kept
+                .iter()
+                .any(|it| covers(it) && (1..rule.after_ms).contains(&it.after_ms)),
+            "{shown}: a shorter rule would delete these files first ({others}): clear it, or set the rule on a subdirectory"
+        );
+        ensure!(
+            kept.is_empty() || old.policy.allows_permanent || !new.allows_permanent,
+            "{shown}: --allow-permanent would also apply to its other rules ({others}): clear them first"
+        );
+        // An S3 rule for this prefix keeps its name and its limit for uploads.
+        if let Some(same) = old.policy.rules.iter().find(|it| !is_other(it)) {
+            (rule.id, rule.uploads_after_ms) = (same.id.clone(), same.uploads_after_ms);
+        }
+        policy.rules = kept;
+    }
+    policy.rules.push(rule);
+    fs.internal()
+        .change_expiry(ExpiryAction::Set, policy)
+        .await?;
+    Ok(drops_rules.then_some(old.policy))
+}
+
+/// Applies the rules of `policy` to the directory that is now at `path`, in the caller's name.
+pub async fn resume(fs: &FileSystem, path: &[u8], mut policy: ExpiryPolicy) -> Result<()> {
+    (policy.path, policy.is_held) = (cairn_client::normalise(path)?, false);
     Ok(fs
         .internal()
         .change_expiry(ExpiryAction::Set, policy)
         .await?)
 }
 
+async fn list(fs: &FileSystem) -> Result<Vec<ExpiryStatus>> {
+    match fs.internal().list_expiry(0..=u64::MAX).await {
+        Err(error) if error.code() == ErrorCode::NotSupported => Ok(Vec::new()),
+        listed => Ok(listed?),
+    }
+}
+
+/// A directory's own policy, or else those that were set under its path.
+async fn find(fs: &FileSystem, path: &[u8]) -> Result<Vec<ExpiryStatus>> {
+    let (mut all, inode) = match fs.stat(path).await {
+        Err(error) if error.code() == ErrorCode::NotFound => (Vec::new(), 0),
+        found => {
+            let inode = found?.inode;
+            (
+                fs.internal()
+                    .list_expiry(inode..=inode)
+                    .await
+                    .unwrap_or_default(),
+                inode,
+            )
+        }
+    };
+    if all.is_empty() {
+        all = list(fs).await?;
+        let has_path = |it: &ExpiryPolicy| it.path == path || it.real_path == path;
+        all.retain(|it| it.policy.directory == inode || has_path(&it.policy));
+    }
+    Ok(all)
+}
+
 /// All policies, or a directory's own, or else the one set under its path. Sorted by path.
 pub async fn select(fs: &FileSystem, path: Option<&[u8]>) -> Result<Vec<ExpiryStatus>> {
-    let mut all = match fs.internal().list_expiry(0..=u64::MAX).await {
-        Err(error) if error.code() == ErrorCode::NotSupported => Vec::new(),
-        listed => listed?,
+    let Some(path) = path else {
+        let mut all = list(fs).await?;
+        all.sort_by(|a, b| a.policy.path.cmp(&b.policy.path));
+        return Ok(all);
     };
-    if let Some(path) = path {
-        let path = cairn_client::normalise(path)?;
-        let inode = match fs.stat(&path).await {
-            Err(error) if error.code() == ErrorCode::NotFound => 0,
-            found => found?.inode,
-        };
-        let has_own = all.iter().any(|it| it.policy.directory == inode);
-        all.retain(|it| it.policy.directory == inode || (!has_own && it.policy.path == path));
-        ensure!(
-            all.len() < 2,
-            "{}: several directories with rules were moved from there; name one by its current path",
-            escape(&path)
-        );
-        ensure!(
-            !all.is_empty(),
-            "{}: it has no expiry rule of its own",
-            escape(&path)
-        );
-    }
-    all.sort_by(|a, b| a.policy.path.cmp(&b.policy.path));
-    Ok(all)
+    let path = cairn_client::normalise(path)?;
+    let (found, path) = (find(fs, &path).await?, escape(&path));
+    ensure!(
+        found.len() < 2,
+        "{path}: several directories with rules were moved from there; name one by its current path"
+    );
+    ensure!(
+        !found.is_empty(),
+        "{path}: it has no expiry rule of its own"
+    );
+    Ok(found)
 }
 
 /// A policy's rules in one line.
@@ -85,6 +163,9 @@ pub fn describe(policy: &ExpiryPolicy) -> String {
             );
             parts.extend((age_ms > 0).then(|| format!("{what}{prefix}* after {age}")));
         }
+    }
+    if parts.is_empty() {
+        return "nothing".to_owned();
     }
     parts.extend(
         policy

@@ -3,13 +3,14 @@
 use std::ffi::OsString;
 use std::io::Write;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use cairn_client::counted;
-use cairn_protocol::messages::expiry::{ExpiryAction, ExpiryStatus};
-use cairn_transfer::expiry;
+use cairn_protocol::messages::expiry::{ExpiryAction, ExpiryRule, ExpiryStatus};
+use cairn_transfer::expiry::{self, NewRule};
 use clap::{Args, Subcommand};
+use serde_json::{Value, json};
 
-use crate::output::{Align, Table, escape, size_with_unit, time_to_minute};
+use crate::output::{Align, Table, escape, print_json, size_with_unit, time_to_minute};
 use crate::session::{Session, complain, told};
 
 /// Delete old files by rule, into the trash.
@@ -26,18 +27,31 @@ pub(crate) struct Expire {
 enum ExpireCommand {
     /// Set the rule of a directory that you own, in place of its own and any inherited rules.
     Set {
-        /// The age at which files expire, such as 30d. The units are s, min, h, d and w.
+        /// The age at which files expire, such as 30d, 12h or 90min.
         #[arg(long, value_name = "AGE", value_parser = expiry::parse_age)]
         after: u64,
+        /// Apply it only to paths below the directory that start with this text, such as tmp/.
+        /// The directory's rules for other prefixes stay.
+        #[arg(long, value_name = "TEXT", value_parser = prefix)]
+        prefix: Option<String>,
         /// Also delete where the trash is off.
         #[arg(long)]
         allow_permanent: bool,
         /// The directory.
         path: OsString,
     },
+    /// Apply a directory's suspended rules again, in your name.
+    Resume {
+        /// The directory, by its current path.
+        path: OsString,
+    },
     /// List the rules, with their last complete run.
     #[command(alias = "list")]
-    Ls,
+    Ls {
+        /// Print a JSON array.
+        #[arg(long)]
+        json: bool,
+    },
     /// Remove the rules of a directory. A run in progress deletes nothing more under them.
     Clear {
         /// The directory.
@@ -48,6 +62,9 @@ enum ExpireCommand {
         /// Print what would be deleted. Change nothing.
         #[arg(short = 'n', long)]
         dry_run: bool,
+        /// Print one JSON object per line: the names of a dry run, and a summary for each directory.
+        #[arg(long)]
+        json: bool,
         /// Run only the rules of this directory.
         path: Option<OsString>,
     },
@@ -59,10 +76,41 @@ impl Expire {
         match self.command {
             ExpireCommand::Set {
                 after,
+                prefix,
                 allow_permanent,
                 path,
-            } => expiry::set(&fs, &session.path(&path)?, after, allow_permanent).await?,
-            ExpireCommand::Ls => print(session, &expiry::select(&fs, None).await?)?,
+            } => {
+                let rule = NewRule {
+                    prefix: prefix.as_deref(),
+                    after_ms: after,
+                    allows_permanent: allow_permanent,
+                };
+                let path = session.path(&path)?;
+                if let Some(old) = expiry::set(&fs, &path, rule).await? {
+                    let (path, rules) = (escape(&path), expiry::describe(&old));
+                    complain(format!(
+                        "{path}: the new rule for all files replaces these: {rules}"
+                    ));
+                }
+            }
+            ExpireCommand::Resume { path } => {
+                let path = session.path(&path)?;
+                for status in expiry::select(&fs, Some(&path)).await? {
+                    let rules = expiry::describe(&status.policy);
+                    if !status.suspension.is_empty() {
+                        expiry::resume(&fs, &path, status.policy).await?;
+                    }
+                    writeln!(session.out, "{}: deletes {rules}", escape(&path))?;
+                }
+            }
+            ExpireCommand::Ls { json: false } => print(session, &expiry::select(&fs, None).await?)?,
+            ExpireCommand::Ls { json: true } => {
+                let all = expiry::select(&fs, None).await?;
+                print_json(
+                    &mut session.out,
+                    &all.iter().map(to_json).collect::<Value>(),
+                )?;
+            }
             ExpireCommand::Clear { path } => {
                 for status in expiry::select(&fs, Some(&session.path(&path)?)).await? {
                     let cleared = fs
@@ -71,11 +119,15 @@ impl Expire {
                     session.check(cleared.await);
                 }
             }
-            ExpireCommand::Run { dry_run, path } => {
+            ExpireCommand::Run {
+                dry_run,
+                json,
+                path,
+            } => {
                 let path = path.map(|it| session.path(&it)).transpose()?;
                 for status in expiry::select(&fs, path.as_deref()).await? {
                     match status.may_run || path.is_some() {
-                        true => run(session, &status, dry_run).await?,
+                        true => run(session, &status, dry_run, json).await?,
                         false => complain(format!(
                             "{}: skipped: another user set its rule",
                             escape(&status.policy.path)
@@ -88,24 +140,88 @@ impl Expire {
     }
 }
 
-async fn run(session: &mut Session, status: &ExpiryStatus, is_dry: bool) -> Result<()> {
+/// A prefix is compared as text, so anything that looks like a path or a pattern would match nothing.
+fn prefix(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.starts_with('/') || text.starts_with("./") || text.contains('*') {
+        return Err(
+            "write the start of a path below the directory, such as tmp/, without a wildcard",
+        );
+    }
+    Ok(text.to_owned())
+}
+
+fn to_json(status: &ExpiryStatus) -> Value {
+    let (policy, nonzero) = (&status.policy, |ms: u64| Some(ms).filter(|it| *it > 0));
+    let rule = |it: &ExpiryRule| {
+        json!({
+            "id": it.id,
+            "prefix": it.prefix,
+            "after_ms": nonzero(it.after_ms),
+            "uploads_after_ms": nonzero(it.uploads_after_ms),
+            "disabled": it.is_disabled,
+        })
+    };
+    json!({
+        "path": escape(&policy.path),
+        "set_by_uid": policy.setter.uid,
+        "last_run_ms": nonzero(policy.completed_ms),
+        "allow_permanent": policy.allows_permanent,
+        "suspension": Some(&status.suspension).filter(|it| !it.is_empty()),
+        "overdue": status.is_overdue,
+        "rules": policy.rules.iter().map(rule).collect::<Value>(),
+    })
+}
+
+async fn run(
+    session: &mut Session,
+    status: &ExpiryStatus,
+    is_dry: bool,
+    is_json: bool,
+) -> Result<()> {
     let (fs, path) = (session.fs.clone(), escape(&status.policy.path));
+    let mut is_complete = true;
     let now_ms = cairn_daemon::Clock::system().now_ns() / 1_000_000;
     let (mut count, mut bytes, mut permanent) = (0_usize, 0_u64, 0);
     let result = expiry::run(&fs, &status.policy, now_ms, is_dry, |event| {
+        is_complete &= event.is_ok();
         if let Some(name) = session.check(event) {
             (count, bytes) = (count + 1, bytes.saturating_add(name.size));
             permanent += u64::from(name.is_permanent);
-            if is_dry {
+            if is_dry && is_json {
+                writeln!(
+                    session.out,
+                    "{}",
+                    json!({ "path": escape(&name.path), "bytes": name.size })
+                )?;
+            } else if is_dry {
                 writeln!(session.out, "{}", escape(&name.path))?;
             }
         }
         Ok(())
     });
-    match result.await {
+    let result = match status.suspension.as_str() {
+        "" => result.await,
+        suspension => {
+            drop(result);
+            Err(anyhow!("{suspension}"))
+        }
+    };
+    is_complete &= result.is_ok();
+    match result {
         Err(error) if error.is::<std::io::Error>() => return Err(error),
         Err(error) => session.report(format!("{path}: {}", told(&error))),
         Ok(()) => {}
+    }
+    if is_json {
+        let summary = json!({
+            "directory": path,
+            "dry_run": is_dry,
+            "complete": is_complete,
+            "names": count,
+            "bytes": bytes,
+            "permanent": permanent,
+        });
+        return Ok(writeln!(session.out, "{summary}")?);
     }
     let verb = if is_dry { "would delete" } else { "deleted" };
     let (names, size) = (counted(count, "name", "names"), size_with_unit(bytes));

@@ -125,6 +125,14 @@ impl Put {
                 );
             }
             for source in sources {
+                let name = source.as_bytes().iter().rposition(|it| *it != b'/');
+                let bare = &source.as_bytes()[..name.map_or(0, |it| it + 1)];
+                if bare.len() < source.len() && Path::new(OsStr::from_bytes(bare)).is_symlink() {
+                    let link = escape(bare);
+                    return Usage::error(format!(
+                        "{link}/ is a symbolic link: write {link} to remove the link, or {link}/. to move the directory's contents"
+                    ));
+                }
                 if let Some(mount) = mount_with(source.as_ref()).await {
                     bail!(
                         "{}: refusing to remove a source on a mounted cluster ({}), because it may be the target. Move it \

@@ -68,6 +68,9 @@ pub(crate) struct SyncCommand {
     /// No effect: the copy always keeps what rsync's -aHAXS keeps. -r, -H, -A, -X and -S are accepted too.
     #[arg(short = 'a', long, short_aliases = ['r', 'H', 'A', 'X', 'S'], action = clap::ArgAction::Count)]
     archive: u8,
+    /// No effect: sizes always have units, as with rsync's -h.
+    #[arg(short = 'h', long, action = clap::ArgAction::Count)]
+    human_readable: u8,
     /// List each change, as -v does. A terminal shows a progress bar in any case.
     #[arg(short = 'P', long)]
     progress: bool,

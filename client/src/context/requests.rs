@@ -6,7 +6,7 @@ use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::Attributes;
 use cairn_protocol::messages::operation::{
-    InodeOutcome, Mkdir, OperationKind, OutcomeKind, PunchHole, ReleaseInode, Truncate,
+    InodeOutcome, Mkdir, OperationKind, OutcomeKind, PunchHole, ReleaseInode, Transaction, Truncate,
 };
 use cairn_protocol::messages::query::{
     Extents, Freshness, LocatedExtents, QueryKind, QueryResult, Stat,
@@ -178,17 +178,26 @@ impl Context {
         subject: &Subject,
         operation: OperationKind,
     ) -> Result<InodeOutcome> {
+        let mut options = self.mutation_options.clone();
+        let preconditions = std::mem::take(&mut options.preconditions);
+        let is_conditional = !preconditions.is_empty() && publishes(&operation);
+        let operation = match is_conditional {
+            true => OperationKind::Transaction(Transaction {
+                preconditions,
+                operations: vec![operation.into()],
+            }),
+            false => operation,
+        };
         let sessions = &self.core().sessions;
-        match sessions
-            .mutate_with(
-                subject,
-                operation,
-                self.caller(),
-                self.mutation_options.clone(),
-            )
-            .await?
-        {
-            OutcomeKind::Inode(outcome) => Ok(outcome),
+        let sent = sessions.mutate_with(subject, operation, self.caller(), options);
+        let outcome = match sent.await? {
+            OutcomeKind::Transaction(mut all) if is_conditional => {
+                all.outcomes.pop().and_then(|it| it.kind)
+            }
+            outcome => Some(outcome),
+        };
+        match outcome {
+            Some(OutcomeKind::Inode(outcome)) => Ok(outcome),
             _ => Err(Error::unexpected(subject)),
         }
     }
@@ -251,5 +260,14 @@ impl Context {
         reply
             .map(|reply| reply.version)
             .map_err(|error| error.into_error(subject, patience))
+    }
+}
+
+/// Whether the operation is the last step of a write, which makes its content visible.
+fn publishes(operation: &OperationKind) -> bool {
+    match operation {
+        OperationKind::Create(create) => !create.orphan,
+        OperationKind::Link(_) | OperationKind::Commit(_) | OperationKind::Concat(_) => true,
+        _ => false,
     }
 }

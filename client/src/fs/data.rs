@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
-use cairn_protocol::messages::operation::{Commit, CommitExtent, CommitPlace, OperationKind};
+use cairn_protocol::messages::operation::{
+    Commit, CommitExtent, CommitPlace, InodeOutcome, OperationKind,
+};
 use cairn_protocol::{ErrorCode, Failure};
 
 use super::FileSystem;
@@ -75,7 +77,11 @@ impl FileSystem {
     /// call returns: exactly once and in one piece, however many others do the same. It is then on
     /// disk. Not cancel-safe: the record may be there or not.
     pub async fn record_append(&self, place: impl Into<Place>, record: Bytes) -> Result<u64> {
-        let place = place.into();
+        let outcome = self.append_record(place.into(), record).await?;
+        Ok(outcome.offset_in_file)
+    }
+
+    pub(super) async fn append_record(&self, place: Place, record: Bytes) -> Result<InodeOutcome> {
         let (location, subject) = place.resolve()?;
         let commit = |extents| commit(location.clone(), extents, CommitPlace::Append);
         let replication = self.context.wanted_replication(&place).await?;
@@ -96,7 +102,7 @@ impl FileSystem {
                 format!("the record is not known to be on disk: {error}"),
             ),
         })?;
-        Ok(outcome.offset_in_file)
+        Ok(outcome)
     }
 
     /// Writes at most 16 MiB at an offset of a file, in one step: readers see all of it or nothing.

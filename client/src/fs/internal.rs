@@ -38,7 +38,7 @@ use crate::write::shared_chunk::Placed;
 
 /// The handle for these calls. An *orphan* is the session of a dead process of the same user.
 #[derive(Clone, Copy, Debug)]
-pub struct Internal<'a>(&'a FileSystem);
+pub struct Internal<'a>(pub(super) &'a FileSystem);
 
 /// A file's content on the datanodes. This session can commit it until the value is dropped.
 #[derive(Debug)]
@@ -253,12 +253,30 @@ impl Internal<'_> {
     }
 
     /// Sets or clears a policy, or records its complete run.
-    pub async fn change_expiry(self, action: ExpiryAction, policy: ExpiryPolicy) -> Result<()> {
+    pub async fn change_expiry(self, action: ExpiryAction, mut policy: ExpiryPolicy) -> Result<()> {
         // An older namenode refuses this, but would ignore the change and report success.
         self.list_expiry(0..=0).await?;
+        if action == ExpiryAction::Set {
+            // Apply reports whatever is wrong with the path.
+            policy.real_path = self.real_path(&policy.path).await.unwrap_or_default();
+        }
         let (subject, mut change) = (Subject::Path(policy.path.clone()), ExpiryChange::default());
         (change.action, change.policy) = (action.into(), policy);
         self.send_expiry(&subject, change, Vec::new()).await
+    }
+
+    /// The same normalised path without symbolic links.
+    pub async fn real_path(self, path: &[u8]) -> Result<Vec<u8>> {
+        let ends = (1..=path.len()).filter(|end| path.get(*end).is_none_or(|it| *it == b'/'));
+        for end in ends {
+            if self.0.stat_link(&path[..end]).await?.kind() == InodeKind::Symlink {
+                return self
+                    .0
+                    .find_path(self.0.stat(path).await?.inode.into())
+                    .await;
+            }
+        }
+        Ok(path.to_vec())
     }
 
     /// Sends a change with its transaction. Those of one `time_ms` are one deletion in the trash.

@@ -58,6 +58,8 @@ pub(crate) mod tokens;
 pub(crate) mod transfer;
 pub(crate) mod trash;
 pub(crate) mod watch;
+#[cfg(feature = "internal")]
+pub(crate) mod whole_writes;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

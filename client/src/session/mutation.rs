@@ -12,7 +12,7 @@ use cairn_protocol::messages::expiry::ExpiryChange;
 use cairn_protocol::messages::journal::{JournalBatch, MutateRequestExtension};
 use cairn_protocol::messages::load::{is_throttled, may_be_throttled};
 use cairn_protocol::messages::operation::{
-    Commit, CommitExtent, IfExists, InodeOutcome, OperationKind, OutcomeKind,
+    Commit, CommitExtent, IfExists, InodeOutcome, OperationKind, OutcomeKind, Precondition,
 };
 use cairn_protocol::messages::session::{MutateReply, MutateRequest};
 use cairn_protocol::messages::trash::DeletionOrigin;
@@ -77,6 +77,8 @@ pub(crate) struct MutationOptions {
     /// A change of content fails rather than end a lease.
     pub(crate) respects_leases: bool,
     pub(crate) never_recalls: bool,
+    /// Checked in one step with the operation that publishes a content.
+    pub(crate) preconditions: Vec<Precondition>,
     pub(crate) journal: Option<Box<JournalBatch>>,
     pub(crate) expiry: Option<Box<ExpiryChange>>,
 }

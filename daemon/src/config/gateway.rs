@@ -1,7 +1,9 @@
 //! Settings of the HTTP gateway, the same in namenodes and datanodes: the table `[gateway]` of their files.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::{ByteSize, duration};
@@ -47,6 +49,11 @@ pub struct GatewaySettings {
     /// With `simple`: names of this machine besides those that the gateway knows by itself. A request that calls it by another name is
     /// refused: it may come from a page whose server pretends to be this machine. Default none.
     pub hosts: Vec<String>,
+    /// The URL under which clients reach the HTTP port through a proxy. With it, the gateway relays
+    /// file data instead of redirecting to datanodes. Default empty.
+    pub public_url: String,
+    /// Addresses and networks of the proxies whose `X-Forwarded-For` names the client. Default none.
+    pub trusted_proxies: Vec<String>,
     /// A connection is closed that waits this long for a request. A body may rest for 10 minutes, or for as long as this if that is
     /// longer. 1s to 1h, default 60s.
     #[serde(with = "duration")]
@@ -93,6 +100,8 @@ impl Default for GatewaySettings {
             default_user: "dr.who".to_owned(),
             register_users: true,
             hosts: Vec::new(),
+            public_url: String::new(),
+            trusted_proxies: Vec::new(),
             connections_max: 4096,
             connections_per_address_max: 512,
             idle_timeout: Duration::from_secs(60),
@@ -127,7 +136,39 @@ pub struct BadGatewaySetting {
     pub found: String,
 }
 
+fn network(text: &str) -> Option<IpNet> {
+    let address = || {
+        text.parse::<IpAddr>()
+            .ok()
+            .map(|it| it.to_canonical().into())
+    };
+    text.parse().ok().or_else(address)
+}
+
 impl GatewaySettings {
+    /// The `host[:port]` of `public_url`, if that is set and well formed.
+    pub fn public_authority(&self) -> Option<&str> {
+        let url = &self.public_url;
+        let rest = url
+            .strip_prefix("https://")
+            .or(url.strip_prefix("http://"))?;
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~:/[]%".contains(it);
+        let authority = rest.split('/').next()?;
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if !port.contains(']') => (host, port),
+            _ => (authority, "0"),
+        };
+        let is_base = !rest.trim_end_matches('/').ends_with("/webhdfs/v1");
+        (rest.chars().all(is_plain) && is_base && !host.is_empty() && port.parse::<u16>().is_ok())
+            .then_some(authority)
+    }
+
+    /// Whether `trusted_proxies` covers this address.
+    pub fn is_trusted_proxy(&self, address: IpAddr) -> bool {
+        let mut networks = self.trusted_proxies.iter().filter_map(|it| network(it));
+        networks.any(|it| it.contains(&address.to_canonical()))
+    }
+
     /// Refuses values that make no sense.
     pub fn check(&self) -> Result<(), BadGatewaySetting> {
         let count = "1 to 100000";
@@ -135,7 +176,20 @@ impl GatewaySettings {
         let idle = Duration::from_secs(1)..=Duration::from_secs(3600);
         let is_bad_host = |host: &&String| host.contains(['/', ',', ' ', '*']);
         let bad_host = self.hosts.iter().find(is_bad_host);
+        let bad_proxy = self.trusted_proxies.iter().find(|it| network(it).is_none());
         let cases = [
+            (
+                "gateway.public_url",
+                "the URL of the console, such as https://files.example.com/cairn",
+                self.public_url.is_empty() || self.public_authority().is_some(),
+                self.public_url.clone(),
+            ),
+            (
+                "gateway.trusted_proxies",
+                "one IP address or network in each entry, such as 10.0.0.0/24",
+                bad_proxy.is_none(),
+                bad_proxy.cloned().unwrap_or_default(),
+            ),
             (
                 "gateway.hosts",
                 "one host name in each entry, without a scheme or a wildcard",
@@ -210,6 +264,29 @@ mod tests {
         assert_eq!(settings.follower, GatewayFollower::Standby);
         let error = toml::from_str::<GatewaySettings>("auth = \"none\"").unwrap_err();
         assert!(error.to_string().contains("simple"), "{error}");
+    }
+
+    #[test]
+    fn a_public_url_is_a_base_url() {
+        for (url, authority) in [
+            ("https://files.example.com", Some("files.example.com")),
+            ("http://[::1]:8080/cairn/", Some("[::1]:8080")),
+            ("https://[::1]", Some("[::1]")),
+            ("files.example.com", None),
+            ("https://", None),
+            ("https://a:b/", None),
+            ("https://user@a/", None),
+            ("https://a/?x", None),
+            ("https://a/ ", None),
+            ("https://a/webhdfs/v1/", None),
+        ] {
+            let settings = GatewaySettings {
+                public_url: url.to_owned(),
+                ..GatewaySettings::default()
+            };
+            assert_eq!(settings.public_authority(), authority, "{url}");
+            assert_eq!(settings.check().is_ok(), authority.is_some(), "{url}");
+        }
     }
 
     #[test]

@@ -21,6 +21,7 @@ use super::ApiState;
 use super::problem::{Answer, Problem};
 use crate::connection_user;
 use crate::request::budget::{Budget, FREE_BYTES, Share};
+use crate::request::headers::BodyDigest;
 use crate::request::{DRAINED_BYTES_MAX, Notes, Params, Who, auth};
 
 /// Of a request in JSON.
@@ -145,7 +146,8 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Told<T> {
         if !kind.is_some_and(is_json) {
             return Err(Problem::media_type());
         }
-        let (bytes, share) = whole_body(request.into_body(), JSON_BYTES_MAX, shared).await?;
+        let (parts, body) = request.into_parts();
+        let (bytes, share) = whole_body(body, &parts.headers, JSON_BYTES_MAX, shared).await?;
         let json = strip_bom(&bytes);
         let json = json.map_err(|error| Problem::invalid(format!("the body: {error}")))?;
         let told = serde_json::from_slice(json);
@@ -163,9 +165,11 @@ fn is_json(kind: &HeaderValue) -> bool {
 /// All of a body of at most `limit` bytes, and its share of the memory.
 pub(crate) async fn whole_body(
     body: Body,
+    headers: &HeaderMap,
     limit: usize,
     shared: &ApiState,
 ) -> Answer<(Bytes, Share)> {
+    let digest = BodyDigest::of(headers).map_err(Problem::invalid)?;
     let idle = shared.settings().idle_timeout;
     let announced = HttpBody::size_hint(&body).exact();
     let length_max = announced.unwrap_or(u64::MAX).min(limit as u64);
@@ -176,7 +180,13 @@ pub(crate) async fn whole_body(
     let refused = loop {
         let patience = idle.min(deadline.saturating_duration_since(Instant::now()));
         let bytes = match timeout(patience, stream.next()).await {
-            Ok(None) => return Ok((all.freeze(), held.unwrap_or_default())),
+            Ok(None) => {
+                if let Some(mut digest) = digest {
+                    digest.update(&all);
+                    digest.verify().map_err(Problem::invalid)?;
+                }
+                return Ok((all.freeze(), held.unwrap_or_default()));
+            }
             Ok(Some(Ok(bytes))) => bytes,
             Ok(Some(Err(error))) => {
                 return Err(Problem::invalid(format!(

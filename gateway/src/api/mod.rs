@@ -36,13 +36,17 @@ mod usage;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::{Method, header};
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use utoipa::openapi::security::{ApiKey, ApiKeyValue, Http, HttpAuthScheme, SecurityScheme};
 use utoipa::{Modify, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+
+use crate::request::headers::{self, Honoured};
 
 pub(crate) use problem::Problem;
 pub(crate) use state::ApiState;
@@ -130,9 +134,21 @@ pub(crate) fn router() -> Router<Arc<ApiState>> {
     };
     router
         .route("/api/v1/openapi.json", get(document))
-        .route(PREFIX, get(async || Redirect::permanent("/api/v1/")))
+        .route(PREFIX, get(async || Redirect::permanent("v1/")))
         .route("/api/{*rest}", axum::routing::any(nothing))
         .method_not_allowed_fallback(|| async { Problem::no_method() })
+        .layer(middleware::from_fn(check_headers))
+}
+
+async fn check_headers(request: Request, next: Next) -> Response {
+    let honoured = Honoured {
+        entity_tags: request.uri().path() == "/api/v1/files/append",
+        ..Honoured::default()
+    };
+    match headers::check(request.method(), request.headers(), honoured) {
+        Ok(()) => next.run(request).await,
+        Err(cause) => Problem::invalid(cause).into_response(),
+    }
 }
 
 /// What the audit log calls a request that changes something.

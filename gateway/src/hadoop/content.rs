@@ -224,7 +224,7 @@ fn is_blocked(result: &std::result::Result<Attributes, Error>) -> bool {
         .is_err_and(|error| error.code() == ErrorCode::WouldBlock)
 }
 
-fn being_written(path: &[u8], operation: &str) -> Refusal {
+pub(crate) fn being_written(path: &[u8], operation: &str) -> Refusal {
     let message = format!(
         "Failed to {operation} {}: the file lease is currently owned by a client that is writing it",
         shown(path)

@@ -31,6 +31,8 @@ pub(crate) enum Exception {
     /// An `IOException`: only a client that repeats its call id may retry.
     OutcomeUnknown,
     ParentNotDirectory,
+    /// An `IOException`: a condition of an HTTP request does not hold.
+    PreconditionFailed,
     QuotaExceeded,
     Retriable,
     Runtime,
@@ -67,7 +69,9 @@ impl Exception {
             Self::HadoopIllegalArgument => "org.apache.hadoop.HadoopIllegalArgumentException",
             Self::IllegalArgument => "java.lang.IllegalArgumentException",
             Self::InvalidToken => "org.apache.hadoop.security.token.SecretManager$InvalidToken",
-            Self::Io | Self::OutcomeUnknown | Self::TooLarge => "java.io.IOException",
+            Self::Io | Self::OutcomeUnknown | Self::PreconditionFailed | Self::TooLarge => {
+                "java.io.IOException"
+            }
             Self::XattrNotFound => "org.apache.hadoop.hdfs.protocol.XAttrNotFoundException",
             Self::NameTooLong => {
                 "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException"

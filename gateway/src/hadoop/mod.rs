@@ -39,7 +39,7 @@ mod xattrs;
 pub(crate) use crate::request::hadoop_token as token;
 pub(crate) use acl::AclChange;
 pub(crate) use attributes::check_replication;
-pub(crate) use content::{already_exists, exists_as_directory, lease_holder};
+pub(crate) use content::{already_exists, being_written, exists_as_directory, lease_holder};
 pub(crate) use exception::{Exception, Refusal};
 pub(crate) use quota::QUOTA_UNCHANGED;
 pub(crate) use reserved::ReservedPath;

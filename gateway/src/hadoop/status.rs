@@ -29,6 +29,8 @@ pub(crate) enum FileType {
 /// What HDFS reports of a file. Times are in ms since 1970.
 #[derive(Clone, Debug)]
 pub(crate) struct FileStatus {
+    /// The inode in Cairn and its version, which make the entity tag.
+    pub(crate) version: (u64, u64),
     pub(crate) name: Vec<u8>,
     pub(crate) file_type: FileType,
     pub(crate) inode: u64,
@@ -131,6 +133,7 @@ impl User {
         let file = attributes.kind() == InodeKind::File;
         FileStatus {
             name,
+            version: (attributes.inode, attributes.version),
             file_type,
             inode: export_inode(attributes.inode),
             length: if file { attributes.size } else { 0 },

@@ -165,7 +165,7 @@ mod tests {
             }
             for loaded in text.split("src=\"").skip(1) {
                 assert!(
-                    loaded.starts_with("/console/"),
+                    loaded.trim_start_matches("../").starts_with("console/"),
                     "{}: {loaded:.40}",
                     asset.path
                 );

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use self::origin::Hosts;
 use self::traced::traced;
 use crate::api::{self, ApiState, Problem};
+use crate::monitor::expiry::ExpiryWatch;
 use crate::monitor::lookout::Lookout;
 use crate::monitor::{Monitor, jmx};
 use crate::request::Shared;
@@ -37,6 +38,10 @@ pub(crate) fn start(monitor: &Arc<Monitor>) -> Router {
     monitor
         .tasks()
         .component("http lookout", |stop| Lookout::keep(polling, stop));
+    let polling = Arc::clone(monitor);
+    monitor
+        .tasks()
+        .component("http expiry", |stop| ExpiryWatch::run(polling, stop));
     let router = Router::new()
         .merge(console::router())
         .merge(api::router().with_state(ApiState::start(Arc::clone(monitor))))

@@ -86,7 +86,11 @@ impl Hosts {
         let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let own = [own.trim(), cluster.host.as_str()];
         let all = settings.hosts.iter().chain(&cluster.namenodes);
-        let all = all.map(String::as_str).chain(own).map(name);
+        let all = all
+            .map(String::as_str)
+            .chain(own)
+            .chain(settings.public_authority())
+            .map(name);
         Self::Known(all.map(|name| name.to_ascii_lowercase()).collect())
     }
 
@@ -137,7 +141,9 @@ fn is_foreign(headers: &HeaderMap) -> bool {
     {
         return true;
     }
-    let Some(origin) = text("origin") else {
+    // A proxy may have rewritten `Host`, so the browser's own judgement comes first.
+    let Some(origin) = text("origin").filter(|_| text("sec-fetch-site") != Some("same-origin"))
+    else {
         return false;
     };
     let host = origin.split_once("://").map(|(_, host)| host);
@@ -198,6 +204,14 @@ mod tests {
             (true, &[("host", "a:1"), ("sec-fetch-site", "same-site")]),
             (false, &[("host", "a:1"), ("sec-fetch-site", "same-origin")]),
             (false, &[("host", "a:1"), ("sec-fetch-site", "none")]),
+            (
+                false,
+                &[
+                    ("host", "a:1"),
+                    ("origin", "https://proxy"),
+                    ("sec-fetch-site", "same-origin"),
+                ],
+            ),
         ] {
             assert_eq!(is_foreign(&headers(lines)), foreign, "{lines:?}");
         }

@@ -23,6 +23,7 @@ use self::clients::ClientMetrics;
 use self::gauge_set::GaugeSet;
 use self::mirrors::MirrorMetrics;
 use self::optional_gauge::OptionalGauge;
+use crate::monitor::expiry::ExpiryCounts;
 use crate::monitor::lookout::SpaceSample;
 use crate::status::is_unsound;
 
@@ -33,6 +34,8 @@ pub(crate) struct ClusterMetrics {
     background: BackgroundMetrics,
     clients: ClientMetrics,
     mirrors: MirrorMetrics,
+    expiry_suspended: OptionalGauge,
+    expiry_overdue: OptionalGauge,
     answers: OptionalGauge,
     safety: OptionalGauge,
     files: OptionalGauge,
@@ -90,6 +93,16 @@ impl ClusterMetrics {
             background: BackgroundMetrics::new(registry),
             clients: ClientMetrics::new(registry),
             mirrors: MirrorMetrics::new(registry),
+            expiry_suspended: gauge(
+                "expiry_suspended",
+                "",
+                "Directories whose expiry rules are suspended",
+            ),
+            expiry_overdue: gauge(
+                "expiry_overdue",
+                "",
+                "Directories whose expiry rules have had no complete run for two days",
+            ),
             answers: gauge(
                 "answers",
                 "",
@@ -313,6 +326,11 @@ impl ClusterMetrics {
         self.set_maintenance(status);
         self.background.set(background);
         self.clients.set(background);
+    }
+
+    pub(crate) fn set_expiry(&self, counts: ExpiryCounts) {
+        self.expiry_suspended.set(counts.suspended.into());
+        self.expiry_overdue.set(counts.overdue.into());
     }
 
     pub(crate) fn set_mirrors(&self, mirrors: &[Mirror], now_ms: u64) {

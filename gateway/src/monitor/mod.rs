@@ -2,6 +2,7 @@
 //! and Hadoop's beans.
 
 mod cluster_metrics;
+pub(crate) mod expiry;
 pub(crate) mod jmx;
 pub(crate) mod lookout;
 pub(crate) mod overview;
@@ -19,6 +20,7 @@ use cairn_protocol::space::SpaceBreakdown;
 use tokio::time::timeout;
 
 use self::cluster_metrics::ClusterMetrics;
+use self::expiry::ExpiryWatch;
 use self::lookout::Lookout;
 use self::slow::SlowRequests;
 use crate::request::Shared;
@@ -35,6 +37,7 @@ pub(crate) struct Monitor {
     lookout: Lookout,
     cluster_metrics: ClusterMetrics,
     slow: SlowRequests,
+    expiry: ExpiryWatch,
 }
 
 impl Monitor {
@@ -44,6 +47,7 @@ impl Monitor {
             shared,
             lookout: Lookout::default(),
             slow: SlowRequests::default(),
+            expiry: ExpiryWatch::default(),
         }
     }
 

@@ -44,6 +44,9 @@ pub(crate) struct Overview {
     /// The same by directory.
     #[schema(required)]
     top_paths: Option<Vec<TopRow>>,
+    /// The state of the expiry rules; null if it is not known yet.
+    #[schema(required)]
+    expiry: Option<super::expiry::ExpiryCounts>,
     /// The authenticated user, if any.
     #[schema(required)]
     user: Option<String>,
@@ -159,6 +162,7 @@ pub(crate) async fn of(shared: &Monitor, who: Option<&Who>) -> Overview {
         slow: who.map_or_else(Vec::new, |who| shared.slow().seen_by(who)),
         top_users,
         top_paths,
+        expiry: shared.expiry.counts(),
         user: who.map(|who| who.name.clone()),
         gateway: shared.place(),
         time_ms: shared.now_ms(),

@@ -134,6 +134,14 @@ impl Shared {
         }
     }
 
+    /// The scheme that the client has used. Like `Host`, the header only shapes the client's own reply.
+    pub(crate) fn scheme_of(&self, headers: &axum::http::HeaderMap) -> &'static str {
+        match headers.get("x-forwarded-proto") {
+            Some(scheme) if scheme == "https" => "https",
+            _ => self.scheme(),
+        }
+    }
+
     pub(crate) fn settings(&self) -> &GatewaySettings {
         &self.options.settings
     }

@@ -7,6 +7,7 @@
 //! | `rates` | limits each user's requests |
 //! | `budget` | shares memory among users |
 //! | `download` | reads a file within the budget |
+//! | `headers`, `conditions` | refuses headers that would be ignored; entity tags |
 //! | `params` | parses query strings |
 //! | `audit` | the entries of the audit log |
 //! | `error` | why a request is rejected; each protocol maps this to its own error |
@@ -14,10 +15,12 @@
 mod audit;
 pub(crate) mod auth;
 pub(crate) mod budget;
+pub(crate) mod conditions;
 mod context;
 pub(crate) mod download;
 mod error;
 pub(crate) mod hadoop_token;
+pub(crate) mod headers;
 mod params;
 mod rates;
 

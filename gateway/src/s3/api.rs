@@ -21,12 +21,12 @@ macro_rules! operations {
         #[async_trait::async_trait]
         impl S3 for Api {
             $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                let (call, input) = Call::of(request, $parameters)?;
+                let (call, input) = Call::of(request, stringify!($name), $parameters)?;
                 $module::$name(&call, input).await
             })*
 
             $(async fn $setting(&self, request: S3Request<dto::$request>) -> S3Result<S3Response<dto::$reply>> {
-                let (call, input) = Call::of(request, $query)?;
+                let (call, input) = Call::of(request, stringify!($setting), $query)?;
                 buckets::check_exists(&call, &input.bucket).await?;
                 $answer.map(S3Response::new)
             })*
@@ -103,7 +103,7 @@ operations! {
     lifecycle::put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput,
         "lifecycle";
     lifecycle::get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput,
-        "lifecycle";
+        "lifecycle withUpdatedAt";
     lifecycle::delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput,
         "lifecycle";
     // Settings that no bucket has, each with its answer.

@@ -2,6 +2,7 @@
 
 use cairn_client::{Attributes, ErrorCode, InodeKind};
 use cairn_protocol::messages::common::Location;
+use cairn_protocol::messages::expiry::ExpiryAction;
 use cairn_protocol::messages::operation::{OperationKind, Rmdir};
 use futures::{StreamExt, TryStreamExt, stream};
 use s3s::dto::{
@@ -228,6 +229,7 @@ pub(super) async fn delete_bucket(
     input: DeleteBucketInput,
 ) -> S3Result<S3Response<DeleteBucketOutput>> {
     uploads::sweep(call, &input.bucket).await;
+    let rules = super::lifecycle::find(call, &input.bucket).await?;
     let mut operations = uploads::discard_all(call, &input.bucket).await?;
     let location = Location::path(call.bucket_path(&input.bucket));
     operations.push(OperationKind::Rmdir(Rmdir { location }));
@@ -243,5 +245,14 @@ pub(super) async fn delete_bucket(
         ),
         _ => translate(error),
     })?;
+    if let Some(rules) = rules {
+        // A new bucket of this name starts without rules. If this fails, status reports the old ones.
+        let internal = call.fs.internal();
+        drop(
+            internal
+                .change_expiry(ExpiryAction::Clear, rules.policy)
+                .await,
+        );
+    }
     Ok(S3Response::new(DeleteBucketOutput::default()))
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::claims::Claims;
 use super::error::translate;
 use super::front::Exchange;
-use super::guard::{Query, check_parameters, text};
+use super::guard::{Query, check_headers, check_parameters, text};
 use super::sharing::anonymous::{self, PublicAccess};
 use super::target::Target;
 use crate::request::Shared;
@@ -83,11 +83,14 @@ pub(super) fn check_version(version: Option<&str>) -> S3Result<()> {
 
 impl Call {
     /// `parameters` are the names that the operation's query may have, between spaces.
-    pub(super) fn of<T>(mut request: S3Request<T>, parameters: &str) -> S3Result<(Self, T)> {
-        Ok((
-            Self::take(&mut request.extensions, parameters)?,
-            request.input,
-        ))
+    pub(super) fn of<T>(
+        mut request: S3Request<T>,
+        operation: &str,
+        parameters: &str,
+    ) -> S3Result<(Self, T)> {
+        let call = Self::take(&mut request.extensions, parameters)?;
+        check_headers(&request.method, &call.headers, operation)?;
+        Ok((call, request.input))
     }
 
     fn take(extensions: &mut Extensions, parameters: &str) -> S3Result<Self> {

@@ -14,7 +14,6 @@ use s3s::{S3Response, S3Result, s3_error};
 
 use super::call::Call;
 use super::checksum::{Checksum, checksum_type, fields};
-use super::conditions::WriteConditions;
 use super::error::{changed, translate, translate_racing};
 use super::list::url_encode;
 use super::metadata::{HEADERS, PART_CHECKSUMS, PARTS, TAGS, xattr};
@@ -46,7 +45,7 @@ pub(super) async fn complete_multipart_upload(
             .ok_or(error)?,
     };
     uploads::remove_completed(call, &input.bucket, &input.upload_id).await;
-    let (scheme, host) = (call.shared.scheme(), call.header("host"));
+    let (scheme, host) = (call.shared.scheme_of(&call.headers), call.header("host"));
     let bucket = match host.starts_with(&format!("{}.", input.bucket)) {
         true => String::new(),
         false => format!("/{}", input.bucket),
@@ -94,7 +93,7 @@ async fn complete(
     input: &CompleteMultipartUploadInput,
     listed: Vec<CompletedPart>,
 ) -> S3Result<Record> {
-    let conditions = WriteConditions::of(&call.headers)?;
+    let conditions = super::conditions::of_write(&call.headers)?;
     let upload = Upload::find(call, &input.bucket, &input.key, &input.upload_id).await?;
     let stored = parts::list(call, &upload, 0, PARTS_MAX).await?;
     let parts = select(listed, stored)?;

@@ -1,6 +1,6 @@
 //! `If-Match` and its relatives, for reads and for writes (RFC 9110, section 13).
 
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use cairn_client::{Error, ErrorCode};
 use cairn_protocol::messages::object::{InodeVersion, ObjectLocation};
 use s3s::dto::{ETag, Timestamp};
@@ -10,6 +10,7 @@ use super::call::Call;
 use super::date;
 use super::guard::text;
 use super::record::Record;
+pub(super) use crate::request::conditions::{EntityTags, WriteConditions};
 
 /// How often a write compares again because the object changed after the comparison.
 const COMPARISONS_MAX: usize = 8;
@@ -19,47 +20,6 @@ pub(super) fn failed() -> S3Error {
         PreconditionFailed,
         "a condition of the request does not hold"
     )
-}
-
-/// The value of `If-Match` or `If-None-Match`. A malformed member matches nothing.
-pub(super) struct EntityTags(Vec<ETag>);
-
-impl EntityTags {
-    pub(super) fn one(etag: &ETag) -> Self {
-        Self(vec![etag.clone()])
-    }
-
-    /// `None` if the header is absent or empty.
-    fn of(headers: &HeaderMap, name: &str) -> Option<Self> {
-        let value = headers.get(name).filter(|value| !value.is_empty())?;
-        Some(Self::parse(&String::from_utf8_lossy(value.as_bytes())))
-    }
-
-    /// As on Amazon, the quotes are optional.
-    fn parse(list: &str) -> Self {
-        let mut is_quoted = false;
-        let members = list.split(|char| {
-            is_quoted ^= char == '"';
-            char == ',' && !is_quoted
-        });
-        let tags = members.filter_map(|member| match member.trim() {
-            "*" => Some(ETag::Strong("*".to_owned())),
-            tag => tag.parse().ok(),
-        });
-        Self(tags.collect())
-    }
-
-    fn is_any(&self) -> bool {
-        matches!(&self.0[..], [only] if only.value() == "*")
-    }
-
-    fn match_strongly(&self, etag: &ETag) -> bool {
-        self.is_any() || self.0.iter().any(|it| it.strong_cmp(etag))
-    }
-
-    fn match_weakly(&self, etag: &ETag) -> bool {
-        self.is_any() || self.0.iter().any(|it| it.weak_cmp(etag))
-    }
 }
 
 /// Checks the conditions whose names start with `prefix`, and returns whether the client lacks this
@@ -73,14 +33,14 @@ pub(super) fn check_read(
     let tags = |name| EntityTags::of(headers, &[prefix, name].concat());
     let time = |name| date::parse(text(headers, &[prefix, name].concat())).map(Timestamp::from);
     let holds = match tags("if-match") {
-        Some(tags) => tags.match_strongly(etag),
+        Some(tags) => tags.match_strongly(etag.value()),
         None => time("if-unmodified-since").is_none_or(|since| *modified <= since),
     };
     if !holds {
         return Err(failed());
     }
     Ok(match tags("if-none-match") {
-        Some(tags) => !tags.match_weakly(etag),
+        Some(tags) => !tags.match_weakly(etag.value()),
         None => time("if-modified-since").is_none_or(|since| *modified > since),
     })
 }
@@ -89,44 +49,22 @@ pub(super) fn check_read(
 pub(super) fn permits_range(headers: &HeaderMap, etag: &ETag, modified: &Timestamp) -> bool {
     match date::parse(text(headers, "if-range")) {
         Some(time) => Timestamp::from(time) == *modified,
-        None => EntityTags::of(headers, "if-range")
-            .is_none_or(|tags| matches!(&tags.0[..], [only] if only.strong_cmp(etag))),
+        None => EntityTags::of(headers, "if-range").is_none_or(|tags| tags.is_only(etag.value())),
     }
 }
 
 /// The conditions of a write or a delete.
-#[derive(Default)]
-pub(super) struct WriteConditions {
-    pub(super) if_absent: bool,
-    pub(super) if_match: Option<EntityTags>,
+pub(super) fn of_write(headers: &HeaderMap) -> S3Result<WriteConditions> {
+    WriteConditions::of(headers).map_err(|failure| match failure.code {
+        ErrorCode::NotSupported => s3_error!(NotImplemented, "{}", failure.message),
+        _ => s3_error!(InvalidArgument, "{}", failure.message),
+    })
 }
 
 impl WriteConditions {
-    pub(super) fn of(headers: &HeaderMap) -> S3Result<Self> {
-        let if_match = EntityTags::of(headers, "if-match");
-        let if_none_match = EntityTags::of(headers, "if-none-match");
-        let since = date::parse(text(headers, "if-unmodified-since"));
-        if if_none_match.as_ref().is_some_and(|tags| !tags.is_any())
-            || (since.is_some() && if_match.is_none())
-        {
-            return Err(s3_error!(
-                NotImplemented,
-                "the conditions of a write are If-Match and If-None-Match: *"
-            ));
-        }
-        // A program that has lost its ETag must not overwrite without a condition.
-        if if_match.is_none() && headers.contains_key(header::IF_MATCH) {
-            return Err(s3_error!(InvalidArgument, "If-Match is empty"));
-        }
-        Ok(Self {
-            if_absent: if_none_match.is_some(),
-            if_match,
-        })
-    }
-
     /// Compares the ETag, then runs `change` with the version that was compared. The namenode checks
     /// that version in the same step as it applies the change. The inner error is the cluster's.
-    pub(super) async fn apply<T, F>(
+    pub(in crate::s3) async fn apply<T, F>(
         &self,
         call: &Call,
         at: &ObjectLocation,
@@ -139,7 +77,7 @@ impl WriteConditions {
             let mut version = None;
             if let Some(condition) = &self.if_match {
                 let object = call.stat(at, &[]).await?;
-                if !condition.match_strongly(&Record::of(&object).etag()) {
+                if !condition.match_strongly(Record::of(&object).etag().value()) {
                     return Err(failed());
                 }
                 version = Some(object.version());
@@ -156,22 +94,5 @@ impl WriteConditions {
             ConditionalRequestConflict,
             "the object keeps changing: send the request again"
         ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::{prop, proptest};
-    use s3s::dto::ETag;
-
-    use super::EntityTags;
-
-    proptest! {
-        #[test]
-        fn a_list_matches_only_its_members(members in prop::collection::vec("(W/)?\"[ab,]{0,3}\"", 0..5)) {
-            let (tags, etag) = (EntityTags::parse(&members.join(" ,, ")), ETag::Strong("a".into()));
-            assert_eq!(tags.match_strongly(&etag), members.iter().any(|it| it == "\"a\""));
-            assert_eq!(tags.match_weakly(&etag), members.iter().any(|it| it.ends_with("\"a\"")));
-        }
     }
 }

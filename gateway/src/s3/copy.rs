@@ -14,7 +14,7 @@ use s3s::{S3Response, S3Result, s3_error};
 
 use super::call::{Call, Object, check_version, no_such_key, or_slow_down};
 use super::checksum::{Algorithm, Checksum, Verifier, fields};
-use super::conditions::{self, WriteConditions};
+use super::conditions;
 use super::error::{changed, translate, translate_racing};
 use super::metadata::{self, HEADERS, PART_CHECKSUMS, PARTS, TAGS, xattr};
 use super::put::{self, Content, Draft};
@@ -29,7 +29,7 @@ pub(super) async fn copy_object(
     input: CopyObjectInput,
 ) -> S3Result<S3Response<CopyObjectOutput>> {
     let at = call.locate(&input.bucket, &input.key)?;
-    let conditions = WriteConditions::of(&call.headers)?;
+    let conditions = conditions::of_write(&call.headers)?;
     let algorithm = Algorithm::in_header(&call.headers, "x-amz-checksum-algorithm")?;
     let source = Source::open(call, &input.copy_source).await?;
     let headers = match replaces(call, "x-amz-metadata-directive")? {

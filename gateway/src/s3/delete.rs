@@ -24,7 +24,7 @@ pub(super) async fn delete_object(
     call: &Call,
     input: DeleteObjectInput,
 ) -> S3Result<S3Response<DeleteObjectOutput>> {
-    let conditions = WriteConditions::of(&call.headers)?;
+    let conditions = super::conditions::of_write(&call.headers)?;
     if conditions.if_absent {
         return Err(s3_error!(
             NotImplemented,
@@ -99,7 +99,10 @@ async fn delete_listed(call: &Call, bucket: &str, object: &ObjectIdentifier) -> 
     }
     let conditions = WriteConditions {
         if_absent: false,
-        if_match: object.e_tag.as_ref().map(EntityTags::one),
+        if_match: object
+            .e_tag
+            .as_ref()
+            .map(|it| EntityTags::one(it.value(), it.as_weak().is_some())),
     };
     delete(call, bucket, &object.key, conditions).await
 }

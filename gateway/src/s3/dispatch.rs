@@ -197,11 +197,7 @@ impl Dispatcher {
         exchange.with(|facts| facts.payload = Some(payload));
         let mut response = self.route(&Method::PUT, put, s3s::Body::empty()).await?;
         if response.status().is_success() {
-            let scheme = if self.shared.wants_tokens() {
-                "https"
-            } else {
-                "http"
-            };
+            let scheme = self.shared.scheme_of(&request.headers);
             let (host, path) = (text(&request.headers, "host"), request.uri.path());
             fields.acknowledge(&mut response, &format!("{scheme}://{host}{path}"));
         }

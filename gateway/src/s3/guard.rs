@@ -1,10 +1,11 @@
 //! Brings headers into one form, and refuses requests that would be served only in part.
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::checksum::Algorithm;
+use crate::request::headers::{self, Honoured};
 
 /// Headers, by the start of their names, that ask for what is not served; and the values that ask
 /// for nothing. The first rule that fits applies.
@@ -118,6 +119,21 @@ pub(super) fn headers(received: &HeaderMap, query: &Query) -> S3Result<HeaderMap
         }
     }
     Ok(headers)
+}
+
+/// Applies the guard of all HTTP interfaces to an operation, which has the name of its function.
+pub(super) fn check_headers(method: &Method, headers: &HeaderMap, operation: &str) -> S3Result<()> {
+    let is_read = matches!(operation, "get_object" | "head_object");
+    let is_write = matches!(
+        operation,
+        "put_object" | "copy_object" | "delete_object" | "complete_multipart_upload"
+    );
+    let honoured = Honoured {
+        entity_tags: is_read || is_write,
+        dates: is_read,
+        content_encoding: true,
+    };
+    headers::check(method, headers, honoured).map_err(|cause| s3_error!(NotImplemented, "{cause}"))
 }
 
 /// `s3s` takes a request with an unknown subresource for one without, so `PUT ?annotation` would

@@ -2,10 +2,11 @@
 
 use cairn_client::ErrorCode;
 use cairn_protocol::messages::expiry::{
-    DAY_MS, ExpiryAction, ExpiryPolicy, ExpiryRule, ExpiryStatus,
+    DAY_MS, ExpiryAction, ExpiryPolicy, ExpiryRule, ExpiryStatus, PrefixForm,
 };
 use quick_xml::Reader;
 use quick_xml::events::Event;
+use s3s::dto::TransitionDefaultMinimumObjectSize as MinimumSize;
 use s3s::{S3Response, S3Result, dto, s3_error};
 
 use super::buckets;
@@ -84,11 +85,13 @@ fn parse(given: dto::LifecycleRule) -> S3Result<ExpiryRule> {
         "Disabled" => true,
         _ => return Err(malformed("a Status is Enabled or Disabled")),
     };
-    rule.prefix = match (given.prefix, given.filter) {
-        (Some(prefix), None) => prefix,
-        (None, Some(filter)) => filter.prefix.unwrap_or_default(),
+    let (prefix, form) = match (given.prefix, given.filter.map(|it| it.prefix)) {
+        (Some(prefix), None) => (prefix, PrefixForm::WithoutFilter),
+        (None, Some(Some(prefix))) => (prefix, PrefixForm::InFilter),
+        (None, Some(None)) => (String::new(), PrefixForm::EmptyFilter),
         _ => return Err(malformed("a rule has either a Filter or a Prefix")),
     };
+    (rule.prefix, rule.prefix_form) = (prefix, form.into());
     let abort = given.abort_incomplete_multipart_upload;
     rule.after_ms = given.expiration.map_or(Ok(0), |it| age_ms(it.days))?;
     rule.uploads_after_ms = abort.map_or(Ok(0), |it| age_ms(it.days_after_initiation))?;
@@ -105,13 +108,21 @@ fn show(rule: ExpiryRule) -> dto::LifecycleRule {
     let abort = dto::AbortIncompleteMultipartUpload {
         days_after_initiation: days(rule.uploads_after_ms),
     };
+    let filter = |prefix| {
+        Some(dto::LifecycleRuleFilter {
+            prefix,
+            ..Default::default()
+        })
+    };
+    let (prefix, filter) = match rule.prefix_form() {
+        PrefixForm::WithoutFilter => (Some(rule.prefix), None),
+        PrefixForm::EmptyFilter if rule.prefix.is_empty() => (None, filter(None)),
+        _ => (None, filter(Some(rule.prefix))),
+    };
     dto::LifecycleRule {
         id: Some(rule.id).filter(|it| !it.is_empty()),
         status: dto::ExpirationStatus::from_static(status),
-        filter: Some(dto::LifecycleRuleFilter {
-            prefix: Some(rule.prefix),
-            ..Default::default()
-        }),
+        filter,
         expiration: (rule.after_ms > 0).then(|| dto::LifecycleExpiration {
             days: days(rule.after_ms),
             ..Default::default()
@@ -119,12 +130,22 @@ fn show(rule: ExpiryRule) -> dto::LifecycleRule {
         abort_incomplete_multipart_upload: (rule.uploads_after_ms > 0).then_some(abort),
         noncurrent_version_expiration: None,
         noncurrent_version_transitions: None,
-        prefix: None,
+        prefix,
         transitions: None,
     }
 }
 
-async fn find(call: &Call, bucket: &str) -> S3Result<Option<ExpiryStatus>> {
+/// No rule has a transition, so this has no effect. Terraform waits until it reads back what it sent.
+fn minimum_size(policy: &ExpiryPolicy) -> Option<MinimumSize> {
+    Some(MinimumSize::from_static(
+        match policy.minimum_varies_by_class {
+            true => MinimumSize::VARIES_BY_STORAGE_CLASS,
+            false => MinimumSize::ALL_STORAGE_CLASSES_128K,
+        },
+    ))
+}
+
+pub(super) async fn find(call: &Call, bucket: &str) -> S3Result<Option<ExpiryStatus>> {
     let inode = buckets::stat(call, bucket).await?.inode;
     match call.fs.internal().list_expiry(inode..=inode).await {
         Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
@@ -144,9 +165,25 @@ pub(super) async fn put_bucket_lifecycle_configuration(
     let old = find(call, &input.bucket).await?;
     policy.allows_permanent = old.is_none_or(|it| it.policy.allows_permanent);
     policy.path = call.bucket_path(&input.bucket).into();
+    let given = input.transition_default_minimum_object_size;
+    policy.minimum_varies_by_class = match given.as_ref().map(MinimumSize::as_str) {
+        None | Some(MinimumSize::ALL_STORAGE_CLASSES_128K) => false,
+        Some(MinimumSize::VARIES_BY_STORAGE_CLASS) => true,
+        Some(other) => {
+            return Err(s3_error!(
+                InvalidArgument,
+                "{other:?} is no minimum object size"
+            ));
+        }
+    };
+    let transition_default_minimum_object_size = minimum_size(&policy);
     let stored = call.fs.internal().change_expiry(ExpiryAction::Set, policy);
     stored.await.map_err(translate)?;
-    empty().map(S3Response::new)
+    Ok(S3Response::new(
+        dto::PutBucketLifecycleConfigurationOutput {
+            transition_default_minimum_object_size,
+        },
+    ))
 }
 
 pub(super) async fn get_bucket_lifecycle_configuration(
@@ -160,11 +197,12 @@ pub(super) async fn get_bucket_lifecycle_configuration(
     for rule in &mut status.policy.rules {
         rule.is_disabled |= !status.suspension.is_empty();
     }
+    let transition_default_minimum_object_size = minimum_size(&status.policy);
     let rules = Some(status.policy.rules.into_iter().map(show).collect());
     Ok(S3Response::new(
         dto::GetBucketLifecycleConfigurationOutput {
             rules,
-            ..Default::default()
+            transition_default_minimum_object_size,
         },
     ))
 }

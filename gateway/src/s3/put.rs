@@ -47,7 +47,7 @@ pub(super) async fn put_object(
     input: PutObjectInput,
 ) -> S3Result<S3Response<PutObjectOutput>> {
     let at = call.locate(&input.bucket, &input.key)?;
-    let conditions = WriteConditions::of(&call.headers)?;
+    let conditions = super::conditions::of_write(&call.headers)?;
     let xattrs = vec![
         xattr(HEADERS, metadata::of_request(&call.headers)?),
         xattr(TAGS, tags::of_request(call)?),

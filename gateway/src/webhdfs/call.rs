@@ -1,24 +1,20 @@
 //! One request: who asks for what, and the pieces that answers are made of.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::hadoop::User;
-use crate::request::{DRAINED_BYTES_MAX, Params, Shared, Who};
 use axum::Json;
-use axum::body::{Body, BodyDataStream, Bytes};
+use axum::body::Body;
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use cairn_client::{Error, FileSystem, Place, normalise};
-use cairn_daemon::config::{ByteSize, GatewaySettings};
 use cairn_protocol::ErrorCode;
-use futures::StreamExt;
 use serde::Serialize;
 use serde_json::json;
-use tokio::time::timeout;
 
 use super::{Exception, Operation, Refusal};
-use crate::connections::body_patience;
+use crate::hadoop::User;
+use crate::request::conditions::EntityTags;
+use crate::request::{Params, Shared, Who};
 
 /// What an operation comes to.
 pub(crate) type Answer = Result<Response, Refusal>;
@@ -57,6 +53,18 @@ impl Call {
     /// A failure of the file system.
     pub(crate) fn fail(&self, error: Error) -> Refusal {
         Refusal::of(&error, &self.who.name)
+    }
+
+    /// Fails unless what a read has found satisfies `If-Match`.
+    pub(super) fn check_match(&self, tag: &str) -> Result<(), Refusal> {
+        if EntityTags::of(&self.headers, "if-match").is_none_or(|it| it.match_strongly(tag)) {
+            return Ok(());
+        }
+        let message = format!(
+            "{}: it does not have the ETag in If-Match",
+            self.path_text()
+        );
+        Err(Refusal::new(Exception::PreconditionFailed, message))
     }
 
     /// The user to create something as, and its mode.
@@ -109,100 +117,4 @@ pub(crate) fn boolean(value: bool) -> Response {
 pub(crate) fn empty() -> Response {
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
     (StatusCode::OK, kind, Body::empty()).into_response()
-}
-
-/// The body of a request. What is left of it when the answer is known is read and dropped, within limits: a client that sends it
-/// all first then still hears the answer, and the connection goes on.
-pub(crate) struct Upload {
-    stream: BodyDataStream,
-    /// Without a byte; and for the rest that nobody wants.
-    patience: Duration,
-    patience_for_rest: Duration,
-    /// As the client says.
-    pub(super) length: Option<u64>,
-    received: u64,
-    size_max: ByteSize,
-    /// The client waits for a word before it sends.
-    expects: bool,
-    begun: bool,
-    ended: bool,
-}
-
-impl Upload {
-    pub(crate) fn new(body: Body, headers: &HeaderMap, settings: &GatewaySettings) -> Self {
-        let (begun, ended) = (false, false);
-        let length = headers.get(header::CONTENT_LENGTH);
-        let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
-        Self {
-            stream: body.into_data_stream(),
-            patience: body_patience(settings.idle_timeout),
-            patience_for_rest: settings.idle_timeout,
-            length,
-            received: 0,
-            size_max: settings.upload_size_max,
-            expects: headers.contains_key(header::EXPECT),
-            begun,
-            ended,
-        }
-    }
-
-    /// Refuses a body that says that it is too long.
-    pub(crate) fn check_length(&self) -> Result<(), Refusal> {
-        match self.length {
-            Some(length) if length > self.size_max.bytes() => {
-                Err(Refusal::too_large(self.size_max))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// The next bytes; `None` after the last. Fails if the client is gone, breaks the format, or is silent for too long.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
-        self.begun = true;
-        let broken = |why: String| {
-            Refusal::new(
-                Exception::Io,
-                format!("the request body was interrupted: {why}"),
-            )
-        };
-        match timeout(self.patience, self.stream.next()).await {
-            Ok(Some(Ok(bytes))) => {
-                self.received = self.received.saturating_add(bytes.len() as u64);
-                if self.received > self.size_max.bytes() {
-                    return Err(Refusal::too_large(self.size_max));
-                }
-                Ok(Some(bytes))
-            }
-            Ok(Some(Err(error))) => {
-                self.ended = true;
-                Err(broken(error.to_string()))
-            }
-            Ok(None) => {
-                self.ended = true;
-                Ok(None)
-            }
-            Err(_) => {
-                self.ended = true;
-                Err(broken(format!("no data received for {:?}", self.patience)))
-            }
-        }
-    }
-
-    /// True if the rest has to be read before the connection can go on.
-    pub(crate) fn is_left(&self) -> bool {
-        // Whoever waits for `100 Continue` has sent nothing, and will not.
-        !self.ended && (self.begun || !self.expects)
-    }
-
-    /// Reads what is left, at most so much.
-    pub(crate) async fn drain(mut self) {
-        let mut drained = 0;
-        self.patience = self.patience_for_rest;
-        while let Ok(Some(bytes)) = self.next().await {
-            drained += bytes.len();
-            if drained > DRAINED_BYTES_MAX {
-                return;
-            }
-        }
-    }
 }

@@ -12,6 +12,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::redirect::{is_second_step, to_gateway};
 use super::{Answer, Call, Exception, Refusal};
+use crate::request::conditions::{EntityTags, entity_tag, quoted};
 use crate::request::download::{RESERVED_BYTES, ReadError, pieces};
 
 pub(super) async fn open(call: &Call) -> Answer {
@@ -23,7 +24,11 @@ pub(super) async fn open(call: &Call) -> Answer {
     }
     let reader = call.fs.open(call.place()).await;
     let reader = reader.map_err(|error| call.fail(error))?;
-    let size = reader.attributes().size;
+    let (size, tag) = (reader.attributes().size, entity_tag(&reader.attributes()));
+    call.check_match(&tag)?;
+    if EntityTags::of(&call.headers, "if-none-match").is_some_and(|it| it.match_weakly(&tag)) {
+        return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, quoted(&tag))]).into_response());
+    }
     // Only a namenode refuses the end of the file, and `hadoop fs -tail -f` reads there.
     if offset != size {
         check_offset(call, offset, size)?;
@@ -31,7 +36,7 @@ pub(super) async fn open(call: &Call) -> Answer {
     let asked_in_query = call.params.has("offset") || call.params.has("length");
     // The rest of another file must not be joined to what the client has (RFC 9110 §13.1.5).
     let known = call.headers.get(header::IF_RANGE);
-    let is_same = known.is_none_or(|known| *known == entity_tag(&reader));
+    let is_same = known.is_none_or(|known| *known == quoted(&tag));
     if !asked_in_query
         && is_same
         && let Some(asked) = call.headers.get(header::RANGE)
@@ -51,12 +56,6 @@ pub(super) async fn open(call: &Call) -> Answer {
     let end = offset.saturating_add(length.unwrap_or(u64::MAX)).min(size);
     let range = offset.min(size)..end;
     respond(call, &reader, range, size, StatusCode::OK).await
-}
-
-/// Differs after every change of the file, and for another file under its name.
-fn entity_tag(reader: &Reader) -> String {
-    let attributes = reader.attributes();
-    format!("\"{}-{}\"", attributes.inode, attributes.version)
 }
 
 /// Who has the bytes at `offset`. Fails as the transfer itself would.
@@ -99,9 +98,7 @@ async fn respond(
         header::ACCEPT_RANGES,
         header::HeaderValue::from_static("bytes"),
     );
-    if let Ok(tag) = entity_tag(reader).try_into() {
-        headers.insert(header::ETAG, tag);
-    }
+    headers.insert(header::ETAG, quoted(&entity_tag(&reader.attributes())));
     if status == StatusCode::PARTIAL_CONTENT {
         let text = format!(
             "bytes {}-{}/{size}",

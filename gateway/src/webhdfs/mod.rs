@@ -9,7 +9,7 @@
 //! | `xattrs` | extended attributes |
 //! | `acl` | access control lists |
 //! | `redirect` | which gateway a transfer goes to |
-//! | `download`, `upload`, `open_upload` | OPEN; CREATE and APPEND |
+//! | `download`, `upload`, `append`, `open_upload`, `body` | OPEN; CREATE and APPEND |
 //! | `content` | CONCAT, TRUNCATE |
 //! | `checksum` | GETFILECHECKSUM |
 //! | `locations` | where a file's bytes are |
@@ -23,7 +23,9 @@
 
 mod absent;
 mod acl;
+mod append;
 mod attributes;
+mod body;
 mod call;
 mod checksum;
 mod cluster;
@@ -59,11 +61,13 @@ use crate::connections::ClientAddress;
 use crate::error::GatewayError;
 use crate::hadoop::{AclChange, ReservedPath, User};
 use crate::request::budget::PAGE_BYTES;
+use crate::request::headers::{self, Honoured};
 use crate::request::{Notes, Params, Shared, Who, auth};
 
 pub(crate) use crate::hadoop::{Exception, Refusal};
+use body::Upload;
 use call::expect_path;
-pub(crate) use call::{Answer, Call, Upload};
+pub(crate) use call::{Answer, Call};
 pub(crate) use operation::Operation;
 pub(crate) use redirect::Redirected;
 use tokens::BriefTokens;
@@ -139,6 +143,18 @@ impl Question {
             path.push(b'/');
         }
         expect_path("path", &path)?;
+        let honoured = Honoured {
+            entity_tags: matches!(
+                operation,
+                Operation::Create
+                    | Operation::Append
+                    | Operation::Open
+                    | Operation::GetFileStatus
+                    | Operation::GetFileLinkStatus
+            ),
+            ..Honoured::default()
+        };
+        headers::check(&parts.method, &parts.headers, honoured).map_err(Refusal::unsupported)?;
         // Hadoop sends no other credential with these, so the token proves itself.
         if matches!(
             operation,
@@ -220,7 +236,7 @@ async fn carry_out(call: &Call, body: &mut Upload) -> Answer {
     match call.operation {
         Operation::Open => download::open(call).await,
         Operation::Create => upload::create(call, body).await,
-        Operation::Append => upload::append(call, body).await,
+        Operation::Append => append::append(call, body).await,
         Operation::GetFileChecksum => checksum::file_checksum(call).await,
         Operation::GetFileStatus => stat::file_status(call).await,
         Operation::GetFileLinkStatus => stat::link_status(call).await,

@@ -1,5 +1,6 @@
 //! CREATE for Hadoop's own client, which expects the file to exist while it is written: Spark sets the
 //! mode of its open event log. The upload holds a write lease, and a broken one keeps what arrived.
+//! An APPEND of unknown length works in the same way.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -24,19 +25,40 @@ pub(super) async fn create(
     options: &WriteOptions,
     body: &mut Upload,
 ) -> Result<(), Refusal> {
-    let client = format!("{} {}", call.shared.place(), call.shared.fresh_number());
-    let holder = lease_holder(&user.name, &client);
+    let holder = new_holder(call);
     let block_size = call.params.number("blocksize")?.unwrap_or(0);
     let file = user.create(&call.path, options, holder, block_size).await?;
+    write(call, user, body, (&file, holder), options.sync).await
+}
+
+pub(super) async fn append(call: &Call, body: &mut Upload) -> Result<(), Refusal> {
+    let holder = new_holder(call);
+    let file = call.user.append(&call.path, holder).await?;
+    write(call, &call.user, body, (&file, holder), false).await
+}
+
+fn new_holder(call: &Call) -> u64 {
+    let client = format!("{} {}", call.shared.place(), call.shared.fresh_number());
+    lease_holder(&call.user.name, &client)
+}
+
+/// Writes the body to a leased file, and releases the lease.
+async fn write(
+    call: &Call,
+    user: &User,
+    body: &mut Upload,
+    (file, holder): (&Attributes, u64),
+    syncs: bool,
+) -> Result<(), Refusal> {
     let inode = InodeId(file.inode);
     let fail = |error: cairn_client::Error| call.fail(error.about(call.place().subject()));
     let placed = Attributes {
-        replication: user.initial_replication(&file).await?,
+        replication: user.initial_replication(file).await?,
         ..file.clone()
     };
     let mut appender = user.fs.appender(placed).map_err(fail)?;
-    let received = receive(call, body, &file, &mut appender, holder).await;
-    let stored = match options.sync || user.fs.settings().sync_on_close {
+    let received = receive(call, body, file, &mut appender, holder).await;
+    let stored = match syncs || user.fs.settings().sync_on_close {
         true => appender.sync().await,
         false => appender.flush().await,
     };
@@ -89,7 +111,10 @@ async fn receive(
             appender.send().await.map_err(fail)?;
         }
         // Java reads the response only when a write fails, so a refusal must not wait for the close.
-        if room.take_if(|room| appender.offset() > *room).is_some() {
+        if room
+            .take_if(|room| appender.offset() - file.size > *room)
+            .is_some()
+        {
             appender.flush().await.map_err(fail)?;
         }
     }

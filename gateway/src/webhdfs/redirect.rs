@@ -24,15 +24,39 @@ pub(crate) struct Redirected;
 
 /// True if the client was sent here to transfer, or wants no further step.
 pub(super) fn is_second_step(call: &Call) -> bool {
+    if call.params.has(SECOND_STEP) {
+        return true;
+    }
+    let is_set = |name| matches!(call.params.flag(name), Ok(Some(true)));
+    let is_upload = !call.method.is_safe();
+    if is_upload && is_set("data") {
+        // The clients of HttpFS mark their second step in this way.
+        return true;
+    } else if is_set("noredirect") {
+        return false;
+    }
+    let header = |name| {
+        call.headers
+            .get(name)
+            .map_or(&b""[..], HeaderValue::as_bytes)
+    };
+    let relays = call.shared.settings().public_authority().is_some()
+        && match is_upload {
+            // A client that takes two steps sends no body in the first, and awaits a redirect.
+            true => !matches!(header(header::CONTENT_LENGTH), b"" | b"0"),
+            // PyHDFS takes a first reply that is no redirect for an error.
+            false => !header(header::USER_AGENT).starts_with(b"python-requests/"),
+        };
     // After SPNEGO, curl sends its whole body even if the reply is a redirect.
-    let sends_body = call.is_negotiated
-        && call.headers.contains_key(header::EXPECT)
-        && !matches!(call.params.flag("noredirect"), Ok(Some(true)));
-    sends_body || call.params.has(SECOND_STEP)
+    relays || (call.is_negotiated && call.headers.contains_key(header::EXPECT))
 }
 
-/// To a datanode that holds the data, if `holders` names any; else to one that takes writes.
-pub(super) async fn to_gateway(call: &Call, holders: &[DatanodeId]) -> Answer {
+/// The URL of a datanode that holds the data, if `holders` names any; else of one that takes writes.
+async fn base_url(call: &Call, holders: &[DatanodeId]) -> Result<String, Refusal> {
+    let settings = call.shared.settings();
+    if settings.public_authority().is_some() {
+        return Ok(settings.public_url.trim_end_matches('/').to_owned());
+    }
     let excluded = call.params.text("excludedatanodes").unwrap_or_default();
     let excluded: Vec<String> = excluded
         .split(',')
@@ -51,9 +75,14 @@ pub(super) async fn to_gateway(call: &Call, holders: &[DatanodeId]) -> Answer {
         // No datanode serves HTTP: this process does it itself.
         None => own_authority(call),
     };
+    Ok(format!("{}://{authority}", call.shared.scheme()))
+}
+
+/// Sends the client to the second step.
+pub(super) async fn to_gateway(call: &Call, holders: &[DatanodeId]) -> Answer {
+    let base = base_url(call, holders).await?;
     let path = ascii(call.uri.path());
     let query = ascii(call.uri.query().unwrap_or_default());
-    let scheme = call.shared.scheme();
     // As HDFS does: clients do not send their `Authorization` to another address.
     let token = match UserToken::try_from(call.who.caller.token.clone()) {
         Err(_) => String::new(),
@@ -64,7 +93,7 @@ pub(super) async fn to_gateway(call: &Call, holders: &[DatanodeId]) -> Answer {
         }
         Ok(token) => format!("&delegation={token}"),
     };
-    let location = format!("{scheme}://{authority}{path}?{query}&{SECOND_STEP}=cairn{token}");
+    let location = format!("{base}{path}?{query}&{SECOND_STEP}=cairn{token}");
     let mut response = if call.params.flag("noredirect")?.unwrap_or(false) {
         json_answer(json!({ "Location": location }))
     } else {
@@ -91,7 +120,7 @@ fn redirect(location: &str) -> Result<Response, Refusal> {
 }
 
 /// How the client reached us.
-fn own_authority(call: &Call) -> String {
+pub(super) fn own_authority(call: &Call) -> String {
     let host = call.headers.get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok());
     host.map_or_else(|| call.shared.bound().to_string(), str::to_owned)

@@ -18,6 +18,7 @@ impl Exception {
             | Self::IllegalArgument
             | Self::Unsupported => StatusCode::BAD_REQUEST,
             Self::Runtime => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::TooOften => StatusCode::TOO_MANY_REQUESTS,
             Self::AccessControl

@@ -14,6 +14,7 @@ use super::call::json_answer;
 use super::{Answer, Call, Exception, Refusal, is_java};
 use crate::hadoop::{FileStatus, FileType, PAGE_ENTRIES, User, from_java_name, to_java_name};
 use crate::request::budget::PAGE_BYTES;
+use crate::request::conditions::{quoted, tag_of_version};
 
 /// What HDFS tells of a file.
 #[derive(Debug, Serialize)]
@@ -92,8 +93,11 @@ async fn answer_status(call: &Call, follow: bool) -> Answer {
                 format!("File does not exist: {}", call.path_text()),
             )
         })?;
+    let tag = tag_of_version(status.version);
+    call.check_match(&tag)?;
     let status = StatusDocument::new(status, false);
-    Ok(enclosed(r#"{"FileStatus":"#, &status, "}"))
+    let document = enclosed(r#"{"FileStatus":"#, &status, "}");
+    Ok(([(header::ETAG, quoted(&tag))], document).into_response())
 }
 
 fn absent_directory(user: &User, place: &Place, error: Error) -> Refusal {

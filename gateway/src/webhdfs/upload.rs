@@ -1,19 +1,19 @@
-//! CREATE and APPEND: a request's body into a file. A new file gets its name when all of it is there, so
+//! CREATE: a request's body into a file. A new file gets its name when all of it is there, so
 //! a broken upload leaves no file. Hadoop's own client is the exception: see `open_upload`.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cairn_client::{WriteOptions, Writer, normalise};
+use cairn_client::{Attributes, Error, WriteOptions, Writer, normalise};
 use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::IfExists;
 
-use super::call::empty;
-use super::redirect::{ascii, is_second_step, to_gateway};
-use super::{Answer, Call, Refusal, Upload};
+use super::redirect::{ascii, is_second_step, own_authority, to_gateway};
+use super::{Answer, Call, Exception, Refusal, Upload};
 use crate::hadoop::{already_exists, check_replication, exists_as_directory};
-use crate::request::budget::WRITING_BYTES;
+use crate::request::budget::{Share, WRITING_BYTES};
+use crate::request::conditions::{WriteConditions, entity_tag, quoted};
 
 /// Of files, unless the client says another.
 const FILE_MODE: u32 = 0o644;
@@ -24,12 +24,22 @@ const WRITE_AND_SEARCH: u32 = 3;
 pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
     let (user, mode) = call.creation(FILE_MODE)?;
     let options = write_options(call, mode)?;
-    body.check_length()?;
+    body.prepare(&call.headers)?;
+    let conditions = conditions(call)?;
+    let fail = |error| failure(call, &conditions, error);
+    let fs = conditions
+        .bind(&user.fs, &call.place())
+        .await
+        .map_err(fail)?;
     let missing_parent = check_target(call, &options).await?;
     if !is_second_step(call) {
         return to_gateway(call, &[]).await;
     }
-    if super::is_java(&call.headers) && call.fs.feature_level() >= cairn_protocol::level::HDFS {
+    if super::is_java(&call.headers)
+        && call.fs.feature_level() >= cairn_protocol::level::HDFS
+        && conditions.is_empty()
+        && !body.has_digest()
+    {
         super::open_upload::create(call, &user, &options, body).await?;
         return Ok(created(call));
     }
@@ -38,31 +48,50 @@ pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
         user.mkdirs(&parent, 0o700 | mode & 0o777 | (mode & 0o444) >> 2, true)
             .await?;
     }
-    let writer = user.fs.create_writer(call.place(), options);
-    let writer = writer.map_err(|error| call.fail(error))?;
-    receive(call, body, writer).await?;
-    Ok(created(call))
+    let _share = reserve(call, body).await?;
+    let mut writer = fs.create_writer(call.place(), options).map_err(fail)?;
+    receive(call, body, &mut writer).await?;
+    let file = writer.close().await.map_err(|error| match error.code() {
+        // Another client took the name during the upload.
+        ErrorCode::AlreadyExists => already_exists(&call.path, call.from.ip()),
+        ErrorCode::IsADirectory => exists_as_directory(&call.path),
+        _ => fail(error),
+    })?;
+    Ok(with_tag(created(call), &file))
 }
 
-pub(super) async fn append(call: &Call, body: &mut Upload) -> Answer {
-    body.check_length()?;
-    call.user.expect_closed(&call.path, "APPEND_FILE").await?;
-    if !is_second_step(call) {
-        // Opened only to hear what would be wrong with it.
-        let writer = call.fs.open_append(call.place()).await;
-        writer.map_err(|error| call.fail(error))?;
-        return to_gateway(call, &[]).await;
+pub(super) fn conditions(call: &Call) -> Result<WriteConditions, Refusal> {
+    WriteConditions::of(&call.headers).map_err(|it| Refusal::unsupported(it.message))
+}
+
+/// A failure of a write. Only a condition that was refused for certain is a 412.
+pub(super) fn failure(call: &Call, conditions: &WriteConditions, error: Error) -> Refusal {
+    if error.code() == ErrorCode::PreconditionFailed && !conditions.is_empty() {
+        return Refusal::new(Exception::PreconditionFailed, error.to_string());
     }
-    let writer = call.fs.open_append(call.place()).await;
-    let writer = writer.map_err(|error| call.fail(error))?;
-    receive(call, body, writer).await?;
-    Ok(empty())
+    call.fail(error)
 }
 
-/// All of the body into the writer. On any failure the writer is dropped, and with it what has no name yet.
-async fn receive(call: &Call, body: &mut Upload, mut writer: Writer) -> Result<(), Refusal> {
+/// Adds the tag of the file as the request left it.
+pub(super) fn with_tag(mut response: Response, file: &Attributes) -> Response {
+    response
+        .headers_mut()
+        .insert(header::ETAG, quoted(&entity_tag(file)));
+    response
+}
+
+/// Waits for the memory that receiving the body takes.
+pub(super) async fn reserve(call: &Call, body: &mut Upload) -> Result<Share, Refusal> {
     let memory = body.length.unwrap_or(u64::MAX).min(WRITING_BYTES);
-    let _share = super::await_memory(call.user.budget().reserve_upload(memory)).await?;
+    super::await_memory(call.user.budget().reserve_upload(memory)).await
+}
+
+/// Writes all of the body.
+pub(super) async fn receive(
+    call: &Call,
+    body: &mut Upload,
+    writer: &mut Writer,
+) -> Result<(), Refusal> {
     let received = &call.shared.metrics().http.received;
     while let Some(bytes) = body.next().await? {
         received.inc_by(bytes.len() as u64);
@@ -70,19 +99,7 @@ async fn receive(call: &Call, body: &mut Upload, mut writer: Writer) -> Result<(
         let written = writer.write(&bytes).await;
         written.map_err(|error| call.fail(error))?;
     }
-    let closed = writer.close().await;
-    closed
-        .map(|_| ())
-        .map_err(|error| named_too_late(call, error))
-}
-
-/// Somebody else took the name while we wrote.
-fn named_too_late(call: &Call, error: cairn_client::Error) -> Refusal {
-    match error.code() {
-        ErrorCode::AlreadyExists => already_exists(&call.path, call.from.ip()),
-        ErrorCode::IsADirectory => exists_as_directory(&call.path),
-        _ => call.fail(error),
-    }
+    Ok(())
 }
 
 fn write_options(call: &Call, mode: u32) -> Result<WriteOptions, Refusal> {
@@ -161,9 +178,8 @@ async fn check_target(call: &Call, options: &WriteOptions) -> Result<Option<Vec<
 }
 
 fn created(call: &Call) -> Response {
-    let host = call.headers.get(header::HOST);
-    let host = host.and_then(|host| host.to_str().ok());
-    let host = host.map_or_else(|| call.shared.bound().to_string(), str::to_owned);
+    let public = call.shared.settings().public_authority();
+    let host = public.map_or_else(|| own_authority(call), str::to_owned);
     let rest = call.uri.path().strip_prefix(super::PREFIX);
     let location = format!("webhdfs://{host}{}", ascii(rest.unwrap_or("/")));
     let mut response = (StatusCode::CREATED, Body::empty()).into_response();

@@ -41,6 +41,7 @@ pub fn page(reader: &impl Read, first: u64) -> Result<Vec<ExpiryPolicy>, StoreEr
 }
 
 /// `0xc2, path: bytes`: marks the path of a policy until that is cleared, even if its directory goes.
+/// From level 16 the value is the directory of the latest such policy, in big-endian order.
 pub fn path_key(path: &[u8]) -> Vec<u8> {
     Key::new(KeyKind::ExpiryPath).bytes(path).finish()
 }

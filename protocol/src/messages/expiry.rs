@@ -25,6 +25,22 @@ pub struct ExpiryRule {
     /// It has no effect.
     #[prost(bool, tag = "5")]
     pub is_disabled: bool,
+    /// How S3 has spelled the prefix. From level 16.
+    #[prost(enumeration = "PrefixForm", tag = "6")]
+    pub prefix_form: i32,
+}
+
+/// The spellings of a prefix in an S3 rule, which comes back as it was sent. Numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+#[non_exhaustive]
+pub enum PrefixForm {
+    /// A `Prefix` in a `Filter`.
+    InFilter = 0,
+    /// A `Prefix` in the rule itself.
+    WithoutFilter = 1,
+    /// A `Filter` without children.
+    EmptyFilter = 2,
 }
 
 /// All rules of one directory. This is also the stored record.
@@ -55,6 +71,15 @@ pub struct ExpiryPolicy {
     /// When the last complete run ended; 0 before the first.
     #[prost(uint64, tag = "8")]
     pub completed_ms: u64,
+    /// `path` without symbolic links; empty if it is not known. From level 16, like the rest.
+    #[prost(bytes = "vec", tag = "9")]
+    pub real_path: Vec<u8>,
+    /// A mirror has set it. It keeps outer rules away, but deletes nothing until it is set again.
+    #[prost(bool, tag = "10")]
+    pub is_held: bool,
+    /// S3's `TransitionDefaultMinimumObjectSize` is `varies_by_storage_class`. It has no effect.
+    #[prost(bool, tag = "11")]
+    pub minimum_varies_by_class: bool,
 }
 
 /// What an [`ExpiryChange`] does. Numbers are stored.
@@ -218,6 +243,7 @@ mod tests {
             uploads_after_ms: 3,
             id: "i".to_owned(),
             is_disabled: true,
+            prefix_form: 0,
         };
         let policy = ExpiryPolicy {
             directory: 1,
@@ -228,6 +254,7 @@ mod tests {
             allows_permanent: true,
             created_ms: 7,
             completed_ms: 8,
+            ..ExpiryPolicy::default()
         };
         let change = ExpiryChange {
             action: 1,
@@ -237,5 +264,18 @@ mod tests {
         let golden = b"\x08\x01\x12\x1d\x08\x01\x12\x01\x02\x18\x03\x22\x00\
             \x2a\x0c\x0a\x01p\x10\x02\x18\x03\x22\x01i\x28\x01\x30\x01\x38\x07\x40\x08\x18\x03";
         assert_eq!(change.encode_to_vec(), golden);
+        let rule = ExpiryRule {
+            prefix_form: 2,
+            ..ExpiryRule::default()
+        };
+        let policy = ExpiryPolicy {
+            rules: vec![rule],
+            real_path: vec![9],
+            is_held: true,
+            minimum_varies_by_class: true,
+            ..ExpiryPolicy::default()
+        };
+        let golden = b"\x22\x00\x2a\x02\x30\x02\x4a\x01\x09\x50\x01\x58\x01";
+        assert_eq!(policy.encode_to_vec(), golden);
     }
 }

@@ -51,7 +51,8 @@ pub struct CommitExtent {
 /// A file, fifo, socket or device node; with extents, a whole small file in one entry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Create {
-    /// Where; for `orphan` the directory whose policy and permissions count.
+    /// Where; for `orphan` the directory whose policy and permissions count. From level 16, an
+    /// orphan that stages an append names the inode of its target instead.
     #[prost(message, required, tag = "1")]
     pub location: Location,
     /// Kind; directories and symlinks have their own operations.
@@ -391,7 +392,7 @@ pub struct Concat {
     /// Target file.
     #[prost(message, required, tag = "1")]
     pub target: Location,
-    /// Source files, at most 1,024.
+    /// Source files, at most 1,024. From level 16, also the inodes of this session's orphans.
     #[prost(message, repeated, tag = "2")]
     pub sources: Vec<Location>,
 }

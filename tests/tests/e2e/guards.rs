@@ -378,3 +378,79 @@ fn what_a_cluster_keeps_is_its_user_s_alone() {
         .mode();
     assert_eq!(mode & 0o7777, 0o700);
 }
+
+#[test]
+fn a_link_with_a_slash_is_not_moved() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    let (tree, link) = (work.path().join("tree"), work.path().join("link"));
+    fs::create_dir(&tree).unwrap();
+    fs::write(tree.join("file"), "kept").unwrap();
+    std::os::unix::fs::symlink(&tree, &link).unwrap();
+    let put = [
+        "put",
+        "--remove-source",
+        &format!("{}/", text(&link)),
+        "/moved",
+    ];
+    cluster.run(put).fails(2, "is a symbolic link");
+    assert_eq!(fs::read(link.join("file")).unwrap(), b"kept");
+}
+
+#[test]
+fn a_put_resumes_over_a_copy_that_its_owner_cannot_read() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    let tree = work.path().join("tree");
+    fs::create_dir(&tree).unwrap();
+    fs::write(tree.join("file"), "first").unwrap();
+    cluster
+        .run(["--user=0", "mkdir", "-m", "777", "/open"])
+        .ok();
+    let put = [
+        "--user=daemon",
+        "put",
+        &format!("{}/.", text(&tree)),
+        "/open",
+    ];
+    cluster.run(put).ok();
+    cluster
+        .run(["--user=daemon", "chmod", "200", "/open/file"])
+        .ok();
+    cluster.run(put).ok();
+    fs::write(tree.join("file"), "other").unwrap();
+    cluster.run(put).fails(1, "File exists");
+    assert_eq!(
+        cluster.run(["stat", "-c", "%a", "/open/file"]).text(),
+        "200\n"
+    );
+}
+
+#[test]
+fn a_copy_that_opens_its_top_directory_says_so() {
+    let work = tempdir().unwrap();
+    let cluster = Cluster::up(&work, &[]);
+    let tree = work.path().join("tree");
+    fs::create_dir(&tree).unwrap();
+    fs::set_permissions(&tree, fs::Permissions::from_mode(0o755)).unwrap();
+    let (url, contents) = (
+        format!("file:{}", text(&tree)),
+        format!("{}/.", text(&tree)),
+    );
+    cluster.run(["mkdir", "/top"]).ok();
+    for copy in [
+        ["sync", "-qh", &url, "cairn:/top"],
+        ["put", "-p", &contents, "/top"],
+    ] {
+        for (mode, is_told) in [("700", true), ("755", false), ("777", false)] {
+            cluster.run(["chmod", mode, "/top"]).ok();
+            let done = cluster.run(copy);
+            assert_eq!(done.status, Some(0));
+            assert_eq!(
+                done.err.contains("755 instead of"),
+                is_told,
+                "{copy:?} {mode}"
+            );
+        }
+    }
+}

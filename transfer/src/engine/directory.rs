@@ -15,6 +15,7 @@ use super::{Run, objects, spelling};
 use crate::losses::Loss;
 use crate::observer::Change;
 use crate::report::in_source;
+use crate::text::escape;
 use crate::tree::{Cursor, Entry, FILLING, ITSELF, Target, is_taken};
 
 const NOT_A_DIRECTORY: &str = "Not a directory (cannot replace a file with a directory: remove it first, or choose another target)";
@@ -117,6 +118,21 @@ impl Visit {
             true => wanted.differs_from(own, &current),
             false => !wanted.matches(own, &current),
         };
+        if self.path.is_empty()
+            && !self.is_new
+            && run.sides.is_none()
+            && let Some(change) = wanted.widening(own, &current)
+        {
+            let top = escape(&run.report.name(false, &self.path));
+            let verb = if run.options.is_dry_run {
+                "would get"
+            } else {
+                "gets"
+            };
+            run.report.observer().warn(&format!(
+                "{top}: the directory {verb} the source's {change}, which may give more users access to all that is in it"
+            ));
+        }
         if !run.options.is_dry_run
             && (differs || self.modified.initialized() || wanted.corrects_access_time(self, own))
         {

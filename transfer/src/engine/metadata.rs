@@ -225,6 +225,31 @@ impl Wanted {
             || *xattrs != self.xattrs
     }
 
+    /// Describes how a directory changes, if that admits users whom it has kept out.
+    pub(super) fn widening(&self, directory: &Entry, xattrs: &Xattrs) -> Option<String> {
+        let (old, owner) = (&directory.attributes, self.owner_change(directory));
+        let mode = self.change.mode?;
+        // A user needs no new permission if all others have had it.
+        let exceeds_others = |bits: u32| bits & 0o7 & !old.mode != 0;
+        let acl = |xattrs: &Xattrs| xattrs.get(ACCESS_LIST.as_bytes()).cloned();
+        let gained = mode & !old.mode;
+        let loses_sticky_bit = old.mode & !mode & 0o1000 != 0 && mode & 0o022 != 0;
+        let mut parts = Vec::new();
+        if gained & 0o7 != 0 || exceeds_others(gained >> 3) || loses_sticky_bit {
+            parts.push(format!("mode ({mode:o} instead of {:o})", old.mode));
+        }
+        if let Some(uid) = owner.uid.filter(|it| *it != 0) {
+            parts.push(format!("owner ({uid} instead of {})", old.uid));
+        }
+        if let Some(gid) = owner.gid.filter(|_| exceeds_others(mode >> 3)) {
+            parts.push(format!("group ({gid} instead of {})", old.gid));
+        }
+        if acl(&self.xattrs) != acl(xattrs) && mode & 0o077 != 0 {
+            parts.push("ACL".to_owned());
+        }
+        (!parts.is_empty()).then(|| parts.join(" and "))
+    }
+
     pub(super) fn matches(&self, entry: &Entry, xattrs: &Xattrs) -> bool {
         !self.differs_from(entry, xattrs)
             && (self.change.mtime_ns.is_none() || entry.has_time_of(&self.source))

@@ -3,7 +3,7 @@
 use std::io;
 
 use anyhow::{Result, anyhow, bail};
-use cairn_client::{Error, InodeKind};
+use cairn_client::{AttributeChange, Error, InodeKind};
 
 use super::metadata::Wanted;
 use super::walk::{Item, Visit};
@@ -12,6 +12,9 @@ use crate::pieces::SMALL_BYTES;
 use crate::policy::Overwrite;
 use crate::report::{Verbatim, in_source};
 use crate::text::escape;
+use crate::tree::{Entry, Target};
+
+const OWNER_READ: u32 = 0o400;
 
 pub(super) async fn copy(visit: &Visit, item: &mut Item) -> Result<()> {
     let (run, policy, target) = (&visit.run, &visit.run.policy, visit.writable().await?);
@@ -84,10 +87,7 @@ async fn resume(visit: &Visit, item: &Item, wanted: &mut Wanted) -> Result<()> {
             {
                 return Box::pin(copy::replace(visit, item, wanted)).await.map(drop);
             }
-        } else if Box::pin(entry::has_contents(visit, target, item, existing)).await? {
-            if is_file && policy.is_durable {
-                target.sync_file(existing).await?;
-            }
+        } else if Box::pin(is_copy(visit, target, item, existing)).await? {
             return wanted.correct(visit, existing).await;
         }
     }
@@ -99,4 +99,38 @@ async fn resume(visit: &Visit, item: &Item, wanted: &mut Wanted) -> Result<()> {
         io::ErrorKind::AlreadyExists,
         format!("File exists{hint}")
     ))
+}
+
+/// Whether an existing entry has the source's contents, and is on disk if that is required. The
+/// owner of a file that it may not read has the permission during the comparison.
+async fn is_copy(
+    visit: &Visit,
+    target: &dyn Target,
+    item: &Item,
+    existing: &Entry,
+) -> Result<bool> {
+    let set_mode = |mode| {
+        let change = AttributeChange {
+            mode: Some(mode),
+            ..AttributeChange::default()
+        };
+        target.set_attributes(existing, change)
+    };
+    let (old, source) = (&existing.attributes, &item.source.attributes);
+    let is_file = [old.kind(), source.kind()] == [InodeKind::File; 2];
+    let is_locked = is_file && old.mode & OWNER_READ == 0 && !visit.run.owners.is_root();
+    let is_lent =
+        is_locked && old.size == source.size && set_mode(old.mode | OWNER_READ).await.is_ok();
+    let compared = async {
+        let is_equal = entry::has_contents(visit, target, item, existing).await?;
+        if is_equal && is_file && visit.run.policy.is_durable {
+            target.sync_file(existing).await?;
+        }
+        Ok(is_equal)
+    };
+    let is_equal = compared.await;
+    if is_lent {
+        set_mode(old.mode).await?;
+    }
+    is_equal
 }

@@ -14,5 +14,6 @@ mod copy;
 pub mod damage;
 mod moves;
 pub mod round;
+mod rules;
 pub mod site;
 pub mod switch;

@@ -210,6 +210,7 @@ impl Plan<'_> {
                 return Err(error);
             }
         };
+        super::rules::carry(source, target).await?;
         target.take_snapshot(&name).await?;
         let mut source_record = source.record().await?;
         // Any change of state in between would have changed the revision.

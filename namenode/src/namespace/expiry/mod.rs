@@ -2,6 +2,7 @@
 //! and the file as they are then.
 
 mod open_files;
+mod paths;
 mod search;
 
 use cairn_protocol::ids::InodeId;
@@ -15,7 +16,7 @@ use cairn_protocol::{ErrorCode, level};
 use prost::Message;
 
 use super::path::{self, Ancestry, Node};
-use super::{Context, OpError, inode, ops, permission, quota, require_level, trash};
+use super::{Context, OpError, fence, inode, ops, permission, quota, require_level, trash};
 use crate::store::{self, Read, Txn};
 pub(crate) use open_files::OpenFiles;
 pub(crate) use search::Search;
@@ -36,39 +37,85 @@ pub(super) fn apply(
         return Err(ErrorCode::Malformed.into());
     };
     let (id, mut ctx) = (InodeId(change.policy.directory), ctx.clone());
+    let mut linked = Vec::new();
     match ExpiryAction::try_from(change.action) {
         Ok(ExpiryAction::Delete) => {
             let time_ms = change.time_ms.min(ctx.stamp.time_ms());
             let search = Search::new(&*txn, &ctx.caller, id, time_ms)?;
-            search.verify(&transaction.operations)?;
+            linked = search.verify(&transaction.operations)?;
             (ctx.caller, ctx.skips_trash) = (search.policy.setter, false);
             ctx.caller.session = ctx.session.0;
         }
         Ok(ExpiryAction::Set) => set(txn, &change.policy, &ctx)?,
-        Ok(ExpiryAction::Clear) => {
-            let (policy, mut top) = load(txn, id)?;
-            if !may_run(&ctx.caller, &policy) {
-                require_owner(&ctx.caller, &top)?;
-            }
-            store::expiry::delete(txn, &policy);
-            txn.delete(store::expiry::path_key(&policy.path));
-            // The tree may now fall under a shorter rule above it, as if it had been moved there.
-            top.inode.moved_ms = ctx.stamp.time_ms();
-            store::inode::put_unnoticed(txn, id, &top.inode);
-        }
+        Ok(ExpiryAction::Clear) => clear(txn, id, &ctx)?,
         Ok(ExpiryAction::Complete) => {
             let mut policy = Search::new(&*txn, &ctx.caller, id, 0)?.policy;
             policy.completed_ms = ctx.stamp.time_ms();
             store::expiry::put(txn, &policy);
-            prune(txn, id.0)?;
+            paths::prune(txn, id.0, ctx.stamp.time_ms())?;
         }
         _ => return Err(ErrorCode::Malformed.into()),
     }
-    ops::apply(txn, kind, None, &ctx)
+    let outcome = ops::apply(txn, kind, None, &ctx)?;
+    if txn.cluster().feature_level >= level::V0_5 {
+        keep_ages(txn, linked)?;
+    }
+    Ok(outcome)
+}
+
+/// Restores the ctime of files that have lost one of several names. Their other names would
+/// otherwise get a new period, although the dry run has listed them.
+fn keep_ages(txn: &mut Txn, before: Vec<Node>) -> Result<(), OpError> {
+    for Node { id, inode: old } in before {
+        if let Some(mut file) = store::inode::get(txn, id)?.filter(|it| it.nlink > 0) {
+            (file.ctime_delta_ns, file.changed_before_ms) =
+                (old.ctime_delta_ns, old.changed_before_ms);
+            store::inode::put(txn, id, &file);
+        }
+    }
+    Ok(())
+}
+
+fn clear(txn: &mut Txn, id: InodeId, ctx: &Context) -> Result<(), OpError> {
+    let (policy, top) = match load(txn, id) {
+        Ok((policy, top)) => (policy, Some(top)),
+        Err(error @ OpError::Failure(_)) if txn.cluster().feature_level >= level::V0_5 => {
+            let policy = store::expiry::get(txn, id)?.ok_or(error)?;
+            let successor = paths::successor(txn, &policy)?;
+            (policy, successor)
+        }
+        Err(error) => return Err(error),
+    };
+    match &top {
+        _ if may_run(&ctx.caller, &policy) => {}
+        Some(top) => require_owner(&ctx.caller, top)?,
+        None if ctx.caller.uid == policy.owner => {}
+        None => return Err(OpError::new(ErrorCode::NotFound, "no expiry rule")),
+    }
+    store::expiry::delete(txn, &policy);
+    paths::unmark(txn, &policy)?;
+    if let Some(mut top) = top {
+        // The tree may now fall under a shorter rule above it, as if it had been moved there.
+        top.inode.moved_ms = ctx.stamp.time_ms();
+        store::inode::put_unnoticed(txn, top.id, &top.inode);
+    }
+    Ok(())
+}
+
+/// The policy without the fields that the cluster's level does not store.
+fn storable(read: &impl Read, wanted: &ExpiryPolicy) -> Result<ExpiryPolicy, OpError> {
+    let mut policy = wanted.clone();
+    if read.cluster_record()?.feature_level < level::V0_5 {
+        (policy.is_held, policy.minimum_varies_by_class) = (false, false);
+        policy.real_path.clear();
+        policy.rules.iter_mut().for_each(|it| it.prefix_form = 0);
+    }
+    Ok(policy)
 }
 
 fn set(txn: &mut Txn, wanted: &ExpiryPolicy, ctx: &Context) -> Result<(), OpError> {
-    let location = Location::path(&*wanted.path);
+    let mut policy = storable(txn, wanted)?;
+    let location = Location::path(&*policy.path);
     let top = path::resolve(txn, &ctx.caller, &location, true)?;
     if !inode::is_directory(&top.inode) {
         return Err(path::failure(ErrorCode::NotADirectory, &location));
@@ -77,9 +124,9 @@ fn set(txn: &mut Txn, wanted: &ExpiryPolicy, ctx: &Context) -> Result<(), OpErro
     let invalid = |message| Err(OpError::new(ErrorCode::InvalidArgument, message));
     if top.id == InodeId::ROOT {
         return invalid("the root directory cannot have an expiry rule");
-    } else if wanted.encoded_len() > POLICY_BYTES_MAX {
+    } else if policy.encoded_len() > POLICY_BYTES_MAX {
         return invalid("the rules of a directory have at most 24 KiB");
-    } else if !wanted.allows_permanent && is_trash_off(txn, top.id)? {
+    } else if !policy.allows_permanent && !policy.is_held && is_trash_off(txn, top.id)? {
         return invalid(TRASH_IS_OFF);
     }
     let old = store::expiry::get(txn, top.id)?;
@@ -92,7 +139,9 @@ fn set(txn: &mut Txn, wanted: &ExpiryPolicy, ctx: &Context) -> Result<(), OpErro
         );
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    let mut policy = wanted.clone();
+    if !quota::is_path_of(txn, top.id, &policy.real_path)? {
+        policy.real_path.clear();
+    }
     (policy.directory, policy.owner) = (top.id.0, top.inode.uid);
     (policy.created_ms, policy.completed_ms) = old.map_or((ctx.stamp.time_ms(), 0), |it| {
         (it.created_ms, it.completed_ms)
@@ -100,8 +149,8 @@ fn set(txn: &mut Txn, wanted: &ExpiryPolicy, ctx: &Context) -> Result<(), OpErro
     policy.setter = ctx.caller.clone();
     policy.setter.session = 0;
     store::expiry::put(txn, &policy);
-    txn.put(store::expiry::path_key(&policy.path), Vec::new());
-    prune(txn, 0)
+    paths::mark(txn, &policy);
+    Ok(paths::prune(txn, 0, ctx.stamp.time_ms())?)
 }
 
 /// Whether a user may set no further policy. One whose directory is gone is removed to make room.
@@ -119,16 +168,6 @@ fn is_at_limit(txn: &mut Txn, uid: u32) -> Result<bool, OpError> {
         }
     }
     Ok(true)
-}
-
-/// Removes, from one page, the policies of directories that even the trash no longer has.
-fn prune(txn: &mut Txn, first: u64) -> Result<(), OpError> {
-    for policy in store::expiry::page(txn, first)? {
-        if store::inode::get(txn, policy.directory.into())?.is_none() {
-            store::expiry::delete(txn, &policy);
-        }
-    }
-    Ok(())
 }
 
 fn require_owner(caller: &Caller, top: &Node) -> Result<(), OpError> {
@@ -167,15 +206,29 @@ fn find(read: &impl Read, caller: &Caller, path: &[u8]) -> Result<Option<InodeId
 /// Empty if the policy applies.
 fn suspension(read: &impl Read, policy: &ExpiryPolicy, top: &Node) -> Result<String, OpError> {
     // The first test recalls no delegation, and the second follows symbolic links.
-    let is_in_place = quota::is_path_of(read, top.id, &policy.path)?
-        || find(read, &Caller::default(), &policy.path)? == Some(top.id);
+    let is_in_place = top.id.0 == policy.directory
+        && (quota::is_path_of(read, top.id, &policy.path)?
+            || find(read, &Caller::default(), &policy.path)? == Some(top.id));
+    let is_current = read.cluster_record()?.feature_level >= level::V0_5;
     let cause = match is_in_place {
+        // Nothing expires on the read-only side of a mirror, so its copies of rules need no attention.
+        _ if policy.is_held && fence::covering(read, top)?.is_some() => return Ok(String::new()),
+        false if top.id.0 != policy.directory => "was deleted and created again",
+        false if is_current && paths::of(policy).count() > 1 => {
+            "was moved, or its link was changed"
+        }
         false => "was moved",
+        true if policy.is_held => "comes from a mirror",
         true if top.inode.uid != policy.owner => "has a new owner",
         true => return Ok(String::new()),
     };
+    // Apply stores this text with a refused command.
+    let advice = match is_current {
+        true => "`dfs expire resume` applies the rule again, and `dfs expire clear` removes it",
+        false => "set the rule again, or clear it",
+    };
     Ok(format!(
-        "suspended, because the directory {cause}: set the rule again, or clear it"
+        "suspended, because the directory {cause}: {advice}"
     ))
 }
 
@@ -187,6 +240,7 @@ pub(crate) fn list(
 ) -> Result<ListExpiryReply, OpError> {
     require_level(&read.cluster_record()?, level::V0_4)?;
     let (caller, mut reply) = (&request.caller, ListExpiryReply::default());
+    let is_current = read.cluster_record()?.feature_level >= level::V0_5;
     for row in store::expiry::page(read, request.first)? {
         if row.directory > request.last {
             reply.next = 0;
@@ -194,7 +248,10 @@ pub(crate) fn list(
         }
         reply.next = row.directory + 1;
         let (mut policy, top) = match load(read, row.directory.into()) {
-            Err(OpError::Failure(_)) => continue,
+            Err(OpError::Failure(_)) => match paths::successor(read, &row)? {
+                Some(successor) if is_current => (row, successor),
+                _ => continue,
+            },
             loaded => loaded?,
         };
         let mut status = ExpiryStatus::default();

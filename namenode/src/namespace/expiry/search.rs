@@ -11,13 +11,14 @@ use cairn_protocol::messages::object::{
     DeleteObject, ObjectLocation, UPLOAD_XATTR, UPLOADS, check_key,
 };
 use cairn_protocol::messages::operation::{Operation, OperationKind, Rmdir, Unlink};
-use cairn_protocol::{ErrorCode, file_time};
+use cairn_protocol::{ErrorCode, file_time, level};
 use prost::Message;
 
-use super::{TRASH_IS_OFF, find, is_trash_off, load, may_run, suspension};
+use super::{TRASH_IS_OFF, find, is_trash_off, load, may_run, paths, suspension};
 use crate::namespace::path::{self, Node};
-use crate::namespace::permission::{self, EXECUTE, READ};
+use crate::namespace::permission::{self, EXECUTE, READ, WRITE};
 use crate::namespace::{OpError, fence, inode, tree};
+use crate::store::records::InodeRecord;
 use crate::store::{self, Read, StoreError};
 
 /// A page ends after this many visited names, expired names, or bytes of paths.
@@ -34,6 +35,8 @@ pub(crate) struct Search<'a, R> {
     time_ms: u64,
     moves_known_from_ms: u64,
     s3_root: Option<InodeId>,
+    /// The cluster has level 16.
+    is_current: bool,
 }
 
 /// A directory on the stack of the walk.
@@ -88,6 +91,7 @@ impl<'a, R: Read> Search<'a, R> {
             moves_known_from_ms: read.cluster_record()?.moves_known_from_ms,
             time_ms,
             s3_root: None,
+            is_current: read.cluster_record()?.feature_level >= level::V0_5,
         })
     }
 
@@ -132,13 +136,14 @@ impl<'a, R: Read> Search<'a, R> {
         Ok(reply)
     }
 
-    /// Fails unless the walk would return each of these operations now.
-    pub(super) fn verify(&self, operations: &[Operation]) -> Result<(), OpError> {
+    /// Fails unless the walk would return each of these operations now. Returns the files among
+    /// them that have several names.
+    pub(super) fn verify(&self, operations: &[Operation]) -> Result<Vec<Node>, OpError> {
         let changed = || OpError::new(ErrorCode::PreconditionFailed, "a name has not expired");
         if operations.len() > NAMES_MAX {
             return Err(ErrorCode::TooLarge.into());
         }
-        let mut parent: Option<Frame> = None;
+        let (mut parent, mut linked): (Option<Frame>, _) = (None, Vec::new());
         for operation in operations {
             let key = match &operation.kind {
                 Some(
@@ -160,11 +165,16 @@ impl<'a, R: Read> Search<'a, R> {
                 _ => parent = self.descend(key)?.pop(),
             }
             match self.look_up(parent.as_ref().ok_or_else(changed)?)? {
-                Decision::Delete(expired) if expired.operation == *operation => {}
+                Decision::Delete(expired) if expired.operation == *operation => {
+                    let id = InodeId(expired.inode);
+                    let file = store::inode::get(self.read, id)?;
+                    let file = file.filter(|it| it.nlink > 1 && !inode::is_directory(it));
+                    linked.extend(file.map(|inode| Node { id, inode }));
+                }
                 _ => return Err(changed()),
             }
         }
-        Ok(())
+        Ok(linked)
     }
 
     /// The stack of the walk at a key, as far as it still enters the key's directories.
@@ -188,6 +198,17 @@ impl<'a, R: Read> Search<'a, R> {
 
     fn path(&self, frame: &Frame) -> Vec<u8> {
         [&self.policy.path[..], b"/", &frame.key, &frame.name].concat()
+    }
+
+    /// Whether the current name of `frame` was the path of another policy.
+    fn is_marked(&self, frame: &Frame) -> Result<bool, StoreError> {
+        for top in paths::of(&self.policy) {
+            let path = [top, b"/", &frame.key, &frame.name].concat();
+            if self.read.get(&store::expiry::path_key(&path))?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn rules(&self) -> impl Iterator<Item = &ExpiryRule> {
@@ -217,13 +238,9 @@ impl<'a, R: Read> Search<'a, R> {
         } else if parent.key.strip_suffix(b"/") == Some(UPLOADS.as_bytes()) {
             return self.decide_upload(parent, &node, &key);
         } else if !tree::is_empty(record) {
-            if self
-                .read
-                .get(&store::expiry::path_key(&self.path(parent)))?
-                .is_some()
-            {
+            if self.is_marked(parent)? {
                 return Ok(Decision::Fail(
-                    "it replaced a directory with its own rule: set one, or set and clear it",
+                    "it replaced a directory with its own rule: resume that rule, or set and clear one",
                 ));
             }
             return Ok(self.enter(parent, node, key));
@@ -235,6 +252,9 @@ impl<'a, R: Read> Search<'a, R> {
             || self.s3_root == Some(id)
             || !self.is_due(&key, since_ms, |it| it.after_ms)
             || self.is_in_use(&node)?
+            || (self.is_current
+                && is_directory
+                && (is_provisioned(&parent.node.inode, record) || self.is_marked(parent)?))
         {
             return Ok(Decision::Keep);
         }
@@ -325,4 +345,21 @@ impl<'a, R: Read> Search<'a, R> {
         (name.inode, name.is_permanent) = (id.0, parent.is_trash_off);
         Decision::Delete(name)
     }
+}
+
+/// Whether the users of an empty directory could not create it again as it is.
+fn is_provisioned(parent: &InodeRecord, directory: &InodeRecord) -> bool {
+    let owner = Caller {
+        uid: directory.uid,
+        gid: directory.gid,
+        ..Caller::default()
+    };
+    let has_own_acl = directory.default_acl != parent.default_acl
+        || (!directory.acl.is_empty() && parent.default_acl.is_empty());
+    // The superuser can create anything, but makes such a directory for others.
+    let is_for_group = directory.mode & 0o020 != 0 && ![0, parent.gid].contains(&directory.gid);
+    let is_for_all = directory.mode & !parent.mode & 0o002 != 0;
+    has_own_acl
+        || (directory.uid == 0 && (is_for_group || is_for_all))
+        || !permission::allows(&owner, parent, WRITE | EXECUTE)
 }

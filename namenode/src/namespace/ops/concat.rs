@@ -1,13 +1,14 @@
 //! Moves the content of files, in order, to the end of another, and removes them: no data moves.
 //!
 //! One entry does it all or nothing, so there is a limit to how many extents it moves. The sources become orphans as
-//! unlinked files do: who has one open reads on.
+//! unlinked files do: who has one open reads on. From level 16 a source may also be an unnamed file
+//! that the session holds, in which a large append was staged (ADR 59).
 
 use std::collections::BTreeSet;
 
-use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::{Concat, OutcomeKind, OutcomeValue};
+use cairn_protocol::{ErrorCode, level};
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
@@ -26,7 +27,8 @@ const EXTENTS_MAX: usize = 4096;
 
 /// A source: its name, its inode and its extents.
 struct Source {
-    entry: Entry,
+    /// `None` for a staged append.
+    entry: Option<Entry>,
     node: Node,
     extents: Vec<ExtentRecord>,
 }
@@ -46,7 +48,12 @@ pub(super) fn apply(txn: &mut Txn, cmd: &Concat, ctx: &Context) -> Result<Outcom
     // The sources go, so this must never be undone.
     tail::protect(&mut target.inode, u64::MAX);
     // The target is stored before the sources go: they may lie in the directory whose record names its parent.
-    inode::store_content(txn, ctx, &mut target, 0)?;
+    if offset_in_file > 0 && sources.iter().all(|it| it.entry.is_none()) {
+        inode::store_appended(txn, ctx, &mut target, 0)?;
+        txn.narrow_content(target.id, (offset_in_file, u64::MAX));
+    } else {
+        inode::store_content(txn, ctx, &mut target, 0)?;
+    }
     for (location, source) in cmd.sources.iter().zip(sources) {
         remove(txn, ctx, location, source)?;
     }
@@ -96,19 +103,10 @@ fn load_source(
     location: &Location,
     extents_left: usize,
 ) -> Result<Source, OpError> {
-    let entry = path::resolve_entry(txn, &ctx.caller, location, ErrorCode::InvalidArgument)?;
-    let node = path::load(txn, entry.existing(location)?)?;
-    path::require_file(location, &node.inode)?;
-    inode::check_access(&ctx.caller, location, &node.inode, READ)?;
-    tree::check_may_remove(&ctx.caller, location, &entry.parent, &node.inode)?;
-    lease::check_respected(ctx, &node)?;
-    if node.inode.nlink != 1 {
-        let message = format!(
-            "{} has other names, which would lose it",
-            path::show(location)
-        );
-        return Err(OpError::new(ErrorCode::InvalidArgument, message));
-    }
+    let (entry, node) = match load_staged(txn, ctx, location)? {
+        Some(node) => (None, node),
+        None => load_named(txn, ctx, location).map(|(entry, node)| (Some(entry), node))?,
+    };
     let all = 0..node.inode.size;
     let extents = extents::intersecting(txn, &node.inode, &all, extents_left + 1)?;
     if extents.len() > extents_left {
@@ -123,6 +121,35 @@ fn load_source(
         node,
         extents,
     })
+}
+
+fn load_staged(txn: &Txn, ctx: &Context, location: &Location) -> Result<Option<Node>, OpError> {
+    if txn.cluster().feature_level < level::V0_5
+        || !location.path.is_empty()
+        || !store::CLAIMS.contains(txn, ctx.session, location.inode.into())?
+    {
+        return Ok(None);
+    }
+    let node = path::resolve_file(txn, &ctx.caller, location)?;
+    inode::check_access(&ctx.caller, location, &node.inode, READ)?;
+    Ok((node.inode.nlink == 0).then_some(node))
+}
+
+fn load_named(txn: &Txn, ctx: &Context, location: &Location) -> Result<(Entry, Node), OpError> {
+    let entry = path::resolve_entry(txn, &ctx.caller, location, ErrorCode::InvalidArgument)?;
+    let node = path::load(txn, entry.existing(location)?)?;
+    path::require_file(location, &node.inode)?;
+    inode::check_access(&ctx.caller, location, &node.inode, READ)?;
+    tree::check_may_remove(&ctx.caller, location, &entry.parent, &node.inode)?;
+    lease::check_respected(ctx, &node)?;
+    if node.inode.nlink != 1 {
+        let message = format!(
+            "{} has other names, which would lose it",
+            path::show(location)
+        );
+        return Err(OpError::new(ErrorCode::InvalidArgument, message));
+    }
+    Ok((entry, node))
 }
 
 fn append(txn: &mut Txn, target: &mut Node, source: &Source) -> Result<(), OpError> {
@@ -144,11 +171,9 @@ fn remove(
     location: &Location,
     source: Source,
 ) -> Result<(), OpError> {
-    let Source {
-        mut entry,
-        mut node,
-        ..
-    } = source;
+    let (Some(mut entry), mut node) = (source.entry, source.node) else {
+        return Ok(());
+    };
     // Several sources may lie in one directory: its record has changed since.
     let fresh = store::inode::get(txn, entry.parent.id)?;
     entry.parent.inode = fresh.ok_or_else(|| path::failure(ErrorCode::NotFound, location))?;

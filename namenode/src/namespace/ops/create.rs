@@ -5,13 +5,14 @@ use cairn_protocol::messages::common::InodeKind;
 use cairn_protocol::messages::operation::{
     CommitPlace, Create, IfExists, OutcomeKind, OutcomeValue,
 };
-use cairn_protocol::rules;
+use cairn_protocol::{level, rules};
 
 use super::commit;
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
 use crate::namespace::inode::{FILE_BYTES_MAX, REPLICATION_MAX};
 use crate::namespace::path::{self, Entry, Node, Stop};
+use crate::namespace::permission::WRITE;
 use crate::namespace::trash::{self, Removal};
 use crate::namespace::{extents, inode, tail, tree};
 use crate::store::records::{InodeRecord, OrphanRecord};
@@ -255,13 +256,17 @@ fn make_orphan(
     ctx: &Context,
     kind: InodeKind,
 ) -> Result<OutcomeValue, OpError> {
-    let directory = path::resolve(txn, &ctx.caller, &cmd.location, true)?;
-    if !inode::is_directory(&directory.inode) {
+    let found = path::resolve(txn, &ctx.caller, &cmd.location, true)?;
+    let (node, synced) = if inode::is_directory(&found.inode) {
+        tree::check_may_add(&ctx.caller, &cmd.location, &found)?;
+        let (mut node, synced) = make_inode(txn, cmd, ctx, kind, &found.inode)?;
+        node.inode.parent = found.id.0;
+        (node, synced)
+    } else if is_staging(txn, cmd, &found) {
+        (make_staging(txn, cmd, ctx, &found)?, Synced(false))
+    } else {
         return Err(path::failure(ErrorCode::NotADirectory, &cmd.location));
-    }
-    tree::check_may_add(&ctx.caller, &cmd.location, &directory)?;
-    let (mut node, synced) = make_inode(txn, cmd, ctx, kind, &directory.inode)?;
-    node.inode.parent = directory.id.0;
+    };
     store::inode::put(txn, node.id, &node.inode);
     let keep_until_ns = tree::keep_until_ns(txn, ctx);
     let orphan = OrphanRecord {
@@ -270,6 +275,32 @@ fn make_orphan(
     };
     tree::claim(txn, ctx.session, node.id, orphan)?;
     Ok(answer(&node, true, synced))
+}
+
+/// Whether the orphan is to collect an append to `target` (ADR 59).
+fn is_staging(txn: &Txn, cmd: &Create, target: &Node) -> bool {
+    txn.cluster().feature_level >= level::V0_5
+        && inode::is_file(&target.inode)
+        && cmd.kind() == InodeKind::File
+        && cmd.location.path.is_empty()
+        && cmd.extents.is_empty()
+}
+
+/// It needs the permission that the append needs, and none in the target's directory.
+fn make_staging(
+    txn: &mut Txn,
+    cmd: &Create,
+    ctx: &Context,
+    target: &Node,
+) -> Result<Node, OpError> {
+    inode::check_access(&ctx.caller, &cmd.location, &target.inode, WRITE)?;
+    let (uid, gid) = (ctx.caller.uid, ctx.caller.gid);
+    let mut record = inode::new(InodeKind::File, 0o600, uid, gid, ctx.stamp);
+    (record.replication, record.parent) = (target.inode.replication, target.inode.parent);
+    Ok(Node {
+        id: tree::number(txn, ctx, &record),
+        inode: record,
+    })
 }
 
 fn answer(node: &Node, created: bool, Synced(synced): Synced) -> OutcomeValue {

@@ -46,7 +46,12 @@ async fn prepare(fs: FileSystem) -> Result<()> {
             .await?;
         }
     }
-    expiry::set(&fs, b"/expiry/old", AGE_MS, true).await
+    let rule = expiry::NewRule {
+        prefix: None,
+        after_ms: AGE_MS,
+        allows_permanent: true,
+    };
+    expiry::set(&fs, b"/expiry/old", rule).await.map(drop)
 }
 
 async fn race(fs: FileSystem, delay: Duration) -> Result<()> {

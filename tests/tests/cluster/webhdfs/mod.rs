@@ -10,6 +10,7 @@ mod snapshot_diffs;
 mod snapshots;
 mod transfers;
 mod users;
+mod whole_requests;
 
 use cairn_daemon::config::{GatewayAuth, GatewaySettings};
 use cairn_tests::harness::{ClusterOptions, MiniCluster};

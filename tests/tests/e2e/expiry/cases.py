@@ -39,6 +39,11 @@ def below(top: str) -> set[str]:
     return {it.removeprefix(f"{top}/") for it in dfs(f"find {top} -mindepth 1").split()}
 
 
+def policy(path: str) -> Any:
+    [found] = [it for it in json.loads(dfs("expire ls --json")) if it["path"] == path]
+    return found
+
+
 def s3_client() -> Any:
     return boto3.client(
         "s3",
@@ -93,8 +98,11 @@ def a_run_of_many_pages_is_restored_as_one() -> None:
 
 def doubtful_rules_delete_nothing() -> None:
     create("/s/d/f")
-    for age in ["30", "1m", "1M", "0d", "-1d", "1.5d", "1,000d", "d", "", "99999999999999999w"]:
-        refused("such as 30d", f"expire set --after={age} /s")
+    for age in ["30", "1m", "1M", "0d", "-1d", "1y", "1,000d", "d", "", "99999999999999999w"]:
+        refused("--after", f"expire set --after={age} /s")
+    for age, hours in [("1.5d", 36), ("2weeks", 336), ("1h60m", 2), ("999999d", 999999 * 24)]:
+        dfs(f"expire set --after={age} /s")
+        assert policy("/s")["rules"][0]["after_ms"] == hours * 3_600_000
     refused("root directory", "expire set --after 1d /")
     refused("directory", "expire set --after 1d /s/d/f")
     refused("owner", "expire set --after 1d /s", user="daemon")
@@ -146,6 +154,101 @@ def a_longer_rule_is_not_lost_by_accident() -> None:
     advance(2)
     dfs("expire run /s")
     assert below("/s") == {"archive", "archive/f", "keep"}
+
+
+def the_rule_of_a_recreated_directory_is_suspended() -> None:
+    create("/s/keep/f", "/logs/f")
+    dfs("ln -s /s/keep /link")
+    for line in ["1d /s", "9w /link", "1d /logs"]:
+        dfs(f"expire set --after {line}")
+    dfs("rm -r --skip-trash /logs /s/keep")
+    assert "/logs" not in dfs("expire run")
+    create("/s/keep/f", "/logs/f")
+    advance(2)
+    refused("/logs: suspended, because the directory was deleted and created again", "expire run")
+    assert "Expiry of /link is suspended" in dfs("status") and below("/s") == {"keep", "keep/f"}
+    assert dfs("expire resume /logs") == "/logs: deletes * after 1 d 0 h\n"
+    dfs("expire resume /s/keep")
+    dfs("expire run")
+    assert below("/logs") == set() and below("/s") == {"keep", "keep/f"}
+    assert [it["suspension"] for it in json.loads(dfs("expire ls --json"))] == [None] * 3
+
+    dfs("rm -r /logs")
+    create("/logs/f")
+    dfs("expire clear /logs")
+    s3 = s3_client()
+    s3.create_bucket(Bucket="again")
+    dfs("expire set --after 1d /buckets/again")
+    s3.delete_bucket(Bucket="again")
+    s3.create_bucket(Bucket="again")
+    assert "Expiry" not in dfs("status")
+
+
+def a_rule_for_a_prefix_is_not_widened() -> None:
+    create("/s/tmp/f", "/s/log1", "/s/precious")
+    dfs("expire set --after 1d --prefix tmp/ /s")
+    dfs("expire set --after 5d --prefix log /s")
+    refused("shorter rule", "expire set --after 9d --prefix tmp/keep /s")
+    refused("also apply", "expire set --after 9d --prefix a --allow-permanent /s")
+    refused("start of a path", "expire set --after 9d --prefix /s/tmp /s")
+    dfs("chown daemon /s")
+    refused("suspended rules (tmp/* after 1 d 0 h, log* after 5 d 0 h)", "expire set --after 1d /s")
+    assert "new owner" in policy("/s")["suspension"]
+    dfs("expire resume /s")
+    advance(2)
+    name, summary = map(json.loads, dfs("expire run -n --json").splitlines())
+    assert name["path"] == "/s/tmp/f" and summary["names"] == 1 and summary["complete"]
+    dfs("expire run")
+    assert below("/s") == {"tmp", "log1", "precious"}
+    assert "tmp/*" in run(DFS, "expire", "set", "--after=9d", "/s", env=ENV | {"CAIRN_USER": "root"}).stderr
+
+
+def a_run_deletes_all_old_links_and_no_provisioned_directory() -> None:
+    Path("s/0").mkdir(parents=True)
+    Path("s/1").mkdir()
+    for index in range(300):
+        Path(f"s/0/{index}").touch()
+        os.link(f"s/0/{index}", f"s/1/{index}")
+    dfs("sync -q file:s cairn:/s")
+    dfs("mkdir /s/owned /s/acl /s/plain")
+    dfs("mkdir -m 1777 /s/shared")
+    dfs("mkdir /s/shared/own", user="daemon")
+    dfs("chown daemon /s/owned")
+    dfs("setfacl -m d:u:daemon:rx /s/acl")
+    dfs("expire set --after 1d /s")
+    advance(2)
+    assert "would delete 602 names" in dfs("expire run -n")
+    assert "deleted 602 names" in dfs("expire run")
+    advance(2)
+    dfs("expire run")
+    assert below("/s") == {"owned", "acl", "shared"}
+
+
+def a_promoted_mirror_deletes_nothing_that_its_source_kept() -> None:
+    create("/west/data/keep/f", "/west/data/f", "/east/f")
+    for line in ["9w /west", "1d /east", "9w /west/data/keep"]:
+        dfs(f"expire set --after {line}")
+    west, east = "cairn:/west/data", "cairn:/east/data"
+    dfs(f"mirror init {west} {east}")
+    dfs(f"mirror run {west} {east}")
+    advance(2)
+    dfs("expire run")
+    assert "Expiry" not in dfs("status")
+    dfs(f"mirror demote {west}")
+    dfs(f"mirror run {west} {east}")
+    assert "Expiry is suspended in 2 directories" in dfs(f"mirror promote {east}")
+    advance(2)
+    refused("comes from a mirror", "expire run")
+    assert below("/east/data") == {"f", "keep", "keep/f"}
+    assert dfs("expire resume /east/data/keep") == "/east/data/keep: deletes * after 63 d 0 h\n"
+    dfs("expire clear /east/data")
+    advance(2)
+    dfs("expire run")
+    assert below("/east/data") == {"keep", "keep/f"}
+
+    dfs("expire set --after 99w /east/data/keep")
+    dfs(f"mirror run {east} {west}")
+    assert policy("/west/data/keep")["rules"] == policy("/east/data/keep")["rules"]
 
 
 def a_rule_has_only_the_rights_of_its_setter() -> None:
@@ -219,6 +322,8 @@ def lifecycle_rules_expire_objects_and_uploads() -> None:
         {"Status": "Enabled", "Filter": {"Prefix": "."}, "Expiration": {"Days": 2}},
         {"Status": "Disabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 1}},
         {"Status": "Enabled", "Filter": {"Prefix": "u"}, **abort},
+        {"Status": "Disabled", "Filter": {}, "Expiration": {"Days": 1}},
+        {"Status": "Disabled", "Prefix": "old", "Expiration": {"Days": 1}},
     ]
     s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": rules})
     assert s3.get_bucket_lifecycle_configuration(Bucket="data")["Rules"] == rules

@@ -42,6 +42,10 @@ cases! {
     a_run_of_many_pages_is_restored_as_one
     doubtful_rules_delete_nothing
     a_longer_rule_is_not_lost_by_accident
+    the_rule_of_a_recreated_directory_is_suspended
+    a_rule_for_a_prefix_is_not_widened
+    a_run_deletes_all_old_links_and_no_provisioned_directory
+    a_promoted_mirror_deletes_nothing_that_its_source_kept
     a_rule_has_only_the_rights_of_its_setter
     files_in_use_on_a_mount_stay
     idle_writers_on_a_mount_and_in_a_pipe_keep_their_files

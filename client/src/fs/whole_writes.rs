@@ -1,0 +1,128 @@
+//! Writes that take effect whole or not at all, and only if a condition holds (ADR 59).
+
+use bytes::Bytes;
+use cairn_protocol::messages::common::{Attributes, InodeKind, Location};
+use cairn_protocol::messages::operation::{
+    Concat, Create, InodeOutcome, OperationKind, Precondition,
+};
+use cairn_protocol::{ErrorCode, Failure, level};
+
+use super::FileSystem;
+use super::internal::Internal;
+use crate::error::{Error, Result};
+use crate::path::Place;
+use crate::write::writer::Writer;
+
+/// One commit attaches 4,096 extents. Failed pipelines add extents, so half of them are a reserve.
+const STAGED_CHUNKS_MAX: u64 = 2048;
+
+/// A large append that is not part of its file yet. Dropping it discards the bytes.
+pub struct StagedAppend {
+    orphan: Orphan,
+    target: Place,
+    writer: Writer,
+}
+
+/// The unnamed file that holds the bytes.
+struct Orphan {
+    fs: FileSystem,
+    attributes: Attributes,
+}
+
+impl Internal<'_> {
+    /// The same file system, whose writes of whole files and records fail with `PreconditionFailed`
+    /// unless these conditions hold in the commit.
+    pub fn with_preconditions(self, preconditions: Vec<Precondition>) -> FileSystem {
+        let mut fs = self.0.clone();
+        fs.context.mutation_options().preconditions = preconditions;
+        fs
+    }
+
+    /// A place as a precondition names it.
+    pub fn locate(self, place: &Place) -> Result<Location> {
+        Ok(place.resolve()?.0)
+    }
+
+    /// [`FileSystem::record_append`], which also returns the file as the append left it.
+    pub async fn append_record(self, place: Place, record: Bytes) -> Result<InodeOutcome> {
+        let (fs, subject) = (self.0, place.subject());
+        let outcome = fs.append_record(place, record).await?;
+        if fs.settings().sync_on_close {
+            let synced = fs
+                .context
+                .sync_inode(&subject, outcome.attributes.inode.into());
+            synced.await.map_err(|error| Error::OutcomeUnknown {
+                subject: subject.clone(),
+                failure: Failure::new(error.code(), error.to_string()),
+            })?;
+        }
+        Ok(outcome)
+    }
+
+    /// Most bytes of a [`StagedAppend`]; `None` below feature level 16, which has none.
+    pub fn staged_append_bytes_max(self) -> Option<u64> {
+        let limit = self
+            .0
+            .settings()
+            .chunk_size
+            .saturating_mul(STAGED_CHUNKS_MAX);
+        (self.0.feature_level() >= level::V0_5).then_some(limit)
+    }
+
+    /// Starts an append of about `size` bytes to `file`, which is now at `target`.
+    pub async fn stage_append(
+        self,
+        target: Place,
+        file: &Attributes,
+        size: u64,
+    ) -> Result<StagedAppend> {
+        let (fs, subject) = (self.0, target.subject());
+        let create = OperationKind::Create(Create {
+            location: Location::inode(file.inode.into()),
+            kind: InodeKind::File as i32,
+            orphan: true,
+            ..Create::default()
+        });
+        let attributes = fs.context.change(&subject, create).await?.attributes;
+        // The conditions and the leases concern the target, and not the staged bytes.
+        let mut context = fs.context.clone();
+        *context.mutation_options() = Default::default();
+        let writer = Writer::append(context, subject, attributes.clone()).with_size_hint(size);
+        let fs = fs.clone();
+        Ok(StagedAppend {
+            orphan: Orphan { fs, attributes },
+            target,
+            writer,
+        })
+    }
+}
+
+impl StagedAppend {
+    /// Takes the bytes.
+    pub fn writer(&mut self) -> &mut Writer {
+        &mut self.writer
+    }
+
+    /// Syncs the bytes, and attaches them in one commit to the file that is then at the target.
+    /// Not cancel-safe: they may be attached or not.
+    pub async fn commit(self) -> Result<Attributes> {
+        let (target, subject) = self.target.resolve()?;
+        let length = self.writer.written();
+        let staged = self.writer.close().await;
+        if !staged.as_ref().is_ok_and(|it| it.size == length) {
+            let cause = staged.err().filter(|it| it.code() != ErrorCode::NotFound);
+            let lost = Failure::new(ErrorCode::Unavailable, "the staged bytes were lost");
+            return Err(cause.unwrap_or_else(|| Error::refused(&subject, lost)));
+        }
+        let sources = vec![Location::inode(self.orphan.attributes.inode.into())];
+        let concat = OperationKind::Concat(Concat { target, sources });
+        let outcome = self.orphan.fs.context.change(&subject, concat).await?;
+        Ok(outcome.attributes)
+    }
+}
+
+impl Drop for Orphan {
+    fn drop(&mut self) {
+        self.fs.context.release_later(self.attributes.inode.into());
+    }
+}

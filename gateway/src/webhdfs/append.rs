@@ -1,0 +1,84 @@
+//! APPEND: a body at the end of a file, with no other body inside it (ADR 59).
+//!
+//! | Body | Method |
+//! |---|---|
+//! | Up to 1 MiB | One commit of its bytes |
+//! | Larger, of unknown length and without a condition or a digest | It shows as it arrives, under a write lease |
+//! | Any other | It is staged in an unnamed file, and attached in one commit |
+
+use cairn_client::{Attributes, Error, ErrorCode, FileSystem};
+
+use super::call::empty;
+use super::redirect::{is_second_step, to_gateway};
+use super::upload::{conditions, failure, receive, reserve, with_tag};
+use super::{Answer, Call, Exception, Refusal, Upload, open_upload};
+use crate::hadoop::being_written;
+use crate::request::budget::WRITING_BYTES;
+
+pub(super) async fn append(call: &Call, body: &mut Upload) -> Answer {
+    body.prepare(&call.headers)?;
+    let conditions = conditions(call)?;
+    let fail = |error: Error| match error.code() {
+        ErrorCode::WouldBlock => being_written(&call.path, "APPEND_FILE"),
+        _ => failure(call, &conditions, error),
+    };
+    let file = call.user.expect_closed(&call.path, "APPEND_FILE").await?;
+    // The writer checks the permission, and keeps the file from expiring during the upload.
+    let mut writer = call.fs.open_append(call.place()).await.map_err(fail)?;
+    let fs = conditions
+        .bind(&call.fs, &call.place())
+        .await
+        .map_err(fail)?;
+    let fs = fs.respecting_leases();
+    let staged_max = fs.internal().staged_append_bytes_max();
+    if let Some(limit) = staged_max.filter(|it| body.length > Some(*it)) {
+        let message = format!("one APPEND has at most {limit} bytes: send several");
+        return Err(Refusal::new(Exception::TooLarge, message));
+    }
+    if !is_second_step(call) {
+        return to_gateway(call, &[]).await;
+    }
+    let share = reserve(call, body).await?;
+    let may_show_parts = conditions.is_empty() && !body.has_digest();
+    let file = match body.whole_if_small(WRITING_BYTES).await? {
+        Some(bytes) if bytes.is_empty() => return Ok(empty()),
+        Some(bytes) => {
+            call.shared
+                .metrics()
+                .http
+                .received
+                .inc_by(bytes.len() as u64);
+            let appended = fs.internal().append_record(call.place(), bytes).await;
+            appended.map_err(fail)?.attributes
+        }
+        None if staged_max.is_none() && may_show_parts => {
+            receive(call, body, &mut writer).await?;
+            return writer.close().await.map(|_| empty()).map_err(fail);
+        }
+        None if staged_max.is_none() => {
+            let message =
+                "an APPEND above 1 MiB with a condition or a digest needs feature level 16";
+            return Err(Refusal::new(Exception::Unsupported, message));
+        }
+        None if body.length.is_none() && may_show_parts => {
+            drop(share);
+            return open_upload::append(call, body).await.map(|()| empty());
+        }
+        None => stage(call, &fs, &file, body).await?.map_err(fail)?,
+    };
+    Ok(with_tag(empty(), &file))
+}
+
+/// The inner error is that of the commit.
+async fn stage(
+    call: &Call,
+    fs: &FileSystem,
+    file: &Attributes,
+    body: &mut Upload,
+) -> Result<Result<Attributes, Error>, Refusal> {
+    let size = body.length.unwrap_or(u64::MAX);
+    let staged = fs.internal().stage_append(call.place(), file, size).await;
+    let mut staged = staged.map_err(|error| call.fail(error))?;
+    receive(call, body, staged.writer()).await?;
+    Ok(staged.commit().await)
+}
