@@ -13,6 +13,8 @@ use cairn_protocol::method::MethodExtension;
 use crate::text::{duration_short, escape};
 
 const HOUR_MS: u64 = 3_600_000;
+/// Of one change, while other clients change the same directory's rules.
+const ATTEMPTS_MAX: u32 = 32;
 
 /// Parses an age into milliseconds, as every other duration is parsed. Only a lone `m` is refused:
 /// in a rule that deletes files, it may mean months.
@@ -47,10 +49,23 @@ pub struct NewRule<'a> {
     pub after_ms: u64,
     /// Files expire even where the trash is off.
     pub allows_permanent: bool,
+    /// The caller, as the cluster knows them.
+    pub uid: u32,
 }
 
 /// Sets a rule on a directory. Returns the former policy if the change has dropped rules of it.
 pub async fn set(fs: &FileSystem, path: &[u8], new: NewRule<'_>) -> Result<Option<ExpiryPolicy>> {
+    let is_conflict = |it: &cairn_client::Error| it.code() == ErrorCode::PreconditionFailed;
+    for _ in 1..ATTEMPTS_MAX {
+        match try_set(fs, path, new).await {
+            Err(error) if error.downcast_ref().is_some_and(is_conflict) => {}
+            result => return result,
+        }
+    }
+    try_set(fs, path, new).await
+}
+
+async fn try_set(fs: &FileSystem, path: &[u8], new: NewRule<'_>) -> Result<Option<ExpiryPolicy>> {
     let (mut policy, mut rule) = (ExpiryPolicy::default(), ExpiryRule::default());
     (policy.path, policy.allows_permanent) = (cairn_client::normalise(path)?, new.allows_permanent);
     (rule.prefix, rule.after_ms) = (new.prefix.unwrap_or_default().to_owned(), new.after_ms);
@@ -80,6 +95,16 @@ pub async fn set(fs: &FileSystem, path: &[u8], new: NewRule<'_>) -> Result<Optio
             kept.is_empty() || old.policy.allows_permanent || !new.allows_permanent,
             "{shown}: --allow-permanent would also apply to its other rules ({others}): clear them first"
         );
+        ensure!(
+            kept.is_empty() || !old.policy.allows_permanent || new.allows_permanent,
+            "{shown}: its other rules would lose --allow-permanent ({others}): give that flag, or clear them first"
+        );
+        ensure!(
+            kept.is_empty() || old.policy.setter.uid == new.uid,
+            "{shown}: the rules of uid {} would delete in your name ({others}): set the rule as that user, or clear them first",
+            old.policy.setter.uid
+        );
+        policy.minimum_varies_by_class = old.policy.minimum_varies_by_class;
         // An S3 rule for this prefix keeps its name and its limit for uploads.
         if let Some(same) = old.policy.rules.iter().find(|it| !is_other(it)) {
             (rule.id, rule.uploads_after_ms) = (same.id.clone(), same.uploads_after_ms);
@@ -88,18 +113,27 @@ pub async fn set(fs: &FileSystem, path: &[u8], new: NewRule<'_>) -> Result<Optio
     }
     policy.rules.push(rule);
     fs.internal()
-        .change_expiry(ExpiryAction::Set, policy)
+        .change_expiry_if(ExpiryAction::Set, policy, Some(old.policy.clone()))
         .await?;
     Ok(drops_rules.then_some(old.policy))
 }
 
-/// Applies the rules of `policy` to the directory that is now at `path`, in the caller's name.
-pub async fn resume(fs: &FileSystem, path: &[u8], mut policy: ExpiryPolicy) -> Result<()> {
-    (policy.path, policy.is_held) = (cairn_client::normalise(path)?, false);
-    Ok(fs
+/// Applies suspended rules to the directory that is now at `path`, in the caller's name.
+pub async fn resume(fs: &FileSystem, path: &[u8], status: ExpiryStatus) -> Result<()> {
+    let (mut policy, path) = (status.policy.clone(), cairn_client::normalise(path)?);
+    if status.suspension.is_empty() {
+        ensure!(
+            !policy.is_held,
+            "{}: nothing expires on the read-only side of a mirror",
+            escape(&path)
+        );
+        return Ok(());
+    }
+    (policy.path, policy.is_held) = (path, false);
+    let resumed = fs
         .internal()
-        .change_expiry(ExpiryAction::Set, policy)
-        .await?)
+        .change_expiry_if(ExpiryAction::Set, policy, Some(status.policy));
+    Ok(resumed.await?)
 }
 
 async fn list(fs: &FileSystem) -> Result<Vec<ExpiryStatus>> {

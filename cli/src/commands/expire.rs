@@ -84,6 +84,7 @@ impl Expire {
                     prefix: prefix.as_deref(),
                     after_ms: after,
                     allows_permanent: allow_permanent,
+                    uid: session.uid,
                 };
                 let path = session.path(&path)?;
                 if let Some(old) = expiry::set(&fs, &path, rule).await? {
@@ -97,9 +98,7 @@ impl Expire {
                 let path = session.path(&path)?;
                 for status in expiry::select(&fs, Some(&path)).await? {
                     let rules = expiry::describe(&status.policy);
-                    if !status.suspension.is_empty() {
-                        expiry::resume(&fs, &path, status.policy).await?;
-                    }
+                    expiry::resume(&fs, &path, status).await?;
                     writeln!(session.out, "{}: deletes {rules}", escape(&path))?;
                 }
             }

@@ -252,8 +252,27 @@ impl Internal<'_> {
         }
     }
 
+    /// The policy of the directory at `path`, or that of a deleted one which it has replaced.
+    pub async fn expiry_of(self, directory: u64, path: &[u8]) -> Result<Option<ExpiryStatus>> {
+        let mut request = ListExpiryRequest::default();
+        (request.caller, request.path) = (self.0.asker(), path.to_vec());
+        (request.first, request.last) = (directory, directory);
+        let mut page: ListExpiryReply = self.call(MethodExtension::ListExpiry, &request).await?;
+        Ok(page.policies.pop())
+    }
+
     /// Sets or clears a policy, or records its complete run.
-    pub async fn change_expiry(self, action: ExpiryAction, mut policy: ExpiryPolicy) -> Result<()> {
+    pub async fn change_expiry(self, action: ExpiryAction, policy: ExpiryPolicy) -> Result<()> {
+        self.change_expiry_if(action, policy, None).await
+    }
+
+    /// The same, with [`ExpiryChange::expected`].
+    pub async fn change_expiry_if(
+        self,
+        action: ExpiryAction,
+        mut policy: ExpiryPolicy,
+        expected: Option<ExpiryPolicy>,
+    ) -> Result<()> {
         // An older namenode refuses this, but would ignore the change and report success.
         self.list_expiry(0..=0).await?;
         if action == ExpiryAction::Set {
@@ -261,7 +280,7 @@ impl Internal<'_> {
             policy.real_path = self.real_path(&policy.path).await.unwrap_or_default();
         }
         let (subject, mut change) = (Subject::Path(policy.path.clone()), ExpiryChange::default());
-        (change.action, change.policy) = (action.into(), policy);
+        (change.action, change.policy, change.expected) = (action.into(), policy, expected);
         self.send_expiry(&subject, change, Vec::new()).await
     }
 

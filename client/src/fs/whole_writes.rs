@@ -107,17 +107,23 @@ impl StagedAppend {
     /// Not cancel-safe: they may be attached or not.
     pub async fn commit(self) -> Result<Attributes> {
         let (target, subject) = self.target.resolve()?;
+        let lost = || {
+            let failure = Failure::new(ErrorCode::Unavailable, "the staged bytes were lost");
+            Error::refused(&subject, failure)
+        };
         let length = self.writer.written();
         let staged = self.writer.close().await;
         if !staged.as_ref().is_ok_and(|it| it.size == length) {
             let cause = staged.err().filter(|it| it.code() != ErrorCode::NotFound);
-            let lost = Failure::new(ErrorCode::Unavailable, "the staged bytes were lost");
-            return Err(cause.unwrap_or_else(|| Error::refused(&subject, lost)));
+            return Err(cause.unwrap_or_else(lost));
         }
         let sources = vec![Location::inode(self.orphan.attributes.inode.into())];
         let concat = OperationKind::Concat(Concat { target, sources });
-        let outcome = self.orphan.fs.context.change(&subject, concat).await?;
-        Ok(outcome.attributes)
+        match self.orphan.fs.context.change(&subject, concat).await {
+            // The session that held the staged file has expired.
+            Err(error) if error.code() == ErrorCode::InvalidArgument => Err(lost()),
+            outcome => Ok(outcome?.attributes),
+        }
     }
 }
 

@@ -7,15 +7,17 @@ use std::time::Duration;
 use cairn_client::Error;
 use cairn_protocol::level;
 use serde::Serialize;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use utoipa::ToSchema;
 
 use super::Monitor;
 use crate::error::GatewayError;
 
-/// The time between two polls, for each 1,000 rules.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// A pause is this many times as long as the poll before it, which reads every rule on the leader.
+const PAUSE_FACTOR: u32 = 50;
 
 /// How many directories have expiry rules. `dfs expire ls` names them.
 #[derive(Clone, Copy, Debug, Default, Serialize, ToSchema)]
@@ -47,11 +49,11 @@ impl ExpiryWatch {
         stop: CancellationToken,
     ) -> Result<(), GatewayError> {
         let polling = async {
-            let (watch, mut pause) = (&monitor.expiry, POLL_INTERVAL);
+            let (watch, mut pause) = (&monitor.expiry, PAUSE_MIN);
             loop {
                 sleep(pause).await;
                 let is_watched = watch.is_watched.swap(false, Ordering::Relaxed);
-                let is_namenode = monitor.leads().is_some();
+                let (is_namenode, start) = (monitor.leads().is_some(), Instant::now());
                 if (is_watched || is_namenode)
                     && let Ok(counts) = poll(&monitor).await
                 {
@@ -59,7 +61,7 @@ impl ExpiryWatch {
                         monitor.cluster_metrics().set_expiry(counts);
                     }
                     *watch.counts.lock().unwrap_or_else(PoisonError::into_inner) = Some(counts);
-                    pause = POLL_INTERVAL * (1 + counts.all / 1000);
+                    pause = (start.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
                 }
             }
         };

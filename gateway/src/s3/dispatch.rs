@@ -183,6 +183,7 @@ impl Dispatcher {
         exchange: &Exchange,
     ) -> S3Result<HttpResponse> {
         exchange.with(|facts| facts.operation = Some("PostObject".to_owned()));
+        guard::check_headers(&request.method, &request.headers, "post_object")?;
         let now_ms = self.shared.now_ms();
         let (fields, payload) =
             form::receive(&self.authenticator, request, &target, incoming, now_ms).await?;

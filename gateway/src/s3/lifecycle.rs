@@ -147,9 +147,10 @@ fn minimum_size(policy: &ExpiryPolicy) -> Option<MinimumSize> {
 
 pub(super) async fn find(call: &Call, bucket: &str) -> S3Result<Option<ExpiryStatus>> {
     let inode = buckets::stat(call, bucket).await?.inode;
-    match call.fs.internal().list_expiry(inode..=inode).await {
+    let path = Vec::from(call.bucket_path(bucket));
+    match call.fs.internal().expiry_of(inode, &path).await {
         Err(error) if error.code() == ErrorCode::NotSupported => Ok(None),
-        listed => Ok(listed.map_err(translate)?.pop()),
+        found => found.map_err(translate),
     }
 }
 
@@ -212,7 +213,10 @@ pub(super) async fn delete_bucket_lifecycle(
     input: dto::DeleteBucketLifecycleInput,
 ) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
     let mut policy = ExpiryPolicy::default();
-    policy.directory = buckets::stat(call, &input.bucket).await?.inode;
+    policy.directory = match find(call, &input.bucket).await? {
+        Some(status) => status.policy.directory,
+        None => buckets::stat(call, &input.bucket).await?.inode,
+    };
     policy.path = call.bucket_path(&input.bucket).into();
     let cleared = call
         .fs

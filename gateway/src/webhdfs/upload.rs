@@ -37,6 +37,7 @@ pub(super) async fn create(call: &Call, body: &mut Upload) -> Answer {
     }
     if super::is_java(&call.headers)
         && call.fs.feature_level() >= cairn_protocol::level::HDFS
+        && body.length.is_none()
         && conditions.is_empty()
         && !body.has_digest()
     {

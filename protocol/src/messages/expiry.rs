@@ -110,6 +110,10 @@ pub struct ExpiryChange {
     /// Ages are measured at this time, or at the cluster's if that is earlier.
     #[prost(uint64, tag = "3")]
     pub time_ms: u64,
+    /// From level 16, `Set` fails with `PreconditionFailed` unless the directory still has these
+    /// rules. A policy of another directory stands for none.
+    #[prost(message, optional, tag = "4")]
+    pub expected: Option<ExpiryPolicy>,
 }
 
 /// Asks for one page of the policies that the caller may see, in order of inodes.
@@ -125,6 +129,9 @@ pub struct ListExpiryRequest {
     /// The highest.
     #[prost(uint64, tag = "3")]
     pub last: u64,
+    /// If the range holds no policy, the one that waits for a new directory at this path is listed.
+    #[prost(bytes = "vec", tag = "4")]
+    pub path: Vec<u8>,
 }
 
 /// A policy and its state.
@@ -143,6 +150,9 @@ pub struct ExpiryStatus {
     /// The caller is its setter or the superuser.
     #[prost(bool, tag = "4")]
     pub may_run: bool,
+    /// The path of the policy that leads to its directory without a link; empty if none does.
+    #[prost(bytes = "vec", tag = "5")]
+    pub direct_path: Vec<u8>,
 }
 
 /// Answers [`ListExpiryRequest`].
@@ -260,6 +270,7 @@ mod tests {
             action: 1,
             policy,
             time_ms: 3,
+            expected: None,
         };
         let golden = b"\x08\x01\x12\x1d\x08\x01\x12\x01\x02\x18\x03\x22\x00\
             \x2a\x0c\x0a\x01p\x10\x02\x18\x03\x22\x01i\x28\x01\x30\x01\x38\x07\x40\x08\x18\x03";

@@ -320,6 +320,7 @@ fn webhdfs_works_in_a_private_directory(cluster: &Cluster, ca: &Path, http: &str
         &[
             "-XPUT",
             "-HContent-Type: application/octet-stream",
+            "-HTransfer-Encoding: chunked",
             "-d",
             "text",
         ],

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use cairn_client::{ErrorCode, InodeId};
+use cairn_client::{ErrorCode, InodeId, counted};
 use cairn_protocol::level;
 use cairn_protocol::messages::expiry::{ExpiryAction, ExpiryPolicy, ExpiryStatus};
 
 use super::site::Site;
 use crate::expiry::describe;
-use crate::paths::{found, is_below};
+use crate::paths::found;
 use crate::text::escape;
 
 /// Copies the source's policies, and holds those of the target that differ from them.
@@ -22,25 +22,18 @@ pub(super) async fn carry(source: &Site, target: &Site) -> Result<()> {
     }
     let (mut wanted, present) = (policies_below(source).await?, policies_below(target).await?);
     for (key, old) in &present {
-        let is_same = |it: &ExpiryPolicy| {
-            (&it.rules, it.allows_permanent) == (&old.rules, old.allows_permanent)
-        };
-        match wanted.get(key) {
-            Some(new) if is_same(new) => drop(wanted.remove(key)),
-            None if old.is_held => {}
-            new => {
-                if !old.is_held {
-                    target.observer.warn(&format!(
-                        "{}{}: the source has another expiry rule or none, so this one no longer applies: {}",
-                        target.path,
-                        escape(key),
-                        describe(old)
-                    ));
-                }
-                if new.is_none() {
-                    wanted.insert(key.clone(), old.clone());
-                }
-            }
+        let new = wanted.entry(key.clone()).or_insert_with(|| disabled(old));
+        if (&new.rules, new.allows_permanent) == (&old.rules, old.allows_permanent) {
+            wanted.remove(key);
+        } else if !old.is_held {
+            let rules = describe(old);
+            warn(
+                target,
+                key,
+                &format!(
+                    "the source has another expiry rule or none, so this one no longer applies: {rules}"
+                ),
+            );
         }
     }
     for (key, policy) in wanted {
@@ -49,42 +42,84 @@ pub(super) async fn carry(source: &Site, target: &Site) -> Result<()> {
     Ok(())
 }
 
-/// Keeps the rules above a promoted side away from it. Returns how many policies await a decision.
-pub(super) async fn shield(site: &Site) -> Result<usize> {
+/// A policy that the source lacks still keeps outer rules away, but resuming it deletes nothing.
+fn disabled(policy: &ExpiryPolicy) -> ExpiryPolicy {
+    let mut policy = policy.clone();
+    policy.rules.iter_mut().for_each(|it| it.is_disabled = true);
+    policy
+}
+
+/// Holds the policies of a promoted side, and keeps those above it away: any of them could delete
+/// what the source kept. Returns the sentences that report this.
+pub(super) async fn shield(site: &Site) -> Result<String> {
     let all = list(site).await?;
     let has_policy = |id: u64| all.iter().any(|it| it.policy.directory == id);
-    let (mut above, mut count) = (site.directory.0, 0);
+    let mut above = site.directory.0;
     while !all.is_empty() && above != InodeId::ROOT.0 && !has_policy(above) {
         above = site.check(site.fs.stat(InodeId(above)).await)?.parent;
     }
-    if has_policy(above) && above != site.directory.0 {
-        hold(site, b"", ExpiryPolicy::default()).await?;
-        count += usize::from(!site.has_level(level::V0_5));
+    let mut policies = policies_below(site).await?;
+    if has_policy(above) {
+        policies.entry(Vec::new()).or_default();
     }
-    Ok(count
-        + policies_below(site)
-            .await?
-            .values()
-            .filter(|it| it.is_held)
-            .count())
+    let count = counted(policies.len() as u64, "directory", "directories");
+    if policies.is_empty() {
+        return Ok(String::new());
+    } else if !site.has_level(level::V0_5) {
+        return Ok(" Expiry rules apply to it, and those of the source were not copied, which needs feature level 16: see `dfs expire ls`.".to_owned());
+    }
+    for (key, policy) in policies.into_iter().filter(|it| !it.1.is_held) {
+        hold(site, &key, policy).await?;
+    }
+    Ok(format!(
+        " Expiry is suspended in {count}: see `dfs expire ls`."
+    ))
 }
 
 async fn hold(site: &Site, key: &[u8], mut policy: ExpiryPolicy) -> Result<()> {
-    (policy.path, policy.is_held) = ([&site.path.path[..], key].concat(), true);
-    // Below level 16, the policy has no rule and would be refused where the trash is off.
-    policy.allows_permanent |= !site.has_level(level::V0_5);
-    match site
-        .fs
-        .internal()
-        .change_expiry(ExpiryAction::Set, policy)
-        .await
-    {
-        // The directory is newer than the round's snapshot.
-        Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::NotADirectory) => {
-            Ok(())
+    let fs = site.fs.internal();
+    let path = [top(site).await?, key.to_vec()].concat();
+    let set = async {
+        // A link at this path could lead the superuser's rule to any directory of the cluster.
+        if fs.real_path(&path).await? != path {
+            return Ok(());
         }
+        (policy.path, policy.is_held) = (path.clone(), true);
+        match fs.change_expiry(ExpiryAction::Set, policy).await {
+            Err(error) if error.code() == ErrorCode::InvalidArgument => {
+                warn(
+                    site,
+                    key,
+                    &format!("its expiry rules were not copied: {error}"),
+                );
+                let mut empty = ExpiryPolicy::default();
+                (empty.path, empty.is_held) = (path, true);
+                fs.change_expiry(ExpiryAction::Set, empty).await
+            }
+            set => set,
+        }
+    };
+    // The path has changed since the round's snapshot.
+    let changed = [
+        ErrorCode::NotFound,
+        ErrorCode::NotADirectory,
+        ErrorCode::TooManyLinks,
+    ];
+    match set.await {
+        Err(error) if changed.contains(&error.code()) => Ok(()),
         set => site.check(set),
     }
+}
+
+fn warn(site: &Site, key: &[u8], text: &str) {
+    site.observer
+        .warn(&format!("{}{}: {text}", site.path, escape(key)));
+}
+
+/// The path of a side without symbolic links; empty for the root.
+async fn top(site: &Site) -> Result<Vec<u8>> {
+    let path = site.check(site.fs.internal().real_path(&site.path.path).await)?;
+    Ok(if path == b"/" { Vec::new() } else { path })
 }
 
 async fn list(site: &Site) -> Result<Vec<ExpiryStatus>> {
@@ -100,24 +135,17 @@ async fn policies_below(site: &Site) -> Result<BTreeMap<Vec<u8>, ExpiryPolicy>> 
     if all.is_empty() {
         return Ok(below);
     }
-    let top = site.check(site.fs.internal().real_path(&site.path.path).await)?;
-    for ExpiryStatus {
-        policy, suspension, ..
-    } in all
-    {
-        let mut path = policy.real_path.clone();
-        if path.is_empty() || !suspension.is_empty() || policy.is_held {
-            // A deleted directory has no path, and its policy waits under the old one.
-            let current = site.check(found(site.fs.find_path(policy.directory.into()).await))?;
-            path = current.unwrap_or(if path.is_empty() {
-                policy.path.clone()
-            } else {
-                path
-            });
+    let top = top(site).await?;
+    for status in all {
+        let mut path = Some(status.direct_path).filter(|it| !it.is_empty());
+        if path.is_none() {
+            let current = site.fs.find_path(status.policy.directory.into());
+            path = site.check(found(current.await))?;
         }
-        if is_below(&path, &top) {
-            let start = if top == b"/" { 0 } else { top.len() };
-            below.insert(path[start..].to_vec(), policy);
+        if let Some(rest) = path.as_ref().and_then(|it| it.strip_prefix(&top[..]))
+            && rest.first().is_none_or(|it| *it == b'/')
+        {
+            below.insert(rest.to_vec(), status.policy);
         }
     }
     Ok(below)

@@ -152,13 +152,7 @@ pub async fn promote(site: Site, is_forced: bool) -> Result<String> {
     if !has_objects(last) {
         text.push_str(" The last round carried no S3 metadata, which needs feature level 15.");
     }
-    if let held @ 1.. = super::rules::shield(&site).await? {
-        write!(
-            text,
-            " Expiry is suspended in {}: see `dfs expire ls`.",
-            counted(held as u64, "directory", "directories")
-        )?;
-    }
+    text.push_str(&super::rules::shield(&site).await?);
     (record.data_time_ms, record.promoted_ms) = (time_ms, site.now_ms().await?);
     make_source(&mut record);
     site.store(record).await?;

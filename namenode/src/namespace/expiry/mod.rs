@@ -1,23 +1,22 @@
 //! Expiry policies (ADR 47). Files carry no deadline: apply checks each deletion against the policy
 //! and the file as they are then.
 
+mod list;
 mod open_files;
 mod paths;
 mod search;
 
 use cairn_protocol::ids::InodeId;
 use cairn_protocol::messages::common::{Caller, Location};
-use cairn_protocol::messages::expiry::{
-    DAY_MS, ExpiryAction, ExpiryChange, ExpiryPolicy, ExpiryStatus, ListExpiryReply,
-    ListExpiryRequest,
-};
+use cairn_protocol::messages::expiry::{ExpiryAction, ExpiryChange, ExpiryPolicy};
 use cairn_protocol::messages::operation::{OperationKind, OutcomeValue};
 use cairn_protocol::{ErrorCode, level};
 use prost::Message;
 
 use super::path::{self, Ancestry, Node};
-use super::{Context, OpError, fence, inode, ops, permission, quota, require_level, trash};
+use super::{Context, OpError, fence, inode, ops, permission, quota, require_level, tail, trash};
 use crate::store::{self, Read, Txn};
+pub(crate) use list::list;
 pub(crate) use open_files::OpenFiles;
 pub(crate) use search::Search;
 
@@ -46,7 +45,7 @@ pub(super) fn apply(
             (ctx.caller, ctx.skips_trash) = (search.policy.setter, false);
             ctx.caller.session = ctx.session.0;
         }
-        Ok(ExpiryAction::Set) => set(txn, &change.policy, &ctx)?,
+        Ok(ExpiryAction::Set) => set(txn, change, &ctx)?,
         Ok(ExpiryAction::Clear) => clear(txn, id, &ctx)?,
         Ok(ExpiryAction::Complete) => {
             let mut policy = Search::new(&*txn, &ctx.caller, id, 0)?.policy;
@@ -113,8 +112,8 @@ fn storable(read: &impl Read, wanted: &ExpiryPolicy) -> Result<ExpiryPolicy, OpE
     Ok(policy)
 }
 
-fn set(txn: &mut Txn, wanted: &ExpiryPolicy, ctx: &Context) -> Result<(), OpError> {
-    let mut policy = storable(txn, wanted)?;
+fn set(txn: &mut Txn, change: &ExpiryChange, ctx: &Context) -> Result<(), OpError> {
+    let mut policy = storable(txn, &change.policy)?;
     let location = Location::path(&*policy.path);
     let top = path::resolve(txn, &ctx.caller, &location, true)?;
     if !inode::is_directory(&top.inode) {
@@ -130,6 +129,13 @@ fn set(txn: &mut Txn, wanted: &ExpiryPolicy, ctx: &Context) -> Result<(), OpErro
         return invalid(TRASH_IS_OFF);
     }
     let old = store::expiry::get(txn, top.id)?;
+    if let Some(expected) = &change.expected
+        && txn.cluster().feature_level >= level::V0_5
+        && old.as_ref().map(essence) != (expected.directory == top.id.0).then(|| essence(expected))
+    {
+        let message = "another client has changed the rules meanwhile";
+        return Err(OpError::new(ErrorCode::PreconditionFailed, message));
+    }
     if let Some(old) = &old {
         store::expiry::delete(txn, old);
     }
@@ -153,7 +159,18 @@ fn set(txn: &mut Txn, wanted: &ExpiryPolicy, ctx: &Context) -> Result<(), OpErro
     Ok(paths::prune(txn, 0, ctx.stamp.time_ms())?)
 }
 
-/// Whether a user may set no further policy. One whose directory is gone is removed to make room.
+/// What decides which files a policy deletes.
+fn essence(policy: &ExpiryPolicy) -> impl PartialEq {
+    (
+        &policy.rules,
+        policy.allows_permanent,
+        policy.setter.uid,
+        policy.is_held,
+    )
+}
+
+/// Whether a user may set no further policy. One whose directory is gone is removed to make room,
+/// unless another directory has taken its path.
 fn is_at_limit(txn: &mut Txn, uid: u32) -> Result<bool, OpError> {
     let directories = store::expiry::set_by(txn, uid)?;
     if directories.len() < POLICIES_MAX {
@@ -162,6 +179,8 @@ fn is_at_limit(txn: &mut Txn, uid: u32) -> Result<bool, OpError> {
     for id in directories {
         if store::inode::get(txn, id)?.is_none()
             && let Some(policy) = store::expiry::get(txn, id)?
+            && (txn.cluster().feature_level < level::V0_5
+                || paths::successor(txn, &policy)?.is_none())
         {
             store::expiry::delete(txn, &policy);
             return Ok(false);
@@ -205,11 +224,17 @@ fn find(read: &impl Read, caller: &Caller, path: &[u8]) -> Result<Option<InodeId
 
 /// Empty if the policy applies.
 fn suspension(read: &impl Read, policy: &ExpiryPolicy, top: &Node) -> Result<String, OpError> {
-    // The first test recalls no delegation, and the second follows symbolic links.
+    let (is_current, anyone) = (
+        read.cluster_record()?.feature_level >= level::V0_5,
+        Caller::default(),
+    );
+    // This follows symbolic links. From level 16 it recalls no delegation, because gateways poll it.
+    let resolve = || match is_current {
+        true => Ok(tail::locate(read, &anyone, &Location::path(&*policy.path))?.map(|it| it.0)),
+        false => find(read, &anyone, &policy.path),
+    };
     let is_in_place = top.id.0 == policy.directory
-        && (quota::is_path_of(read, top.id, &policy.path)?
-            || find(read, &Caller::default(), &policy.path)? == Some(top.id));
-    let is_current = read.cluster_record()?.feature_level >= level::V0_5;
+        && (quota::is_path_of(read, top.id, &policy.path)? || resolve()? == Some(top.id));
     let cause = match is_in_place {
         // Nothing expires on the read-only side of a mirror, so its copies of rules need no attention.
         _ if policy.is_held && fence::covering(read, top)?.is_some() => return Ok(String::new()),
@@ -230,43 +255,4 @@ fn suspension(read: &impl Read, policy: &ExpiryPolicy, top: &Node) -> Result<Str
     Ok(format!(
         "suspended, because the directory {cause}: {advice}"
     ))
-}
-
-/// A user sees the policies of the directories that they can enter, because their files may expire.
-pub(crate) fn list(
-    read: &impl Read,
-    request: &ListExpiryRequest,
-    now_ms: u64,
-) -> Result<ListExpiryReply, OpError> {
-    require_level(&read.cluster_record()?, level::V0_4)?;
-    let (caller, mut reply) = (&request.caller, ListExpiryReply::default());
-    let is_current = read.cluster_record()?.feature_level >= level::V0_5;
-    for row in store::expiry::page(read, request.first)? {
-        if row.directory > request.last {
-            reply.next = 0;
-            break;
-        }
-        reply.next = row.directory + 1;
-        let (mut policy, top) = match load(read, row.directory.into()) {
-            Err(OpError::Failure(_)) => match paths::successor(read, &row)? {
-                Some(successor) if is_current => (row, successor),
-                _ => continue,
-            },
-            loaded => loaded?,
-        };
-        let mut status = ExpiryStatus::default();
-        status.may_run = may_run(caller, &policy);
-        let may_enter = permission::allows(caller, &top.inode, permission::EXECUTE);
-        if status.may_run
-            || caller.uid == top.inode.uid
-            || (may_enter && find(read, caller, &policy.path)? == Some(top.id))
-        {
-            status.suspension = suspension(read, &policy, &top)?;
-            status.is_overdue = now_ms > policy.created_ms.max(policy.completed_ms) + 2 * DAY_MS;
-            policy.setter.groups.clear();
-            status.policy = policy;
-            reply.policies.push(status);
-        }
-    }
-    Ok(reply)
 }

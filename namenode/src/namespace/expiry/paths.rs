@@ -64,6 +64,22 @@ pub(super) fn successor(
     Ok(None)
 }
 
+/// The policy that was last set under `path`, if `directory` is its successor.
+pub(super) fn predecessor(
+    read: &impl Read,
+    path: &[u8],
+    directory: InodeId,
+) -> Result<Option<ExpiryPolicy>, StoreError> {
+    let marker = read.get(&store::expiry::path_key(path))?;
+    if let Some(id) = marker.and_then(|it| it[..].try_into().ok())
+        && let Some(policy) = store::expiry::get(read, InodeId(u64::from_be_bytes(id)))?
+        && successor(read, &policy)?.is_some_and(|it| it.id == directory)
+    {
+        return Ok(Some(policy));
+    }
+    Ok(None)
+}
+
 /// Removes, from one page, the policies that have no directory and wait for none.
 pub(super) fn prune(txn: &mut Txn, first: u64, now_ms: u64) -> Result<(), StoreError> {
     for policy in store::expiry::page(txn, first)? {

@@ -44,6 +44,7 @@ mod room;
 mod sessions;
 mod small_files;
 mod snapshots;
+mod staged_appends;
 mod sweeps;
 mod tails;
 mod transactions;

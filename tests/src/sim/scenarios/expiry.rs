@@ -49,6 +49,7 @@ async fn prepare(fs: FileSystem) -> Result<()> {
     let rule = expiry::NewRule {
         prefix: None,
         after_ms: AGE_MS,
+        uid: fs.asker().uid,
         allows_permanent: true,
     };
     expiry::set(&fs, b"/expiry/old", rule).await.map(drop)

@@ -560,7 +560,9 @@ async fn a_full_cluster_refuses_an_overwrite_and_keeps_the_file() {
     let request = web.client.put(web.url("/f?op=CREATE&overwrite=true"));
     let response = request
         .header(USER_AGENT, "Java/17")
-        .body("new")
+        .body(reqwest::Body::wrap_stream(futures::stream::iter([
+            std::io::Result::Ok("new"),
+        ])))
         .send()
         .await
         .unwrap();

@@ -182,6 +182,22 @@ def the_rule_of_a_recreated_directory_is_suspended() -> None:
     s3.delete_bucket(Bucket="again")
     s3.create_bucket(Bucket="again")
     assert "Expiry" not in dfs("status")
+    dfs("expire set --after 1d /buckets/again")
+    dfs("rm -r --skip-trash /buckets/again")
+    s3.create_bucket(Bucket="again")
+    assert s3.get_bucket_lifecycle_configuration(Bucket="again")["Rules"][0]["Status"] == "Disabled"
+    s3.delete_bucket_lifecycle(Bucket="again")
+    assert "Expiry" not in dfs("status")
+
+
+def parallel_rules_for_prefixes_all_stay() -> None:
+    dfs("mkdir /s")
+    dfs("chown daemon /s")
+    line = "--user daemon expire set --after 1d /s --prefix"
+    setters = [start(DFS, *line.split(), str(it), env=ENV) for it in range(8)]
+    assert [it.wait() for it in setters] == [0] * 8
+    assert sorted(it["prefix"] for it in policy("/s")["rules"]) == list("01234567")
+    refused("would delete in your name", "expire set --after 1d --prefix x /s")
 
 
 def a_rule_for_a_prefix_is_not_widened() -> None:
@@ -233,7 +249,8 @@ def a_promoted_mirror_deletes_nothing_that_its_source_kept() -> None:
     dfs(f"mirror run {west} {east}")
     advance(2)
     dfs("expire run")
-    assert "Expiry" not in dfs("status")
+    assert "Expiry" not in dfs("status") and not policy("/east/data/keep")["overdue"]
+    refused("read-only side", "expire resume /east/data/keep")
     dfs(f"mirror demote {west}")
     dfs(f"mirror run {west} {east}")
     assert "Expiry is suspended in 2 directories" in dfs(f"mirror promote {east}")
@@ -249,6 +266,22 @@ def a_promoted_mirror_deletes_nothing_that_its_source_kept() -> None:
     dfs("expire set --after 99w /east/data/keep")
     dfs(f"mirror run {east} {west}")
     assert policy("/west/data/keep")["rules"] == policy("/east/data/keep")["rules"]
+
+
+def a_mirror_copies_no_rule_through_a_link_and_disables_a_cleared_one() -> None:
+    create("/west/gone/f", "/west/cleared/f", "/outside/f")
+    for line in ["1d /west/gone", "1d /west/cleared", "9w /outside"]:
+        dfs(f"expire set --after {line}")
+    west, east = "cairn:/west", "cairn:/east"
+    dfs(f"mirror init {west} {east}")
+    dfs(f"mirror run {west} {east}")
+    before = policy("/outside")
+    dfs("expire clear /west/cleared")
+    dfs("rm -r --skip-trash /west/gone")
+    dfs("ln -s /outside /west/gone")
+    dfs(f"mirror run {west} {east}")
+    assert policy("/outside") == before
+    assert [it["disabled"] for it in policy("/east/cleared")["rules"]] == [True]
 
 
 def a_rule_has_only_the_rights_of_its_setter() -> None:

@@ -46,6 +46,8 @@ cases! {
     a_rule_for_a_prefix_is_not_widened
     a_run_deletes_all_old_links_and_no_provisioned_directory
     a_promoted_mirror_deletes_nothing_that_its_source_kept
+    a_mirror_copies_no_rule_through_a_link_and_disables_a_cleared_one
+    parallel_rules_for_prefixes_all_stay
     a_rule_has_only_the_rights_of_its_setter
     files_in_use_on_a_mount_stay
     idle_writers_on_a_mount_and_in_a_pipe_keep_their_files

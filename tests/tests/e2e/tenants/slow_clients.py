@@ -54,6 +54,11 @@ def unfinished(method: str, url: Url, header: str = "Accept: */*", length: int =
     return url[0], head.encode() + CONTENT
 
 
+def java_stream(url: Url) -> Request:
+    headers = "Host: 127.0.0.1\r\nUser-Agent: Java/21\r\nTransfer-Encoding: chunked"
+    return url[0], f"PUT {url[1]} HTTP/1.1\r\n{headers}\r\n\r\n{4 * MIB:x}\r\n".encode() + CONTENT
+
+
 def frame(call: int, *messages: dict) -> bytes:
     body = b"".join(map(wire.delimited, ({3: call << 1 ^ call >> 31, 4: b""}, *messages)))
     return struct.pack(">I", len(body)) + body
@@ -244,11 +249,11 @@ class EveryInterface(Cluster):
         read = operation(wire.READ_BLOCK, rpc.first_block(f"{TOP}/large"))
         write = operation(wire.WRITE_BLOCK, rpc.new_block(f"{TOP}/block", 64 * MIB))
         listing = frame(0, {1: "getListing", 2: PROTOCOL}, {1: f"{TOP}/many"})
-        java, as_json = "User-Agent: Java/21", "Content-Type: application/json"
+        as_json = "Content-Type: application/json"
         loads: dict[str, str | Callable[[int], Request]] = {
             "webhdfs-read": lambda _: get(web("large", "OPEN")),
             "webhdfs-write": lambda it: unfinished("PUT", web(f"web{it}", "CREATE")),
-            "webhdfs-java-write": lambda it: unfinished("PUT", web(f"java{it}", "CREATE"), java),
+            "webhdfs-java-write": lambda it: java_stream(web(f"java{it}", "CREATE")),
             "webhdfs-list": lambda _: get(web("many", "LISTSTATUS")),
             "webhdfs-batch": lambda _: get(web("many", "LISTSTATUS_BATCH")),
             "api-append": lambda _: unfinished("POST", api("files/append", "log")),

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import botocore.exceptions
 from cairn_rig import eventually
+from raw import Signer, send
 from support import BUCKET, CLUSTER, MIB, client, content, dfs, get, head, keys, main, outcome, put, refused
 
 ROOT = f"/buckets/{BUCKET}"
@@ -220,6 +221,17 @@ def unsupported_features_are_refused():
     put(s3, "k")
     assert outcome(s3.delete_object, Bucket=BUCKET, Key="k", VersionId="7") == "InvalidArgument"
     assert keys(s3) == ["k"]
+    kept = get(s3, "k")
+    for method, query, header in [
+        ("PUT", "", {"content-range": "bytes 4-7/8"}),
+        ("PUT", "", {"if-unmodified-since": "Sat, 01 Jan 2000 00:00:00 GMT"}),
+        ("POST", "?uploads=", {"if-none-match": "*"}),
+        ("DELETE", "?tagging=", {"if-match": '"other"'}),
+    ]:
+        target = f"/{BUCKET}/k{query}"
+        signed = Signer(method, target, "UNSIGNED-PAYLOAD", header).headers
+        assert send(method, target, signed, b"tail" * (method == "PUT")) == "NotImplemented", header
+    assert get(s3, "k") == kept
 
 
 def unset_settings_have_their_defaults():
