@@ -40,6 +40,7 @@ SUITES = {
         Number("--mib", 220, "MiB on each datanode, in chunks of 1 MiB", least=40),
         Number("--churn", 3, "how many times the usable space is written"),
     ],
+    "append": [_LARGE_FILE, Number("--rounds", 5, _ROUNDS.meaning)],
     "compare": [Number("--rounds", 3, "further runs of the rows that are behind", least=0)],
     "core": [Number("--files", 1_000_000, "files of the large namespace; 0 skips it", 0, "FILES")],
     "disks": [Number("--disk-rate", 16, "MiB/s of each disk")],
@@ -130,6 +131,8 @@ def parser(suite: str, settings: Settings) -> argparse.ArgumentParser:
         )
         add("--sections", nargs="+", choices=kinds, default=kinds, help="default: all")
         add("--baseline", type=_program, required=True, help="the dfs of release 0.4.0")
+    if suite == "append":
+        add("--baseline", type=_program, required=True, help="an earlier dfs")
     if suite == "snapshots":
         add("--directory", type=Path, help="where the clusters keep their data (default: $TMPDIR)")
     return result
