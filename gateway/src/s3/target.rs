@@ -14,12 +14,13 @@ use super::list::url_encode;
 use super::signature::IN_QUERY;
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
-const PASSED_HEADERS: [&str; 5] = [
+const PASSED_HEADERS: [&str; 6] = [
     "x-amz-copy-source-range",
     "x-amz-max-parts",
     "x-amz-mp-object-size",
     "x-amz-object-attributes",
     "x-amz-part-number-marker",
+    "x-amz-transition-default-minimum-object-size",
 ];
 
 /// The parts of an object that a PUT sets with XML.

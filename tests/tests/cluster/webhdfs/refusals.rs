@@ -557,7 +557,9 @@ async fn a_full_cluster_refuses_an_overwrite_and_keeps_the_file() {
     };
     cluster.until("the cluster is full", is_full).await.unwrap();
     let web = Web::new(&cluster);
-    let request = web.client.put(web.url("/f?op=CREATE&overwrite=true"));
+    let request = web
+        .client
+        .put(web.url("/f?op=CREATE&overwrite=true&data=true"));
     let response = request
         .header(USER_AGENT, "Java/17")
         .body(reqwest::Body::wrap_stream(futures::stream::iter([

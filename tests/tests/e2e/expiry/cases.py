@@ -176,6 +176,10 @@ def the_rule_of_a_recreated_directory_is_suspended() -> None:
     dfs("rm -r /logs")
     create("/logs/f")
     dfs("expire clear /logs")
+    assert "Expiry" not in dfs("status")
+
+
+def s3_sees_the_rule_of_a_recreated_bucket() -> None:
     s3 = s3_client()
     s3.create_bucket(Bucket="again")
     dfs("expire set --after 1d /buckets/again")
@@ -358,8 +362,10 @@ def lifecycle_rules_expire_objects_and_uploads() -> None:
         {"Status": "Disabled", "Filter": {}, "Expiration": {"Days": 1}},
         {"Status": "Disabled", "Prefix": "old", "Expiration": {"Days": 1}},
     ]
-    s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": rules})
-    assert s3.get_bucket_lifecycle_configuration(Bucket="data")["Rules"] == rules
+    minimum = {"TransitionDefaultMinimumObjectSize": "varies_by_storage_class"}
+    s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": rules}, **minimum)
+    stored = s3.get_bucket_lifecycle_configuration(Bucket="data")
+    assert stored["Rules"] == rules and minimum.items() <= stored.items()
     advance(1)
     assert "deleted 0 names" in dfs("expire run")
     advance(2)
