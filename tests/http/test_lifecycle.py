@@ -61,7 +61,9 @@ class Lifecycle(unittest.TestCase):
         def mc(*arguments, **options):
             return run(TOOLS / "mc", *arguments, **options).stdout
 
-        credentials = [os.environ[f"AWS_{it}"] for it in ("ENDPOINT_URL", "ACCESS_KEY_ID", "SECRET_ACCESS_KEY")]
+        credentials = [
+            os.environ[f"AWS_{it}"] for it in ("ENDPOINT_URL", "ACCESS_KEY_ID", "SECRET_ACCESS_KEY")
+        ]
         mc("alias", "set", "cairn", *credentials, "--api=S3v4")
         mc("mb", "cairn/bucket")
         mc("ilm", "rule", "add", "--prefix=logs/", "--expire-days=30", "cairn/bucket")
@@ -79,7 +81,11 @@ class Lifecycle(unittest.TestCase):
             return run(TOOLS / "terraform", *arguments, "-no-color", cwd=WORK)
 
         run(DFS, "mkdir", "-p", "/buckets/managed")
-        provider = next(it for it in TOOLS.parent.rglob("terraform-provider-aws*") if os.access(it, os.X_OK) and it.is_file())
+        provider = next(
+            it
+            for it in TOOLS.parent.rglob("terraform-provider-aws*")
+            if os.access(it, os.X_OK) and it.is_file()
+        )
         mirror = WORK / "plugins/registry.terraform.io/hashicorp/aws/6.46.0/linux_amd64"
         mirror.mkdir(parents=True)
         (mirror / "terraform-provider-aws").symlink_to(provider)

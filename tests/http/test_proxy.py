@@ -138,7 +138,9 @@ class Proxy(unittest.TestCase):
             upload = pool.submit(jobs[3].guide["upload"], io.BytesIO(large), f"{FILES}/large", 1_200_000)
             for _ in range(4):
                 for _ in range(rng.randint(2, 5)):
-                    eventually(lambda: progress.acquire(timeout=1) or [it.result() for it in running if it.done()])
+                    eventually(
+                        lambda: progress.acquire(timeout=1) or [it.result() for it in running if it.done()]
+                    )
                 victim = rng.choice([*gateways])
                 stop(gateways[victim])
                 start_gateway(victim)

@@ -1,6 +1,8 @@
 //! Runs expiry policies (ADR 47). The leader finds the expired names and checks each deletion again
 //! when it applies it, so a run may stall, die or overlap with another at any point.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use cairn_client::{ErrorCode, FileSystem, Subject};
 use cairn_daemon::config::duration;
@@ -9,6 +11,7 @@ use cairn_protocol::messages::expiry::{
     FindExpiredReply, FindExpiredRequest,
 };
 use cairn_protocol::method::MethodExtension;
+use tokio::time::timeout;
 
 use crate::text::{duration_short, escape};
 
@@ -136,33 +139,47 @@ pub async fn resume(fs: &FileSystem, path: &[u8], status: ExpiryStatus) -> Resul
     Ok(resumed.await?)
 }
 
-async fn list(fs: &FileSystem) -> Result<Vec<ExpiryStatus>> {
+async fn list(fs: &FileSystem) -> cairn_client::Result<Vec<ExpiryStatus>> {
     match fs.internal().list_expiry(0..=u64::MAX).await {
         Err(error) if error.code() == ErrorCode::NotSupported => Ok(Vec::new()),
-        listed => Ok(listed?),
+        listed => listed,
     }
 }
 
-/// A directory's own policy, or else those that were set under its path.
-async fn find(fs: &FileSystem, path: &[u8]) -> Result<Vec<ExpiryStatus>> {
-    let (mut all, inode) = match fs.stat(path).await {
-        Err(error) if error.code() == ErrorCode::NotFound => (Vec::new(), 0),
-        found => {
-            let inode = found?.inode;
-            (
-                fs.internal()
-                    .list_expiry(inode..=inode)
-                    .await
-                    .unwrap_or_default(),
-                inode,
-            )
+/// Fills in the `direct_path` of the directories that were moved, where the caller may learn it.
+async fn locate(fs: &FileSystem, all: &mut [ExpiryStatus]) {
+    for status in all {
+        if status.direct_path.is_empty() && !status.suspension.is_empty() {
+            status.direct_path = fs
+                .find_path(status.location.into())
+                .await
+                .unwrap_or_default();
         }
-    };
-    if all.is_empty() {
-        all = list(fs).await?;
-        let has_path = |it: &ExpiryPolicy| it.path == path || it.real_path == path;
-        all.retain(|it| it.policy.directory == inode || has_path(&it.policy));
     }
+}
+
+/// The path under which a policy was set, and that of its directory if it has changed.
+pub fn name(status: &ExpiryStatus) -> String {
+    let (policy, now) = (&status.policy, &status.direct_path);
+    match now.is_empty() || [&policy.path, &policy.real_path].contains(&now) {
+        true => escape(&policy.path),
+        false => format!("{} (now {})", escape(&policy.path), escape(now)),
+    }
+}
+
+/// A directory's own policy, that of a deleted one which it has replaced, or else those that were
+/// set under its path.
+async fn find(fs: &FileSystem, path: &[u8]) -> Result<Vec<ExpiryStatus>> {
+    let inode = match fs.stat(path).await {
+        Err(error) if error.code() == ErrorCode::NotFound => 0,
+        found => found?.inode,
+    };
+    if let Ok(Some(own)) = fs.internal().expiry_of(inode, path).await {
+        return Ok(vec![own]);
+    }
+    let mut all = list(fs).await?;
+    let has_path = |it: &ExpiryPolicy| it.path == path || it.real_path == path;
+    all.retain(|it| it.policy.directory == inode || has_path(&it.policy));
     Ok(all)
 }
 
@@ -170,6 +187,7 @@ async fn find(fs: &FileSystem, path: &[u8]) -> Result<Vec<ExpiryStatus>> {
 pub async fn select(fs: &FileSystem, path: Option<&[u8]>) -> Result<Vec<ExpiryStatus>> {
     let Some(path) = path else {
         let mut all = list(fs).await?;
+        locate(fs, &mut all).await;
         all.sort_by(|a, b| a.policy.path.cmp(&b.policy.path));
         return Ok(all);
     };
@@ -216,18 +234,16 @@ pub fn warning(status: &ExpiryStatus) -> Option<String> {
         "" => return None,
         suspension => suspension,
     };
-    Some(format!(
-        "Expiry of {} is {state}.",
-        escape(&status.policy.path)
-    ))
+    Some(format!("Expiry of {} is {state}.", name(status)))
 }
 
 /// The warnings for `dfs status`, which must neither fail nor wait long for them.
 pub async fn warnings(fs: &FileSystem) -> Vec<String> {
-    let listed = fs.internal().list_expiry(0..=u64::MAX);
-    match tokio::time::timeout(std::time::Duration::from_secs(5), listed).await {
-        Ok(Ok(all)) => all.iter().filter_map(warning).collect(),
-        Ok(Err(error)) if error.code() == ErrorCode::NotSupported => Vec::new(),
+    match timeout(Duration::from_secs(5), list(fs)).await {
+        Ok(Ok(mut all)) => {
+            drop(timeout(Duration::from_secs(1), locate(fs, &mut all)).await);
+            all.iter().filter_map(warning).collect()
+        }
         _ => vec!["The expiry rules could not be checked (dfs expire ls).".to_owned()],
     }
 }

@@ -162,6 +162,7 @@ fn to_json(status: &ExpiryStatus) -> Value {
     };
     json!({
         "path": escape(&policy.path),
+        "current_path": Some(escape(&status.direct_path)).filter(|it| !it.is_empty()),
         "set_by_uid": policy.setter.uid,
         "last_run_ms": nonzero(policy.completed_ms),
         "allow_permanent": policy.allows_permanent,
@@ -208,7 +209,7 @@ async fn run(
     is_complete &= result.is_ok();
     match result {
         Err(error) if error.is::<std::io::Error>() => return Err(error),
-        Err(error) => session.report(format!("{path}: {}", told(&error))),
+        Err(error) => session.report(format!("{}: {}", expiry::name(status), told(&error))),
         Ok(()) => {}
     }
     if is_json {
@@ -237,12 +238,12 @@ async fn run(
 fn print(session: &mut Session, all: &[ExpiryStatus]) -> Result<()> {
     let mut table = Table::new(&[Align::Left; 4]);
     table.row(["DIRECTORY", "SET BY UID", "LAST RUN", "DELETES"].map(String::from));
-    for ExpiryStatus { policy, .. } in all {
+    for status @ ExpiryStatus { policy, .. } in all {
         let last = match policy.completed_ms {
             0 => "never".to_owned(),
             time_ms => time_to_minute(time_ms * 1_000_000),
         };
-        let (path, uid) = (escape(&policy.path), policy.setter.uid.to_string());
+        let (path, uid) = (expiry::name(status), policy.setter.uid.to_string());
         table.row([path, uid, last, expiry::describe(policy)]);
     }
     all.iter().filter_map(expiry::warning).for_each(complain);

@@ -154,6 +154,25 @@ pub(super) async fn find(call: &Call, bucket: &str) -> S3Result<Option<ExpirySta
     }
 }
 
+/// Suspended rules read as disabled. A client that adds a rule would store them so, and thereby end
+/// both the rules and the warning about them.
+fn check_not_written_back(old: &ExpiryStatus, new: &[ExpiryRule]) -> S3Result<()> {
+    for rule in old.policy.rules.iter().filter(|it| !it.is_disabled) {
+        if new
+            .iter()
+            .any(|it| it.is_disabled && it.prefix == rule.prefix)
+        {
+            return Err(s3_error!(
+                InvalidBucketState,
+                "the rule for {:?} reads as Disabled, but is {}",
+                rule.prefix,
+                old.suspension
+            ));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn put_bucket_lifecycle_configuration(
     call: &Call,
     input: dto::PutBucketLifecycleConfigurationInput,
@@ -162,8 +181,11 @@ pub(super) async fn put_bucket_lifecycle_configuration(
     let rules = given.ok_or_else(|| malformed("it has no rule"))?.rules;
     let mut policy = ExpiryPolicy::default();
     policy.rules = rules.into_iter().map(parse).collect::<S3Result<_>>()?;
-    // S3 promises no trash, and has no way to ask for this. A rule of `dfs expire` keeps its guard.
     let old = find(call, &input.bucket).await?;
+    if let Some(old) = old.as_ref().filter(|it| !it.suspension.is_empty()) {
+        check_not_written_back(old, &policy.rules)?;
+    }
+    // S3 promises no trash, and has no way to ask for this. A rule of `dfs expire` keeps its guard.
     policy.allows_permanent = old.is_none_or(|it| it.policy.allows_permanent);
     policy.path = call.bucket_path(&input.bucket).into();
     let given = input.transition_default_minimum_object_size;

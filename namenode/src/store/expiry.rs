@@ -45,3 +45,9 @@ pub fn page(reader: &impl Read, first: u64) -> Result<Vec<ExpiryPolicy>, StoreEr
 pub fn path_key(path: &[u8]) -> Vec<u8> {
     Key::new(KeyKind::ExpiryPath).bytes(path).finish()
 }
+
+/// `0xc2, 0x00, parent: u64, name: bytes`: the same marker for a name in a directory, which stays
+/// valid when that directory is moved. From level 16.
+pub fn name_key(parent: InodeId, name: &[u8]) -> Vec<u8> {
+    path_key(&[&[0][..], &parent.0.to_be_bytes(), name].concat())
+}

@@ -80,6 +80,9 @@ pub struct ExpiryPolicy {
     /// S3's `TransitionDefaultMinimumObjectSize` is `varies_by_storage_class`. It has no effect.
     #[prost(bool, tag = "11")]
     pub minimum_varies_by_class: bool,
+    /// The inode of the directory's parent when the policy was set; 0 if it is not known.
+    #[prost(uint64, tag = "12")]
+    pub parent: u64,
 }
 
 /// What an [`ExpiryChange`] does. Numbers are stored.
@@ -150,9 +153,15 @@ pub struct ExpiryStatus {
     /// The caller is its setter or the superuser.
     #[prost(bool, tag = "4")]
     pub may_run: bool,
-    /// The path of the policy that leads to its directory without a link; empty if none does.
+    /// The path of the policy that leads to `location` without a link; empty if none does.
     #[prost(bytes = "vec", tag = "5")]
     pub direct_path: Vec<u8>,
+    /// The inode of its directory or, if that was deleted, of the one that has replaced it.
+    #[prost(uint64, tag = "6")]
+    pub location: u64,
+    /// The inode of the directory that has taken the place of its moved directory, or 0.
+    #[prost(uint64, tag = "7")]
+    pub successor: u64,
 }
 
 /// Answers [`ListExpiryRequest`].
@@ -284,9 +293,10 @@ mod tests {
             real_path: vec![9],
             is_held: true,
             minimum_varies_by_class: true,
+            parent: 12,
             ..ExpiryPolicy::default()
         };
-        let golden = b"\x22\x00\x2a\x02\x30\x02\x4a\x01\x09\x50\x01\x58\x01";
+        let golden = b"\x22\x00\x2a\x02\x30\x02\x4a\x01\x09\x50\x01\x58\x01\x60\x0c";
         assert_eq!(policy.encode_to_vec(), golden);
     }
 }

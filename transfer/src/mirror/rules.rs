@@ -137,15 +137,20 @@ async fn policies_below(site: &Site) -> Result<BTreeMap<Vec<u8>, ExpiryPolicy>> 
     }
     let top = top(site).await?;
     for status in all {
-        let mut path = Some(status.direct_path).filter(|it| !it.is_empty());
-        if path.is_none() {
-            let current = site.fs.find_path(status.policy.directory.into());
-            path = site.check(found(current.await))?;
+        let mut paths = vec![Some(status.direct_path).filter(|it| !it.is_empty())];
+        // A rule also protects the directory that has taken the place of its moved one.
+        let moved = paths[0]
+            .is_none()
+            .then_some([status.location, status.successor]);
+        for inode in moved.into_iter().flatten().filter(|it| *it != 0) {
+            paths.push(site.check(found(site.fs.find_path(inode.into()).await))?);
         }
-        if let Some(rest) = path.as_ref().and_then(|it| it.strip_prefix(&top[..]))
-            && rest.first().is_none_or(|it| *it == b'/')
-        {
-            below.insert(rest.to_vec(), status.policy);
+        for path in paths.iter().flatten() {
+            if let Some(rest) = path.strip_prefix(&top[..])
+                && rest.first().is_none_or(|it| *it == b'/')
+            {
+                below.insert(rest.to_vec(), status.policy.clone());
+            }
         }
     }
     Ok(below)

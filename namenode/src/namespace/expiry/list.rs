@@ -84,6 +84,10 @@ fn status(
             status.direct_path = path.to_vec();
         }
     }
+    status.location = top.id.0;
+    if status.direct_path.is_empty() && top.id.0 == policy.directory {
+        status.successor = paths::successor(read, &policy)?.map_or(0, |it| it.id.0);
+    }
     policy.setter.groups.clear();
     status.policy = policy;
     Ok(Some(status))

@@ -104,6 +104,7 @@ fn clear(txn: &mut Txn, id: InodeId, ctx: &Context) -> Result<(), OpError> {
 /// The policy without the fields that the cluster's level does not store.
 fn storable(read: &impl Read, wanted: &ExpiryPolicy) -> Result<ExpiryPolicy, OpError> {
     let mut policy = wanted.clone();
+    policy.parent = 0;
     if read.cluster_record()?.feature_level < level::V0_5 {
         (policy.is_held, policy.minimum_varies_by_class) = (false, false);
         policy.real_path.clear();
@@ -145,8 +146,9 @@ fn set(txn: &mut Txn, change: &ExpiryChange, ctx: &Context) -> Result<(), OpErro
         );
         return Err(OpError::new(ErrorCode::InvalidArgument, message));
     }
-    if !quota::is_path_of(txn, top.id, &policy.real_path)? {
-        policy.real_path.clear();
+    match quota::is_path_of(txn, top.id, &policy.real_path)? {
+        true => policy.parent = top.inode.parent,
+        false => policy.real_path.clear(),
     }
     (policy.directory, policy.owner) = (top.id.0, top.inode.uid);
     (policy.created_ms, policy.completed_ms) = old.map_or((ctx.stamp.time_ms(), 0), |it| {
@@ -156,7 +158,7 @@ fn set(txn: &mut Txn, change: &ExpiryChange, ctx: &Context) -> Result<(), OpErro
     policy.setter.session = 0;
     store::expiry::put(txn, &policy);
     paths::mark(txn, &policy);
-    Ok(paths::prune(txn, 0, ctx.stamp.time_ms())?)
+    paths::prune(txn, 0, ctx.stamp.time_ms())
 }
 
 /// What decides which files a policy deletes.

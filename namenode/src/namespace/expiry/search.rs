@@ -208,7 +208,8 @@ impl<'a, R: Read> Search<'a, R> {
                 return Ok(true);
             }
         }
-        Ok(false)
+        let key = store::expiry::name_key(frame.node.id, &frame.name);
+        Ok(self.read.get(&key)?.is_some())
     }
 
     fn rules(&self) -> impl Iterator<Item = &ExpiryRule> {

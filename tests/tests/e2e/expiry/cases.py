@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 from subprocess import PIPE
 from typing import Any
+from unittest import TestCase
 
 import boto3
 from cairn_rig import await_cluster, eventually, free_port, mount, run, start
@@ -179,6 +180,24 @@ def the_rule_of_a_recreated_directory_is_suspended() -> None:
     assert "Expiry" not in dfs("status")
 
 
+def a_recreated_directory_keeps_its_rule_when_its_parent_moves() -> None:
+    create("/s/a/keep/f", "/s/b/keep/f")
+    for line in ["1d /s", "9w /s/a/keep", "9w /s/b/keep"]:
+        dfs(f"expire set --after {line}")
+    dfs("mv /s/a /s/before")
+    dfs("rm -r /s/before/keep /s/b/keep")
+    create("/s/before/keep/f", "/s/b/keep/f")
+    dfs("mv /s/b /s/after")
+    advance(2)
+    refused("/s/a/keep (now /s/before/keep): suspended", "expire run")
+    assert "Expiry of /s/b/keep (now /s/after/keep) is suspended" in dfs("status")
+    assert dfs("expire resume /s/before/keep").endswith("63 d 0 h\n")
+    dfs("expire clear /s/after/keep")
+    advance(2)
+    dfs("expire run")
+    assert below("/s/before") == {"keep", "keep/f"} and below("/s/after") == {"keep"}
+
+
 def s3_sees_the_rule_of_a_recreated_bucket() -> None:
     s3 = s3_client()
     s3.create_bucket(Bucket="again")
@@ -190,6 +209,9 @@ def s3_sees_the_rule_of_a_recreated_bucket() -> None:
     dfs("rm -r --skip-trash /buckets/again")
     s3.create_bucket(Bucket="again")
     assert s3.get_bucket_lifecycle_configuration(Bucket="again")["Rules"][0]["Status"] == "Disabled"
+    read = {"Rules": s3.get_bucket_lifecycle_configuration(Bucket="again")["Rules"]}
+    with TestCase().assertRaisesRegex(s3.exceptions.ClientError, "reads as Disabled"):
+        s3.put_bucket_lifecycle_configuration(Bucket="again", LifecycleConfiguration=read)
     s3.delete_bucket_lifecycle(Bucket="again")
     assert "Expiry" not in dfs("status")
 
@@ -283,8 +305,13 @@ def a_mirror_copies_no_rule_through_a_link_and_disables_a_cleared_one() -> None:
     dfs("expire clear /west/cleared")
     dfs("rm -r --skip-trash /west/gone")
     dfs("ln -s /outside /west/gone")
+    create("/west/log/f")
+    dfs("expire set --after 9w /west/log")
+    dfs("mv /west/log /west/log.1")
+    create("/west/log/f")
     dfs(f"mirror run {west} {east}")
     assert policy("/outside") == before
+    assert policy("/east/log")["rules"] == policy("/east/log.1")["rules"] == before["rules"]
     assert [it["disabled"] for it in policy("/east/cleared")["rules"]] == [True]
 
 

@@ -43,6 +43,7 @@ cases! {
     doubtful_rules_delete_nothing
     a_longer_rule_is_not_lost_by_accident
     the_rule_of_a_recreated_directory_is_suspended
+    a_recreated_directory_keeps_its_rule_when_its_parent_moves
     s3_sees_the_rule_of_a_recreated_bucket
     a_rule_for_a_prefix_is_not_widened
     a_run_deletes_all_old_links_and_no_provisioned_directory
