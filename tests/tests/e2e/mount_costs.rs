@@ -271,7 +271,7 @@ fn with_two_mounts(test: impl FnOnce(&Path, &str)) {
 #[test]
 fn a_mount_that_writes_alone_looks_up_no_free_name_and_misses_no_taken_one() {
     with_two_mounts(|work, port| {
-        eventually("60 changes need fewer than 10 queries", || {
+        eventually("60 changes and 20 stats need fewer than 30 queries", || {
             shell(work, "rm -rf a/d; mkdir a/d");
             let before = requests(port, "Query");
             for number in 0..20 {
@@ -279,8 +279,10 @@ fn a_mount_that_writes_alone_looks_up_no_free_name_and_misses_no_taken_one() {
                 write_in_pieces(&path("file"));
                 fs::create_dir(path("old")).expect("mkdir");
                 fs::rename(path("old"), path("new")).expect("rename");
+                // This costs one query. Linux 6.18 would make it anyway, to check the next change.
+                fs::metadata(work.join("a/d")).expect("stat");
             }
-            requests(port, "Query") - before < 10
+            requests(port, "Query") - before < 30
         });
         for change in [
             "rm file0",

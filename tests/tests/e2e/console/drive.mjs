@@ -94,7 +94,7 @@ async function staged(hash) {
   await page.addInitScript(() => {
     const real = fetch;
     const feed = new ReadableStream({ start(stream) { window.tell = (text) => stream.enqueue(new TextEncoder().encode(text)); } });
-    window.fetch = (url, options) => real(url, options).then((answer) => (url.startsWith("/api/v1/events") ? new Response(feed) : answer));
+    window.fetch = (url, options) => real(url, options).then((answer) => (url.startsWith("api/v1/events") ? new Response(feed) : answer));
   });
   await go(page, hash);
   const tell = (told) => page.evaluate((text) => window.tell(text), `event: overview\ndata: ${JSON.stringify(told)}\n\n`);

@@ -19,7 +19,7 @@ def store(rules: str) -> str | bytes:
 def an_unknown_element_refuses_all_rules() -> None:
     s3 = client()
     assert store(rule("<Prefix><![CDATA[a&]]><!-- -->b </Prefix>")) == b""
-    stored = [{"Status": "Enabled", "Filter": {"Prefix": "a&b "}, "Expiration": {"Days": 1}}]
+    stored = [{"Status": "Enabled", "Prefix": "a&b ", "Expiration": {"Days": 1}}]
     filters = [
         "<Tag><Key>k</Key><Value>v</Value></Tag>",
         "<And><Prefix>a</Prefix><ObjectSizeLessThan>9</ObjectSizeLessThan></And>",
