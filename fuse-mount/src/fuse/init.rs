@@ -7,6 +7,25 @@ use fuser::{InitFlags, KernelConfig};
 use super::{Adapter, REQUEST_BYTES_MAX};
 use crate::fs::direct_reads::background_max;
 
+/// What an earlier process has agreed with the kernel, which a successor cannot negotiate again.
+#[derive(Clone, Copy)]
+pub(super) struct Agreement {
+    flags: InitFlags,
+    /// It depends on the memory of that process.
+    background_max: u16,
+}
+
+impl Agreement {
+    /// Reads the `fuse_init_out` of a reply, whose header has 16 bytes. `None` for a new mount.
+    pub(super) fn of(reply: &[u8]) -> Option<Self> {
+        let (flags, rest) = reply.get(28..)?.split_first_chunk()?;
+        Some(Self {
+            flags: InitFlags::from_bits_retain(u32::from_ne_bytes(*flags).into()),
+            background_max: u16::from_ne_bytes(*rest.first_chunk()?),
+        })
+    }
+}
+
 impl Adapter {
     pub(super) fn negotiate(&mut self, config: &mut KernelConfig) -> io::Result<()> {
         // Each is optional, because an older kernel may lack it.
@@ -15,9 +34,6 @@ impl Adapter {
             InitFlags::FUSE_READDIRPLUS_AUTO,
             InitFlags::FUSE_PARALLEL_DIROPS,
             InitFlags::FUSE_MAX_PAGES,
-            InitFlags::FUSE_ASYNC_DIO,
-            // Otherwise a new size makes the kernel drop all pages, also those before an append.
-            InitFlags::FUSE_EXPLICIT_INVAL_DATA,
             // File handles, for an NFS export: the kernel looks up "." and ".." to decode one.
             InitFlags::FUSE_EXPORT_SUPPORT,
             // Without these the kernel would grant locks itself, valid only among its own
@@ -35,7 +51,14 @@ impl Adapter {
             // set-ID bits.
             InitFlags::FUSE_HANDLE_KILLPRIV_V2,
         ];
-        for flag in wanted {
+        // A mount that 0.4.0 has begun continues without these, which only add speed.
+        let faster = [
+            InitFlags::FUSE_ASYNC_DIO,
+            // Otherwise a new size makes the kernel drop all pages, also those before an append.
+            InitFlags::FUSE_EXPLICIT_INVAL_DATA,
+        ];
+        let is_allowed = |it: &InitFlags| self.agreement.is_none_or(|old| old.flags.contains(*it));
+        for flag in wanted.into_iter().chain(faster.into_iter().filter(is_allowed)) {
             let _ = config.add_capabilities(flag);
         }
         // For handles that append. The kernel then also keeps their pages coherent with other
@@ -50,7 +73,7 @@ impl Adapter {
             self.fs.tracker.use_brief_names();
         }
         let _ = config.set_max_write(REQUEST_BYTES_MAX);
-        let _ = config.set_max_background(background_max());
+        let _ = config.set_max_background(self.agreement.map_or_else(background_max, |it| it.background_max));
         Ok(())
     }
 }

@@ -56,6 +56,7 @@ pub(crate) struct Adapter {
     gate: Arc<Gate>,
     waiting: Arc<journaling::WaitingRequests>,
     append_order: Arc<append_order::AppendOrder>,
+    agreement: Option<init::Agreement>,
     /// The kernel can map a file that bypasses its cache. Known from `init` on.
     pub(crate) maps_direct: bool,
 }

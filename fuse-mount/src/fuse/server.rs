@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
 use super::convert::{kernel_inode, lock_type};
+use super::init::Agreement;
 use super::journaling::WaitingRequests;
 use super::notify::{notify, pass_on};
 use super::pause::{Gate, PARK};
@@ -119,6 +120,7 @@ impl Standby {
         let adapter = Adapter {
             waiting,
             append_order: Arc::default(),
+            agreement: Agreement::of(&identity.init_reply),
             fs: fs.clone(),
             runtime: runtime.clone(),
             tasks: tasks.clone(),
