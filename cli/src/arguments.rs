@@ -55,6 +55,7 @@ pub(crate) enum Command {
     Admin(commands::admin::Admin),
     #[command(alias = "appendToFile")]
     Append(commands::append::Append),
+    Backup(commands::backup::Backup),
     Cat(commands::cat::Cat),
     Checksum(commands::checksum::Checksum),
     Chgrp(commands::chown::Chgrp),

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 
 use crate::arguments::{Arguments, Command, grammar};
 use crate::commands::with_session;
+use crate::global::Global;
 use crate::identity;
 use crate::session::{self, Ending, Session};
 
@@ -33,7 +34,7 @@ pub(crate) async fn run(arguments: Arguments, cluster_paths: &[&OsStr]) -> anyho
         command => {
             let purpose = format!("dfs {}", name(&command));
             let is_test = matches!(command, Command::Test(_));
-            let work = async |session: &mut Session| run_in(command, session).await;
+            let work = async |session: &mut Session| run_in(command, session, &global).await;
             match with_session(&global, &purpose, work).await {
                 // 1 would say that it is not so.
                 Err(error) if is_test => {
@@ -47,10 +48,15 @@ pub(crate) async fn run(arguments: Arguments, cluster_paths: &[&OsStr]) -> anyho
 }
 
 /// File commands and questions to the cluster.
-async fn run_in(command: Command, session: &mut Session) -> anyhow::Result<Ending> {
+async fn run_in(
+    command: Command,
+    session: &mut Session,
+    global: &Global,
+) -> anyhow::Result<Ending> {
     identity::assume(session, &command).await?;
     match command {
         Command::Append(append) => append.run(session).await?,
+        Command::Backup(backup) => Box::pin(backup.run(session, global)).await?,
         Command::Cat(cat) => cat.run(session).await?,
         Command::Checksum(checksum) => checksum.run(session).await?,
         Command::Chgrp(chgrp) => chgrp.run(session).await?,

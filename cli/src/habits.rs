@@ -37,11 +37,7 @@ const QUOTAS: &str = "`dfs quota` sets, clears and lists quotas, and `dfs count 
 const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it runs, or `kill` that process; the data is kept";
 
 /// Commands that people know from HDFS and elsewhere, and what there is instead.
-const ADVICE: [(&str, &str); 18] = [
-    (
-        "backup",
-        "`dfs namenode backup` saves the metadata; `dfs snapshot` and `dfs mirror` protect files",
-    ),
+const ADVICE: [(&str, &str); 17] = [
     (
         "restore",
         "use `dfs trash restore`, `dfs snapshot restore` or `dfs namenode recover`",

@@ -236,6 +236,13 @@ groups:
         annotations:
           summary: "The mirror of {{ $labels.path }} is more than an hour behind"
           description: "A loss of the source would lose every change since. See the log of dfs mirror run, and docs/guide/mirror.md."
+      - alert: CairnBackupJobOverdue
+        expr: time() - max by (name) (dfs_namenode_cluster_backup_job_timestamp_seconds) > 2 * 86400
+        for: 15m
+        labels: {severity: warn}
+        annotations:
+          summary: "The last backup of the job {{ $labels.name }} is more than two days old"
+          description: "See the log of dfs backup run, and docs/guide/file-backup.md. dfs backup rm ends a job that is no longer wanted."
       - alert: CairnExpiryStopped
         expr: max(dfs_namenode_cluster_expiry_suspended + dfs_namenode_cluster_expiry_overdue) > 0
         for: 1h

@@ -14,6 +14,7 @@
 //! | `holder` | keeps a mount connected while no process serves it |
 //! | `fuse` | the kernel's requests, replies and notifications; the only user of fuser |
 //! | `fs` | POSIX operations and background work, as methods of [`MountedFs`]; needs no kernel |
+//! | `snapshot` | one snapshot as a read-only file system of its own |
 //! | `write_behind` | exclusive delegations and the log of pending operations |
 //! | `journal` | pending operations on the local disk |
 //! | `locks` | the state behind the locks of programs |
@@ -38,6 +39,7 @@ mod link;
 mod locks;
 mod mount;
 mod record;
+mod snapshot;
 mod sys;
 mod write_behind;
 
@@ -45,7 +47,7 @@ pub use caller::{Requester, Thread};
 pub use coherence::invalidate::{
     Invalidation, InvalidationQueue, InvalidationRequest, Invalidator,
 };
-pub use config::{AccessTimes, HolderAddress, MountConfig, TakeoverConfig};
+pub use config::{AccessTimes, HolderAddress, MountConfig, OwnerTranslation, TakeoverConfig};
 pub use errno::{Errno, Outcome};
 pub use fs::{MountedFs, NewAttributes};
 pub use holder::{Holder, HolderMonitor, HolderStatus};
@@ -53,9 +55,10 @@ pub use journal::links as journal_links;
 pub use journal::store::{Journal, JournalStore};
 pub use locks::owners::LockCall;
 pub use mount::{
-    Mount, Unmounting, check_mountpoint, flush_mounts_of_token, is_mount, look_up_if_asked,
-    mounted_before, previous_arguments, release_killed, remount, remove_if_unused,
-    serving_instance,
+    Mount, SnapshotMount, Unmounting, check_mountpoint, flush_mounts_of_token, is_mount,
+    look_up_if_asked, mounted_before, previous_arguments, release_killed, remount,
+    remove_if_unused, serving_instance,
 };
+pub use snapshot::SnapshotFs;
 pub use sys::limit_heaps;
 pub use write_behind::replay::{Replay, replay};

@@ -236,6 +236,8 @@ methods! {
     ListExpiry = 440;
     /// `FindExpiredRequest` → `FindExpiredReply`.
     FindExpired = 441;
+    /// `HiddenStateRequest` → `HiddenStateReply`.
+    HiddenState = 445;
     /// `ListClientsRequest` → `ListClientsReply`.
     ListClients = 460;
     /// `EvictClientRequest` → whether the session has ended.

@@ -22,7 +22,7 @@ use crate::tree::ForeignSource;
 pub(crate) const NAMES_XATTR: &[u8] = b"trusted.cairn.names";
 
 /// Precedes the name of a name table's group, which a user may have too. No name contains it.
-const GROUP_MARK: char = ':';
+pub(crate) const GROUP_MARK: char = ':';
 
 /// Stands in a dry run for a name that a real run would add. No file has it.
 const NEW_ID: u32 = u32::MAX - 1;

@@ -6,6 +6,7 @@ mod helper;
 mod inherit;
 mod journal;
 mod options;
+mod snapshot;
 mod takeover;
 
 use std::os::unix::process::parent_id;
@@ -76,7 +77,8 @@ pub(crate) struct Mount {
     /// read_ahead_max=SIZE that for read-ahead (default 128M), and cache_size=SIZE that for cached
     /// names, attributes and small files (default 256M). These defaults shrink in proportion on a
     /// machine or in a cgroup with less than 3 GiB. cache_dir=DIR keeps file
-    /// data on a local disk across mounts, up to cache_disk=SIZE (default 10G). Mounts are nosuid and
+    /// data on a local disk across mounts, up to cache_disk=SIZE (default 10G).
+    /// snapshot=/DIR/.snapshot/NAME mounts only that snapshot, for a backup program. Mounts are nosuid and
     /// nodev unless you specify otherwise; this includes remount, which resets all flags.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<String>,
@@ -137,7 +139,9 @@ impl Mount {
         if self.fake {
             return Ok(Ending::Done);
         }
-        if self.foreground {
+        if self.foreground && options.snapshot.is_some() {
+            return self.serve_snapshot(&global, options).await;
+        } else if self.foreground {
             return self.serve(&global, options).await;
         }
         let line = as_helper(std::env::args_os());

@@ -65,9 +65,11 @@ impl Status {
             session.fail();
         }
         let space = session.fs.space_breakdown(&status).await?;
-        let (mut limits, mut expiry_warnings) = (None, Vec::new());
+        let (mut limits, mut expiry_warnings, mut backups) = (None, Vec::new(), Vec::new());
         if has_quorum(&status) && status.level >= cairn_protocol::level::V0_4 {
             expiry_warnings = cairn_transfer::expiry::warnings(&session.fs).await;
+            let jobs = timeout(MEMBER_PATIENCE, session.fs.internal().backup_jobs()).await;
+            backups = jobs.ok().and_then(Result::ok).unwrap_or_default();
             let fetched = timeout(MEMBER_PATIENCE, super::limit::fetch(session, None)).await;
             limits = fetched
                 .ok()
@@ -83,6 +85,9 @@ impl Status {
             if !expiry_warnings.is_empty() {
                 document["expiry_warnings"] = json!(expiry_warnings);
             }
+            if !backups.is_empty() {
+                document["backup_jobs"] = super::backup::as_json(&backups);
+            }
             if !shortened.is_empty() {
                 document["shortened_files"] = shortened::as_json(shortened);
             }
@@ -90,6 +95,7 @@ impl Status {
         } else {
             print(&mut session.out, &status, background.as_ref(), space)?;
             shortened::print(&mut session.out, shortened)?;
+            super::backup::print_status(&mut session.out, &backups)?;
             for warning in expiry_warnings {
                 writeln!(session.out, "\n{warning}")?;
             }

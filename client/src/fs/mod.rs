@@ -19,6 +19,8 @@
 
 pub(crate) mod acl;
 pub(crate) mod admin;
+#[cfg(feature = "internal")]
+mod backup_jobs;
 pub(crate) mod blocks;
 pub(crate) mod cache_scope;
 mod compare;

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::MountedFs;
 use super::xattr::{ACCESS_LIST, is_acl};
 use crate::caller::IdMap;
-use crate::config::MountConfig;
+use crate::config::{MountConfig, OwnerTranslation};
 use crate::errno::{Errno, Outcome};
 use crate::record::{FORMAT, FORMAT_WITHOUT_LOCAL_USER, Identity, LocalUser};
 
@@ -39,6 +39,7 @@ impl MountedFs {
         config: &MountConfig,
         existing: Option<&Identity>,
     ) -> anyhow::Result<()> {
+        self.owners.clone_from(&config.owners);
         let local = match (existing, config.local_user) {
             (Some(Identity { local_user, .. }), named) => {
                 ensure!(
@@ -108,6 +109,13 @@ impl MountedFs {
         inode: InodeId,
         change: &mut AttributeChange,
     ) -> Outcome<()> {
+        if let Some(OwnerTranslation { users, groups }) = &self.owners {
+            for (id, map) in [(&mut change.uid, users), (&mut change.gid, groups)] {
+                if let Some(id) = id {
+                    *id = OwnerTranslation::apply(map, *id).ok_or(Errno::EINVAL)?;
+                }
+            }
+        }
         let Some(map) = self.id_map() else {
             return Ok(());
         };
@@ -131,14 +139,17 @@ impl MountedFs {
     }
 
     /// The value of an extended attribute as the cluster stores it.
-    pub(crate) fn xattr_from_kernel(&self, name: &[u8], value: &[u8]) -> Vec<u8> {
+    pub(crate) fn xattr_from_kernel(&self, name: &[u8], value: &[u8]) -> Outcome<Vec<u8>> {
+        if let Some(owners) = self.owners.as_ref().filter(|_| is_acl(name)) {
+            return translate_acl(owners, value).ok_or(Errno::EINVAL);
+        }
         let Some((map, mut entries)) = self.acl_to_translate(name, value) else {
-            return value.to_vec();
+            return Ok(value.to_vec());
         };
         map.swap_acl(&mut entries);
         // Only an owner sets an ACL, so this entry has no effect, and was copied from another file.
         entries.retain(|it| name != ACCESS_LIST || it.tag != Tag::User(map.remote.uid));
-        acl::encode(entries)
+        Ok(acl::encode(entries))
     }
 
     /// The value of an extended attribute as the kernel sees it.
@@ -177,4 +188,17 @@ impl MountedFs {
         map.swap_acl(&mut entries);
         Ok(acl::encode(entries))
     }
+}
+
+fn translate_acl(owners: &OwnerTranslation, value: &[u8]) -> Option<Vec<u8>> {
+    let mut entries = acl::decode(value)?;
+    for entry in &mut entries {
+        match &mut entry.tag {
+            Tag::User(uid) => *uid = OwnerTranslation::apply(&owners.users, *uid)?,
+            Tag::NamedGroup(gid) => *gid = OwnerTranslation::apply(&owners.groups, *gid)?,
+            Tag::Owner | Tag::Group | Tag::Mask | Tag::Other => {}
+        }
+    }
+    entries.sort_by_key(|it| it.tag);
+    Some(acl::encode(entries))
 }

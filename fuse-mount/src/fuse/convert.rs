@@ -55,6 +55,15 @@ pub(super) fn file_attr(fs: &MountedFs, attributes: &Attributes) -> FileAttr {
         Some(map) => (map.swap_uid(attributes.uid), map.shown_gid(attributes)),
         None => (attributes.uid, attributes.gid),
     };
+    FileAttr {
+        uid,
+        gid,
+        ..plain_attr(attributes)
+    }
+}
+
+/// With the cluster's ids.
+pub(super) fn plain_attr(attributes: &Attributes) -> FileAttr {
     let kind = file_type(attributes.kind);
     let mut blocks = attributes.allocated.div_ceil(512);
     if kind == FileType::RegularFile && attributes.size > 0 {
@@ -73,8 +82,8 @@ pub(super) fn file_attr(fs: &MountedFs, attributes: &Attributes) -> FileAttr {
         kind,
         perm: (attributes.mode & 0o7777) as u16,
         nlink: attributes.nlink,
-        uid,
-        gid,
+        uid: attributes.uid,
+        gid: attributes.gid,
         rdev: attributes.rdev as u32,
         blksize: BLOCK_BYTES,
         flags: 0,

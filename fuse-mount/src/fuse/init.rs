@@ -58,7 +58,10 @@ impl Adapter {
             InitFlags::FUSE_EXPLICIT_INVAL_DATA,
         ];
         let is_allowed = |it: &InitFlags| self.agreement.is_none_or(|old| old.flags.contains(*it));
-        for flag in wanted.into_iter().chain(faster.into_iter().filter(is_allowed)) {
+        for flag in wanted
+            .into_iter()
+            .chain(faster.into_iter().filter(is_allowed))
+        {
             let _ = config.add_capabilities(flag);
         }
         // For handles that append. The kernel then also keeps their pages coherent with other
@@ -73,7 +76,10 @@ impl Adapter {
             self.fs.tracker.use_brief_names();
         }
         let _ = config.set_max_write(REQUEST_BYTES_MAX);
-        let _ = config.set_max_background(self.agreement.map_or_else(background_max, |it| it.background_max));
+        let _ = config.set_max_background(
+            self.agreement
+                .map_or_else(background_max, |it| it.background_max),
+        );
         Ok(())
     }
 }

@@ -20,6 +20,7 @@ mod requests;
 mod server;
 pub(crate) mod session;
 mod size;
+pub(crate) mod snapshot;
 mod space;
 mod workers;
 

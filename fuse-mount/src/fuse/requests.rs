@@ -574,7 +574,7 @@ impl Filesystem for Adapter {
         let value = fs.xattr_from_kernel(&name, value);
         let who = requester(&self.fs, request);
         let work = async move {
-            fs.set_xattr(who, inode_id(inode), &name, &value, mode)
+            fs.set_xattr(who, inode_id(inode), &name, &value?, mode)
                 .await
         };
         self.answer(request, reply, work, |reply, ()| reply.ok());

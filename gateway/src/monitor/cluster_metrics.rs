@@ -15,6 +15,7 @@ use cairn_protocol::level;
 use cairn_protocol::messages::admin::{
     DatanodeAdminState, DatanodeStatus, NamenodeStatus, StatusReply,
 };
+use cairn_protocol::messages::backup_job::BackupJob;
 use cairn_protocol::messages::datanode::VolumeReport;
 use cairn_protocol::messages::reachability::is_unreachable;
 
@@ -34,6 +35,7 @@ pub(crate) struct ClusterMetrics {
     background: BackgroundMetrics,
     clients: ClientMetrics,
     mirrors: MirrorMetrics,
+    backup_times: GaugeSet,
     expiry_suspended: OptionalGauge,
     expiry_overdue: OptionalGauge,
     answers: OptionalGauge,
@@ -93,6 +95,11 @@ impl ClusterMetrics {
             background: BackgroundMetrics::new(registry),
             clients: ClientMetrics::new(registry),
             mirrors: MirrorMetrics::new(registry),
+            backup_times: GaugeSet::new(registry.gauges(
+                "cluster_backup_job_timestamp",
+                "seconds",
+                "The time of the contents of a job's last backup, or of its first run if none has succeeded, in Unix time, by name",
+            )),
             expiry_suspended: gauge(
                 "expiry_suspended",
                 "",
@@ -331,6 +338,16 @@ impl ClusterMetrics {
     pub(crate) fn set_expiry(&self, counts: ExpiryCounts) {
         self.expiry_suspended.set(counts.suspended.into());
         self.expiry_overdue.set(counts.overdue.into());
+    }
+
+    pub(crate) fn set_backup_jobs(&self, jobs: &[BackupJob]) {
+        let series = |it: &BackupJob| {
+            (
+                [("name", it.name.clone())],
+                it.backup_ms().unwrap_or(it.created_ms) / 1000,
+            )
+        };
+        self.backup_times.set(jobs.iter().map(series));
     }
 
     pub(crate) fn set_mirrors(&self, mirrors: &[Mirror], now_ms: u64) {

@@ -1,4 +1,5 @@
-//! Counts the expiry rules that need attention, for the metrics and the console.
+//! Counts the expiry rules that need attention, for the metrics and the console. The same poll
+//! exports the times of the backup jobs.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -78,6 +79,11 @@ async fn poll(monitor: &Monitor) -> Result<ExpiryCounts, Error> {
             counts.all += 1;
             counts.suspended += u32::from(is_suspended);
             counts.overdue += u32::from(status.is_overdue && !is_suspended);
+        }
+        if monitor.leads().is_some() {
+            monitor
+                .cluster_metrics()
+                .set_backup_jobs(&fs.internal().backup_jobs().await?);
         }
     }
     Ok(counts)

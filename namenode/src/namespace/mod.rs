@@ -86,7 +86,7 @@ pub(crate) use read::Paths;
 pub(crate) use read::storage::{StoragePage, effective_policy, storage_page};
 pub use read::{
     Interest, Onlooker, PurgeGain, PurgeOrder, bucket_settings, check_remove_tree, find_name,
-    list_trash, query, query_anonymously, retain_reachable,
+    hidden_states, list_trash, query, query_anonymously, retain_reachable,
 };
 pub(crate) use read::{fragments, mirrors, unnamed};
 pub(crate) use replication::{is_generous, wanted_by};

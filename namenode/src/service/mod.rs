@@ -20,6 +20,7 @@ mod footprints;
 mod grants;
 mod hadoop_tokens;
 mod handles;
+mod hidden_state;
 mod leased_files;
 mod leases;
 mod limit;
@@ -252,6 +253,9 @@ impl NamenodeService {
             }
             AnyMethod::Extension(MethodExtension::ListExpiry) => {
                 Box::pin(self.list_expiry(&peer.address, &principal, request)).await
+            }
+            AnyMethod::Extension(MethodExtension::HiddenState) => {
+                Box::pin(self.hidden_state(&peer.address, &principal, request)).await
             }
             AnyMethod::Extension(MethodExtension::FindExpired) => {
                 Box::pin(self.find_expired(&peer.address, &principal, request)).await

@@ -74,7 +74,8 @@ pub struct ExpiryPolicy {
     /// `path` without symbolic links; empty if it is not known. From level 16, like the rest.
     #[prost(bytes = "vec", tag = "9")]
     pub real_path: Vec<u8>,
-    /// A mirror has set it. It keeps outer rules away, but deletes nothing until it is set again.
+    /// A mirror or a restore has set it. It keeps outer rules away, but deletes nothing until it is
+    /// set again.
     #[prost(bool, tag = "10")]
     pub is_held: bool,
     /// S3's `TransitionDefaultMinimumObjectSize` is `varies_by_storage_class`. It has no effect.

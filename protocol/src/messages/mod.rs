@@ -4,6 +4,7 @@
 pub mod admin;
 pub mod background;
 pub mod backup;
+pub mod backup_job;
 pub mod binding;
 pub mod bucket;
 pub mod caching;

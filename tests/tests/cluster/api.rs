@@ -570,6 +570,8 @@ async fn dashboards_and_alerts_name_metrics_that_exist() {
     exposed.insert("dfs_namenode_cluster_oldest_unscrubbed_seconds".to_owned());
     // Exported only with a mirror. A test in `e2e/sync` pins the name.
     exposed.insert("dfs_namenode_cluster_mirror_lag_seconds".to_owned());
+    // Exported only with a backup job. A test in `e2e/backup` pins the name.
+    exposed.insert("dfs_namenode_cluster_backup_job_timestamp_seconds".to_owned());
     // Exported only after the first poll of the rules. `tests/http` reads one of them.
     for state in ["suspended", "overdue"] {
         exposed.insert(format!("dfs_namenode_cluster_expiry_{state}"));

@@ -5,6 +5,7 @@
 mod access_lists;
 mod administration;
 mod attributes;
+mod backup;
 mod blame;
 mod commands;
 mod console;

@@ -49,6 +49,7 @@ const CRATES: &[Crate] = &[
         folder: "transfer",
         parent: "",
         layers: &[
+            &["backup"],
             &["copy", "expiry", "mirror", "sync"],
             &["overlap"],
             &["endpoint"],
@@ -97,7 +98,7 @@ const CRATES: &[Crate] = &[
         layers: &[
             &["holder", "mount"],
             &["fuse"],
-            &["fs"],
+            &["fs", "snapshot"],
             &["write_behind"],
             &["journal"],
             &["locks"],

@@ -21,6 +21,8 @@ pub(crate) struct Sides {
     pub(crate) source: Side,
     pub(crate) target: Side,
     pub(crate) carries_objects: bool,
+    /// A restore leaves the policies of buckets out.
+    pub(crate) ignores_policies: bool,
     /// The base was made without them, so unchanged files need them too.
     pub(crate) backfills: bool,
     /// What HDFS clients of the source see in a file without a block size.
@@ -158,7 +160,8 @@ impl Sides {
             (CORS_XATTR, new.cors.take(), old.cors.take()),
             (POLICY_XATTR, new.policy.take(), old.policy.take()),
         ] {
-            if is_rollback && wanted == current {
+            if (is_rollback && wanted == current) || (self.ignores_policies && name == POLICY_XATTR)
+            {
                 continue;
             }
             if let Some(setting) = wanted {

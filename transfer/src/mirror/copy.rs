@@ -188,6 +188,7 @@ impl<'a> Transfer<'a> {
             target: side(target),
             carries_objects: has_objects(self.snapshot)
                 || (self.is_rollback() && target.has_level(level::V0_4)),
+            ignores_policies: false,
             backfills: self.backfills(),
             default_block_size: source.fs.settings().chunk_size,
         };

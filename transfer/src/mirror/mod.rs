@@ -17,3 +17,4 @@ pub mod round;
 mod rules;
 pub mod site;
 pub mod switch;
+pub(crate) use site::{time_in, time_text};

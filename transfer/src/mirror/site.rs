@@ -174,11 +174,19 @@ impl Site {
         self.check(self.fs.create_snapshot(self.directory, name).await)
     }
 
+    /// Leaves those that a backup job uses. A later round deletes them.
     pub(super) async fn delete_snapshots(
         &self,
         snapshots: impl IntoIterator<Item = &SnapshotInfo>,
     ) -> Result<()> {
         for snapshot in snapshots {
+            let jobs = self.check(self.fs.internal().backup_jobs().await)?;
+            let mut used = jobs.iter().flat_map(|it| it.last.iter().chain(&it.pending));
+            if used
+                .any(|it| it.directory == self.directory.0 && it.name.as_bytes() == snapshot.name)
+            {
+                continue;
+            }
             match self
                 .fs
                 .delete_snapshot(self.directory, &*snapshot.name)
@@ -193,7 +201,7 @@ impl Site {
 }
 
 /// A time for the name of a snapshot.
-pub(super) fn time_text(ms: u64) -> String {
+pub(crate) fn time_text(ms: u64) -> String {
     let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
     time.strftime(TIME_FORMAT).to_string()
 }
@@ -213,7 +221,7 @@ pub(super) fn has_objects(snapshot: &SnapshotInfo) -> bool {
 }
 
 /// The time in the name of a snapshot.
-pub(super) fn time_in(name: &[u8]) -> Option<u64> {
+pub(crate) fn time_in(name: &[u8]) -> Option<u64> {
     let text = name.split(|&byte| byte == b'-').nth(2)?;
     let time = DateTime::strptime(TIME_FORMAT, text)
         .ok()?

@@ -33,6 +33,8 @@ pub(super) struct Options {
     /// Names are told to the cluster before calls return.
     pub(super) wsync: bool,
     pub(super) journal: Option<JournalSetting>,
+    /// The directory in a snapshot that is mounted instead of the cluster's root.
+    pub(super) snapshot: Option<String>,
     pub(super) timeout: Option<Duration>,
     pub(super) log: Option<PathBuf>,
     /// A file with what proves who asks.
@@ -67,6 +69,7 @@ impl Options {
             ("hard", self.hard),
             ("wsync", self.wsync),
             ("journal", self.journal.is_some()),
+            ("snapshot", self.snapshot.is_some()),
             ("timeout", self.timeout.is_some()),
             ("log", self.log.is_some()),
             ("token_file", self.token_file.is_some()),
@@ -108,6 +111,17 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
             ("journal", value) => {
                 let journal = JournalSetting::parse(value.unwrap_or_default());
                 options.journal = Some(journal.with_context(|| format!("mount option `{word}`"))?);
+            }
+            ("snapshot", value) => {
+                let value = value.unwrap_or_default();
+                let unquoted = value.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+                let path = Some(unquoted.unwrap_or(value)).filter(|it| it.starts_with('/'));
+                let advice = || {
+                    format!(
+                        "mount option `{word}` needs a path, as in snapshot=/data/.snapshot/monday"
+                    )
+                };
+                options.snapshot = Some(path.with_context(advice)?.to_owned());
             }
             ("soft", None) => options.hard = false,
             ("allow_other", None) => options.allow_other = true,

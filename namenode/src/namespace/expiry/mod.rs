@@ -245,7 +245,7 @@ fn suspension(read: &impl Read, policy: &ExpiryPolicy, top: &Node) -> Result<Str
             "was moved, or its link was changed"
         }
         false => "was moved",
-        true if policy.is_held => "comes from a mirror",
+        true if policy.is_held => "comes from a mirror or a backup",
         true if top.inode.uid != policy.owner => "has a new owner",
         true => return Ok(String::new()),
     };

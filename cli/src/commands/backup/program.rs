@@ -1,0 +1,95 @@
+//! Runs the user's program, and reserves the mount point in which it runs.
+
+use std::ffi::OsString;
+use std::fs::{DirBuilder, File, TryLockError};
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use cairn_fuse_mount::{MountConfig, check_mountpoint};
+use clap::Args;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::{Child, Command};
+
+#[derive(Debug, Args)]
+pub(super) struct Program {
+    /// The local directory that holds the mount points and their locks.
+    #[arg(
+        long,
+        value_name = "DIR",
+        env = "CAIRN_BACKUP_MOUNTS",
+        default_value = "/run/cairn-backup"
+    )]
+    mounts: PathBuf,
+    /// The program and its arguments, after `--`. The tree is its working directory, so name other
+    /// files by their absolute paths.
+    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    words: Vec<OsString>,
+}
+
+/// Asks the program to end if this command is interrupted, so that it can release its own locks.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(pid) = self.0.id().and_then(|it| Pid::from_raw(it.cast_signed())) {
+            let _ = kill_process(pid, Signal::TERM);
+        }
+    }
+}
+
+impl Program {
+    /// The mount point of this name, which is the caller's while the file stays open.
+    pub(super) fn reserve(&self, name: &str, work: &str) -> Result<(File, MountConfig)> {
+        let mounts = &self.mounts;
+        let failed = || {
+            format!(
+                "prepare a mount point in {} (see --mounts)",
+                mounts.display()
+            )
+        };
+        let mut private = DirBuilder::new();
+        private.recursive(true).mode(0o700);
+        private.create(mounts).with_context(failed)?;
+        let lock = File::create(mounts.join(format!(".{name}.lock"))).with_context(failed)?;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => bail!("{work} is already running on this machine"),
+            locked => locked.with_context(failed)?,
+        }
+        let mountpoint = std::fs::canonicalize(mounts)
+            .with_context(failed)?
+            .join(name);
+        // This fails on the mount of a killed run, which the check clears.
+        let _ = private.create(&mountpoint);
+        check_mountpoint(&mountpoint)?;
+        let mut config = MountConfig::new(mountpoint, format!("cairn-backup:{name}"));
+        config.allow_other = rustix::process::geteuid().is_root();
+        Ok((lock, config))
+    }
+
+    /// Fails unless it exits with 0.
+    pub(super) async fn run_in(&self, directory: &Path) -> Result<()> {
+        let (name, mut program) = (self.words[0].display(), PathBuf::from(&self.words[0]));
+        // A relative path must not find a program among the users' files.
+        if program.components().count() > 1 {
+            program = std::path::absolute(program)?;
+        }
+        let mut command = Command::new(program);
+        command
+            .args(&self.words[1..])
+            .current_dir(directory)
+            .env("PWD", directory);
+        // The start waits for this process's own mount.
+        let child = tokio::task::block_in_place(|| command.spawn());
+        let status = Running(child.with_context(|| format!("start {name}"))?)
+            .0
+            .wait()
+            .await?;
+        match (status.code(), status.signal()) {
+            (Some(0), _) => Ok(()),
+            (Some(code), _) => bail!("{name} exited with status {code}"),
+            (None, signal) => bail!("{name} was killed by signal {}", signal.unwrap_or_default()),
+        }
+    }
+}

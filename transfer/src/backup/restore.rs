@@ -1,0 +1,259 @@
+//! Prepares the place into which a program restores, and publishes the tree once it is whole.
+//!
+//! The tree grows in `.NAME.restore/tree` beside the target. Only the superuser can enter that,
+//! whatever mode the program gives the tree. A restore that has failed continues there.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+use cairn_client::{
+    AttributeChange, Attributes, FileSystem, InodeId, InodeKind, Place, RenameMode, XattrMode, join,
+};
+use cairn_protocol::acl::{self, Tag};
+use cairn_protocol::messages::backup_job::MANIFEST_NAME;
+use cairn_protocol::names::is_table_id;
+use cairn_protocol::space::size_with_unit;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::job::require_level;
+use super::manifest::Manifest;
+use super::names::{self, Translation};
+use super::state::{self, StateWriter};
+use super::tally::{Pages, REQUESTS_MAX, Totals};
+use crate::observer::Observer;
+use crate::paths::{base_name, found, parent, without_links};
+use crate::text::escape;
+use crate::xattrs::{ACCESS_LIST, DEFAULT_LIST, is_acl};
+
+/// On the private directory, the id of the backup that is restored there.
+const OWNER_XATTR: &str = "trusted.cairn.restore";
+const PRIVATE: u32 = 0o700;
+
+/// A restore that waits for its program.
+pub struct Restore {
+    writer: StateWriter,
+    translation: Translation,
+    /// The directory that hides the tree.
+    private: Vec<u8>,
+    tree: Attributes,
+}
+
+/// The path of the target without links. It must be absent, or empty and without settings.
+async fn check_target(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>> {
+    let shown = escape(path);
+    ensure!(
+        path != b"/",
+        "a restore cannot replace the root: name a new directory, and move its entries afterwards"
+    );
+    let target = join(&without_links(fs, &parent(path)).await?, &base_name(path));
+    if let Some(old) = found(fs.stat_link(&target).await)? {
+        ensure!(
+            old.kind() == InodeKind::Directory && old.size == 0,
+            "{shown} exists, and is no empty directory"
+        );
+        ensure!(
+            !fs.internal().has_settings(old.inode.into()).await?
+                && !fs.storage_policy(&target).await?.is_own,
+            "{shown} has settings, which the restored directory would replace: name a new directory in it"
+        );
+    }
+    Ok(target)
+}
+
+async fn check_space(fs: &FileSystem, manifest: &Manifest, observer: &dyn Observer) -> Result<()> {
+    if let Some(free) = fs
+        .writable_bytes()
+        .await?
+        .filter(|it| *it < manifest.allocated_bytes)
+    {
+        let [needed, free] = [manifest.allocated_bytes, free].map(size_with_unit);
+        let text = format!("the backup has {needed}, and the cluster has space for {free}");
+        ensure!(
+            manifest
+                .directories
+                .iter()
+                .any(|it| it.storage_policy.is_some()),
+            text
+        );
+        observer.warn(&format!(
+            "{text} in replicas, so it fits only if conversion keeps up"
+        ));
+    }
+    Ok(())
+}
+
+impl Restore {
+    /// Checks the target, registers the backup's names, and sets its storage policies.
+    pub async fn begin(
+        fs: &FileSystem,
+        manifest: Manifest,
+        path: &[u8],
+        observer: Arc<dyn Observer>,
+    ) -> Result<Self> {
+        require_level(fs)?;
+        let (fs, target) = (fs.skipping_trash(), check_target(fs, path).await?);
+        let private = join(
+            &parent(&target),
+            &[b".", &base_name(&target)[..], b".restore"].concat(),
+        );
+        let earlier = found(fs.stat_link(&private).await)?;
+        match &earlier {
+            Some(it) => ensure!(
+                state::find_xattr(&fs, it.inode.into(), OWNER_XATTR).await?
+                    == manifest.id().as_bytes(),
+                "{0} is left from the restore of another backup: remove it with `dfs rm -r {0}`",
+                escape(&private)
+            ),
+            None => check_space(&fs, &manifest, &*observer).await?,
+        }
+        let translation = names::register(&fs, &manifest, &*observer).await?;
+        if earlier.is_none() {
+            let made = fs.mkdir(&private, PRIVATE).await?;
+            let inode = InodeId(made.inode);
+            // The tree must inherit nothing from the target's parent.
+            for name in [DEFAULT_LIST, ACCESS_LIST]
+                .into_iter()
+                .filter(|_| made.has_acl)
+            {
+                state::remove_xattr(&fs, inode, name).await?;
+            }
+            let change = AttributeChange {
+                mode: Some(PRIVATE),
+                gid: Some(0),
+                ..AttributeChange::default()
+            };
+            fs.set_attributes(inode, change).await?;
+            fs.set_xattr(inode, OWNER_XATTR, manifest.id(), XattrMode::Set, false)
+                .await?;
+        }
+        let tree = fs.mkdir_all(join(&private, b"tree"), PRIVATE).await?;
+        let writer = StateWriter::new(fs, manifest, target, observer);
+        writer
+            .set_storage_policies(&join(&private, b"tree"))
+            .await?;
+        Ok(Self {
+            writer,
+            translation,
+            private,
+            tree,
+        })
+    }
+
+    /// The directory in which the program must run.
+    pub fn directory(&self) -> Vec<u8> {
+        join(&self.private, b"tree")
+    }
+
+    /// This cluster's ids for the backup's users, and for its groups.
+    pub fn ids(&self) -> (HashMap<u32, u32>, HashMap<u32, u32>) {
+        (
+            self.translation.users.clone(),
+            self.translation.groups.clone(),
+        )
+    }
+
+    /// Checks the tree, applies its hidden state, and moves it to the target. Returns false if a
+    /// setting could not be restored, which the observer has been told.
+    pub async fn finish(self) -> Result<bool> {
+        let (fs, target) = (&self.writer.fs, &self.writer.target);
+        self.remove_manifest().await?;
+        self.check_totals().await?;
+        self.restore_top().await?;
+        self.writer
+            .apply_all(fs.stat(InodeId(self.tree.inode)).await?)
+            .await?;
+        check_target(fs, target).await?;
+        fs.rename(self.directory(), target, RenameMode::Replace)
+            .await?;
+        self.writer.set_rules().await;
+        for id in &self.translation.placeholders {
+            self.writer
+                .note(b"", "a retired owner", fs.retire_name(*id).await);
+        }
+        fs.rmdir(&self.private).await?;
+        Ok(self.writer.finish())
+    }
+
+    /// With the files of another backup, the ids would have been translated wrongly.
+    async fn remove_manifest(&self) -> Result<()> {
+        let (fs, place) = (
+            &self.writer.fs,
+            Place::entry(self.tree.inode.into(), MANIFEST_NAME.as_bytes()),
+        );
+        let Some(bytes) = found(fs.read_file(&place).await)? else {
+            bail!("the program has not restored {MANIFEST_NAME} into its working directory");
+        };
+        let restored = Manifest::decode(&bytes).context("the restored manifest")?;
+        ensure!(
+            restored == self.writer.manifest,
+            "the program has restored the backup {}, but the manifest is that of {}",
+            restored.id(),
+            self.writer.manifest.id()
+        );
+        Ok(fs.unlink(place).await.map(drop)?)
+    }
+
+    async fn check_totals(&self) -> Result<()> {
+        let (fs, mut wanted) = (&self.writer.fs, self.writer.manifest.totals.clone());
+        let Translation { users, groups, .. } = &self.translation;
+        for (counts, map) in [(&mut wanted.users, users), (&mut wanted.groups, groups)] {
+            let mut translated = BTreeMap::new();
+            for (id, count) in counts.iter() {
+                if let Some(id) = map.get(id).filter(|it| is_table_id(**it)) {
+                    *translated.entry(*id).or_default() += count;
+                }
+            }
+            *counts = translated;
+        }
+        let (mut pages, mut totals) = (Pages::new(fs, self.tree.inode), Totals::default());
+        while let Some(page) = pages.next().await? {
+            let states = stream::iter(&page)
+                .map(|it| state::read(fs, it))
+                .buffered(REQUESTS_MAX);
+            for (found, hidden) in page.iter().zip(states.try_collect::<Vec<_>>().await?) {
+                totals.add(&found.attributes, &hidden);
+            }
+        }
+        match totals.difference(&wanted) {
+            Some(difference) => bail!(
+                "the restored tree has {difference}. The program must store and restore every file, with numeric owners, ACLs and all extended attributes"
+            ),
+            None => Ok(()),
+        }
+    }
+
+    async fn restore_top(&self) -> Result<()> {
+        let (fs, top, inode) = (
+            &self.writer.fs,
+            &self.writer.manifest.top,
+            InodeId(self.tree.inode),
+        );
+        let Translation { users, groups, .. } = &self.translation;
+        let translate = |map: &HashMap<u32, u32>, id| map.get(&id).copied().unwrap_or(id);
+        for (name, value) in &top.xattrs {
+            let mut value = value.bytes().to_vec();
+            if let Some(mut entries) = acl::decode(&value).filter(|_| is_acl(name.bytes())) {
+                for entry in &mut entries {
+                    match &mut entry.tag {
+                        Tag::User(id) => *id = translate(users, *id),
+                        Tag::NamedGroup(id) => *id = translate(groups, *id),
+                        _ => {}
+                    }
+                }
+                entries.sort_by_key(|it| it.tag);
+                value = acl::encode(entries);
+            }
+            fs.set_xattr(inode, name.bytes(), value, XattrMode::Set, false)
+                .await?;
+        }
+        let change = AttributeChange {
+            mode: Some(top.mode),
+            uid: Some(translate(users, top.uid)),
+            gid: Some(translate(groups, top.gid)),
+            mtime_ns: Some(top.mtime_ns),
+            ..AttributeChange::default()
+        };
+        Ok(fs.set_attributes(inode, change).await.map(drop)?)
+    }
+}

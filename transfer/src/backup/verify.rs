@@ -1,0 +1,89 @@
+//! Compares a restored tree with the snapshot of a job's last backup, by the checksums of all files.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use cairn_client::{Caller, FileSystem, InodeKind};
+use cairn_protocol::snapshot::live_inode;
+
+use super::job;
+use crate::cluster::ClusterDirectory;
+use crate::engine::objects::{Side, Sides};
+use crate::engine::{Deletion, Options, Roots, Run};
+use crate::observer::Observer;
+use crate::owners::Owners;
+use crate::paths::without_links;
+use crate::report::Report;
+use crate::text::escape;
+
+/// The observer gets each path that differs. If there is none, the job records the time.
+pub async fn verify(
+    fs: &FileSystem,
+    name: &str,
+    path: &[u8],
+    observer: Arc<dyn Observer>,
+) -> Result<Report> {
+    let record = job::load(fs, name).await?;
+    let snapshot = record
+        .last
+        .as_ref()
+        .with_context(|| format!("the job {name} has had no successful run"))?;
+    let (original, restored, shown) = (
+        job::open(fs, snapshot).await?,
+        fs.stat(path).await?,
+        escape(path),
+    );
+    ensure!(
+        restored.kind() == InodeKind::Directory,
+        "{shown}: Not a directory"
+    );
+    ensure!(
+        live_inode(restored.inode) != live_inode(original.inode),
+        "{shown} is the directory that was backed up: name a restored copy"
+    );
+    let (superuser, side) = (Caller::default(), |top| Side {
+        fs: fs.clone(),
+        top,
+    });
+    let sides = Sides {
+        source: side(record.path.clone()),
+        target: side(without_links(fs, path).await?),
+        carries_objects: true,
+        ignores_policies: true,
+        backfills: false,
+        default_block_size: fs.settings().chunk_size,
+    };
+    let roots = Roots {
+        source: ClusterDirectory::new(fs, &superuser, original),
+        target: Some(ClusterDirectory::new(fs, &superuser, restored)),
+        entry: None,
+    };
+    let options = Options {
+        deletion: Deletion::AtOnce,
+        is_dry_run: true,
+        compares_checksums: true,
+        ..Options::default()
+    };
+    let report = Report::new(
+        [snapshot.name.clone().into(), path.to_vec()],
+        observer,
+        true,
+    );
+    let owners = Arc::new(Owners::between(fs, fs, superuser, true));
+    Run::new(roots, options, owners, report.clone(), Some((sides, None)))
+        .execute()
+        .await;
+    ensure!(
+        report.finish(),
+        "{shown} could not be compared, because of the errors above"
+    );
+    ensure!(
+        !report.has_changes(),
+        "{shown} differs from the snapshot {} at the paths above",
+        snapshot.name
+    );
+    let mut current = job::load(fs, name).await?;
+    current.verified_ms = fs.status_summary().await?.time_ms;
+    job::store(fs, &current).await?;
+    Ok(report)
+}
