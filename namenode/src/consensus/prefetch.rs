@@ -19,11 +19,19 @@ use crate::store::{Snapshot, Store};
 const SLOW_LOCATION: Duration = Duration::from_micros(200);
 /// Writes that are prefetched for after a slow one, although the prefetch makes them fast.
 const WRITES_AFTER_SLOW: u32 = 32;
+/// Writes that are not prefetched for after one whose records were all cached: apply may be slow
+/// for another reason, such as a busy processor.
+const WRITES_AFTER_CACHED: u32 = 32;
 const THREADS_MAX: usize = 16;
 
-/// Counts the writes that are still prefetched for.
+/// Decides which writes are prefetched for. Only one write runs at a time.
 #[derive(Default)]
-pub(super) struct Prefetcher(AtomicU32);
+pub(super) struct Prefetcher {
+    /// The writes that still count as slow.
+    slow: AtomicU32,
+    /// The slow writes that are still skipped.
+    skipped: AtomicU32,
+}
 
 impl Prefetcher {
     /// Records how long apply took for these entries.
@@ -32,15 +40,19 @@ impl Prefetcher {
         visit(batches, &mut |_, _| count += 1);
         let left = match count > 0 && took > SLOW_LOCATION * count {
             true => WRITES_AFTER_SLOW,
-            false => self.0.load(Ordering::Relaxed).saturating_sub(1),
+            false => self.slow.load(Ordering::Relaxed).saturating_sub(1),
         };
-        self.0.store(left, Ordering::Relaxed);
+        self.slow.store(left, Ordering::Relaxed);
     }
 
     /// Returns when the paths that these entries name are cached.
     pub(super) async fn run(&self, store: Arc<Store>, batches: &[Batch]) {
         // What RocksDB has cached depends on real time.
-        if self.0.load(Ordering::Relaxed) == 0 || cfg!(cairn_sim) {
+        if self.slow.load(Ordering::Relaxed) == 0 || cfg!(cairn_sim) {
+            return;
+        }
+        if let left @ 1.. = self.skipped.load(Ordering::Relaxed) {
+            self.skipped.store(left - 1, Ordering::Relaxed);
             return;
         }
         let mut wanted = Vec::new();
@@ -54,6 +66,9 @@ impl Prefetcher {
                 load(&snapshot, it);
                 snapshot.has_missed()
             });
+            if wanted.is_empty() {
+                self.skipped.store(WRITES_AFTER_CACHED, Ordering::Relaxed);
+            }
         }
         if wanted.len() <= 2 {
             return;
