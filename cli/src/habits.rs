@@ -40,7 +40,7 @@ const STOPPING: &str = "to stop a cluster of `dfs up`, press Ctrl-C where it run
 const ADVICE: [(&str, &str); 17] = [
     (
         "restore",
-        "use `dfs trash restore`, `dfs snapshot restore` or `dfs namenode recover`",
+        "use `dfs trash restore`, `dfs snapshot restore`, `dfs backup restore` or `dfs namenode recover`",
     ),
     (
         "undelete",

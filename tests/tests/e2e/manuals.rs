@@ -149,7 +149,7 @@ fn a_guessed_command_names_the_right_one() {
     let work = tempdir().unwrap();
     let run = |line: &str| finish(dfs(work.path()).args(line.split(' ')), b"");
     for (guess, right) in [
-        ("backup", "namenode backup"),
+        ("restore", "backup restore"),
         ("restore", "namenode recover"),
         ("undelete", "trash restore"),
         ("upgrade", "admin upgrade"),
