@@ -182,12 +182,12 @@ fn systemd_finds_nothing_wrong_with_the_units() {
         let text = text.replace("/usr/local/bin/dfs", dfs.to_str().expect("text"));
         let name = entry.file_name().into_string().expect("text");
         // Of a template an instance.
-        let name = name.replace("@.service", "@mnt-cairn.service");
+        let name = name.replace("@.", "@mnt-cairn.");
         let unit = work.path().join(&name);
         fs::write(&unit, text).expect("write it");
         units.push(unit);
     }
-    assert_eq!(units.len(), 8, "{units:?}");
+    assert_eq!(units.len(), 10, "{units:?}");
     let mut arguments = vec!["verify".into(), "--man=no".into()];
     arguments.extend(units.into_iter().map(|unit| unit.into_os_string()));
     let found = tool("systemd-analyze", &arguments);

@@ -269,10 +269,11 @@ fn who_works_in_a_directory_keeps_its_path_when_others_touch_the_name() {
         two.path().join("later").exists()
     });
     // What is not in the kernel's tree of names any more is shown as deleted.
-    let place = fs::read_link(format!("/proc/{}/cwd", works.id()));
+    let link = format!("/proc/{}/cwd", works.id());
+    // The mount may have followed the first rename, and follows the second in the background.
+    eventually("it has its path", || fs::read_link(&link).unwrap() == there);
     works.kill().expect("end it");
     works.wait().expect("end it");
-    assert_eq!(place.expect("its directory"), there);
 }
 
 #[test]
