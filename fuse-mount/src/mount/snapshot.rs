@@ -16,7 +16,7 @@ use crate::snapshot::SnapshotFs;
 /// A mounted snapshot. It is unmounted lazily when it is dropped.
 pub struct SnapshotMount {
     mountpoint: PathBuf,
-    /// Tells this mount from a later one at the same place.
+    /// Distinguishes this mount from a later one at the same place.
     device: Option<String>,
     /// Serves the kernel's requests until the file system is unmounted.
     server: Option<JoinHandle<std::io::Result<()>>>,

@@ -139,7 +139,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Tells this backup from all others.
+    /// Distinguishes this backup from all others.
     pub(super) fn id(&self) -> String {
         format!(
             "{}-{}-{:08x}",

@@ -154,7 +154,7 @@ impl Restore {
     }
 
     /// Checks the tree, applies its hidden state, and moves it to the target. Returns false if a
-    /// setting could not be restored, which the observer has been told.
+    /// setting could not be restored, and was reported to the observer.
     pub async fn finish(self) -> Result<bool> {
         let (fs, target) = (&self.writer.fs, &self.writer.target);
         self.remove_manifest().await?;
