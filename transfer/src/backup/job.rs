@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::survey::survey;
 use crate::mirror::{time_in, time_text};
-use crate::paths::{found, parent, without_links};
+use crate::paths::{found, is_below, parent, without_links};
 use crate::text::escape;
 
 const NAME_BYTES_MAX: usize = 64;
@@ -186,6 +186,14 @@ impl Backup {
             job,
             snapshot,
         })
+    }
+
+    /// The targets of mirrors below the job's directory. Its snapshot may show half of their rounds.
+    pub async fn mirrors_below(&self) -> Result<Vec<Vec<u8>>> {
+        let mut mirrors = self.fs.cluster_report(Vec::new()).await?.mirrors;
+        let top = &self.job.path;
+        mirrors.retain(|it| it.state().is_copy() && it.path != *top && is_below(&it.path, top));
+        Ok(mirrors.into_iter().map(|it| it.path).collect())
     }
 
     /// The directory in the snapshot, and its manifest. This lists every name.

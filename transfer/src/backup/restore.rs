@@ -28,6 +28,8 @@ use crate::xattrs::{ACCESS_LIST, DEFAULT_LIST, is_acl};
 
 /// On the private directory, the id of the backup that is restored there.
 const OWNER_XATTR: &str = "trusted.cairn.restore";
+/// On the private directory, the inode of the tree, by which a later attempt finds it at the target.
+const TREE_XATTR: &str = "trusted.cairn.restore.tree";
 const PRIVATE: u32 = 0o700;
 
 /// A restore that waits for its program.
@@ -37,28 +39,36 @@ pub struct Restore {
     /// The directory that hides the tree.
     private: Vec<u8>,
     tree: Attributes,
+    is_published: bool,
 }
 
-/// The path of the target without links. It must be absent, or empty and without settings.
-async fn check_target(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>> {
-    let shown = escape(path);
+/// The path of the target without links.
+async fn resolve_target(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>> {
     ensure!(
         path != b"/",
         "a restore cannot replace the root: name a new directory, and move its entries afterwards"
     );
-    let target = join(&without_links(fs, &parent(path)).await?, &base_name(path));
-    if let Some(old) = found(fs.stat_link(&target).await)? {
+    Ok(join(
+        &without_links(fs, &parent(path)).await?,
+        &base_name(path),
+    ))
+}
+
+/// The target must be absent, or empty and without settings.
+async fn check_target(fs: &FileSystem, target: &[u8]) -> Result<()> {
+    let shown = escape(target);
+    if let Some(old) = found(fs.stat_link(target).await)? {
         ensure!(
             old.kind() == InodeKind::Directory && old.size == 0,
             "{shown} exists, and is no empty directory"
         );
         ensure!(
             !fs.internal().has_settings(old.inode.into()).await?
-                && !fs.storage_policy(&target).await?.is_own,
+                && !fs.storage_policy(target).await?.is_own,
             "{shown} has settings, which the restored directory would replace: name a new directory in it"
         );
     }
-    Ok(target)
+    Ok(())
 }
 
 async fn check_space(fs: &FileSystem, manifest: &Manifest, observer: &dyn Observer) -> Result<()> {
@@ -92,12 +102,21 @@ impl Restore {
         observer: Arc<dyn Observer>,
     ) -> Result<Self> {
         require_level(fs)?;
-        let (fs, target) = (fs.skipping_trash(), check_target(fs, path).await?);
+        let (fs, target) = (fs.skipping_trash(), resolve_target(fs, path).await?);
         let private = join(
             &parent(&target),
             &[b".", &base_name(&target)[..], b".restore"].concat(),
         );
         let earlier = found(fs.stat_link(&private).await)?;
+        let mut published = None;
+        if let Some(earlier) = &earlier {
+            let tree = state::find_xattr(&fs, earlier.inode.into(), TREE_XATTR).await?;
+            published =
+                found(fs.stat_link(&target).await)?.filter(|it| tree == it.inode.to_be_bytes());
+        }
+        if published.is_none() {
+            check_target(&fs, &target).await?;
+        }
         match &earlier {
             Some(it) => ensure!(
                 state::find_xattr(&fs, it.inode.into(), OWNER_XATTR).await?
@@ -127,17 +146,31 @@ impl Restore {
             fs.set_xattr(inode, OWNER_XATTR, manifest.id(), XattrMode::Set, false)
                 .await?;
         }
-        let tree = fs.mkdir_all(join(&private, b"tree"), PRIVATE).await?;
-        let writer = StateWriter::new(fs, manifest, target, observer);
-        writer
-            .set_storage_policies(&join(&private, b"tree"))
-            .await?;
+        let writer = StateWriter::new(fs.clone(), manifest, target, observer);
+        let (is_published, path) = (published.is_some(), join(&private, b"tree"));
+        let tree = match published {
+            Some(tree) => tree,
+            None => {
+                let tree = fs.mkdir_all(&path, PRIVATE).await?;
+                let inode = tree.inode.to_be_bytes().to_vec();
+                fs.set_xattr(&private, TREE_XATTR, inode, XattrMode::Set, false)
+                    .await?;
+                writer.set_storage_policies(&path).await?;
+                tree
+            }
+        };
         Ok(Self {
             writer,
             translation,
             private,
             tree,
+            is_published,
         })
+    }
+
+    /// Whether an earlier attempt has moved the whole tree to the target. The program must not run then.
+    pub fn is_published(&self) -> bool {
+        self.is_published
     }
 
     /// The directory in which the program must run.
@@ -157,15 +190,17 @@ impl Restore {
     /// setting could not be restored, and was reported to the observer.
     pub async fn finish(self) -> Result<bool> {
         let (fs, target) = (&self.writer.fs, &self.writer.target);
-        self.remove_manifest().await?;
-        self.check_totals().await?;
-        self.restore_top().await?;
-        self.writer
-            .apply_all(fs.stat(InodeId(self.tree.inode)).await?)
-            .await?;
-        check_target(fs, target).await?;
-        fs.rename(self.directory(), target, RenameMode::Replace)
-            .await?;
+        if !self.is_published {
+            self.remove_manifest().await?;
+            self.check_totals().await?;
+            self.restore_top().await?;
+            self.writer
+                .apply_all(fs.stat(InodeId(self.tree.inode)).await?)
+                .await?;
+            check_target(fs, target).await?;
+            fs.rename(self.directory(), target, RenameMode::Replace)
+                .await?;
+        }
         self.writer.set_rules().await;
         for id in &self.translation.placeholders {
             self.writer

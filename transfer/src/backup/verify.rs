@@ -62,6 +62,8 @@ pub async fn verify(
         deletion: Deletion::AtOnce,
         is_dry_run: true,
         compares_checksums: true,
+        // No program stores them.
+        skips_sockets: true,
         ..Options::default()
     };
     let report = Report::new(

@@ -244,10 +244,11 @@ impl Visit {
     /// the cause. `None` if the name is excluded.
     async fn select(&self, mut item: Item) -> Result<Option<Item>> {
         let is_excluded = |it: &Item| {
-            self.run
-                .options
+            let options = &self.run.options;
+            options
                 .excludes
                 .contains(&it.path, it.source.is_directory())
+                || (options.skips_sockets && it.source.attributes.kind() == InodeKind::Socket)
         };
         if is_excluded(&item) {
             return Ok(None);

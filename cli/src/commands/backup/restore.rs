@@ -61,7 +61,9 @@ pub(super) async fn restore(
     (config.owners, config.access_times) =
         (Some(OwnerTranslation { users, groups }), AccessTimes::Off);
     let restored = async {
-        write(global, config, &directory, program).await?;
+        if !restore.is_published() {
+            write(global, config, &directory, program).await?;
+        }
         restore.finish().await
     };
     let failed = || {

@@ -32,6 +32,12 @@ async fn attempt(
     config: MountConfig,
     program: &Program,
 ) -> Result<()> {
+    for path in backup.mirrors_below().await? {
+        complain(format!(
+            "warning: {} is a mirror's target, so this backup may hold half of a round there: give it a job of its own",
+            escape(&path)
+        ));
+    }
     let (top, manifest) = backup.survey().await?;
     let snapshot = Arc::new(SnapshotFs::new(fs.clone(), top, Some(manifest.into())));
     let (served, directory, runtime) = (

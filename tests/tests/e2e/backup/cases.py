@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+import stat
 import sys
 import urllib.request
 
@@ -15,6 +16,15 @@ RESTORE = f"backup restore --manifest {MANIFEST}"
 
 def shell(script):
     return f"sh -fc {shlex.quote(script)}"
+
+
+def crc32c(data):
+    value = 0xFFFFFFFF
+    for byte in data:
+        value ^= byte
+        for _ in range(8):
+            value = value >> 1 ^ 0x82F63B78 * (value & 1)
+    return value ^ 0xFFFFFFFF
 
 
 def manifest_of_tar():
@@ -225,6 +235,7 @@ def a_doubtful_restore_publishes_nothing():
     dfs = Cluster("cluster", secure=True)
     load(dfs)
     dfs(f"admin binding set ada {ISSUER} 17")
+    dfs("snapshot allow /data/many")
     dfs(f"backup run nightly /data -- {CREATE}")
     ARCHIVE.rename(WORK / "earlier.tar")
     dfs(f"backup run nightly /data -- {CREATE}")
@@ -261,6 +272,13 @@ def a_doubtful_restore_publishes_nothing():
         dfs.refused(cause, f"{RESTORE} /home/new -- {program}")
         assert os.listdir(dfs.top / "home") == [".new.restore"]
         assert "denied" in run("ls", ".new.restore/tree", cwd=dfs.top / "home", user=1, check=False).stderr
+    # This leaves what a kill leaves right after the rename that publishes the tree.
+    publish = f"{EXTRACT}; {DFS} rm {{0}}/.cairn-backup.json; {DFS} mv {{0}} /home/early; false"
+    dfs.refused(
+        "incomplete", f"{RESTORE} /home/early -- {shell(publish.format('/home/.early.restore/tree'))}"
+    )
+    dfs(f"{RESTORE} /home/early -- false")
+    assert "/home/early/many" in dfs("snapshot ls")
     dfs(f"{RESTORE} /home/new -- {EXTRACT}")
     assert differences(WORK / "original", dfs.top / "home/new") == ""
 
@@ -273,11 +291,19 @@ def a_doubtful_restore_publishes_nothing():
     owner = other("stat -c %u /data").strip()
     assert int(owner) not in [0, *taken.values()]
 
+    manifest = json.loads(MANIFEST.read_text())
+    manifest["contents"]["allocated_bytes"] = 1 << 60
+    compact = json.dumps(manifest["contents"], sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+    manifest["crc32c"] = crc32c(compact.encode())
+    MANIFEST.write_text(json.dumps(manifest))
+    other.refused("the cluster has space for", f"{RESTORE} /huge -- {EXTRACT}")
+
 
 def verify_finds_each_kind_of_difference():
     dfs = Cluster("cluster", secure=True)
     put_objects(dfs.s3)
     load(dfs, "buckets/web/tree")
+    os.mknod(dfs.top / "buckets/web/tree/socket", stat.S_IFSOCK | 0o600)
     dfs(f"backup run nightly /buckets -- {CREATE}")
     manifest_of_tar()
     dfs.refused("name a restored copy", "backup verify nightly /buckets")
@@ -314,6 +340,7 @@ def a_mirror_keeps_the_snapshot_that_a_backup_reads():
     )
     assert len(dfs.snapshots("east")) == 2
     assert dfs(f"backup run nightly /east/part -- {shell('ls >&2 && cat f')}") == "second"
+    assert "/east is a mirror's target" in dfs.run("backup run all / -- ls").stderr
     dfs("backup rm nightly")
     dfs(round_)
     assert len(dfs.snapshots("east")) == 1
