@@ -3,6 +3,7 @@
 //! [`RealDisk`] is `std::fs`; [`sim::SimDisk`] keeps files in memory and loses what was not synced when it crashes.
 //! All calls block: run them through `daemon::blocking`.
 
+mod encryption;
 mod error;
 mod mounts;
 mod real;
@@ -13,6 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use encryption::Encryption;
 pub use error::{context, raw_os_error};
 pub use mounts::{CLUSTER_ID_XATTR, Mount, MountEntry, mount_table, resolve_existing};
 pub use real::RealDisk;
@@ -92,6 +94,14 @@ pub trait Disk: Send + Sync + 'static {
     fn mount_of(&self, _path: &Path) -> Mount {
         Mount::default()
     }
+    /// How the kernel encrypts `path`, or would if it were created.
+    fn encryption(&self, _path: &Path) -> Encryption {
+        Encryption::Unknown
+    }
+    /// Whether `path` is in an encrypted directory whose key is absent.
+    fn is_locked(&self, _path: &Path) -> bool {
+        false
+    }
 }
 
 /// An open file. Positional, shared by threads.
@@ -167,6 +177,18 @@ pub fn create_dir_all_synced(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     }
     // Also refuses a file of that name.
     disk.create_dir_all(path)
+}
+
+/// The weakest encryption of a node's directory and of its subdirectories, which may be links to
+/// other disks or mount points.
+pub fn encryption_of_tree(disk: &dyn Disk, path: &Path) -> Encryption {
+    let Ok(entries) = disk.list(path) else {
+        return Encryption::Unknown;
+    };
+    let entries = entries.iter().map(|it| path.join(&it.name));
+    entries.fold(disk.encryption(path), |weakest, entry| {
+        weakest.min(disk.encryption(&entry))
+    })
 }
 
 /// The directory that holds `path`, in a form that can be opened.

@@ -65,6 +65,7 @@ impl Identity {
 
     /// Whose a directory is that another process may be using; `None` if it is absent or nobody's yet. Blocks.
     pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Option<Self>, DataDirError> {
+        expect_unlocked(disk, directory)?;
         let path = directory.join(VERSION_NAME);
         let Some(content) = durable::read(disk, &path, &MAGIC, FORMAT_VERSION)? else {
             return Ok(None);
@@ -108,6 +109,7 @@ impl DataDir {
         layout: u32,
         rng: &mut dyn RngCore,
     ) -> Result<DataDir, DataDirError> {
+        expect_unlocked(&*disk, path)?;
         create_dir_all_synced(&*disk, path)?;
         let lock = lock(&*disk, path)?;
         let found = Identity::read(&*disk, path)?;
@@ -224,6 +226,14 @@ impl DataDir {
         write_identity(&*self.disk, &self.path, &identity)?;
         self.identity = identity;
         Ok(())
+    }
+}
+
+/// Fails for a locked directory, which would otherwise look absent, empty or foreign. Blocks.
+pub fn expect_unlocked(disk: &dyn Disk, path: &Path) -> Result<(), DataDirError> {
+    match disk.is_locked(path) {
+        true => Err(DataDirError::Locked { path: path.into() }),
+        false => Ok(()),
     }
 }
 

@@ -36,6 +36,9 @@ pub struct DatanodeConfig {
     pub volumes: Vec<PathBuf>,
     /// Space to leave free on each volume, so that a full one can still seal and delete. At least 64 MiB, default 1 GiB.
     pub reserve: ByteSize,
+    /// Declares the volumes encrypted by something that the kernel does not show, such as a cloud's
+    /// block store. Default false.
+    pub declare_encrypted: bool,
     /// A disk that takes longer than this for one read or write takes nothing new until it answers; the others go on. 1 s to
     /// 1 h, default 30 s.
     #[serde(with = "duration")]
@@ -93,6 +96,7 @@ impl Default for DatanodeConfig {
             http_advertise: String::new(),
             volumes: Vec::new(),
             reserve: ByteSize::gib(1),
+            declare_encrypted: false,
             disk_timeout: Duration::from_secs(30),
             rack: "/default".to_owned(),
             class: "hdd".to_owned(),

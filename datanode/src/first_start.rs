@@ -17,6 +17,7 @@ use crate::server::{advertised, tls};
 /// Fails if no volume has an identity, one of them does not exist, and the cluster expects replicas at this address. Passes if no
 /// namenode responds, because processes may start in any order.
 pub async fn check_first_start(config: &DatanodeConfig) -> Result<(), DatanodeError> {
+    crate::volumes::check_unlocked(&RealDisk, &config.volumes)?;
     let volumes = || config.volumes.iter();
     let is_blank = volumes().all(|path| Identity::is_absent(&RealDisk, path));
     let Some(missing) = volumes().find(|path| is_blank && !path.exists()) else {

@@ -469,6 +469,10 @@ fn volume_report(status: &VolumeStatus) -> VolumeReport {
     let (failed, reason) = match &status.state {
         VolumeState::Serving => (false, String::new()),
         VolumeState::Full => (false, "full".to_owned()),
+        VolumeState::Barred => (
+            false,
+            "not encrypted, which the cluster requires".to_owned(),
+        ),
         VolumeState::Hanging(lasted) => (
             false,
             format!("its disk has not responded for {} s", lasted.as_secs()),
@@ -478,7 +482,11 @@ fn volume_report(status: &VolumeStatus) -> VolumeReport {
     let takes_more = matches!(status.state, VolumeState::Serving | VolumeState::Full);
     VolumeReport {
         path: status.path.display().to_string(),
-        capacity_bytes: status.total_bytes,
+        // Space that cannot be used must not make the cluster look larger or fuller.
+        capacity_bytes: match status.state {
+            VolumeState::Barred => status.used_bytes,
+            _ => status.total_bytes,
+        },
         used_bytes: status.used_bytes,
         available_bytes: if takes_more { status.usable_bytes } else { 0 },
         copy_bytes: if takes_more {

@@ -87,8 +87,12 @@ impl Datanode {
                 ..VolumeOptions::default()
             };
             let (paths, adopt) = (config.volumes.clone(), config.adopt);
+            let is_declared = config.declare_encrypted;
             let opened = move || {
-                let volumes = Volumes::open(&disk, &paths, options, adopt, &mut rng);
+                let mut volumes = Volumes::open(&disk, &paths, options, adopt, &mut rng);
+                if let Ok(volumes) = &mut volumes {
+                    volumes.detect_encryption(&*disk, &paths, is_declared);
+                }
                 (volumes, rng)
             };
             let (volumes, rng) = blocking(opened).await;
@@ -126,6 +130,8 @@ impl Datanode {
             scrubber: Arc::clone(&parts.scrubber),
             reports: Reports::default(),
             known_failed: BTreeSet::new(),
+            is_encryption_recorded: false,
+            level: 0,
             registered: Arc::clone(&datanode.registered),
             readiness: Arc::clone(&datanode.readiness),
             certificates: datanode.certificates.subscribe(),

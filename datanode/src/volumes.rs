@@ -4,6 +4,7 @@
 //! `DATANODE` on each volume is a durable file with the datanode's uuid (16 bytes). It is written before the volume is
 //! used, and is the same on all volumes: a new volume takes over the others' uuid.
 
+mod encryption;
 mod roster;
 
 use std::collections::BTreeSet;
@@ -16,8 +17,9 @@ use rand::RngCore;
 
 use cairn_daemon::disk::Disk;
 use cairn_daemon::durable::{self, DurableError, Magic};
-use cairn_daemon::identity::{DataDir, DataDirError, Uuid};
+use cairn_daemon::identity::{DataDir, DataDirError, Uuid, expect_unlocked};
 use cairn_protocol::messages::datanode::VolumeReport;
+use cairn_protocol::messages::encryption::EncryptionReport;
 
 use self::roster::Roster;
 use crate::chunk_store::{ChunkStore, Volume, VolumeOptions};
@@ -37,6 +39,7 @@ pub(crate) struct Volumes {
     pub(crate) store: Arc<ChunkStore>,
     /// The configured volumes that could not be opened, as the leader is told of them.
     pub(crate) left_out: Vec<VolumeReport>,
+    encryption: EncryptionReport,
     /// The volumes may move to a cluster that was recovered from theirs.
     adopt: bool,
     /// Held while identities are read or written down.
@@ -53,6 +56,7 @@ impl Volumes {
         adopt: bool,
         rng: &mut dyn RngCore,
     ) -> Result<Self, DatanodeError> {
+        check_unlocked(&**disk, paths)?;
         let roster = Roster::read(&**disk, paths);
         let (mut dirs, mut left_out) = (Vec::new(), Vec::new());
         for path in paths {
@@ -101,6 +105,7 @@ impl Volumes {
             uuid,
             store: Arc::new(ChunkStore::new(volumes)),
             left_out,
+            encryption: EncryptionReport::default(),
             adopt,
             dirs: Mutex::new(dirs),
         })
@@ -152,6 +157,17 @@ impl Volumes {
         self.node().is_some() && self.dirs().iter().any(|dir| dir.identity().node.is_none())
     }
 
+    /// Fails once a volume has been locked under the running datanode.
+    pub(crate) fn check_still_unlocked(&self) -> Result<(), DatanodeError> {
+        let Some(volume) = self.store.volumes().iter().find(|it| it.is_locked()) else {
+            return Ok(());
+        };
+        let path = volume.path().to_owned();
+        Err(DatanodeError::Volume(
+            DataDirError::Locked { path }.to_string(),
+        ))
+    }
+
     /// Where they are, for people.
     pub(crate) fn paths(&self) -> String {
         let paths: Vec<String> = self
@@ -166,6 +182,13 @@ impl Volumes {
         // An identity is changed in memory only after it was written.
         self.dirs.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A locked volume is whole, so the datanode must not go on without it and report its replicas as
+/// lost. Blocks.
+pub(crate) fn check_unlocked(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(), DatanodeError> {
+    let checked = paths.iter().try_for_each(|it| expect_unlocked(disk, it));
+    checked.map_err(|error| DatanodeError::Volume(error.to_string()))
 }
 
 /// Starts or stops a volume's journal, and locks older software out for as long as it exists. Blocks.

@@ -51,6 +51,8 @@ pub struct MountConfig {
     /// The local directory for journals. Without one, a close and each change of a name wait for
     /// their commit.
     pub journal: Option<PathBuf>,
+    /// The journal is not encrypted, so the mount writes none while the cluster requires encryption.
+    pub has_plain_journal: bool,
     /// Which reads update access times.
     pub access_times: AccessTimes,
     /// Whether each of those reads does (`strictatime`), instead of those that `relatime` selects.
@@ -119,6 +121,7 @@ impl MountConfig {
                 .clamp(16 << 20, CACHE_BYTES_DEFAULT),
             delegations: true,
             journal: None,
+            has_plain_journal: false,
             access_times: AccessTimes::On,
             strict_access_times: false,
             kernel_options: Vec::new(),

@@ -59,6 +59,10 @@ pub struct Backup {
 }
 
 impl Backup {
+    pub(crate) fn state_directory(&self) -> PathBuf {
+        self.path.join(STATE_NAME)
+    }
+
     /// The backup in `path`; `None` if `path` has no manifest.
     fn open(path: &Path) -> anyhow::Result<Option<Self>> {
         let file = path.join(MANIFEST_NAME);
@@ -125,7 +129,7 @@ impl Backup {
         let is_newer =
             |it: &Self| it.is_related(self) && it.manifest.time_ms > self.manifest.time_ms;
         // A damaged newer backup is the usual reason to choose an older one.
-        let cluster_of = |it: &Self| Store::cluster_of(&it.path.join(STATE_NAME)).ok().flatten();
+        let cluster_of = |it: &Self| Store::cluster_of(&it.state_directory()).ok().flatten();
         let mut newer = siblings.into_iter().rev().filter(is_newer);
         let Some((cluster, newest)) = newer.find_map(|it| Some((cluster_of(&it)?, it))) else {
             return Ok(None);
@@ -166,7 +170,7 @@ impl Backup {
 
     /// Copies the checkpoint into the existing directory `target`, and checks every file against the manifest.
     pub(crate) fn restore(&self, target: &Path) -> anyhow::Result<()> {
-        let source = self.path.join(STATE_NAME);
+        let source = self.state_directory();
         for expected in &self.manifest.files {
             ensure!(
                 copy_file(&source, target, &expected.name)? == *expected,

@@ -77,6 +77,10 @@ pub struct NamenodeConfig {
     /// 1 GiB, at least 64 MiB.
     #[serde(default = "default_reserve")]
     pub reserve: ByteSize,
+    /// Declares `directory` encrypted by something that the kernel does not show, such as a cloud's
+    /// block store. Default false.
+    #[serde(default)]
+    pub declare_encrypted: bool,
     /// Replicas move from full datanodes to empty ones while the fullest is so many percentage points fuller than the emptiest, while this
     /// namenode leads. Default 10, 1 to 100 (never).
     #[serde(default = "default_balance_threshold")]
@@ -343,6 +347,7 @@ impl NamenodeConfig {
             cluster: FoundingSettings::default(),
             cache: default_cache(),
             reserve: default_reserve(),
+            declare_encrypted: false,
             balance_threshold: default_balance_threshold(),
             connections_max: default_connections_max(),
             polls_max: default_polls_max(),

@@ -21,6 +21,7 @@ pub mod backup;
 pub mod config;
 pub mod consensus;
 pub mod controllers;
+pub mod encryption;
 mod founding;
 mod fsck;
 mod handover;

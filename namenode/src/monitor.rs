@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cairn_protocol::extension::Extended;
 use cairn_protocol::messages::admin::GreetReply;
+use cairn_protocol::messages::encryption::EncryptionReport;
 use cairn_protocol::messages::reachability::GreetReplyExtension;
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
@@ -34,6 +35,11 @@ impl Monitor {
         let mut monitor = Self::default();
         (monitor.own_site.host, monitor.own_site.rack) = (host.to_owned(), rack.to_owned());
         monitor
+    }
+
+    pub fn with_encryption(mut self, report: EncryptionReport) -> Self {
+        self.own_site.encryption = Some(report);
+        self
     }
 
     pub fn callers(&self) -> &Callers {

@@ -76,6 +76,17 @@ impl Source {
         })
     }
 
+    /// A survivor's table files may predate the requirement. The recovered namenode then stops.
+    fn requires_encryption(&self) -> anyhow::Result<bool> {
+        let state = match self {
+            Self::Backup(backup) => backup.state_directory(),
+            Self::Survivor(directory) => store_directory(&RealDisk, directory.path())?,
+        };
+        // The copy is verified later, and damage is reported then.
+        let cluster = Store::cluster_of(&state).ok().flatten();
+        Ok(cluster.is_some_and(|it| it.requires_encryption))
+    }
+
     fn path(&self) -> &Path {
         match self {
             Self::Backup(backup) => &backup.path,
@@ -94,6 +105,9 @@ pub async fn recover(source: &Path, config: &NamenodeConfig) -> anyhow::Result<R
             "{} already belongs to a namenode: move its contents elsewhere, or name an empty directory",
             target.display()
         );
+    }
+    if source.requires_encryption()? {
+        crate::encryption::check_target(&RealDisk, target, config.declare_encrypted)?;
     }
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let mut directory = DataDir::open(disk.clone(), target, KIND, LAYOUT, &mut rand::rng())?;

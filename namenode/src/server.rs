@@ -27,6 +27,7 @@ use crate::consensus::log_store::{LogOptions, LogStore};
 use crate::consensus::room::RoomOptions;
 use crate::consensus::state::State;
 use crate::controllers::{ControllerOptions, Controllers};
+use crate::encryption;
 use crate::founding::{Founder, Membership};
 use crate::monitor::Monitor;
 use crate::recovery::UNFINISHED_NAME;
@@ -187,7 +188,14 @@ impl Namenode {
             address.clone(),
         );
         let removed = Removed::default();
-        let (monitor, exports) = (Monitor::new(&config.host, &config.rack), Exports::default());
+        let (disk, path) = (doors.disk.clone(), config.directory.clone());
+        let is_declared = config.declare_encrypted;
+        let report = blocking(move || encryption::detect(&*disk, &path, is_declared)).await;
+        tasks.component("encryption", |stop| {
+            encryption::enforce(group.clone(), report.clone(), stop)
+        });
+        let monitor = Monitor::new(&config.host, &config.rack).with_encryption(report);
+        let exports = Exports::default();
         tasks.component("monitor", |stop| {
             monitor.clone().run(group.clone(), address.clone(), stop)
         });

@@ -244,6 +244,10 @@ methods! {
     EvictClient = 461;
     /// `CompactRequest` → `CompactReply`.
     Compact = 470;
+    /// `EncryptionStatusRequest` → `EncryptionStatusReply`.
+    EncryptionStatus = 480;
+    /// `RequireEncryptionRequest` → nothing.
+    RequireEncryption = 481;
 }
 
 /// A method of either enum.

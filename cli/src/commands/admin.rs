@@ -3,6 +3,7 @@
 mod binding;
 mod ca;
 mod compact;
+mod encryption;
 mod holds;
 mod retire_name;
 mod settings;
@@ -54,6 +55,8 @@ enum OnlineCommand {
     Holds(holds::Holds),
     #[command(subcommand)]
     Binding(binding::BindingCommand),
+    #[command(subcommand)]
+    Encryption(encryption::EncryptionCommand),
     RetireName(retire_name::RetireName),
     /// Make a recovered cluster writable, and let it delete the data that no file uses.
     ///
@@ -88,6 +91,7 @@ impl OnlineCommand {
             Self::Compact(compact) => return compact.run(session).await,
             Self::Holds(holds) => return holds.run(session).await,
             Self::Binding(command) => return command.run(session).await,
+            Self::Encryption(command) => return command.run(session).await,
             Self::RetireName(retire) => retire.run(fs).await?,
             Self::Upgrade => {
                 let raised = fs.raise_level(level::SUPPORTED).await;

@@ -2,6 +2,7 @@
 
 mod background;
 mod disk_cache;
+mod encryption;
 mod helper;
 mod inherit;
 mod journal;
@@ -21,9 +22,10 @@ use cairn_fuse_mount::{
 };
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
+use self::encryption::PlainDirectories;
 use self::options::Options;
 use super::ignores_hangups;
 use crate::cluster;
@@ -78,6 +80,8 @@ pub(crate) struct Mount {
     /// names, attributes and small files (default 256M). These defaults shrink in proportion on a
     /// machine or in a cgroup with less than 3 GiB. cache_dir=DIR keeps file
     /// data on a local disk across mounts, up to cache_disk=SIZE (default 10G).
+    /// declare_encrypted lets the journal and the cache stay on a disk that the kernel does not show
+    /// as encrypted, in a cluster that requires encryption.
     /// snapshot=/DIR/.snapshot/NAME mounts only that snapshot, for a backup program. Mounts are nosuid and
     /// nodev unless you specify otherwise; this includes remount, which resets all flags.
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
@@ -204,7 +208,7 @@ impl Mount {
         // The kernel takes no answer for a program that was killed meanwhile: nothing goes wrong then.
         init_logs("warn,fuser::reply=off,fuser::mnt=off")?;
         options.journal = journal::JournalSetting::or_variable(options.journal.as_ref())?;
-        let config = self.config(global, &options)?;
+        let mut config = self.config(global, &options)?;
         let (mountpoint, journals) = (config.mountpoint.clone(), config.journal.clone());
         if let Some(before) = mounted_before(&config.source)
             .filter(|_| !is_mount(&config.mountpoint) || !self.succession.takeover)
@@ -246,6 +250,12 @@ impl Mount {
                     )
                 })?;
         }
+        let mut plain = PlainDirectories::detect(&fs, &mut config, &options);
+        plain
+            .enforce(|reason| complain(format!("note: {reason}")))
+            .await;
+        let mut follower = JoinSet::new();
+        follower.spawn(plain.follow());
         let log = background::log(self.log.as_deref().or(options.log.as_deref()))?;
         let runtime = tokio::runtime::Handle::current();
         // With a holder, a mount knows whether it needs the journal.

@@ -134,6 +134,17 @@ impl CacheDirectory {
         })
     }
 
+    /// Deletes this cluster's files.
+    pub(super) fn clear(&self) -> io::Result<()> {
+        let (directory, prefix) = (self.create()?, format!("{:032x}-", self.cluster));
+        scan(&directory, |name, _, _| {
+            if name.to_bytes().starts_with(prefix.as_bytes()) {
+                // Another mount may have been quicker.
+                let _ = fs::unlinkat(&directory, name, AtFlags::empty());
+            }
+        })
+    }
+
     pub(super) fn is_trim_due(&self) -> bool {
         self.written.load(Ordering::Relaxed) >= self.step && self.trimming.try_lock().is_ok()
     }

@@ -16,6 +16,7 @@ mod tests;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ const PAUSE: Duration = Duration::from_secs(60);
 pub(crate) struct DiskCache {
     directory: Arc<CacheDirectory>,
     threads: Arc<Semaphore>,
+    /// The cluster requires encryption, which this disk lacks.
+    is_barred: AtomicBool,
     suspended_at: Mutex<Option<Instant>>,
     warned_at: Mutex<Option<Instant>>,
 }
@@ -51,6 +54,7 @@ impl DiskCache {
                 cluster,
             )),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
+            is_barred: AtomicBool::new(false),
             suspended_at: Mutex::default(),
             warned_at: Mutex::default(),
         };
@@ -93,6 +97,22 @@ impl DiskCache {
         self.trim_soon();
     }
 
+    /// A barred cache misses every read, stores nothing, and has none of this cluster's files.
+    pub(crate) async fn set_barred(&self, is_barred: bool) {
+        if self.is_barred.swap(is_barred, Ordering::Relaxed) || !is_barred {
+            return;
+        }
+        // Holding every thread, this waits for the writes that have begun.
+        let threads = self.threads.clone().acquire_many_owned(THREADS_MAX as u32);
+        let (threads, directory) = (timeout(TIMEOUT, threads).await, self.directory.clone());
+        spawn_blocking(move || {
+            if let Err(error) = directory.clear() {
+                tracing::warn!(directory = ?directory.path(), %error, "cannot empty the disk cache");
+            }
+            drop(threads);
+        });
+    }
+
     /// A scan of a large cache takes seconds, so no read waits for it.
     fn trim_soon(&self) {
         if self.directory.is_trim_due()
@@ -111,7 +131,9 @@ impl DiskCache {
         &self,
         work: impl FnOnce(&CacheDirectory) -> io::Result<T> + Send + 'static,
     ) -> Option<T> {
-        if lock(&self.suspended_at).is_some_and(|at| at.elapsed() < PAUSE) {
+        if self.is_barred.load(Ordering::Relaxed)
+            || lock(&self.suspended_at).is_some_and(|at| at.elapsed() < PAUSE)
+        {
             return None;
         }
         let (directory, threads) = (self.directory.clone(), self.threads.clone());

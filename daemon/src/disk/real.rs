@@ -17,6 +17,7 @@ use std::sync::Arc;
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 
 use super::context;
+use super::encryption::{self, Encryption};
 use super::mounts::{self, Mount};
 use super::{Caching, DIRECT_ALIGNMENT, Disk, DiskEntry, DiskFile, DiskLock, OpenMode, Space};
 
@@ -70,7 +71,12 @@ impl Disk for RealDisk {
                 options.write(true).create(true);
             }
         }
-        let file = options.open(path).map_err(context("open", path))?;
+        let file = options.open(path).map_err(|error| match error.kind() {
+            // A file in a locked directory must not be taken for a lost one.
+            io::ErrorKind::NotFound if self.is_locked(path) => rustix::io::Errno::NOKEY.into(),
+            _ => error,
+        });
+        let file = file.map_err(context("open", path))?;
         let direct = match caching {
             Caching::Buffered => false,
             Caching::Direct => set_direct(&file).map_err(context("set O_DIRECT on", path))?,
@@ -179,6 +185,14 @@ impl Disk for RealDisk {
 
     fn mount_of(&self, path: &Path) -> Mount {
         mounts::mount_of(path)
+    }
+
+    fn encryption(&self, path: &Path) -> Encryption {
+        encryption::detect(path)
+    }
+
+    fn is_locked(&self, path: &Path) -> bool {
+        encryption::is_locked(path)
     }
 }
 

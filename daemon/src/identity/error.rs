@@ -32,6 +32,15 @@ pub enum DataDirError {
         /// The process, if it has said so.
         pid: Option<u32>,
     },
+    /// Its fscrypt key is absent.
+    #[error(
+        "{} is encrypted and locked: unlock it (fscrypt unlock), and start again; its contents are unchanged",
+        path.display()
+    )]
+    Locked {
+        /// The directory.
+        path: PathBuf,
+    },
     /// It holds something else.
     #[error("{} holds a {found}'s data, not a {expected}'s", path.display())]
     WrongKind {

@@ -129,6 +129,16 @@ impl DataFile {
         (large && aligned && end - start <= buffer.len() as u64).then_some(start..end)
     }
 
+    /// Evicts a range from the page cache, so that the next read of it reaches the disk.
+    pub(super) fn evict(&self, range: &Range<u64>) {
+        let alignment = ALIGNMENT as u64;
+        let start = range.start / alignment * alignment;
+        // This is only advice to the kernel.
+        let _ = self
+            .buffered
+            .drop_cache(start, range.end.next_multiple_of(alignment) - start);
+    }
+
     pub(super) fn length(&self) -> io::Result<u64> {
         self.buffered.len()
     }

@@ -90,6 +90,8 @@ pub enum StoreError {
     Withdrawn { volume: PathBuf, reason: String },
     #[error("{}: the disk has not responded for {seconds} s", volume.display())]
     Hanging { volume: PathBuf, seconds: u64 },
+    #[error("{}: encrypted and locked", volume.display())]
+    Locked { volume: PathBuf },
     #[error("{}: out of file handles or memory: {operation}", volume.display())]
     Exhausted {
         volume: PathBuf,
@@ -107,6 +109,7 @@ impl StoreError {
                 | Self::DiskFailed { .. }
                 | Self::Withdrawn { .. }
                 | Self::Hanging { .. }
+                | Self::Locked { .. }
                 | Self::Exhausted { .. }
         )
     }
@@ -129,9 +132,10 @@ impl StoreError {
             | Self::Stopped { .. }
             | Self::TooManyBlocks { .. } => ErrorCode::NoSpace,
             Self::DiskFailed { .. } | Self::Withdrawn { .. } => ErrorCode::DiskFailed,
-            Self::Exhausted { .. } | Self::Hanging { .. } | Self::Unwanted { .. } => {
-                ErrorCode::Overloaded
-            }
+            Self::Exhausted { .. }
+            | Self::Hanging { .. }
+            | Self::Locked { .. }
+            | Self::Unwanted { .. } => ErrorCode::Overloaded,
         }
     }
 }

@@ -34,6 +34,8 @@ pub enum VolumeState {
     Serving,
     /// Reading, sealing and deleting.
     Full,
+    /// Like `Full`: it is not encrypted, and the cluster requires encryption.
+    Barred,
     /// Nothing until its disk answers, which it has not done for so long.
     Hanging(Duration),
     /// Reading sealed replicas, as far as it goes; withdrawn until it is opened anew.
@@ -54,6 +56,10 @@ pub(super) struct Health {
     filesystem: AtomicU64,
     /// The file system said so, whatever the numbers say. The next look clears it.
     no_space: AtomicBool,
+    /// It must take no data, because it is not encrypted.
+    is_barred: AtomicBool,
+    /// A call has failed because its encryption key was removed.
+    is_locked: AtomicBool,
     /// Where reads have failed, `UNREADABLE_PLACES_MAX` at most. No other lock is taken under this one.
     unreadable: Mutex<Vec<(ChunkId, Range<u64>)>>,
     failed: OnceLock<String>,
@@ -78,6 +84,8 @@ impl Health {
             written_bytes: AtomicU64::new(0),
             filesystem: AtomicU64::new(0),
             no_space: AtomicBool::new(false),
+            is_barred: AtomicBool::new(false),
+            is_locked: AtomicBool::new(false),
             unreadable: Mutex::default(),
             failed: OnceLock::new(),
             under_way,
@@ -119,7 +127,7 @@ impl Health {
     }
 
     fn free_besides(&self, reserve_bytes: u64) -> u64 {
-        if self.no_space.load(Ordering::Relaxed) {
+        if self.no_space.load(Ordering::Relaxed) || self.is_barred.load(Ordering::Relaxed) {
             return 0;
         }
         let taken = reserve_bytes + self.written_bytes.load(Ordering::Relaxed);
@@ -134,9 +142,30 @@ impl Health {
         }
         match self.hangs_for() {
             Some(lasted) => VolumeState::Hanging(lasted),
+            None if self.is_barred.load(Ordering::Relaxed) => VolumeState::Barred,
             None if self.usable_bytes() == 0 => VolumeState::Full,
             None => VolumeState::Serving,
         }
+    }
+
+    pub(super) fn set_barred(&self, is_barred: bool) {
+        if !self.is_barred.swap(is_barred, Ordering::Relaxed) && is_barred {
+            tracing::error!(volume = %self.volume.display(), "the cluster requires encryption, so this unencrypted volume gets no data");
+        }
+    }
+
+    pub(super) fn is_locked(&self) -> bool {
+        self.is_locked.load(Ordering::Relaxed)
+    }
+
+    /// The error for a call that failed because the volume's key is absent, which harms no replica.
+    fn lock_failure(&self, source: &io::Error) -> Option<StoreError> {
+        (raw_os_error(source) == Some(libc::ENOKEY)).then(|| {
+            self.is_locked.store(true, Ordering::Relaxed);
+            StoreError::Locked {
+                volume: self.volume.clone(),
+            }
+        })
     }
 
     pub(super) fn is_failed(&self) -> bool {
@@ -253,6 +282,8 @@ impl Health {
 
     /// What a failed sync means, whatever its reason: the end of the volume.
     pub(super) fn fatal(&self, operation: &'static str, source: io::Error) -> StoreError {
+        // The datanode then stops before it reports the withdrawal.
+        self.lock_failure(&source);
         self.withdraw(format!("{operation}: {source}"));
         StoreError::DiskFailed {
             volume: self.volume.clone(),
@@ -288,6 +319,9 @@ impl Health {
         range: Range<u64>,
         source: io::Error,
     ) -> StoreError {
+        if let Some(error) = self.lock_failure(&source) {
+            return error;
+        }
         if let Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM) = raw_os_error(&source) {
             let volume = self.volume.clone();
             return StoreError::Exhausted {

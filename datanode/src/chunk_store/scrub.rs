@@ -115,7 +115,11 @@ impl Volume {
         let range = first.offset..last.end();
         let mut buffer = buffer::pool().take(BUFFER_LEN);
         step.checked_bytes += range.end - range.start;
-        match self.read_blocks(chunk, source, range, &mut buffer, || false) {
+        // Small reads use the page cache, and on fscrypt the kernel buffers `O_DIRECT` too.
+        source.data().evict(&range);
+        let read = self.read_blocks(chunk, source, range.clone(), &mut buffer, || false);
+        source.data().evict(&range);
+        match read {
             Ok(bytes) => {
                 let mut rest = blocks;
                 let mut bytes = &buffer[bytes];

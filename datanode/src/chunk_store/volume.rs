@@ -179,6 +179,16 @@ impl Volume {
         self.disk.as_ref()
     }
 
+    /// Keeps new data off this volume because it is not encrypted, or allows it again.
+    pub(crate) fn set_barred(&self, is_barred: bool) {
+        self.health.set_barred(is_barred);
+    }
+
+    /// Whether a call has failed because its encryption key was removed.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.health.is_locked()
+    }
+
     /// The paths of a replica's `.data` and `.sum`.
     pub fn files_of(&self, chunk: ChunkId) -> (PathBuf, PathBuf) {
         (

@@ -22,6 +22,7 @@ use cairn_protocol::messages::datanode::{
     ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
     HeartbeatRequestExtension, RegisterDatanodeReply, RegisterDatanodeRequest, VolumeReport,
 };
+use cairn_protocol::messages::encryption::{EncryptionExtension, RegisterDatanodeRequestExtension};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure, Method, level};
@@ -72,6 +73,10 @@ pub(crate) struct Reporter {
     pub(crate) scrubber: Arc<Scrubber>,
     /// Paths of volumes whose failure the leader has been told of.
     pub(crate) known_failed: BTreeSet<PathBuf>,
+    /// Whether the cluster has stored this process's report on encryption.
+    pub(crate) is_encryption_recorded: bool,
+    /// The feature level in the last reply to a heartbeat.
+    pub(crate) level: u32,
     /// Tells who waits for it that this datanode is registered.
     pub(crate) registered: Arc<watch::Sender<Option<DatanodeId>>>,
     /// See [`crate::Datanode::check_ready`].
@@ -85,6 +90,8 @@ enum Stop {
     Unknown,
     /// The daemon ends.
     Shutdown,
+    /// A volume's key was removed.
+    Locked(DatanodeError),
 }
 
 impl Reporter {
@@ -107,6 +114,7 @@ impl Reporter {
                     tracing::info!("the leader does not know this datanode, registering again")
                 }
                 Stop::Shutdown => return Ok(()),
+                Stop::Locked(error) => return Err(error),
             }
         }
     }
@@ -136,6 +144,7 @@ impl Reporter {
     /// One attempt. The outer error ends the daemon.
     async fn register(&mut self) -> Result<Result<Identity, Failure>, DatanodeError> {
         let volumes = self.volume_reports().await;
+        self.volumes.check_still_unlocked()?;
         let store = Arc::clone(&self.volumes.store);
         let highest_chunk = blocking(move || store.highest_chunk()).await;
         let Introduction {
@@ -169,10 +178,17 @@ impl Reporter {
             highest_chunk: highest_chunk.0,
             former_clusters: Vec::from_iter(self.volumes.former_clusters()),
         };
-        let reply: Result<RegisterDatanodeReply, RpcError> =
+        let mut request = Extended::new(request, RegisterDatanodeRequestExtension::default());
+        request.extension.encryption = Some(self.volumes.encryption());
+        let reply: Result<Extended<RegisterDatanodeReply, EncryptionExtension>, RpcError> =
             self.leader.call(Method::RegisterDatanode, &request).await;
         let reply = match reply {
-            Ok(reply) => reply,
+            Ok(reply) => {
+                // No write is admitted before the keys in this reply have been learned.
+                self.volumes.require_encryption(reply.extension.is_required);
+                self.is_encryption_recorded = reply.extension.is_recorded;
+                reply.base
+            }
             Err(error) if error.code() == ErrorCode::WrongCluster => {
                 return Err(DatanodeError::WrongCluster(
                     self.wrong_cluster(&error.failure.message),
@@ -276,7 +292,11 @@ impl Reporter {
         loop {
             let started = Instant::now();
             let due = started + self.interval;
-            let mut result = self.heartbeat(identity).await;
+            let volumes = self.volume_reports().await;
+            if let Err(error) = self.volumes.check_still_unlocked() {
+                return Stop::Locked(error);
+            }
+            let mut result = self.heartbeat(identity, volumes).await;
             if result.is_ok() {
                 result = self.continue_report(identity).await;
             }
@@ -320,9 +340,12 @@ impl Reporter {
         }
     }
 
-    async fn heartbeat(&mut self, identity: Identity) -> Result<(), Failure> {
+    async fn heartbeat(
+        &mut self,
+        identity: Identity,
+        volumes: Vec<VolumeReport>,
+    ) -> Result<(), Failure> {
         let replicas = &self.transfer.replicas;
-        let volumes = self.volume_reports().await;
         let taken = replicas.changes().take(CHANGED_MAX);
         let failed: BTreeSet<PathBuf> = volumes
             .iter()
@@ -347,6 +370,8 @@ impl Reporter {
         };
         let mut request = Extended::new(request, HeartbeatRequestExtension::default());
         request.extension.is_refilling = self.readiness.is_refilling();
+        let is_due = !self.is_encryption_recorded && self.level >= level::V0_5;
+        request.extension.encryption = is_due.then(|| self.volumes.encryption());
         let reply: Result<Extended<HeartbeatReply, HeartbeatReplyExtension>, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;
         let reply = match reply {
@@ -367,6 +392,10 @@ impl Reporter {
         if reply.extension.level >= level::V0_4 {
             self.transfer.cluster.journals_allowed.cancel();
         }
+        self.volumes
+            .require_encryption(reply.extension.requires_encryption);
+        self.is_encryption_recorded |= is_due;
+        self.level = reply.extension.level;
         self.known_failed = failed;
         Ok(())
     }

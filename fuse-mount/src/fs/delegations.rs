@@ -62,9 +62,14 @@ impl MountedFs {
         }
     }
 
-    /// The newest known log index, if the cluster can replay a journal.
+    /// The newest known log index, if the mount may write a journal and the cluster can replay it.
     pub(super) fn journal_index(&self) -> Option<u64> {
-        (self.client.feature_level() >= level::V0_4).then(|| self.client.applied_index())
+        let is_usable = self.client.feature_level() >= level::V0_4 && !self.is_journal_barred();
+        is_usable.then(|| self.client.applied_index())
+    }
+
+    fn is_journal_barred(&self) -> bool {
+        self.has_plain_journal && self.client.internal().requires_encryption()
     }
 
     /// Drops the delegations of an older session, which has ended if `session` exists.
@@ -78,7 +83,8 @@ impl MountedFs {
     pub(super) async fn run_returns(&self) {
         loop {
             let was_silent = self.was_silent();
-            if was_silent {
+            // The return empties the journal.
+            if was_silent || (self.is_journal_barred() && self.write_behind.is_journaling()) {
                 self.write_behind.request_return();
             }
             if let Some(session) = self.write_behind.begin_return() {

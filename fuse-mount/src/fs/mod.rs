@@ -139,6 +139,8 @@ pub struct MountedFs {
     /// Which reads update access times, and the clock that stamps them.
     access_times: (AccessTimes, Clock),
     strict_access_times: bool,
+    /// See [`crate::MountConfig::has_plain_journal`].
+    has_plain_journal: bool,
     /// Held while access times are flushed to the cluster.
     atime_flush: tokio::sync::Mutex<()>,
     /// The feed subscriber sends the log index of the last request to flush for a snapshot.
@@ -197,9 +199,15 @@ impl MountedFs {
             numbers: tokio::sync::Mutex::default(),
             access_times: (AccessTimes::Off, Clock::system()),
             strict_access_times: false,
+            has_plain_journal: false,
             atime_flush: tokio::sync::Mutex::default(),
             flush_requests: tokio::sync::watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn with_plain_journal(mut self, is_plain: bool) -> Self {
+        self.has_plain_journal = is_plain;
+        self
     }
 
     /// Allocates a file handle. The kernel passes it back when it locks or closes the open file.

@@ -297,6 +297,7 @@ fn serve(
     };
     let (invalidator, invalidations) = Invalidator::new();
     let mut fs = MountedFs::with_cache_size(client, invalidator, config.cache, config.cache_bytes)
+        .with_plain_journal(config.has_plain_journal)
         .with_access_times(access_times, config.strict_access_times, Clock::system());
     runtime.block_on(fs.map_ids(config, found.as_ref().map(|(it, _)| &it.identity)))?;
     let is_takeover = matches!(found, Some((_, Some(_))));

@@ -6,8 +6,8 @@ use super::call::Call;
 use super::settings::{absent, empty, no_object_lock, owner_pays};
 use super::sharing::{cors, policy};
 use super::{
-    acl, attributes, buckets, complete, copy, delete, get, lifecycle, list, parts, put, tags,
-    uploads,
+    acl, attributes, buckets, complete, copy, delete, encryption, get, lifecycle, list, parts, put,
+    tags, uploads,
 };
 
 pub(super) struct Api;
@@ -22,7 +22,12 @@ macro_rules! operations {
         impl S3 for Api {
             $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let (call, input) = Call::of(request, stringify!($name), $parameters)?;
-                $module::$name(&call, input).await
+                let is_encrypted = encryption::check(&call, stringify!($name)).await?;
+                let mut response = $module::$name(&call, input).await?;
+                if is_encrypted {
+                    encryption::add_header(&mut response.headers);
+                }
+                Ok(response)
             })*
 
             $(async fn $setting(&self, request: S3Request<dto::$request>) -> S3Result<S3Response<dto::$reply>> {
@@ -106,10 +111,12 @@ operations! {
         "lifecycle withUpdatedAt";
     lifecycle::delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput,
         "lifecycle";
+    encryption::get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput,
+        "encryption";
+    encryption::put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput,
+        "encryption";
     // Settings that no bucket has, each with its answer.
     @unset
-    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput,
-        "encryption" => absent("ServerSideEncryptionConfigurationNotFoundError");
     delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput,
         "encryption" => empty();
     get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput,

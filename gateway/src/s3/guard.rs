@@ -5,6 +5,7 @@ use percent_encoding::percent_decode_str;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::checksum::Algorithm;
+use super::encryption;
 use crate::request::headers::{self, Honoured};
 
 /// Headers, by the start of their names, that ask for what is not served; and the values that ask
@@ -192,6 +193,10 @@ pub(super) fn add_header(headers: &mut HeaderMap, name: &str, value: &str) -> S3
 }
 
 fn is_supported(name: &str, value: &[u8]) -> bool {
+    if name == encryption::HEADER {
+        // The operation checks that the cluster requires encryption.
+        return value == encryption::AES256.as_bytes();
+    }
     if let Some(rest) = name.strip_prefix("x-amz-checksum-") {
         return matches!(rest, "algorithm" | "mode" | "type") || Algorithm::named(rest).is_ok();
     }
@@ -222,7 +227,7 @@ mod tests {
         };
         assert_eq!(count("x-amz-acl=private"), Some(1));
         assert_eq!(count("x-amz-acl=public-read"), None);
-        assert_eq!(count("x-amz-server-side-encryption=AES256"), None);
+        assert_eq!(count("x-amz-server-side-encryption=aws:kms"), None);
         assert_eq!(count("x-amz-checksum-crc32=AAAAAA=="), Some(0));
         assert_eq!(count("x-amz-checksum-crc32=y/Q5Jg=="), Some(1));
     }

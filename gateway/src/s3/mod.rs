@@ -37,6 +37,7 @@ mod delete;
 mod dispatch;
 mod download;
 mod drain;
+mod encryption;
 mod error;
 mod form;
 mod framing;

@@ -32,7 +32,7 @@ pub struct Command {
     /// Which.
     #[prost(
         oneof = "CommandKind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430, 500, 501, 502"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 55, 56, 57, 58, 191, 270, 290, 291, 292, 300, 301, 302, 340, 410, 420, 430, 480, 481, 500, 501, 502"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -157,12 +157,35 @@ pub enum CommandKind {
     SetBinding(SetBinding),
     #[prost(message, tag = "420")]
     SetRateLimit(cairn_protocol::messages::load::RateLimit),
+    #[prost(message, tag = "480")]
+    RecordEncryption(RecordEncryption),
+    #[prost(message, tag = "481")]
+    RequireEncryption(RequireEncryption),
     #[prost(message, tag = "500")]
     SettleTail(SettleTail),
     #[prost(message, tag = "501")]
     ShortenFile(ShortenFile),
     #[prost(message, tag = "502")]
     MergeExtents(MergeExtents),
+}
+
+/// Replaces a datanode's report on the encryption of its volumes. Level 16.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RecordEncryption {
+    /// The datanode.
+    #[prost(uint64, tag = "1")]
+    pub datanode: u64,
+    /// Its volumes.
+    #[prost(message, required, tag = "2")]
+    pub report: cairn_protocol::messages::encryption::EncryptionReport,
+}
+
+/// Sets or lifts the requirement of encryption at rest. Level 16.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct RequireEncryption {
+    /// False lifts it.
+    #[prost(bool, tag = "1")]
+    pub is_required: bool,
 }
 
 /// The appends that a file had at a version are on disk. Level 16.

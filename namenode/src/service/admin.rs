@@ -59,8 +59,16 @@ impl NamenodeService {
         self.require_superuser(principal, caller, "add a namenode")
             .await?;
         self.group.require_leader()?;
-        let them = self.group.greet(&address, "").await?;
+        let greeting = self
+            .group
+            .greet_with(&address, "", Default::default())
+            .await?;
+        let them = greeting.base;
         self.check_level_of(&them)?;
+        if self.founded_cluster()?.requires_encryption {
+            let report = greeting.extension.encryption.unwrap_or_default();
+            super::encryption::check_namenode(&address, &report)?;
+        }
         let members = self.group.members();
         let ours = self.cluster.get().map(|id| id.to_vec()).unwrap_or_default();
         if !them.cluster_id.is_empty() && them.cluster_id != ours {

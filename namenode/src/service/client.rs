@@ -7,6 +7,7 @@ use cairn_protocol::extension::Extended;
 use cairn_protocol::ids::SessionId;
 use cairn_protocol::messages::clients::OpenSessionRequestExtension;
 use cairn_protocol::messages::common::Caller;
+use cairn_protocol::messages::encryption::EncryptionExtension;
 use cairn_protocol::messages::expiry::{KeepAliveRequestExtension, OPEN_FILES_MAX};
 use cairn_protocol::messages::journal::MutateRequestExtension;
 use cairn_protocol::messages::lock::SetLock;
@@ -72,7 +73,9 @@ impl NamenodeService {
             .collect();
         let leadership = self.group.leadership().borrow().clone();
         let is_isolated = leadership.ready && self.group.require_majority().is_err();
-        Ok(Reply::new(&ClusterInfo {
+        let mut encryption = EncryptionExtension::default();
+        encryption.is_required = cluster.requires_encryption;
+        let info = ClusterInfo {
             cluster_id: cluster.cluster_id,
             namenodes,
             leader: leadership.leader.filter(|_| !is_isolated).unwrap_or(0),
@@ -82,7 +85,8 @@ impl NamenodeService {
             term: leadership.term,
             level: cluster.feature_level,
             gateway_ports: self.gateway_ports.clone(),
-        }))
+        };
+        Ok(Reply::new(&Extended::new(info, encryption)))
     }
 
     pub(super) async fn open_session(

@@ -7,6 +7,7 @@ use cairn_protocol::messages::datanode::{
     HeartbeatRequestExtension, RegisterDatanodeReply, RegisterDatanodeRequest, ReplicaReportReply,
     ReplicaReportRequest,
 };
+use cairn_protocol::messages::encryption::{EncryptionExtension, RegisterDatanodeRequestExtension};
 use cairn_protocol::net::{Certificate, Proof};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
@@ -30,7 +31,9 @@ impl NamenodeService {
         peer: &Peer,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: RegisterDatanodeRequest = request.decode()?;
+        let request: Extended<RegisterDatanodeRequest, RegisterDatanodeRequestExtension> =
+            request.decode()?;
+        let (request, report) = (request.base, request.extension.encryption);
         self.monitor.callers().note(request.datanode);
         let term = self.group.require_majority()?;
         check_registration(&request)?;
@@ -58,14 +61,21 @@ impl NamenodeService {
             false => CommandKind::RegisterDatanode(register),
         };
         let datanode = DatanodeId(self.commit(command).await?.id);
+        let mut encryption = EncryptionExtension::default();
+        encryption.is_recorded = self
+            .record_encryption(datanode, report.unwrap_or_default())
+            .await?;
+        // Read after the report is stored: a later requirement has then seen that report.
+        encryption.is_required = self.founded_cluster()?.requires_encryption;
         self.controllers.registered(datanode, &request)?;
         let directions = self.directions(term, datanode)?;
-        Ok(Reply::new(&RegisterDatanodeReply {
+        let reply = RegisterDatanodeReply {
             datanode: datanode.0,
             cluster_id: cluster.cluster_id,
             directions,
             adopted,
-        }))
+        };
+        Ok(Reply::new(&Extended::new(reply, encryption)))
     }
 
     /// Fails if the process may not register. True if its volumes are to be adopted from a predecessor of this cluster.
@@ -98,9 +108,9 @@ impl NamenodeService {
         Ok(adopted)
     }
 
-    pub(super) fn heartbeat(&self, request: Request) -> Result<Reply, RpcError> {
+    pub(super) async fn heartbeat(&self, request: Request) -> Result<Reply, RpcError> {
         let request: Extended<HeartbeatRequest, HeartbeatRequestExtension> = request.decode()?;
-        let (request, was_refilling) = (request.base, request.extension.is_refilling);
+        let (request, extension) = (request.base, request.extension);
         self.monitor.callers().note(request.datanode);
         let term = self.group.require_majority()?;
         if request.changed.len() > CHANGED_MAX {
@@ -111,15 +121,20 @@ impl NamenodeService {
             return Err(RpcError::new(ErrorCode::TooLarge, message));
         }
         self.controllers.heartbeat(&request)?;
+        if let Some(report) = extension.encryption {
+            Box::pin(self.record_encryption(request.datanode.into(), report)).await?;
+        }
         let directions = self.directions(term, DatanodeId(request.datanode))?;
         let mut reply = Extended::new(
             HeartbeatReply { directions },
             HeartbeatReplyExtension::default(),
         );
-        reply.extension.level = self.founded_cluster()?.feature_level;
+        let cluster = self.founded_cluster()?;
+        reply.extension.level = cluster.feature_level;
+        reply.extension.requires_encryption = cluster.requires_encryption;
         reply.extension.unready = self
             .controllers
-            .readiness_objection(request.datanode.into(), was_refilling)?;
+            .readiness_objection(request.datanode.into(), extension.is_refilling)?;
         Ok(Reply::new(&reply))
     }
 
@@ -138,7 +153,7 @@ impl NamenodeService {
         Ok(Reply::new(&ReplicaReportReply {}))
     }
 
-    fn founded_cluster(&self) -> Result<ClusterRecord, RpcError> {
+    pub(super) fn founded_cluster(&self) -> Result<ClusterRecord, RpcError> {
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         if cluster.cluster_id.is_empty() {

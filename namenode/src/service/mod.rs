@@ -13,6 +13,7 @@ mod client;
 mod clients;
 mod datanode;
 mod datanode_state;
+mod encryption;
 mod expiry;
 mod feed;
 mod find_name;
@@ -278,6 +279,12 @@ impl NamenodeService {
             AnyMethod::Extension(MethodExtension::EvictClient) => {
                 Box::pin(self.evict_client(&principal, request)).await
             }
+            AnyMethod::Extension(MethodExtension::EncryptionStatus) => {
+                Box::pin(self.encryption_status(&principal, request)).await
+            }
+            AnyMethod::Extension(MethodExtension::RequireEncryption) => {
+                Box::pin(self.require_encryption(&principal, request)).await
+            }
             AnyMethod::Extension(MethodExtension::Compact) => {
                 Box::pin(self.compact(&principal, request)).await
             }
@@ -348,7 +355,7 @@ impl NamenodeService {
             Method::SetMirror => self.set_mirror(principal, request).await,
             Method::FlushMounts => self.flush_mounts(principal, request).await,
             Method::LocateStripe => self.locate_stripe(request).await,
-            Method::Heartbeat => self.heartbeat(request),
+            Method::Heartbeat => self.heartbeat(request).await,
             Method::ReplicaReport => self.replica_report(request).await,
             Method::FoundCluster => self.found_cluster(principal, request).await,
             Method::AddNamenode => self.add_namenode(principal, request).await,

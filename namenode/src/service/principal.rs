@@ -337,7 +337,11 @@ impl NamenodeService {
                     | Method::RetireName
                     | Method::SetStoragePolicy
                     | Method::SetMirror
-            ) | AnyMethod::Extension(MethodExtension::SetBinding | MethodExtension::EvictClient)
+            ) | AnyMethod::Extension(
+                MethodExtension::SetBinding
+                    | MethodExtension::EvictClient
+                    | MethodExtension::RequireEncryption
+            )
         );
         if !denied && !is_change {
             return;

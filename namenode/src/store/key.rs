@@ -132,6 +132,8 @@ pub enum KeyKind {
     ExpiryPath = 0xc2,
     /// uid, directory
     ExpiryOfSetter = 0xc3,
+    /// datanode
+    EncryptionReport = 0xc4,
 }
 
 /// A key under construction.

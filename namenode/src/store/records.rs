@@ -658,6 +658,9 @@ pub struct ClusterRecord {
     /// Rows of `mirror` that are fenced. Level 14.
     #[prost(uint64, tag = "340")]
     pub fence_count: u64,
+    /// Only encrypted directories may get data. Level 16.
+    #[prost(bool, tag = "480")]
+    pub requires_encryption: bool,
 }
 
 impl ClusterRecord {

@@ -1,6 +1,7 @@
 //! The tables that need no code of their own. Their types are a stored format.
 
 use cairn_protocol::ids::{ChunkId, DatanodeId, InodeId, MapId, SessionId};
+use cairn_protocol::messages::encryption::EncryptionReport;
 use cairn_protocol::messages::lease::Lease;
 
 use super::key::KeyKind;
@@ -54,6 +55,10 @@ pub const OVERCOUNTED_CHUNKS: Table<ChunkId, Doubt> = Table::with_codec(
 
 /// Every datanode that has registered and was not removed.
 pub const DATANODES: Table<DatanodeId, DatanodeRecord> = Table::new(KeyKind::Datanode, "datanode");
+
+/// What each datanode last reported about the encryption of its volumes. Level 16.
+pub const ENCRYPTION_REPORTS: Table<DatanodeId, EncryptionReport> =
+    Table::new(KeyKind::EncryptionReport, "encryption report of datanode");
 
 /// The id that each datanode got at its first registration, by its UUID.
 pub const DATANODE_UUIDS: IdTable<DatanodeId> =

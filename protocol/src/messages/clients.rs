@@ -27,6 +27,9 @@ pub struct ClientDescription {
     /// Why, if it knows.
     #[prost(string, tag = "7")]
     pub stall_cause: String,
+    /// A mount relies on the operator's word that its journal or disk cache is encrypted.
+    #[prost(bool, tag = "8")]
+    pub declares_encryption: bool,
 }
 
 /// Extends `OpenSessionRequest`.

@@ -474,12 +474,15 @@ pub struct InstructResult {
 }
 
 /// Extends [`HeartbeatRequest`].
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct HeartbeatRequestExtension {
     /// The last reply had a reason to be unready, which a new leader may not be able to see.
     #[prost(bool, tag = "400")]
     pub is_refilling: bool,
+    /// Sent once, if the feature level was too low to store it at the registration.
+    #[prost(message, optional, tag = "480")]
+    pub encryption: Option<super::encryption::EncryptionReport>,
 }
 
 /// Extends [`HeartbeatReply`].
@@ -492,6 +495,9 @@ pub struct HeartbeatReplyExtension {
     /// The cluster's feature level; 0 from software below level 15.
     #[prost(uint32, tag = "450")]
     pub level: u32,
+    /// The cluster requires encryption at rest.
+    #[prost(bool, tag = "480")]
+    pub requires_encryption: bool,
 }
 
 #[cfg(test)]

@@ -164,11 +164,18 @@ mod tests {
         );
         assert_eq!(AdminReplyExtension { risks }.encode_to_vec(), text);
         assert_eq!(
-            HeartbeatRequestExtension { is_refilling: true }.encode_to_vec(),
+            HeartbeatRequestExtension {
+                is_refilling: true,
+                encryption: None
+            }
+            .encode_to_vec(),
             flag
         );
         let unready = Some("a".to_owned());
-        let mut reply = HeartbeatReplyExtension { unready, level: 0 };
+        let mut reply = HeartbeatReplyExtension {
+            unready,
+            ..Default::default()
+        };
         assert_eq!(reply.encode_to_vec(), text);
         (reply.unready, reply.level) = (None, 15);
         assert_eq!(reply.encode_to_vec(), [0x90, 0x1c, 15]);

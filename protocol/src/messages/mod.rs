@@ -11,6 +11,7 @@ pub mod caching;
 pub mod clients;
 pub mod common;
 pub mod datanode;
+pub mod encryption;
 pub mod expiry;
 pub mod feed;
 pub mod find_name;

@@ -75,6 +75,9 @@ pub struct GreetReplyExtension {
     /// The datanode in the request has answered it.
     #[prost(bool, tag = "463")]
     pub reaches_datanode: bool,
+    /// Whether its directory is encrypted.
+    #[prost(message, optional, tag = "480")]
+    pub encryption: Option<super::encryption::EncryptionReport>,
 }
 
 /// A datanode that sends heartbeats, but fails probes.

@@ -11,6 +11,7 @@ mod bad_input;
 mod corruption;
 mod datanode_loss;
 mod delegations;
+mod encryption;
 mod erasure;
 mod files;
 mod forged_raft;

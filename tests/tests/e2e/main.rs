@@ -13,6 +13,7 @@ mod copies;
 mod default_address;
 mod docs;
 mod drills;
+mod encryption;
 mod erasure;
 mod expiry;
 mod failures;

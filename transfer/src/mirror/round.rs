@@ -73,6 +73,7 @@ impl Mirroring {
         target.check_path().await?;
         let (source_record, mut record) = (source.record().await?, target.record().await?);
         check_direction((source, &source_record), (target, &record))?;
+        super::site::check_encryption(source, &target.fs, &target.path).await?;
         if self
             .takeover
             .is_some_and(|writers| !writers.contains(&record.writer))

@@ -1,6 +1,7 @@
 //! One side of a mirror: its cluster, its record and its snapshots.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use cairn_client::{ErrorCode, FileSystem, InodeId, InodeKind, Mirror, SnapshotInfo};
@@ -30,6 +31,26 @@ pub struct Refusal(pub String);
 
 pub(super) fn refuse<T>(cause: String) -> Result<T> {
     Err(Refusal(cause).into())
+}
+
+/// Refuses to copy from a cluster that requires encryption to one that does not.
+pub(super) async fn check_encryption(
+    source: &Site,
+    fs: &FileSystem,
+    to: &ClusterPath,
+) -> Result<()> {
+    let is_required = async |fs: &FileSystem| {
+        fs.internal()
+            .requires_encryption_within(Duration::ZERO)
+            .await
+    };
+    if source.check(is_required(&source.fs).await)? && !at(to, is_required(fs).await)? {
+        return refuse(format!(
+            "the cluster of {} requires encryption, and that of {to} does not: run `dfs admin encryption require` there",
+            source.path
+        ));
+    }
+    Ok(())
 }
 
 /// A directory that is, or is to become, one side of a mirror.

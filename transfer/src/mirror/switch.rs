@@ -36,6 +36,7 @@ pub async fn init(source: Site, fs: FileSystem, to: &ClusterPath) -> Result<Stri
             old.peer
         ));
     }
+    super::site::check_encryption(&source, &fs, to).await?;
     at(
         to,
         fs.mkdir_all(crate::paths::parent(&to.path), 0o755).await,

@@ -108,6 +108,9 @@ impl Mount {
         let own = [
             (self.hard || options.hard).then(|| "hard".to_owned()),
             options.wsync.then(|| "wsync".to_owned()),
+            options
+                .declare_encrypted
+                .then(|| "declare_encrypted".to_owned()),
             size(
                 "read_ahead_max",
                 options.read_ahead_bytes_max.map(|it| it as u64),

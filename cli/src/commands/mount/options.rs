@@ -33,6 +33,8 @@ pub(super) struct Options {
     /// Names are told to the cluster before calls return.
     pub(super) wsync: bool,
     pub(super) journal: Option<JournalSetting>,
+    /// Something that the kernel does not show encrypts the journal and the disk cache.
+    pub(super) declare_encrypted: bool,
     /// The directory in a snapshot that is mounted instead of the cluster's root.
     pub(super) snapshot: Option<String>,
     pub(super) timeout: Option<Duration>,
@@ -69,6 +71,7 @@ impl Options {
             ("hard", self.hard),
             ("wsync", self.wsync),
             ("journal", self.journal.is_some()),
+            ("declare_encrypted", self.declare_encrypted),
             ("snapshot", self.snapshot.is_some()),
             ("timeout", self.timeout.is_some()),
             ("log", self.log.is_some()),
@@ -107,6 +110,7 @@ pub(super) fn parse(words: &[String], sloppy: bool) -> anyhow::Result<Options> {
             ("rw", None) => options.read_only = false,
             ("hard", None) => options.hard = true,
             ("wsync", None) => options.wsync = true,
+            ("declare_encrypted", None) => options.declare_encrypted = true,
             ("nowsync", None) => options.wsync = false,
             ("journal", value) => {
                 let journal = JournalSetting::parse(value.unwrap_or_default());

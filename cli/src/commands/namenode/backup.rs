@@ -8,7 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use cairn_client::{FileSystem, counted};
 use cairn_daemon::config::duration;
+use cairn_daemon::disk::RealDisk;
+use cairn_daemon::identity::expect_unlocked;
 use cairn_namenode::backup::{self, BackupWriter};
+use cairn_namenode::encryption::check_target;
 use cairn_protocol::messages::backup::{BeginBackupReply, PIECE_BYTES};
 use clap::Args;
 use futures::stream::{self, StreamExt};
@@ -33,10 +36,18 @@ pub(super) struct Backup {
     /// Afterwards, delete all but the newest N backups of this cluster in DIR.
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
+    /// Declare that something the kernel does not show encrypts DIR. A cluster that requires
+    /// encryption otherwise accepts only a DIR on dm-crypt or fscrypt.
+    #[arg(long)]
+    declare_encrypted: bool,
 }
 
 impl Backup {
     pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
+        expect_unlocked(&RealDisk, &self.dir)?;
+        if session.fs.internal().requires_encryption() {
+            check_target(&RealDisk, &self.dir, self.declare_encrypted)?;
+        }
         let writer = BackupWriter::create(&self.dir)?;
         let checkpoint = session.fs.begin_backup().await?;
         let id = checkpoint.backup;

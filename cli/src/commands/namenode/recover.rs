@@ -36,6 +36,10 @@ pub(super) struct Recover {
     /// Use an older backup even though files that were converted since may be unreadable.
     #[arg(long)]
     force: bool,
+    /// Declare that something the kernel does not show encrypts the directory. Overrides
+    /// `declare_encrypted` for this command only.
+    #[arg(long)]
+    declare_encrypted: bool,
 }
 
 impl Recover {
@@ -47,6 +51,7 @@ impl Recover {
         settings.directory = self.dir.unwrap_or(settings.directory);
         let advertise = self.advertise.or(settings.advertise);
         settings.advertise = advertise.filter(|address| !address.is_empty());
+        settings.declare_encrypted |= self.declare_encrypted;
         settings.validate()?;
         if !self.force
             && let Ok(Some(backup)) = Backup::find(&self.source)

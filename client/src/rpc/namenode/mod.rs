@@ -13,12 +13,13 @@ mod members;
 pub(crate) mod turns;
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_protocol::extension::Extended;
 use cairn_protocol::fair::FairPool;
 use cairn_protocol::messages::common::{Caller, ClusterSettings};
+use cairn_protocol::messages::encryption::EncryptionExtension;
 use cairn_protocol::messages::load::QueryRequestExtension;
 use cairn_protocol::messages::login::LOGIN_ROLE;
 use cairn_protocol::messages::query::{
@@ -58,6 +59,8 @@ pub(crate) struct Namenode {
     members: Mutex<Members>,
     /// The last cluster information, and when it was requested.
     info: Mutex<Option<(ClusterInfo, Moment)>>,
+    /// Whether that reply said that encryption at rest is required.
+    requires_encryption: AtomicBool,
     /// The cluster time in that reply, in ms, and when the reply arrived.
     reported_time: Mutex<Option<(u64, Instant)>>,
     pub(crate) feed: FeedPosition,
@@ -101,6 +104,7 @@ impl Namenode {
             randomness: Randomness::new(config.seed),
             members: Mutex::new(members),
             info: Mutex::new(None),
+            requires_encryption: AtomicBool::new(false),
             reported_time: Mutex::new(None),
             feed: FeedPosition::default(),
             handles: InodeHandles::default(),
@@ -131,7 +135,7 @@ impl Namenode {
         let begun = Instant::now();
         // The estimate of the cluster's time leads by as long as the call took, and a failed flush
         // waits out at most one request timeout of that. So a call with slow retries is repeated.
-        let (info, asked_at): (ClusterInfo, _) = loop {
+        let (info, asked_at): (Extended<ClusterInfo, EncryptionExtension>, _) = loop {
             let asked_at = Moment::now();
             let info = self
                 .call(Method::ClusterInfo, &ClusterInfoRequest {}, patience)
@@ -140,6 +144,7 @@ impl Namenode {
                 break (info, asked_at);
             }
         };
+        let (info, is_required) = (info.base, info.extension.is_required);
         let Ok(cluster) = <[u8; 16]>::try_from(info.cluster_id.as_slice()) else {
             let failure = Failure::new(ErrorCode::Malformed, "a cluster id has 16 bytes");
             return Err(CallError {
@@ -161,6 +166,8 @@ impl Namenode {
             }
         }
         *lock(&self.reported_time) = Some((info.time_ms, Instant::now()));
+        self.requires_encryption
+            .store(is_required, Ordering::Relaxed);
         *lock(&self.info) = Some((info, asked_at));
         Ok(())
     }
@@ -176,6 +183,18 @@ impl Namenode {
     pub(crate) fn feature_level(&self) -> u32 {
         let level = lock(&self.info).as_ref().map_or(0, |(info, _)| info.level);
         cairn_protocol::level::reported(level)
+    }
+
+    /// Whether the cluster requires encryption at rest, as last heard.
+    pub(crate) fn requires_encryption(&self) -> bool {
+        self.requires_encryption.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last cluster information was requested within this time.
+    pub(crate) fn has_info_within(&self, age: Duration) -> bool {
+        lock(&self.info)
+            .as_ref()
+            .is_some_and(|(_, at)| at.elapsed() <= age)
     }
 
     /// The cluster's settings as last fetched.

@@ -27,5 +27,8 @@ pub(super) fn apply(txn: &mut Txn, cmd: &ForgetDatanode) -> Result<Outcome, OpEr
     }
     store::DATANODE_UUIDS.delete(txn, &record.uuid);
     store::DATANODES.delete(txn, id);
+    if store::ENCRYPTION_REPORTS.get(txn, id)?.is_some() {
+        store::ENCRYPTION_REPORTS.delete(txn, id);
+    }
     Ok(done(0, false))
 }

@@ -22,6 +22,7 @@ pub(super) mod begin_recovery;
 mod change_user_token;
 mod declare_lost;
 mod drop_chunk;
+mod encryption;
 mod end_backup;
 mod end_delegations;
 mod end_recovery;
@@ -122,6 +123,8 @@ pub(super) fn apply(txn: &mut Txn, kind: &CommandKind, ctx: &Context) -> Result<
         CommandKind::RegisterNames(cmd) => register_names::apply(txn, cmd),
         CommandKind::SetBinding(cmd) => set_binding::apply(txn, cmd),
         CommandKind::SetRateLimit(cmd) => set_rate_limit::apply(txn, *cmd, ctx),
+        CommandKind::RecordEncryption(cmd) => encryption::record(txn, cmd),
+        CommandKind::RequireEncryption(cmd) => encryption::require(txn, *cmd),
         CommandKind::RetireName(cmd) => retire_name::apply(txn, cmd),
         CommandKind::RecallDelegation(cmd) => recall_delegation::apply(txn, *cmd, ctx),
         CommandKind::ExpireLease(cmd) => expire_lease::apply(txn, *cmd),

@@ -1,0 +1,61 @@
+//! The requirement of encryption at rest, for Cairn's own commands and gateways (ADR 61).
+
+use std::time::Duration;
+
+use cairn_protocol::messages::encryption::{
+    EncryptionStatusReply, EncryptionStatusRequest, RequireEncryptionRequest,
+};
+use cairn_protocol::method::MethodExtension;
+
+use super::internal::Internal;
+use crate::error::{Result, Subject};
+
+impl Internal<'_> {
+    /// Whether the cluster requires encryption at rest, as last heard.
+    pub fn requires_encryption(self) -> bool {
+        self.0.core().namenode.requires_encryption()
+    }
+
+    /// The same, but asks a namenode if the last answer is older than `age`.
+    pub async fn requires_encryption_within(self, age: Duration) -> Result<bool> {
+        let namenode = &self.0.core().namenode;
+        if !namenode.has_info_within(age) {
+            let timeout = namenode.timeouts().patience;
+            let refreshed = namenode.refresh(timeout).await;
+            refreshed.map_err(|error| error.into_error(&Subject::Cluster, timeout))?;
+        }
+        Ok(namenode.requires_encryption())
+    }
+
+    /// Sets or lifts the requirement.
+    pub async fn require_encryption(self, is_required: bool) -> Result<()> {
+        let mut request = RequireEncryptionRequest::default();
+        (request.caller, request.is_required) = (self.0.asker(), is_required);
+        self.call(MethodExtension::RequireEncryption, &request)
+            .await
+    }
+
+    /// All nodes and their directories, as one page.
+    pub async fn encryption_status(self) -> Result<EncryptionStatusReply> {
+        let (mut request, mut nodes) = (EncryptionStatusRequest::default(), Vec::new());
+        request.caller = self.0.asker();
+        loop {
+            let mut page: EncryptionStatusReply = self
+                .call(MethodExtension::EncryptionStatus, &request)
+                .await?;
+            nodes.append(&mut page.nodes);
+            if page.next == 0 {
+                page.nodes = nodes;
+                return Ok(page);
+            }
+            request.start = page.next;
+        }
+    }
+
+    /// Stops using the disk cache and deletes this cluster's files in it, or resumes its use.
+    pub async fn bar_disk_cache(self, is_barred: bool) {
+        if let Some(cache) = self.0.core().disk_cache.get() {
+            cache.set_barred(is_barred).await;
+        }
+    }
+}
