@@ -469,10 +469,7 @@ fn volume_report(status: &VolumeStatus) -> VolumeReport {
     let (failed, reason) = match &status.state {
         VolumeState::Serving => (false, String::new()),
         VolumeState::Full => (false, "full".to_owned()),
-        VolumeState::Barred => (
-            false,
-            "not encrypted, which the cluster requires".to_owned(),
-        ),
+        VolumeState::Barred => (false, VolumeReport::BARRED.to_owned()),
         VolumeState::Hanging(lasted) => (
             false,
             format!("its disk has not responded for {} s", lasted.as_secs()),

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use cairn_protocol::ErrorCode;
 use cairn_protocol::messages::encryption::{
     EncryptionStatusReply, EncryptionStatusRequest, RequireEncryptionRequest,
 };
 use cairn_protocol::method::MethodExtension;
+use tokio::time::Instant;
 
 use super::internal::Internal;
 use crate::error::{Result, Subject};
@@ -20,11 +22,28 @@ impl Internal<'_> {
     pub async fn requires_encryption_within(self, age: Duration) -> Result<bool> {
         let namenode = &self.0.core().namenode;
         if !namenode.has_info_within(age) {
-            let timeout = namenode.timeouts().patience;
-            let refreshed = namenode.refresh(timeout).await;
-            refreshed.map_err(|error| error.into_error(&Subject::Cluster, timeout))?;
+            let (began, timeout) = (Instant::now(), namenode.timeouts().patience);
+            let _turn = namenode.refreshing.lock().await;
+            if !namenode.has_info_within(age + began.elapsed()) {
+                let refreshed = namenode
+                    .refresh(timeout.saturating_sub(began.elapsed()))
+                    .await;
+                refreshed.map_err(|error| error.into_error(&Subject::Cluster, timeout))?;
+            }
         }
         Ok(namenode.requires_encryption())
+    }
+
+    /// The leader's present answer, for the superuser.
+    pub async fn confirm_encryption(self) -> Result<bool> {
+        let mut request = EncryptionStatusRequest::default();
+        (request.caller, request.start) = (self.0.asker(), u64::MAX);
+        let reply = self.call::<EncryptionStatusReply>(MethodExtension::EncryptionStatus, &request);
+        match reply.await {
+            // The cluster is below the feature level that has the requirement.
+            Err(error) if error.code() == ErrorCode::NotSupported => Ok(false),
+            reply => Ok(reply?.is_required),
+        }
     }
 
     /// Sets or lifts the requirement.

@@ -14,7 +14,11 @@ pub fn datanodes_in_service(status: &StatusReply) -> usize {
     let in_service = DatanodeAdminState::InService as i32;
     let datanodes = status.datanodes.iter();
     let has_disk = |one: &DatanodeStatus| {
-        one.volumes.is_empty() || one.volumes.iter().any(|volume| !volume.failed)
+        one.volumes.is_empty()
+            || one
+                .volumes
+                .iter()
+                .any(|volume| !volume.failed && !volume.is_barred())
     };
     let able = datanodes.filter(|one| one.alive && one.state == in_service && has_disk(one));
     able.count()

@@ -2,6 +2,7 @@
 
 use cairn_protocol::messages::admin::{NamenodeStatus, StatusReply};
 use cairn_protocol::messages::common::CertificateExpiry;
+use cairn_protocol::messages::datanode::VolumeReport;
 
 use super::Safety;
 use super::wording::counted;
@@ -37,6 +38,11 @@ pub(super) fn additional(status: &StatusReply) -> Vec<(Safety, String)> {
     let warnings = [
         sentences(status.namenodes.iter().filter_map(unsound)),
         failed_volumes(status).map(|volumes| format!("Out of service: {volumes}.")),
+        list_volumes(status, VolumeReport::is_barred).map(|volumes| {
+            format!(
+                "Encryption is required, but missing on {volumes} (dfs admin encryption status)."
+            )
+        }),
         sentences(refused),
         status
             .paused
@@ -68,10 +74,17 @@ fn unsound(namenode: &NamenodeStatus) -> Option<String> {
 
 /// The failed volumes of live datanodes, as a list for a sentence.
 pub(super) fn failed_volumes(status: &StatusReply) -> Option<String> {
+    list_volumes(status, |volume| volume.failed)
+}
+
+fn list_volumes(status: &StatusReply, is_listed: fn(&VolumeReport) -> bool) -> Option<String> {
     let live = status.datanodes.iter().filter(|datanode| datanode.alive);
     let volumes = live.flat_map(|datanode| {
-        let failed = datanode.volumes.iter().filter(|volume| volume.failed);
-        failed.map(|volume| format!("volume {} of {}", volume.path, datanode.address.address))
+        let listed = datanode
+            .volumes
+            .iter()
+            .filter(move |volume| is_listed(volume));
+        listed.map(|volume| format!("volume {} of {}", volume.path, datanode.address.address))
     });
     list(volumes, ", ")
 }

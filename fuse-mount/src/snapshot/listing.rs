@@ -41,6 +41,7 @@ impl SnapshotFs {
         handle: u64,
         index: usize,
     ) -> Outcome<(Page, usize)> {
+        self.check_not_doomed()?;
         let known = lock(&self.cursors).get(&handle).cloned();
         let mut cursor = match known.filter(|it| it.first <= index) {
             Some(cursor) => cursor,
@@ -54,7 +55,6 @@ impl SnapshotFs {
         }
         let found = (cursor.page.clone(), index - cursor.first);
         lock(&self.cursors).insert(handle, cursor);
-        self.was_listed.fetch_or(number == TOP, Ordering::Relaxed);
         Ok(found)
     }
 
@@ -77,6 +77,9 @@ impl SnapshotFs {
         for ((entry, hidden), may_have_xattrs) in
             listed.into_iter().zip(states).zip(marked.has_xattrs)
         {
+            if self.is_manifest(number, &entry.name) {
+                continue;
+            }
             let attributes = self.check(number, entry.attributes.ok_or_else(denied))?;
             entries.push(Entry {
                 name: entry.name,

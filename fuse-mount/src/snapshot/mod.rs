@@ -9,17 +9,16 @@ mod listing;
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use cairn_client::{Attributes, Error, ErrorCode, FileSystem, InodeId, InodeKind, Place};
 use cairn_daemon::Clock;
-use cairn_protocol::messages::backup_job::{
-    HiddenState, JOB_XATTR_PREFIX, MANIFEST_NAME, OBJECT_XATTR, SETTINGS_XATTR,
-};
+use cairn_protocol::messages::backup_job::{HiddenState, MANIFEST_NAME, is_left_out};
 use cairn_protocol::snapshot::{in_slot, live_inode, slot};
 use lru::LruCache;
+use roaring::RoaringTreemap;
 
 use self::contents::Contents;
 use self::listing::Cursor;
@@ -58,7 +57,8 @@ pub struct SnapshotFs {
     cursors: Mutex<HashMap<u64, Cursor>>,
     last_handle: AtomicU64,
     contents: Contents,
-    was_listed: AtomicBool,
+    /// The files and directories whose extended attributes were listed, if there is a manifest.
+    examined: Mutex<RoaringTreemap>,
     failure: OnceLock<(InodeId, Error)>,
 }
 
@@ -78,7 +78,7 @@ impl SnapshotFs {
             cursors: Mutex::default(),
             last_handle: AtomicU64::new(0),
             contents: Contents::default(),
-            was_listed: AtomicBool::new(false),
+            examined: Mutex::default(),
             failure: OnceLock::new(),
         }
     }
@@ -88,9 +88,22 @@ impl SnapshotFs {
         self.failure.get()
     }
 
-    /// Whether a program has listed the top directory.
-    pub fn was_listed(&self) -> bool {
-        self.was_listed.load(Ordering::Relaxed)
+    /// The number of files and directories below the top, with the manifest, whose extended
+    /// attributes a program has listed. A program does that for each one that it stores faithfully.
+    pub fn examined_count(&self) -> u64 {
+        lock(&self.examined).len()
+    }
+
+    /// The first failure fails a job's run, so its program need not wait for further timeouts.
+    fn check_not_doomed(&self) -> Outcome<()> {
+        match self.manifest.is_some() && self.failure.get().is_some() {
+            true => Err(Errno::EIO),
+            false => Ok(()),
+        }
+    }
+
+    fn is_manifest(&self, parent: u64, name: &[u8]) -> bool {
+        self.manifest.is_some() && (parent, name) == (TOP, MANIFEST_NAME.as_bytes())
     }
 
     /// The number by which the kernel knows an inode.
@@ -149,6 +162,7 @@ impl SnapshotFs {
     }
 
     async fn find(&self, number: u64) -> Outcome<(Page, usize)> {
+        self.check_not_doomed()?;
         let known = lock(&self.entries).get(&number).cloned();
         if let Some(known) = known {
             return Ok(known);
@@ -177,7 +191,8 @@ impl SnapshotFs {
     }
 
     pub(crate) async fn lookup(&self, parent: u64, name: &[u8]) -> Outcome<Attributes> {
-        if self.manifest.is_some() && (parent, name) == (TOP, MANIFEST_NAME.as_bytes()) {
+        self.check_not_doomed()?;
+        if self.is_manifest(parent, name) {
             return self.attributes(MANIFEST).await;
         }
         match self
@@ -198,12 +213,19 @@ impl SnapshotFs {
     pub(crate) async fn list_xattrs(&self, number: u64, is_root: bool) -> Outcome<Vec<u8>> {
         let (page, index) = self.find(number).await?;
         let (entry, mut names) = (&page[index], Vec::new());
+        let is_counted = matches!(
+            entry.attributes.kind(),
+            InodeKind::File | InodeKind::Directory
+        );
+        if is_counted && number != TOP && self.manifest.is_some() {
+            lock(&self.examined).insert(number);
+        }
         if entry.may_have_xattrs || entry.attributes.has_acl {
             names = self.check(
                 number,
                 self.client.list_xattrs(self.inode(number), false).await,
             )?;
-            names.retain(|it| !is_reserved(it));
+            names.retain(|it| !is_left_out(it));
         }
         names.extend(entry.hidden.xattrs().map(|it| it.0.into()));
         names.retain(|it| is_root || !it.starts_with(b"trusted."));
@@ -221,7 +243,7 @@ impl SnapshotFs {
         }
         let may_exist = match name.starts_with(b"system.") {
             true => entry.attributes.has_acl && name.starts_with(b"system.posix_acl_"),
-            false => entry.may_have_xattrs && !is_reserved(name),
+            false => entry.may_have_xattrs && !is_left_out(name),
         };
         if !may_exist {
             return Err(Errno::ENODATA);
@@ -236,15 +258,4 @@ impl SnapshotFs {
             value => self.check(number, value),
         }
     }
-}
-
-/// Whether a stored attribute stays out of a backup. A mount could not restore the last two.
-fn is_reserved(name: &[u8]) -> bool {
-    let names = [
-        OBJECT_XATTR,
-        SETTINGS_XATTR,
-        "security.capability",
-        "security.selinux",
-    ];
-    name.starts_with(JOB_XATTR_PREFIX.as_bytes()) || names.iter().any(|it| it.as_bytes() == name)
 }

@@ -34,7 +34,11 @@ pub(super) async fn copy_object(
     let source = Source::open(call, &input.copy_source).await?;
     let headers = match replaces(call, "x-amz-metadata-directive")? {
         true => metadata::of_request(&call.headers)?,
-        false if source.at == at && algorithm.is_none() => {
+        false
+            if source.at == at
+                && algorithm.is_none()
+                && call.header(super::encryption::HEADER).is_empty() =>
+        {
             return Err(s3_error!(
                 InvalidRequest,
                 "a copy of an object to itself must replace its metadata"

@@ -60,7 +60,8 @@ pub(super) async fn check(call: &Call, operation: &str) -> S3Result<bool> {
         true => ANSWER_AGE_MAX,
         false => OMISSION_MAX,
     };
-    Ok(OBJECT_OPERATIONS.contains(&operation) && is_required(call, age).await?)
+    // A request that has not asked for encryption must not fail for want of the answer.
+    Ok(OBJECT_OPERATIONS.contains(&operation) && is_required(call, age).await.unwrap_or(false))
 }
 
 pub(super) fn add_header(headers: &mut HeaderMap) {

@@ -48,6 +48,9 @@ const GATEWAY: &str = "gateway ";
 
 impl NamenodeService {
     pub(super) fn cluster_info(&self) -> Result<Reply, RpcError> {
+        let mut encryption = EncryptionExtension::default();
+        // Read first, so that the record is at least this new.
+        encryption.applied_index = self.group.state().applied_log_id().map_or(0, |it| it.index);
         let store = self.group.state().store();
         let cluster = store.snapshot().cluster_record().map_err(internal)?;
         let time_ms = grants::cluster_time_ms(self.group.clock(), &cluster);
@@ -73,7 +76,6 @@ impl NamenodeService {
             .collect();
         let leadership = self.group.leadership().borrow().clone();
         let is_isolated = leadership.ready && self.group.require_majority().is_err();
-        let mut encryption = EncryptionExtension::default();
         encryption.is_required = cluster.requires_encryption;
         let info = ClusterInfo {
             cluster_id: cluster.cluster_id,

@@ -107,6 +107,9 @@ pub struct BackupJob {
     /// When a restored tree was last found equal to its backup.
     #[prost(uint64, tag = "7")]
     pub verified_ms: u64,
+    /// The job has allowed snapshots of its directory, and disallows them when it ends.
+    #[prost(bool, tag = "8")]
+    pub has_allowed_snapshots: bool,
 }
 
 /// The snapshot of one run.
@@ -128,10 +131,33 @@ pub struct JobSnapshot {
 }
 
 impl BackupJob {
+    /// The name of the job that a snapshot's name, `backup-JOB-TIME`, refers to.
+    pub fn name_in(snapshot: &[u8]) -> Option<&str> {
+        let rest = str::from_utf8(snapshot.strip_prefix(b"backup-")?).ok()?;
+        Some(rest.rsplit_once('-')?.0)
+    }
+
+    /// Whether its last or its current run reads this snapshot.
+    pub fn uses(&self, directory: u64, name: &[u8]) -> bool {
+        let mut used = self.last.iter().chain(&self.pending);
+        used.any(|it| it.directory == directory && it.name.as_bytes() == name)
+    }
+
     /// The time of the contents of its last backup.
     pub fn backup_ms(&self) -> Option<u64> {
         self.last.as_ref().map(|it| it.time_ms)
     }
+}
+
+/// Whether a stored attribute stays out of a backup. A mount could not restore the last two.
+pub fn is_left_out(name: &[u8]) -> bool {
+    let names = [
+        OBJECT_XATTR,
+        SETTINGS_XATTR,
+        "security.capability",
+        "security.selinux",
+    ];
+    name.starts_with(JOB_XATTR_PREFIX.as_bytes()) || names.iter().any(|it| it.as_bytes() == name)
 }
 
 #[cfg(test)]
@@ -168,6 +194,7 @@ mod tests {
             last: Some(snapshot),
             pending: Some(JobSnapshot::default()),
             verified_ms: 7,
+            has_allowed_snapshots: false,
         };
         let golden = b"\x0a\x01j\x12\x01\x02\x1a\x01\x03\x20\x04\
             \x2a\x0a\x08\x01\x12\x01s\x1a\x01\x03\x20\x04\x32\x00\x38\x07";

@@ -39,6 +39,17 @@ pub struct VolumeReport {
     pub copy_bytes: u64,
 }
 
+impl VolumeReport {
+    /// The `reason` of a plain volume in a cluster that requires encryption. It is part of the
+    /// protocol, because this released message cannot get another field.
+    pub const BARRED: &str = "not encrypted, which the cluster requires";
+
+    /// Whether it takes no data for lack of encryption. Freeing space would not help it.
+    pub fn is_barred(&self) -> bool {
+        self.reason == Self::BARRED
+    }
+}
+
 /// Space over several volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VolumeSpace {

@@ -101,6 +101,9 @@ pub struct EncryptionExtension {
     /// The cluster has stored the datanode's report, which needs feature level 16.
     #[prost(bool, tag = "481")]
     pub is_recorded: bool,
+    /// The log index at which the answer held, so that a client can ignore a lagging follower.
+    #[prost(uint64, tag = "482")]
+    pub applied_index: u64,
 }
 
 /// Asks the leader for one page of nodes.

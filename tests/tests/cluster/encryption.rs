@@ -12,7 +12,7 @@ async fn running_datanodes_report_their_volumes_after_an_upgrade() {
         founding_level: level::V0_4,
         ..ClusterOptions::default()
     };
-    let cluster = MiniCluster::start(options).await.unwrap();
+    let mut cluster = MiniCluster::start(options).await.unwrap();
     let fs = cluster.client().await.unwrap();
     let refusal = fs.internal().require_encryption(true).await.unwrap_err();
     assert_eq!(refusal.code(), ErrorCode::NotSupported);

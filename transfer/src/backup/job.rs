@@ -4,13 +4,18 @@
 //! left. It names a run as the last one only after that has succeeded.
 
 use anyhow::{Context, Result, bail, ensure};
-use cairn_client::{Attributes, ErrorCode, FileSystem, InodeId, InodeKind, Place, XattrMode};
+use cairn_client::{
+    Attributes, ErrorCode, FileSystem, InodeId, InodeKind, Place, SnapshotSchedule, XattrMode, join,
+};
 use cairn_protocol::level;
-use cairn_protocol::messages::backup_job::{BackupJob, JOB_XATTR_PREFIX, JobSnapshot};
+use cairn_protocol::messages::backup_job::{
+    BackupJob, JOB_XATTR_PREFIX, JobSnapshot, MANIFEST_NAME,
+};
 use prost::Message;
 
 use super::survey::survey;
 use crate::mirror::{time_in, time_text};
+use crate::observer::Observer;
 use crate::paths::{found, is_below, parent, without_links};
 use crate::text::escape;
 
@@ -131,6 +136,35 @@ async fn of_mirror(fs: &FileSystem, path: &[u8]) -> Result<Option<JobSnapshot>> 
     }
 }
 
+async fn is_snapshottable(fs: &FileSystem, directory: u64) -> Result<bool> {
+    let allowed = fs.snapshottable_directories().await?;
+    Ok(allowed.iter().any(|it| it.attributes.inode == directory))
+}
+
+/// Names what a snapshot of the directory may show only in part.
+async fn warn_of_gaps(
+    fs: &FileSystem,
+    path: &[u8],
+    directory: u64,
+    observer: &dyn Observer,
+) -> Result<()> {
+    for mirror in fs.cluster_report(Vec::new()).await?.mirrors {
+        if mirror.state().is_copy() && is_below(&mirror.path, path) {
+            observer.warn(&format!(
+                "{} is a mirror's target, so this backup may hold half of a round there: give it a job of its own",
+                escape(&mirror.path)
+            ));
+        }
+    }
+    for name in fs.flush_mounts(directory.into()).await?.names {
+        observer.warn(&format!(
+            "a mount has not confirmed a flush, so this backup may lack its latest changes ({})",
+            escape(name.as_bytes())
+        ));
+    }
+    Ok(())
+}
+
 /// A run that has its snapshot. One of [`Backup::succeed`] and [`Backup::abandon`] ends it.
 pub struct Backup {
     fs: FileSystem,
@@ -140,7 +174,12 @@ pub struct Backup {
 
 impl Backup {
     /// Creates the job if it is new, and takes a snapshot. No other run of it may be in progress.
-    pub async fn begin(fs: &FileSystem, name: &str, path: &[u8]) -> Result<Self> {
+    pub async fn begin(
+        fs: &FileSystem,
+        name: &str,
+        path: &[u8],
+        observer: &dyn Observer,
+    ) -> Result<Self> {
         require_level(fs)?;
         let (directory, shown) = (fs.stat(path).await?, escape(path));
         ensure!(
@@ -174,9 +213,18 @@ impl Backup {
         own.name = format!("backup-{name}-{}", time_text(now_ms));
         let snapshot = mirrored.clone().unwrap_or(own);
         job.pending = Some(snapshot.clone());
+        if mirrored.is_none() && !is_snapshottable(fs, directory.inode).await? {
+            job.has_allowed_snapshots = true;
+            if directory.uid != 0 {
+                observer.warn(&format!(
+                    "while the job exists, the owner of {shown} may take snapshots of it too"
+                ));
+            }
+        }
         store(fs, &job).await?;
         if mirrored.is_none() {
             fs.allow_snapshots(&path).await?;
+            warn_of_gaps(fs, &path, directory.inode, observer).await?;
             fs.create_snapshot(InodeId(directory.inode), &*snapshot.name)
                 .await
                 .with_context(|| shown)?;
@@ -188,19 +236,19 @@ impl Backup {
         })
     }
 
-    /// The targets of mirrors below the job's directory. Its snapshot may show half of their rounds.
-    pub async fn mirrors_below(&self) -> Result<Vec<Vec<u8>>> {
-        let mut mirrors = self.fs.cluster_report(Vec::new()).await?.mirrors;
-        let top = &self.job.path;
-        mirrors.retain(|it| it.state().is_copy() && it.path != *top && is_below(&it.path, top));
-        Ok(mirrors.into_iter().map(|it| it.path).collect())
-    }
-
-    /// The directory in the snapshot, and its manifest. This lists every name.
-    pub async fn survey(&self) -> Result<(Attributes, Vec<u8>)> {
+    /// The directory in the snapshot, its manifest, and the number of distinct files and
+    /// directories below it. This lists every name.
+    pub async fn survey(&self, observer: &dyn Observer) -> Result<(Attributes, Vec<u8>, u64)> {
         let top = open(&self.fs, &self.snapshot).await?;
-        let manifest = survey(&self.fs, &self.job, &top, self.snapshot.time_ms).await?;
-        Ok((top, manifest.encode()?))
+        let place = Place::entry(top.inode.into(), MANIFEST_NAME.as_bytes());
+        if found(self.fs.stat_link(place).await)?.is_some() {
+            let path = escape(&join(&self.job.path, MANIFEST_NAME.as_bytes()));
+            observer.warn(&format!(
+                "{path} is left out, because the manifest has that name: rename it"
+            ));
+        }
+        let (manifest, count) = survey(&self.fs, &self.job, &top, self.snapshot.time_ms).await?;
+        Ok((top, manifest.encode()?, count))
     }
 
     /// The record as it is now, unless another machine has begun a run of the job.
@@ -241,6 +289,19 @@ pub async fn remove(fs: &FileSystem, name: &str) -> Result<()> {
     let job = load(fs, name).await?;
     release(fs, job.pending).await?;
     release(fs, job.last).await?;
+    if job.has_allowed_snapshots
+        && let Ok(listing) = fs.list_snapshots(&job.path).await
+        && listing.snapshots.is_empty()
+    {
+        let allowed = fs.snapshottable_directories().await?;
+        // A schedule shows that the operator now wants snapshots there.
+        if allowed
+            .iter()
+            .any(|it| it.path == job.path && it.schedule == SnapshotSchedule::default())
+        {
+            fs.disallow_snapshots(&job.path).await?;
+        }
+    }
     Ok(fs
         .remove_xattr(InodeId::ROOT, format!("{JOB_XATTR_PREFIX}{name}"), false)
         .await?)

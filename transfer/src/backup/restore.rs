@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_client::{
-    AttributeChange, Attributes, FileSystem, InodeId, InodeKind, Place, RenameMode, XattrMode, join,
+    AttributeChange, Attributes, FileSystem, InodeId, InodeKind, LockRequest, Place, RenameMode,
+    XattrMode, join,
 };
 use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::messages::backup_job::MANIFEST_NAME;
@@ -42,6 +43,26 @@ pub struct Restore {
     is_published: bool,
 }
 
+/// The bytes of the private directory that the command's session and its mount's session lock.
+const COMMAND_LOCK: u64 = 0;
+const MOUNT_LOCK: u64 = 1;
+
+/// Excludes a restore on another machine, whose program would go on writing into the published
+/// tree. The client cannot change anything once it has lost the lock with its session.
+async fn fence(fs: &FileSystem, private: InodeId, byte: u64) -> Result<()> {
+    let request = LockRequest {
+        start: byte,
+        end: byte + 1,
+        ..LockRequest::exclusive(0)
+    };
+    ensure!(
+        fs.try_lock(private, request).await?.is_none(),
+        "another restore to this target is running, or was killed and its session has not expired yet (dfs client ls)"
+    );
+    fs.pin_session();
+    Ok(fs.check_locks(private).await?)
+}
+
 /// The path of the target without links.
 async fn resolve_target(fs: &FileSystem, path: &[u8]) -> Result<Vec<u8>> {
     ensure!(
@@ -65,7 +86,7 @@ async fn check_target(fs: &FileSystem, target: &[u8]) -> Result<()> {
         ensure!(
             !fs.internal().has_settings(old.inode.into()).await?
                 && !fs.storage_policy(target).await?.is_own,
-            "{shown} has settings, which the restored directory would replace: name a new directory in it"
+            "{shown} has settings or snapshots, which the restored directory would replace: move it aside with `dfs mv`, or name a new directory"
         );
     }
     Ok(())
@@ -110,6 +131,7 @@ impl Restore {
         let earlier = found(fs.stat_link(&private).await)?;
         let mut published = None;
         if let Some(earlier) = &earlier {
+            fence(&fs, earlier.inode.into(), COMMAND_LOCK).await?;
             let tree = state::find_xattr(&fs, earlier.inode.into(), TREE_XATTR).await?;
             published =
                 found(fs.stat_link(&target).await)?.filter(|it| tree == it.inode.to_be_bytes());
@@ -130,6 +152,7 @@ impl Restore {
         if earlier.is_none() {
             let made = fs.mkdir(&private, PRIVATE).await?;
             let inode = InodeId(made.inode);
+            fence(&fs, inode, COMMAND_LOCK).await?;
             // The tree must inherit nothing from the target's parent.
             for name in [DEFAULT_LIST, ACCESS_LIST]
                 .into_iter()
@@ -140,6 +163,7 @@ impl Restore {
             let change = AttributeChange {
                 mode: Some(PRIVATE),
                 gid: Some(0),
+                replication: Some(0),
                 ..AttributeChange::default()
             };
             fs.set_attributes(inode, change).await?;
@@ -166,6 +190,13 @@ impl Restore {
             tree,
             is_published,
         })
+    }
+
+    /// Ties the client of the program's mount to this attempt.
+    pub async fn admit(&self, client: &FileSystem) -> Result<()> {
+        let private = self.writer.fs.stat_link(&self.private).await?.inode.into();
+        fence(client, private, MOUNT_LOCK).await?;
+        Ok(self.writer.fs.check_locks(private).await?)
     }
 
     /// Whether an earlier attempt has moved the whole tree to the target. The program must not run then.
@@ -248,11 +279,13 @@ impl Restore {
                 .buffered(REQUESTS_MAX);
             for (found, hidden) in page.iter().zip(states.try_collect::<Vec<_>>().await?) {
                 totals.add(&found.attributes, &hidden);
+                state::reset_replication(fs, found, &hidden).await?;
             }
         }
         match totals.difference(&wanted) {
             Some(difference) => bail!(
-                "the restored tree has {difference}. The program must store and restore every file, with numeric owners, ACLs and all extended attributes"
+                "the restored tree has {difference}. The program must store and restore every file, with numeric owners, ACLs and all extended attributes. If an earlier attempt has left other files, first remove {}",
+                escape(&self.private)
             ),
             None => Ok(()),
         }

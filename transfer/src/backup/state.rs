@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result};
 use cairn_client::{
-    AttributeChange, Attributes, ErrorCode, FileSystem, InodeId, LimitChange, SnapshotSchedule,
-    StoragePolicy, XattrMode, counted, join,
+    AttributeChange, Attributes, ErrorCode, FileSystem, InodeId, InodeKind, LimitChange,
+    SnapshotSchedule, StoragePolicy, XattrMode, counted, join,
 };
 use cairn_protocol::messages::backup_job::{
     HiddenState, InodeSettings, OBJECT_XATTR, SETTINGS_XATTR,
@@ -49,6 +49,29 @@ pub(super) async fn read(fs: &FileSystem, found: &Found) -> Result<HiddenState> 
         state.settings = find_xattr(fs, found.inode(), SETTINGS_XATTR).await?;
     }
     Ok(state)
+}
+
+/// Gives the default replication to an inode that had it. Its directory may have passed on another
+/// one, which an earlier attempt has set there.
+pub(super) async fn reset_replication(
+    fs: &FileSystem,
+    found: &Found,
+    hidden: &HiddenState,
+) -> Result<()> {
+    let default = match found.attributes.kind() {
+        InodeKind::File => fs.settings().replication,
+        _ => 0,
+    };
+    if found.attributes.replication != default
+        && InodeSettings::decode(&hidden.settings[..])?.replication == 0
+    {
+        let change = AttributeChange {
+            replication: Some(default),
+            ..AttributeChange::default()
+        };
+        fs.set_attributes(found.inode(), change).await?;
+    }
+    Ok(())
 }
 
 fn below(top: &[u8], path: &[u8]) -> Vec<u8> {
@@ -124,11 +147,7 @@ impl StateWriter {
     /// Applies and removes the attributes of all inodes. Quotas come only now, after the last file.
     pub(super) async fn apply_all(&self, top: Attributes) -> Result<()> {
         let mut pages = Pages::new(&self.fs, top.inode);
-        let mut next = Some(vec![Found {
-            path: Vec::new(),
-            attributes: top,
-            may_have_xattrs: true,
-        }]);
+        let mut next = Some(vec![Found::top(top)]);
         while let Some(page) = next {
             let apply = async |it: &Found| {
                 self.apply(it)

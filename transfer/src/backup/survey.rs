@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use cairn_client::{Attributes, FileSystem, InodeId, InodeKind};
 use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::messages::backup_job::{
-    BackupJob, HiddenState, InodeSettings, JOB_XATTR_PREFIX, MANIFEST_NAME,
+    BackupJob, HiddenState, InodeSettings, JOB_XATTR_PREFIX,
 };
 use cairn_protocol::messages::expiry::ExpiryPolicy;
 use cairn_protocol::messages::object_state::ObjectState;
@@ -111,30 +111,28 @@ async fn describe_top(fs: &FileSystem, top: &Attributes) -> Result<Top> {
     })
 }
 
+/// Also returns the number of distinct files and directories below the top.
 pub(super) async fn survey(
     fs: &FileSystem,
     job: &BackupJob,
     top: &Attributes,
     time_ms: u64,
-) -> Result<Manifest> {
+) -> Result<(Manifest, u64)> {
     let (live, mut pages) = (LiveSettings::read(fs).await?, Pages::new(fs, top.inode));
     let (mut totals, mut allocated_bytes) = (Totals::default(), 0);
     let (mut ids, mut directories) = (BTreeSet::new(), Vec::new());
-    let mut next = Some(vec![Found {
-        path: Vec::new(),
-        attributes: top.clone(),
-        may_have_xattrs: true,
-    }]);
+    let (mut count, mut linked) = (0, BTreeSet::new());
+    let mut next = Some(vec![Found::top(top.clone())]);
     while let Some(page) = next {
         let inodes = Vec::from_iter(page.iter().map(|it| it.attributes.inode));
         for (found, hidden) in page.iter().zip(fs.internal().hidden_states(&inodes).await?) {
-            ensure!(
-                found.path != MANIFEST_NAME.as_bytes(),
-                "the directory has an entry {MANIFEST_NAME}, which a backup needs for its manifest: rename it"
-            );
             let inode = &found.attributes;
             if !found.path.is_empty() {
                 totals.add(inode, &hidden);
+                count += u64::from(match inode.kind() {
+                    InodeKind::File => inode.nlink == 1 || linked.insert(inode.inode),
+                    kind => kind == InodeKind::Directory,
+                });
             }
             match inode.kind() {
                 InodeKind::Directory => directories.extend(live.describe(found, &hidden)?),
@@ -149,7 +147,7 @@ pub(super) async fn survey(
         }
         next = pages.next().await?;
     }
-    Ok(Manifest {
+    let manifest = Manifest {
         job: job.name.clone(),
         cluster: fs.cluster_id(),
         path: Text::new(&job.path),
@@ -159,5 +157,6 @@ pub(super) async fn survey(
         top: describe_top(fs, top).await?,
         names: names::describe(fs, ids).await?,
         directories,
-    })
+    };
+    Ok((manifest, count))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use cairn_client::{Attributes, FileSystem, InodeId, InodeKind, join};
-use cairn_protocol::messages::backup_job::HiddenState;
+use cairn_protocol::messages::backup_job::{HiddenState, MANIFEST_NAME};
 use cairn_protocol::names::is_table_id;
 use serde::{Deserialize, Serialize};
 
@@ -22,12 +22,21 @@ pub(super) struct Found {
 }
 
 impl Found {
+    pub(super) fn top(attributes: Attributes) -> Self {
+        Self {
+            path: Vec::new(),
+            attributes,
+            may_have_xattrs: true,
+        }
+    }
+
     pub(super) fn inode(&self) -> InodeId {
         self.attributes.inode.into()
     }
 }
 
-/// The pages of all directories of a tree. Any failure ends it, so it never omits a name.
+/// The pages of all directories of a tree. Any failure ends it, so it omits only an entry
+/// that has the name and the place of the manifest.
 pub(super) struct Pages<'a> {
     fs: &'a FileSystem,
     /// Each directory that is still to be listed, with its path and the last name that was read.
@@ -62,6 +71,9 @@ impl<'a> Pages<'a> {
         }
         let mut page = Vec::new();
         for (entry, may_have_xattrs) in marked.listing.entries.into_iter().zip(marked.has_xattrs) {
+            if path.is_empty() && entry.name == MANIFEST_NAME.as_bytes() {
+                continue;
+            }
             let attributes = entry.attributes.with_context(failed)?;
             let path = if path.is_empty() {
                 entry.name

@@ -3,6 +3,7 @@
 use anyhow::{Result, anyhow};
 use cairn_client::{AttributeChange, Attributes, ErrorCode, InodeKind};
 use cairn_protocol::acl::{self, Tag};
+use cairn_protocol::messages::backup_job::is_left_out;
 use cairn_protocol::messages::object_state::ObjectState;
 
 use super::objects;
@@ -49,6 +50,7 @@ impl Wanted {
             true => in_source(visit.source.xattrs(&source).await)?,
             false => Xattrs::new(),
         };
+        xattrs.retain(|name, _| !(visit.run.options.compares_backup && is_left_out(name)));
         let mut wanted = Self {
             object: objects::of_source(&visit.run, &source).await?,
             source,
@@ -276,6 +278,7 @@ impl Wanted {
         }
         let mut xattrs = existing(visit.target.as_deref())?.xattrs(entry).await?;
         xattrs.retain(|name, _| is_acl(name) || (is_exact && is_managed(&run.owners, name)));
+        xattrs.retain(|name, _| !(run.options.compares_backup && is_left_out(name)));
         Ok(xattrs)
     }
 

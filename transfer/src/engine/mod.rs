@@ -86,8 +86,8 @@ pub struct Options {
     pub stays_on_file_system: bool,
     /// Names that it neither copies nor deletes.
     pub excludes: Excludes,
-    /// Leave out the source's sockets.
-    pub skips_sockets: bool,
+    /// Ignore the sockets and the extended attributes that a backup leaves out.
+    pub compares_backup: bool,
     /// Bytes per second.
     pub bandwidth: Option<u64>,
     /// For the missing directories above the target.

@@ -248,7 +248,7 @@ impl Visit {
             options
                 .excludes
                 .contains(&it.path, it.source.is_directory())
-                || (options.skips_sockets && it.source.attributes.kind() == InodeKind::Socket)
+                || (options.compares_backup && it.source.attributes.kind() == InodeKind::Socket)
         };
         if is_excluded(&item) {
             return Ok(None);

@@ -1,7 +1,6 @@
 //! One side of a mirror: its cluster, its record and its snapshots.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use cairn_client::{ErrorCode, FileSystem, InodeId, InodeKind, Mirror, SnapshotInfo};
@@ -39,11 +38,7 @@ pub(super) async fn check_encryption(
     fs: &FileSystem,
     to: &ClusterPath,
 ) -> Result<()> {
-    let is_required = async |fs: &FileSystem| {
-        fs.internal()
-            .requires_encryption_within(Duration::ZERO)
-            .await
-    };
+    let is_required = async |fs: &FileSystem| fs.internal().confirm_encryption().await;
     if source.check(is_required(&source.fs).await)? && !at(to, is_required(fs).await)? {
         return refuse(format!(
             "the cluster of {} requires encryption, and that of {to} does not: run `dfs admin encryption require` there",
@@ -202,9 +197,9 @@ impl Site {
     ) -> Result<()> {
         for snapshot in snapshots {
             let jobs = self.check(self.fs.internal().backup_jobs().await)?;
-            let mut used = jobs.iter().flat_map(|it| it.last.iter().chain(&it.pending));
-            if used
-                .any(|it| it.directory == self.directory.0 && it.name.as_bytes() == snapshot.name)
+            if jobs
+                .iter()
+                .any(|it| it.uses(self.directory.0, &snapshot.name))
             {
                 continue;
             }

@@ -10,7 +10,7 @@ use clap::Subcommand;
 use serde::Serialize;
 
 use crate::output::{Align, Table, quoted};
-use crate::session::Session;
+use crate::session::{Session, complain};
 
 const COVERAGE: &str = "This covers the namenodes' directories and the datanodes' volumes. It does not cover swap, logs, \
     audit logs, backups, what programs copy out, or what a disk held before it was encrypted.";
@@ -76,6 +76,15 @@ impl EncryptionCommand {
                 let required = fs.require_encryption(true).await;
                 required
                     .context("cannot require encryption (see `dfs admin encryption status`)")?;
+                for mirror in session.fs.cluster_report(Vec::new()).await?.mirrors {
+                    if !mirror.state().is_copy() {
+                        complain(format!(
+                            "note: the mirror of {} stops unless the cluster of {} requires encryption too",
+                            quoted(&mirror.path),
+                            quoted(mirror.peer.as_bytes())
+                        ));
+                    }
+                }
                 "Encryption is required. Keep a copy of each key away from the cluster: if the keys of \
                  all nodes are lost, all replicas are lost."
             }

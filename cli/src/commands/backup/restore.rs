@@ -62,7 +62,7 @@ pub(super) async fn restore(
         (Some(OwnerTranslation { users, groups }), AccessTimes::Off);
     let restored = async {
         if !restore.is_published() {
-            write(global, config, &directory, program).await?;
+            write(global, config, &restore, program).await?;
         }
         restore.finish().await
     };
@@ -84,14 +84,15 @@ pub(super) async fn restore(
 async fn write(
     global: &Global,
     config: MountConfig,
-    directory: &[u8],
+    restore: &Restore,
     program: &Program,
 ) -> Result<()> {
     let (client, runtime) = (
         cluster::connect(global, "dfs backup restore", |_| {}).await?,
         Handle::current(),
     );
-    let top = config.mountpoint.clone();
+    restore.admit(&client).await?;
+    let (top, directory) = (config.mountpoint.clone(), restore.directory());
     let mut mounted = Mounted(Some(
         spawn_blocking(move || Mount::start(client, config, runtime)).await??,
     ));

@@ -12,12 +12,14 @@ use tokio::task::spawn_blocking;
 
 use super::program::Program;
 use crate::output::escape;
+use crate::progress::{Console, Format};
 use crate::session::{about, complain, told};
 
 pub(super) async fn run(fs: &FileSystem, job: &str, path: &[u8], program: &Program) -> Result<()> {
     let (_lock, config) = program.reserve(job, &format!("the job {job}"))?;
-    let backup = Backup::begin(fs, job, path).await?;
-    let Err(error) = attempt(fs, &backup, config, program).await else {
+    let console = Console::new(true, Format::Silent);
+    let backup = Backup::begin(fs, job, path, &*console).await?;
+    let Err(error) = attempt(fs, &backup, config, program, &console).await else {
         return backup.succeed().await;
     };
     if let Err(left) = backup.abandon().await {
@@ -31,14 +33,9 @@ async fn attempt(
     backup: &Backup,
     config: MountConfig,
     program: &Program,
+    console: &Console,
 ) -> Result<()> {
-    for path in backup.mirrors_below().await? {
-        complain(format!(
-            "warning: {} is a mirror's target, so this backup may hold half of a round there: give it a job of its own",
-            escape(&path)
-        ));
-    }
-    let (top, manifest) = backup.survey().await?;
+    let (top, manifest, count) = backup.survey(console).await?;
     let snapshot = Arc::new(SnapshotFs::new(fs.clone(), top, Some(manifest.into())));
     let (served, directory, runtime) = (
         snapshot.clone(),
@@ -61,9 +58,12 @@ async fn attempt(
         ));
     }
     exited?;
+    let (examined, count) = (snapshot.examined_count(), count + 1);
     ensure!(
-        snapshot.was_listed(),
-        "the program has not listed its working directory: give it `.` as its source"
+        examined >= count,
+        "the program has read the extended attributes of only {examined} of {count} files and directories, \
+         so no restore could use its copy: give it `.` as its source, exclude nothing, and let it store all \
+         extended attributes"
     );
     Ok(())
 }

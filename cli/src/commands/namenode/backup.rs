@@ -45,7 +45,8 @@ pub(super) struct Backup {
 impl Backup {
     pub(super) async fn run(self, session: &mut Session) -> anyhow::Result<()> {
         expect_unlocked(&RealDisk, &self.dir)?;
-        if session.fs.internal().requires_encryption() {
+        // The backup itself refuses other users, with a better message.
+        if session.uid == 0 && session.fs.internal().confirm_encryption().await? {
             check_target(&RealDisk, &self.dir, self.declare_encrypted)?;
         }
         let writer = BackupWriter::create(&self.dir)?;

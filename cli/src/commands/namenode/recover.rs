@@ -1,10 +1,11 @@
 //! `dfs namenode recover`: builds a new cluster's first namenode, offline.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cairn_client::counted;
 use cairn_daemon::clock::Clock;
+use cairn_daemon::disk::{Disk, RealDisk};
 use cairn_namenode::NamenodeConfig;
 use cairn_namenode::backup::Backup;
 use cairn_namenode::recovery::recover;
@@ -12,7 +13,7 @@ use cairn_protocol::config;
 use clap::Args;
 
 use crate::output::time_to_minute;
-use crate::session::Ending;
+use crate::session::{Ending, complain};
 
 /// Recover a cluster that has lost most or all of its namenodes.
 ///
@@ -65,6 +66,17 @@ Nothing was changed: use {}, or accept the loss with --force",
             );
         }
         let recovered = recover(&self.source, &settings).await?;
+        let is_encrypted = |path: &Path| RealDisk.encryption(path).is_verified();
+        if is_encrypted(&self.source)
+            && !is_encrypted(&settings.directory)
+            && !settings.declare_encrypted
+        {
+            complain(format_args!(
+                "warning: {} is encrypted, but {} is not known to be, and the recovered cluster does not require encryption",
+                self.source.display(),
+                settings.directory.display()
+            ));
+        }
         let (term, index) = recovered.last_entry;
         writeln!(
             io::stdout(),

@@ -13,7 +13,7 @@ mod members;
 pub(crate) mod turns;
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_protocol::extension::Extended;
@@ -59,8 +59,10 @@ pub(crate) struct Namenode {
     members: Mutex<Members>,
     /// The last cluster information, and when it was requested.
     info: Mutex<Option<(ClusterInfo, Moment)>>,
-    /// Whether that reply said that encryption at rest is required.
-    requires_encryption: AtomicBool,
+    /// The newest answer on encryption at rest in any such reply.
+    encryption: Mutex<EncryptionExtension>,
+    /// Held during a refresh for that answer, so that concurrent callers share it.
+    pub(crate) refreshing: tokio::sync::Mutex<()>,
     /// The cluster time in that reply, in ms, and when the reply arrived.
     reported_time: Mutex<Option<(u64, Instant)>>,
     pub(crate) feed: FeedPosition,
@@ -104,7 +106,8 @@ impl Namenode {
             randomness: Randomness::new(config.seed),
             members: Mutex::new(members),
             info: Mutex::new(None),
-            requires_encryption: AtomicBool::new(false),
+            encryption: Mutex::default(),
+            refreshing: tokio::sync::Mutex::default(),
             reported_time: Mutex::new(None),
             feed: FeedPosition::default(),
             handles: InodeHandles::default(),
@@ -144,7 +147,7 @@ impl Namenode {
                 break (info, asked_at);
             }
         };
-        let (info, is_required) = (info.base, info.extension.is_required);
+        let (info, encryption) = (info.base, info.extension);
         let Ok(cluster) = <[u8; 16]>::try_from(info.cluster_id.as_slice()) else {
             let failure = Failure::new(ErrorCode::Malformed, "a cluster id has 16 bytes");
             return Err(CallError {
@@ -166,8 +169,9 @@ impl Namenode {
             }
         }
         *lock(&self.reported_time) = Some((info.time_ms, Instant::now()));
-        self.requires_encryption
-            .store(is_required, Ordering::Relaxed);
+        let mut known = lock(&self.encryption);
+        *known = std::cmp::max_by_key(*known, encryption, |it| it.applied_index);
+        drop(known);
         *lock(&self.info) = Some((info, asked_at));
         Ok(())
     }
@@ -187,7 +191,7 @@ impl Namenode {
 
     /// Whether the cluster requires encryption at rest, as last heard.
     pub(crate) fn requires_encryption(&self) -> bool {
-        self.requires_encryption.load(Ordering::Relaxed)
+        lock(&self.encryption).is_required
     }
 
     /// Whether the last cluster information was requested within this time.

@@ -222,7 +222,7 @@ impl Datanode {
 
     /// Whether new replicas may go there, space permitting.
     pub fn takes_replicas(&self) -> bool {
-        self.is_alive() && self.is_in_service() && !self.space.have_all_disks_failed()
+        self.is_alive() && self.is_in_service() && !self.space.has_no_usable_volume()
     }
 
     pub fn condition(&self, replica: Incarnation) -> Condition {
@@ -279,8 +279,10 @@ impl Datanode {
             false => self.space.total(),
         };
         status.alive = self.is_alive();
-        status.full =
-            status.alive && space.capacity_bytes > 0 && usable_bytes(&space, chunk_size) == 0;
+        status.full = status.alive
+            && !self.space.has_no_usable_volume()
+            && space.capacity_bytes > 0
+            && usable_bytes(&space, chunk_size) == 0;
         status.late = self.is_late(Instant::now()) || self.unreachable_since.is_some();
         status.heartbeat_age_ms = status.silent_ms;
         status.write_streams = process.write_streams;

@@ -21,19 +21,19 @@ pub(crate) struct Space {
     total: VolumeSpace,
     /// The largest copy that one volume would accept, using its reserve.
     copy_bytes: u64,
-    have_all_disks_failed: bool,
+    has_no_usable_volume: bool,
     /// Granted to writers since the heartbeat.
     promised_bytes: u64,
 }
 
 impl Space {
     pub(super) fn of(volumes: &[VolumeReport]) -> Self {
-        let working = volumes.iter().filter(|it| !it.failed);
+        let working = volumes.iter().filter(|it| !it.failed && !it.is_barred());
         let copy_bytes = working.map(|it| it.copy_bytes).max();
         Self {
             total: VolumeSpace::of(volumes.iter().map(|volume| ("", volume))),
             copy_bytes: copy_bytes.unwrap_or(0),
-            have_all_disks_failed: copy_bytes.is_none() && !volumes.is_empty(),
+            has_no_usable_volume: copy_bytes.is_none() && !volumes.is_empty(),
             promised_bytes: 0,
         }
     }
@@ -42,8 +42,8 @@ impl Space {
         self.total
     }
 
-    pub(super) fn have_all_disks_failed(&self) -> bool {
-        self.have_all_disks_failed
+    pub(super) fn has_no_usable_volume(&self) -> bool {
+        self.has_no_usable_volume
     }
 
     pub(super) fn promised_bytes(&self) -> u64 {

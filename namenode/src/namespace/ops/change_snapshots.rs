@@ -1,10 +1,13 @@
 //! Allows snapshots of a directory, takes, renames and deletes them, and sets their schedule.
 
-use cairn_protocol::ErrorCode;
+use cairn_protocol::ids::InodeId;
+use cairn_protocol::messages::backup_job::{BackupJob, JOB_XATTR_PREFIX};
 use cairn_protocol::messages::common::Location;
 use cairn_protocol::messages::operation::OutcomeValue;
 use cairn_protocol::messages::snapshot::{ChangeSnapshots, SnapshotAction, SnapshotPeriod};
 use cairn_protocol::snapshot::{DIRECTORY_NAME, DIRECTORY_SLOT, in_slot};
+use cairn_protocol::{ErrorCode, level};
+use prost::Message;
 
 use crate::namespace::context::Context;
 use crate::namespace::error::OpError;
@@ -50,10 +53,12 @@ pub(super) fn apply(
         }
         Some(SnapshotAction::Rename(names)) => {
             catalog = open(txn)?;
+            check_not_of_job(txn, ctx, &node, &names.from)?;
             catalog.rename(txn, &names.from, &names.to)?;
         }
         Some(SnapshotAction::Delete(name)) => {
             catalog = open(txn)?;
+            check_not_of_job(txn, ctx, &node, name)?;
             catalog.delete(txn, name)?;
         }
         Some(SnapshotAction::Schedule(schedule)) => {
@@ -69,6 +74,21 @@ pub(super) fn apply(
     }
     catalog.store(txn)?;
     Ok(inode::answer(&node))
+}
+
+/// Keeps a directory's owner from breaking the superuser's backup of it.
+fn check_not_of_job(txn: &Txn, ctx: &Context, node: &Node, name: &[u8]) -> Result<(), OpError> {
+    let applies = ctx.caller.uid != 0 && txn.cluster().feature_level >= level::V0_5;
+    let Some(job) = BackupJob::name_in(name).filter(|_| applies) else {
+        return Ok(());
+    };
+    let key = format!("{JOB_XATTR_PREFIX}{job}");
+    let record = store::xattr::get(txn, InodeId::ROOT, key.as_bytes())?.unwrap_or_default();
+    if BackupJob::decode(&record[..]).is_ok_and(|it| it.uses(node.id.0, name)) {
+        let message = format!("the snapshot belongs to the backup job {job}");
+        return Err(OpError::new(ErrorCode::NotPermitted, message));
+    }
+    Ok(())
 }
 
 fn set_allowed(

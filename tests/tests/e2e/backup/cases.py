@@ -193,7 +193,7 @@ def a_run_that_has_not_read_its_snapshot_records_no_success():
     load(dfs)
     dfs.refused("exited with status 1", "backup run nightly /data -- false")
     assert dfs.jobs()["nightly"]["last_backup_ms"] is None and "last backup never" in dfs("status")
-    dfs("backup run nightly /data -- ls")
+    dfs(f"backup run nightly /data -- {CREATE}")
     good, kept = dfs.jobs(), dfs.snapshots("data")
     assert kept == [good["nightly"]["snapshot"]]
     delete = (
@@ -203,32 +203,39 @@ def a_run_that_has_not_read_its_snapshot_records_no_success():
         ("No space left on device", f"{TAR} -cf /dev/full ."),
         ("killed by signal 9", shell("ls; kill -9 $$")),
         ("start missing: No such file", "missing"),
-        ("has not listed", "true"),
+        ("of only 0 of", "ls"),
+        ("of only 0 of", f"tar -cf {ARCHIVE} ."),
+        ("exclude nothing", f"{TAR} --exclude=007 -cf {ARCHIVE} ."),
         ("was unmounted", shell('ls; umount -l "$PWD"')),
         ("was deleted", shell(f"ls; {delete}")),
-        ("already running", shell(f"ls; {DFS} backup run nightly /data -- ls")),
+        ("already running", shell(f"ls; {DFS} backup run nightly /data -- {CREATE}")),
     ]:
         dfs.refused(cause, f"backup run nightly /data -- {program}")
         assert (dfs.jobs(), dfs.snapshots("data")) == (good, kept), cause
     assert (WORK / "failed").exists()
-    dfs.refused("backs up /data", "backup run nightly / -- ls")
+    dfs.refused("backs up /data", f"backup run nightly / -- {CREATE}")
     dfs.refused("only the superuser", "--user daemon backup ls")
     for name in ["", "../x", "a b", "-", "ü", "x" * 65]:
-        dfs.refused("a job's name", f"backup run '{name}' /data -- ls")
+        dfs.refused("a job's name", f"backup run '{name}' /data -- {CREATE}")
 
-    assert dfs.run(f"backup run nightly /data -- {shell('ls; kill -9 $PPID')}", check=False).returncode == -9
+    assert dfs.run(f"backup run nightly /data -- {shell('kill -9 $PPID')}", check=False).returncode == -9
     assert dfs.jobs() == good and len(dfs.snapshots("data")) == 2
-    dfs("backup run nightly /data -- ls")
+    dfs(f"backup run nightly /data -- {CREATE}")
     latest = dfs.jobs()["nightly"]
     assert dfs.snapshots("data") == [latest["snapshot"]] != kept
     series = f'dfs_namenode_cluster_backup_job_timestamp_seconds{{name="nightly"}} {latest["last_backup_ms"] // 1000}'
     eventually(
         lambda: series in urllib.request.urlopen(f"http://127.0.0.1:{dfs.http}/metrics").read().decode()
     )
-    dfs("touch /data/.cairn-backup.json")
-    dfs.refused("rename it", "backup run nightly /data -- ls")
+    dfs("mkdir -p /data/.cairn-backup.json/below")
+    assert "is left out" in dfs.run(f"backup run nightly /data -- {CREATE}").stderr
+    dfs("chown daemon /data")
+    dfs.refused(
+        "belongs to the backup job", f"--user daemon snapshot rm /data {dfs.jobs()['nightly']['snapshot']}"
+    )
     dfs("backup rm nightly")
-    assert (dfs.jobs(), dfs.snapshots("data")) == ({}, [])
+    assert dfs.jobs() == {}
+    dfs.refused("not snapshottable", "--user daemon snapshot create /data mine")
 
 
 def a_doubtful_restore_publishes_nothing():
@@ -272,6 +279,8 @@ def a_doubtful_restore_publishes_nothing():
         dfs.refused(cause, f"{RESTORE} /home/new -- {program}")
         assert os.listdir(dfs.top / "home") == [".new.restore"]
         assert "denied" in run("ls", ".new.restore/tree", cwd=dfs.top / "home", user=1, check=False).stderr
+    second = f"{DFS} {RESTORE} --mounts {WORK}/elsewhere /home/twice -- {EXTRACT}"
+    dfs.refused("another restore to this target is running", f"{RESTORE} /home/twice -- {second}")
     # This leaves what a kill leaves right after the rename that publishes the tree.
     publish = f"{EXTRACT}; {DFS} rm {{0}}/.cairn-backup.json; {DFS} mv {{0}} /home/early; false"
     dfs.refused(
@@ -304,6 +313,16 @@ def verify_finds_each_kind_of_difference():
     put_objects(dfs.s3)
     load(dfs, "buckets/web/tree")
     os.mknod(dfs.top / "buckets/web/tree/socket", stat.S_IFSOCK | 0o600)
+    dfs(f"backup run all / -- {CREATE}")
+    manifest_of_tar()
+    dfs("mkdir /wide")
+    dfs("setrep 2 /wide")
+    dfs(f"{RESTORE} /wide/all -- {EXTRACT}")
+    assert dfs("stat -c %r /wide/all/buckets/web/parts") == dfs("stat -c %r /buckets/web/parts")
+    dfs("backup verify all /wide/all")
+    dfs("quota set --names 9999 /wide/all/buckets")
+    dfs.refused("exemption of ./buckets", "backup verify all /wide/all")
+    dfs("backup rm all")
     dfs(f"backup run nightly /buckets -- {CREATE}")
     manifest_of_tar()
     dfs.refused("name a restored copy", "backup verify nightly /buckets")
@@ -331,16 +350,17 @@ def a_mirror_keeps_the_snapshot_that_a_backup_reads():
     dfs("mkdir -p /west/part")
     (dfs.top / "west/part/f").write_text("first")
     dfs("mirror init cairn:/west cairn:/east")
-    dfs.refused("no complete copy", "backup run nightly /east -- ls")
+    dfs.refused("no complete copy", f"backup run nightly /east -- {CREATE}")
     round_ = "mirror run cairn:/west cairn:/east"
     dfs(round_)
     (dfs.top / "west/part/f").write_text("second")
     assert (
-        dfs(f"backup run nightly /east/part -- {shell(f'{DFS} {round_} >&2 && ls >&2 && cat f')}") == "first"
+        dfs(f"backup run nightly /east/part -- {shell(f'{DFS} {round_} >&2 && {CREATE} && cat f')}")
+        == "first"
     )
     assert len(dfs.snapshots("east")) == 2
-    assert dfs(f"backup run nightly /east/part -- {shell('ls >&2 && cat f')}") == "second"
-    assert "/east is a mirror's target" in dfs.run("backup run all / -- ls").stderr
+    assert dfs(f"backup run nightly /east/part -- {shell(f'{CREATE} && cat f')}") == "second"
+    assert "/east is a mirror's target" in dfs.run(f"backup run all / -- {CREATE}").stderr
     dfs("backup rm nightly")
     dfs(round_)
     assert len(dfs.snapshots("east")) == 1

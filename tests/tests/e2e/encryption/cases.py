@@ -110,6 +110,21 @@ def plain_nodes_block_the_requirement_and_get_no_data():
     dfs.refused("namenode is not encrypted", f"namenode add {second.address}")
     assert not plain.found(["NEW-CONTENT"])
 
+    # A cluster without one encrypted volume is not full, so its trash stays.
+    dfs("rm /0")
+    mixed.kill()
+    dead.settings["declare_encrypted"] = False
+    dead.start()
+    eventually(
+        lambda: "NO NEW DATA" in (text := dfs("status", check=False)) and "Encryption is required" in text
+    )
+    refusal = dfs.run("--timeout 2s put - /refused", input="x", check=False)
+    assert (
+        refusal.returncode == 1 and "full" not in refusal.stderr + dfs("status", check=False).splitlines()[0]
+    )
+    assert "/0" in dfs("trash ls /")
+    mixed.start()
+
     dfs("admin encryption lift")
     eventually(lambda: dfs("put -f - /later", input="LATER" * 500_000) or plain.found(["LATERLATER"]))
     dfs(f"namenode add {second.address}")
@@ -181,6 +196,7 @@ def mounts_mirrors_and_s3_follow_the_requirement():
         s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]}),
         s3.put_object(**encrypted, Body=b"body"),
         s3.copy_object(**encrypted | {"Key": "copy"}, CopySource="data/key"),
+        s3.copy_object(**encrypted, CopySource="data/key"),
         s3.head_object(**key),
         s3.get_object(**key),
     ]:

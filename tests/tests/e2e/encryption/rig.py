@@ -96,6 +96,7 @@ class Cluster:
             "cluster.replication": replication,
             "cluster.chunk_size": "1 MiB",
             "cluster.reclaim_grace": "1s",
+            "cluster.datanode_dead_after": "5s",
             "cluster.session_ttl": "8s",
         }
         self.namenode = Node("namenode", {"directory": directory, "http": self.http, **settings}).start()
