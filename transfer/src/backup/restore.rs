@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_client::{
-    AttributeChange, Attributes, FileSystem, InodeId, InodeKind, LockRequest, Place, RenameMode,
-    XattrMode, join,
+    AttributeChange, Attributes, FileSystem, IfExists, InodeId, InodeKind, LockRequest, Place,
+    RenameMode, XattrMode, join,
 };
 use cairn_protocol::acl::{self, Tag};
 use cairn_protocol::messages::backup_job::MANIFEST_NAME;
@@ -43,24 +43,31 @@ pub struct Restore {
     is_published: bool,
 }
 
-/// The bytes of the private directory that the command's session and its mount's session lock.
+/// A file in the private directory.
+const LOCK_NAME: &[u8] = b"lock";
+/// The bytes of that file that the command's session and its mount's session lock.
 const COMMAND_LOCK: u64 = 0;
 const MOUNT_LOCK: u64 = 1;
 
 /// Excludes a restore on another machine, whose program would go on writing into the published
 /// tree. The client cannot change anything once it has lost the lock with its session.
-async fn fence(fs: &FileSystem, private: InodeId, byte: u64) -> Result<()> {
+async fn fence(fs: &FileSystem, private: InodeId, byte: u64) -> Result<InodeId> {
+    let (file, _) = fs
+        .create(Place::entry(private, LOCK_NAME), 0o600, IfExists::Open)
+        .await?;
+    let file = InodeId(file.inode);
     let request = LockRequest {
         start: byte,
-        end: byte + 1,
+        end: byte,
         ..LockRequest::exclusive(0)
     };
     ensure!(
-        fs.try_lock(private, request).await?.is_none(),
+        fs.try_lock(file, request).await?.is_none(),
         "another restore to this target is running, or was killed and its session has not expired yet (dfs client ls)"
     );
     fs.pin_session();
-    Ok(fs.check_locks(private).await?)
+    fs.check_locks(file).await?;
+    Ok(file)
 }
 
 /// The path of the target without links.
@@ -195,8 +202,8 @@ impl Restore {
     /// Ties the client of the program's mount to this attempt.
     pub async fn admit(&self, client: &FileSystem) -> Result<()> {
         let private = self.writer.fs.stat_link(&self.private).await?.inode.into();
-        fence(client, private, MOUNT_LOCK).await?;
-        Ok(self.writer.fs.check_locks(private).await?)
+        let file = fence(client, private, MOUNT_LOCK).await?;
+        Ok(self.writer.fs.check_locks(file).await?)
     }
 
     /// Whether an earlier attempt has moved the whole tree to the target. The program must not run then.
@@ -237,6 +244,7 @@ impl Restore {
             self.writer
                 .note(b"", "a retired owner", fs.retire_name(*id).await);
         }
+        fs.unlink(join(&self.private, LOCK_NAME)).await?;
         fs.rmdir(&self.private).await?;
         Ok(self.writer.finish())
     }
