@@ -6,6 +6,12 @@ use cairn_protocol::messages::common::Caller;
 use cairn_protocol::net::Tls;
 use cairn_protocol::user_token::UserToken;
 
+/// The default budget for writes. It leaves enough for the other budgets and the rest of a client
+/// that is to stay within a quarter of the memory.
+pub fn default_budget() -> usize {
+    cairn_protocol::memory::share(16, 4 << 20..=192 << 20) as usize
+}
+
 /// Where the cluster is, who asks, and the limits of this client.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
@@ -40,7 +46,7 @@ pub struct ClusterConfig {
 impl ClusterConfig {
     /// The defaults, for a cluster reached through `namenodes`.
     pub fn new(namenodes: Vec<String>, caller: Caller) -> Self {
-        let budget = crate::memory_limit::default_budget();
+        let budget = default_budget();
         Self {
             namenodes,
             caller,

@@ -45,7 +45,6 @@ pub mod glob;
 mod health;
 mod io;
 mod memory;
-mod memory_limit;
 mod mutex;
 mod open_file;
 mod path;
@@ -87,6 +86,8 @@ pub use cairn_protocol::{ErrorCode, Failure};
 
 pub use attribute_change::AttributeChange;
 pub use cancel::{given_up, is_given_up, until};
+#[doc(hidden)]
+pub use config::default_budget;
 pub use config::{ClusterConfig, Timeouts};
 pub use error::{Error, Result, Subject};
 pub use fs::FileSystem;
@@ -126,8 +127,6 @@ pub use health::{
 };
 pub use io::{AsyncReader, AsyncWriter};
 pub use memory::MemoryUse;
-#[doc(hidden)]
-pub use memory_limit::default_budget;
 pub use open_file::{Custodian, InCustody, OpenFile};
 pub use path::{Place, join, normalise};
 #[cfg(feature = "internal")]

@@ -12,6 +12,7 @@ use cairn_daemon::durable::DurableError;
 use cairn_daemon::identity::{DataDirError, Identity};
 use cairn_protocol::config::address::{self, Purpose};
 use cairn_protocol::config::{SecuritySettings, TracingSettings, path};
+use cairn_protocol::memory;
 use cairn_protocol::net::Tls;
 
 use crate::error::DatanodeError;
@@ -57,7 +58,7 @@ pub struct DatanodeConfig {
     #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub write_streams_max: u32,
     /// Memory for unacknowledged packets. Above half of it each stream has one packet in flight, and above all of it new
-    /// streams are refused. At least 1 MiB, default 1 GiB.
+    /// streams are refused. At least 1 MiB. Default: a quarter of the memory, at most 1 GiB.
     pub write_memory: ByteSize,
     /// Most connections; a quarter is reserved for nodes. 16 to 1,000,000, default 32,768.
     #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
@@ -103,7 +104,7 @@ impl Default for DatanodeConfig {
             host: String::new(),
             heartbeat_interval: Duration::from_secs(1),
             write_streams_max: 4096,
-            write_memory: ByteSize::gib(1),
+            write_memory: ByteSize::new(memory::share(4, 16 << 20..=1 << 30)),
             connections_max: 32_768,
             reads_max: 64,
             copies_max: 16,

@@ -27,7 +27,7 @@ use cairn_protocol::rpc::{
     ConnectionOptions, FramedStream, Hello, Peer, Peers, Reply, Request, RpcError, ServerOptions,
     Service, serve,
 };
-use cairn_protocol::{ErrorCode, Failure, Method};
+use cairn_protocol::{ErrorCode, Failure, Method, memory};
 
 use crate::changes::Changes;
 use crate::chunk_store::{ChunkStore, Volume, VolumeOptions};
@@ -84,6 +84,11 @@ impl Datanode {
             let options = VolumeOptions {
                 reserve_bytes: config.reserve.bytes(),
                 disk_timeout: config.disk_timeout,
+                // The caches of all volumes together take at most an eighth of the memory.
+                index_cache_bytes: memory::share(
+                    8 * config.volumes.len() as u64,
+                    4 << 20..=64 << 20,
+                ) as usize,
                 ..VolumeOptions::default()
             };
             let (paths, adopt) = (config.volumes.clone(), config.adopt);

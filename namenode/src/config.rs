@@ -69,7 +69,7 @@ pub struct NamenodeConfig {
     /// Settings of the cluster when it is founded; afterwards they are replicated state.
     #[serde(default)]
     pub cluster: FoundingSettings,
-    /// Memory for cached metadata. Default 256 MiB, at least 8 MiB.
+    /// Memory for cached metadata. At least 8 MiB. Default: a quarter of the memory, at most 256 MiB.
     #[serde(default = "default_cache")]
     pub cache: ByteSize,
     /// What stays free on the disk of `directory`: below it this namenode says that it has little room, and when too few have enough,
@@ -97,7 +97,7 @@ pub struct NamenodeConfig {
     #[serde(default = "default_recall_waiters_max")]
     #[serde(deserialize_with = "cairn_daemon::config::count::deserialize")]
     pub recall_waiters_max: u32,
-    /// Memory for the record of which mounts cache which inodes. Default 1 GiB.
+    /// Memory for the record of which mounts cache which inodes. Default: a quarter of the memory, at most 1 GiB.
     #[serde(default = "default_subscription_memory")]
     pub subscription_memory: ByteSize,
     /// The most entries that a recursive removal checks for permission. Default 10,000,000, at least 1.
@@ -151,7 +151,7 @@ pub(crate) fn default_recall_waiters_max() -> u32 {
 }
 
 pub(crate) fn default_subscription_memory() -> ByteSize {
-    ByteSize::gib(1)
+    ByteSize::new(cairn_protocol::memory::share(4, 16 << 20..=1 << 30))
 }
 
 fn default_recursive_remove_entries_max() -> usize {
@@ -163,7 +163,7 @@ fn default_reserve() -> ByteSize {
 }
 
 fn default_cache() -> ByteSize {
-    ByteSize::mib(256)
+    ByteSize::new(cairn_protocol::memory::share(4, 8 << 20..=256 << 20))
 }
 
 /// Settings of the cluster when it is founded.

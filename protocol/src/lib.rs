@@ -17,6 +17,7 @@ pub mod inode_handle;
 mod layout;
 pub mod level;
 pub mod limits;
+pub mod memory;
 pub mod messages;
 pub mod method;
 pub mod names;

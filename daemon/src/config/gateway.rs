@@ -86,9 +86,10 @@ pub struct GatewaySettings {
     pub s3_secret_file: String,
     /// Domains in which a host name selects a bucket. Default `localhost`.
     pub s3_domains: Vec<String>,
-    /// Memory for the transfers and listings of all protocols, 32 MiB to 1 TiB. Default 192 MiB.
+    /// Memory for the transfers and listings of all protocols, 32 MiB to 1 TiB. Unset: a sixteenth of
+    /// the memory, at most 192 MiB.
     #[serde(alias = "s3_memory_max")]
-    pub memory_max: ByteSize,
+    pub memory_max: Option<ByteSize>,
     /// Whether unsigned requests may read what a bucket's owner has published. Default false.
     pub s3_anonymous_reads: bool,
 }
@@ -118,7 +119,7 @@ impl Default for GatewaySettings {
             s3_root: "/buckets".to_owned(),
             s3_secret_file: String::new(),
             s3_domains: vec!["localhost".to_owned()],
-            memory_max: ByteSize::mib(192),
+            memory_max: None,
             s3_anonymous_reads: false,
         }
     }
@@ -235,8 +236,9 @@ impl GatewaySettings {
             (
                 "gateway.memory_max",
                 "32 MiB to 1 TiB",
-                (ByteSize::mib(32)..=ByteSize::gib(1024)).contains(&self.memory_max),
-                self.memory_max.to_string(),
+                self.memory_max
+                    .is_none_or(|it| (ByteSize::mib(32)..=ByteSize::gib(1024)).contains(&it)),
+                self.memory_max.map(|it| it.to_string()).unwrap_or_default(),
             ),
         ];
         match cases.into_iter().find(|(_, _, good, _)| !good) {

@@ -74,7 +74,9 @@ datanode:
   size: 100Gi
   storageClass: ""
   # Keys of datanode.toml.
-  settings: {}
+  settings:
+    # Fits the request for memory below. Without it, the default follows the limit, if there is one.
+    write_memory: 256 MiB
   secrets: []
   env: []
   podAnnotations: {}

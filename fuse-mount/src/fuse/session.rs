@@ -27,7 +27,7 @@ pub(crate) fn mount(config: &MountConfig) -> anyhow::Result<OwnedFd> {
         .transpose()
         .unwrap_or_else(|| mount_with_fusermount(config));
     device.map_err(|error| {
-        let way_out = way_out(&error);
+        let way_out = way_out(&error, rustix::process::geteuid().is_root());
         // `fusermount3` ends its reason with a line feed.
         let reason = error.to_string();
         anyhow::anyhow!("mount on {shown}{way_out}: {}", reason.trim_end())
@@ -68,9 +68,11 @@ fn is_usable_context(option: &str) -> bool {
 }
 
 /// Returns advice for a user who may not mount.
-fn way_out(error: &io::Error) -> &'static str {
+fn way_out(error: &io::Error, is_root: bool) -> &'static str {
     let reason = error.to_string();
-    if rustix::process::geteuid().is_root() {
+    if is_root && error.raw_os_error() == Some(libc::EACCES) {
+        return ": a security module may forbid mounts; give a container `--security-opt apparmor=unconfined`";
+    } else if is_root {
         // `NotFound` refers to `fusermount3`, which root runs only after mount(2) was refused.
         let is_refused =
             error.kind() == io::ErrorKind::NotFound || reason.contains("Operation not permitted");
@@ -85,6 +87,9 @@ fn way_out(error: &io::Error) -> &'static str {
         }
         _ if reason.contains("user_allow_other") => {
             ": add the line `user_allow_other` to /etc/fuse.conf, or omit `allow_other`"
+        }
+        _ if reason.contains("mount failed: Permission denied") => {
+            ": AppArmor may confine `fusermount3` to a few directories; mount below your home directory, /mnt or /tmp"
         }
         io::ErrorKind::PermissionDenied => {
             ": this user may not open /dev/fuse; run it as root, or have root run `chmod 666 /dev/fuse` and install fuse3"
@@ -192,5 +197,24 @@ mod tests {
             safe | MountFlags::RDONLY | MountFlags::NOEXEC
         );
         assert_eq!(flags(false, &words("suid,dev")), MountFlags::empty());
+    }
+
+    #[test]
+    fn a_refusal_by_apparmor_gets_its_own_advice() {
+        use super::{io, way_out};
+
+        let errno = io::Error::from_raw_os_error;
+        for (error, is_root, advice) in [
+            (errno(libc::EACCES), true, "apparmor=unconfined"),
+            (errno(libc::ENOENT), true, "SYS_ADMIN"),
+            (errno(libc::EACCES), false, "/dev/fuse"),
+            (
+                io::Error::other("fusermount3: mount failed: Permission denied"),
+                false,
+                "AppArmor",
+            ),
+        ] {
+            assert!(way_out(&error, is_root).contains(advice), "{error}");
+        }
     }
 }

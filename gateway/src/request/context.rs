@@ -81,7 +81,9 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(mut options: GatewayOptions, bound: SocketAddr, tasks: &Tasks) -> Self {
-        let (memory_max, cluster) = (options.settings.memory_max.bytes(), &mut options.cluster);
+        let default = cairn_protocol::memory::share(16, 32 << 20..=192 << 20);
+        let memory_max = options.settings.memory_max.map_or(default, |it| it.bytes());
+        let cluster = &mut options.cluster;
         let in_flight = cluster
             .in_flight_bytes_max
             .min(memory_max as usize)

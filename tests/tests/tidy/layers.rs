@@ -88,7 +88,7 @@ const CRATES: &[Crate] = &[
             // An error names its path in normal form, and checking a path can fail.
             &["error", "path"],
             &["acl"],
-            &["boot_time", "cancel", "memory_limit", "mutex"],
+            &["boot_time", "cancel", "mutex"],
         ],
         facade: ("FileSystem", "fs"),
     },

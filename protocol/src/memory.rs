@@ -1,20 +1,17 @@
-//! Derives the default budget for writes from the memory that the process may use.
+//! Derives default budgets from the memory that the process may use.
 
 use std::fs::read_to_string;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// This leaves enough for the other budgets and the rest of a client that is to stay within a quarter.
-const DIVISOR: u64 = 16;
-const BUDGET_BYTES_MIN: u64 = 4 << 20;
-const BUDGET_BYTES_MAX: u64 = 192 << 20;
-
-/// Reads a few files of /proc and /sys at its first call.
-pub fn default_budget() -> usize {
+/// One part in `divisor` of the memory of the machine or the cgroup, kept within `bytes`. Reads a
+/// few files of /proc and /sys at its first call.
+pub fn share(divisor: u64, bytes: RangeInclusive<u64>) -> u64 {
     static LIMIT: LazyLock<Option<u64>> = LazyLock::new(|| limit(Path::new("/")));
     // A simulation must not depend on its host.
     let limit = if cfg!(cairn_sim) { None } else { *LIMIT };
-    (limit.unwrap_or(u64::MAX) / DIVISOR).clamp(BUDGET_BYTES_MIN, BUDGET_BYTES_MAX) as usize
+    (limit.unwrap_or(u64::MAX) / divisor).clamp(*bytes.start(), *bytes.end())
 }
 
 /// The least of the machine's memory and the limits of the process's cgroup and its ancestors.
