@@ -31,7 +31,7 @@ _VARIABLES = [
     "PROFILE",
 ]
 # Commits that only change these paths do not make a different build.
-_NOT_THE_BUILD = [":!bench/*.py", ":!bench-results", ":!docs", ":!*.md"]
+_NOT_THE_BUILD = [":!bench/*.py", ":!bench/results", ":!docs", ":!*.md"]
 
 
 def origin(target: str, dfs: Path, arguments: Sequence[str] = ()) -> Origin:

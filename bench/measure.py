@@ -79,9 +79,9 @@ def measure(settings: Settings, jobs: list[Job], scratch: Path) -> bool:
         origin = replace(results.origin, command=f"SUITES={suite} make bench-peers")
         rows = [row for row in results.rows if row.suite == suite]
         Results(origin, results.systems, rows).write(PUBLISHED / f"{suite}.json")
-        say(f"wrote bench-results/{suite}.json; bench/report updates the performance page")
+        say(f"wrote bench/results/{suite}.json; bench/report updates the performance page")
     if not published:
-        say("bench-results/ is unchanged: bench/README.md says which runs are published")
+        say("bench/results/ is unchanged: bench/README.md says which runs are published")
     return done == jobs and not any(isinstance(row.values.get("cairn"), str) for row in results.rows)
 
 

@@ -1,4 +1,4 @@
-"""Generates the tables of docs/reference/performance.md. Start it through bench/report.
+"""Generates the tables of the performance page and of bench/results. Start it through bench/report.
 
 A table stands between the comments `<!-- begin NAME -->` and `<!-- end NAME -->`. The rest is prose.
 """
@@ -10,15 +10,18 @@ import sys
 from pathlib import Path
 
 import cairn_only
+import highlights
 from results import UNKNOWN, Origin, Results, Row
 from settings import PUBLISHED, REPOSITORY
 from suites import GOALS
 from tables import NONE, comparison, cpu, figures, markdown, ratio, ratio_cell, speedup
 from workloads import SUITES
 
-# The suites whose results, in bench-results/NAME.json, are a plain list of figures.
+# The suites whose results, in bench/results/NAME.json, are a plain list of figures.
 FEATURES = ("erasure", "python", "sync", "trees", "hadoop-security", "snapshots", "recovery", "movement")
 PAGE = REPOSITORY / "docs/reference/performance.md"
+# The blocks of that page. The others are on the page beside the results.
+_PAGE_BLOCKS = ("build", "summary", "highlights")
 # The lines of the summary: a title, a file, and the two systems. Without those, Cairn meets the best peer.
 _SUMMARY = [
     ("A mount, against the best peer", "mount", ()),
@@ -54,7 +57,16 @@ def blocks(directory: Path) -> dict[str, str]:
             origins[name] = cairn_only.origin(path) or Origin(f"make bench-{name}", UNKNOWN, UNKNOWN)
         for table, rows in cairn_only.group(cairn_only.read(path), titles).items():
             found[f"cairn-{table}"] = cairn_only.table(rows) if rows else _NOT_MEASURED
-    return {**found, "summary": summary(runs), "origin": describe(origins)}
+    found |= {"summary": summary(runs), "highlights": highlights.table(runs)}
+    return {**found, "build": build(runs), "origin": describe(origins)}
+
+
+def build(runs: dict[str, Results]) -> str:
+    """Names the builds and hosts behind the performance page, which should be one."""
+    origins = {
+        (runs[name].origin.commit, runs[name].origin.hardware) for _, name, _ in _SUMMARY if name in runs
+    }
+    return "\n".join(f"Measured with commit {commit} on {host}." for commit, host in sorted(origins))
 
 
 def summary(runs: dict[str, Results]) -> str:
@@ -72,8 +84,8 @@ def summary(runs: dict[str, Results]) -> str:
             counts = f"{len(wins)}/{len(rated) - len(wins) - len(losses)}/{len(losses)}"
             median = ratio_cell(statistics.median(value for value, _ in rated))
             extremes = [named(*wins[-1]) if wins else NONE, named(*losses[0]) if losses else NONE]
-            lines.append([title, counts, median, *extremes, runs[name].origin.commit])
-    header = ["Comparison", "Wins/ties/losses", "Median", "Largest win", "Largest loss", "Commit"]
+            lines.append([title, counts, median, *extremes])
+    header = ["Comparison", "Wins/ties/losses", "Median", "Largest win", "Largest loss"]
     return markdown(header, lines, text_columns=len(header))
 
 
@@ -101,12 +113,14 @@ def fill(page: str, generated: dict[str, str]) -> str:
 
 
 def update(generated: dict[str, str], check: bool = False) -> None:
-    old = PAGE.read_text(encoding="utf-8")
-    new = fill(old, generated)
-    if new != old and check:
-        raise ValueError(f"{PAGE.relative_to(REPOSITORY)} does not match bench-results/: run bench/report")
-    if new != old:
-        PAGE.write_text(new, encoding="utf-8")
+    for path in (PAGE, PUBLISHED / "README.md"):
+        own = {name: text for name, text in generated.items() if (name in _PAGE_BLOCKS) == (path == PAGE)}
+        old = path.read_text(encoding="utf-8")
+        new = fill(old, own)
+        if new != old and check:
+            raise ValueError(f"{path.relative_to(REPOSITORY)} does not match the results: run bench/report")
+        if new != old:
+            path.write_text(new, encoding="utf-8")
 
 
 def main() -> None:

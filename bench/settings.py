@@ -7,7 +7,7 @@ from pathlib import Path
 
 BENCH = Path(__file__).resolve().parent
 REPOSITORY = BENCH.parent
-PUBLISHED = REPOSITORY / "bench-results"
+PUBLISHED = REPOSITORY / "bench/results"
 
 
 @dataclass(frozen=True)
@@ -28,7 +28,7 @@ class Settings:
         """Raises ValueError if a setting is invalid."""
         out = Path(environment["OUT"]).resolve() if environment.get("OUT") else None
         if out == PUBLISHED.resolve():
-            raise ValueError("OUT must not be bench-results: a complete run without OUT writes there")
+            raise ValueError("OUT must not be bench/results: a complete run without OUT writes there")
         return Settings(
             dfs=Path(environment["DFS"]),
             tools=Path(environment["CAIRN_CACHE"]).resolve() / "bench",

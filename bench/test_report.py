@@ -5,6 +5,7 @@ import unittest
 from pathlib import Path
 
 import cairn_only
+import highlights
 import page
 from results import FAILED, TIMED_OUT, Origin, Results, Row, Value
 from tables import cell, comparison, figures, parse, ratio, ratio_cell
@@ -94,7 +95,15 @@ class Page(unittest.TestCase):
     def test_the_summary_counts_wins_ties_and_losses_against_peers_only(self) -> None:
         rows = [row("s", cairn=2, a=peer, **{"cairn@baseline": 0.1}) for peer in (8, 4, 2.1, 1)]
         text = page.summary({"mount": Results(ORIGIN, {}, rows)})
-        self.assertRegex(text, r"2/1/1 .* 4.00: Write .* \*\*0.50\*\*: Write .* abc1234")
+        self.assertRegex(text, r"2/1/1 .* 4.00: Write .* \*\*0.50\*\*: Write")
+
+    def test_a_workload_that_ran_twice_gets_its_median_and_range(self):
+        def run(section, cairn):
+            row = Row("batch", section, "Read 1 GiB, cold", "MiB/s", {"cairn": cairn, "hdfs": 100})
+            return Results(ORIGIN, {"cairn": "Cairn", "hdfs": "HDFS"}, [row])
+
+        text = highlights.table({"batch": run("java", 60), "hadoop": run("java_streams", 120)})
+        self.assertIn("| 90.0 | 100 | **0.90** (0.60 to 1.20) |", text)
 
     def test_a_reduced_scale_is_stated(self) -> None:
         self.assertIn("(modes, scale 0.25)", page.describe({"modes": Origin("make", "a", "b", 0.25)}))

@@ -92,7 +92,7 @@ class Run:
     def publish(self, name: str, results: Results) -> None:
         results.write(PUBLISHED / f"{name}.json")
         page.update(page.blocks(PUBLISHED))
-        say(f"wrote bench-results/{name}.json")
+        say(f"wrote bench/results/{name}.json")
 
     def save_figures(self) -> None:
         path = self.settings.out or (PUBLISHED if self.may_publish else self.out) / f"{self.suite}.json"

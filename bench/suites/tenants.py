@@ -1,7 +1,7 @@
 """Measures what one busy user costs another, and `dfs top`, `dfs limit` and `dfs expire`. Needs root.
 
 Each part gets a new cluster of three namenodes and three datanodes. wrk sends the load over WebHDFS.
-A run with the default sizes and a baseline writes bench-results/tenants.json and the performance page.
+A run with the default sizes and a baseline writes bench/results/tenants.json and the performance page.
 """
 
 import contextlib

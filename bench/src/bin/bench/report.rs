@@ -1,4 +1,4 @@
-//! The list of figures: `bench-results/core.json` and the table that people read.
+//! The list of figures: `bench/results/core.json` and the table that people read.
 
 use std::path::Path;
 
