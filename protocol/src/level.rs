@@ -52,7 +52,7 @@ pub const V0_5: u32 = 16;
 pub const SUPPORTED: u32 = V0_5;
 
 /// The highest level whose rules are final. Tests require its recordings.
-pub const RECORDED: u32 = V0_4;
+pub const RECORDED: u32 = V0_5;
 
 const _: () = assert!(
     SUPPORTED <= RECORDED + 1,

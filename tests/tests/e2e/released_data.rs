@@ -94,6 +94,14 @@ fn open_and_change(level: u32) {
         let rules = String::from_utf8_lossy(&listed.out);
         assert!(rules.contains("/tree/many"), "{rules}");
     }
+    if level >= 16 {
+        let jobs = dfs(&["backup", "ls"]).text();
+        assert!(
+            jobs.contains("nightly") && jobs.contains("/tree/deep"),
+            "{jobs}"
+        );
+        dfs(&["backup", "rm", "nightly"]).ok();
+    }
 
     let append = ["--user", "0", "append", "-", "/tree/log"];
     cluster.run_with(append, b"line 11\n").ok();

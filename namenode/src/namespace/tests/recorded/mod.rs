@@ -67,6 +67,12 @@ fn recording(level: u32) -> Recording {
     Recording::decode(bytes.as_slice()).unwrap()
 }
 
+/// The batches of each log of a recording.
+pub(super) fn batches(level: u32) -> impl Iterator<Item = Vec<Batch>> {
+    let logs = recording(level).logs.into_iter();
+    logs.map(|log| log.entries.iter().map(Entry::decoded).collect())
+}
+
 /// Applies and commits the next entry.
 fn apply(world: &mut World, batch: &Batch) -> Result<Vec<Outcome>, StoreError> {
     world.index += 1;
