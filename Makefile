@@ -11,6 +11,10 @@ OPERATIONS ?= 100000
 TESTED := --workspace --exclude cairn-bench
 # What test-ci runs after test. These steps often wait, so `checks` runs beside them.
 CI_STEPS := '&checks' tier-ci test-hadoop-contract demo-small three-machines test-network test-proxy test-package test-python
+# With conda-forge's RocksDB, which brings its own C++ runtime, the program needs only glibc 2.34 and libgcc.
+PACKAGED_BUILD := prebuilt=$$CAIRN_CACHE/rocksdb-$$CAIRN_ROCKSDB_VERSION-prebuilt && \
+	{ [ ! -f "$$prebuilt/librocksdb.a" ] || ROCKSDB_LIB_DIR=$$prebuilt; } && \
+	CARGO_PROFILE_RELEASE_LTO=thin cargo build --locked --release -p cairn-cli
 LAST_RELEASE := 9906d3cb
 
 # No target in this file makes a file of its name.
@@ -35,7 +39,7 @@ test-ci: ## What CI runs: test, the lints, and the tests that need root or other
 test-long: ## All tests, with the heavy drills and the release packages; before a release.
 	@export NEW_SEED=$${NEW_SEED:-$$((RANDOM << 15 | RANDOM))} && echo "NEW_SEED=$$NEW_SEED" && \
 		SEEDS=300 OPERATOR_SEEDS=300 scripts/steps debug -- test $(CI_STEPS) doc tier-long test-deploy test-csi test-hadoop test-parity test-distcp \
-		test-terasort test-hbase test-power test-shares test-lifecycle test-upgrade mount-proof test-release test-git-install test-pip-git
+		test-terasort test-hbase test-power test-shares test-lifecycle test-upgrade mount-proof test-arm64 test-release test-git-install test-pip-git
 
 check: ## Formatting, lints and the quickest tests; while you work.
 	@scripts/steps debug -- fmt-check clippy lint tier-check
@@ -55,15 +59,19 @@ bootstrap-debug:
 debug: bootstrap-debug
 	@$(ENV) cargo build $(TESTED) --bins --examples --tests
 
-package: ## Builds a Debian package and a tarball in dist/.
-	-@scripts/tools --install dpkg-shlibdeps
-	@scripts/bootstrap --from-source
-	@$(ENV) CARGO_PROFILE_RELEASE_LTO=thin cargo build --locked --release -p cairn-cli && scripts/package $(RELEASE_DFS) dist
+package: ## Builds a Debian package, an RPM and a tarball in dist/.
+	-@scripts/tools --install dpkg-shlibdeps rpmbuild mdbook
+	@scripts/bootstrap --portable
+	@$(ENV) $(PACKAGED_BUILD) && scripts/package $(RELEASE_DFS) dist
+
+book: ## Builds the manual as a book with search, in dist/book.
+	@scripts/tools --install mdbook
+	@scripts/book dist/book
 
 image: # Builds a container image in dist/, without a daemon.
 	-@scripts/tools --install umoci gssapi ca-roots
-	@scripts/bootstrap --from-source
-	@$(ENV) CARGO_PROFILE_RELEASE_LTO=thin cargo build --locked --release -p cairn-cli && scripts/image $(RELEASE_DFS) dist
+	@scripts/bootstrap --portable
+	@$(ENV) $(PACKAGED_BUILD) && scripts/image $(RELEASE_DFS) dist
 
 # Selecting cairn-cli too gives dependencies the same features as in `make build`, so nothing compiles twice.
 wheel: build # Builds the Python package cairnfs, which carries dfs, in dist/python/.
@@ -84,10 +92,10 @@ last-release: bootstrap-debug
 	@scripts/test-upgrade --build $(LAST_RELEASE)
 
 # These prove nothing without their tools, so a missing one fails them.
-test-long test-guest test-deploy test-csi test-hbase test-power test-shares test-lifecycle mount-proof: export CAIRN_TOOLS ?= required
+test-long test-guest test-deploy test-csi test-hbase test-power test-shares test-lifecycle test-arm64 mount-proof: export CAIRN_TOOLS ?= required
 
 test-release: package
-	@scripts/test-install dist/*.deb dist/*.tar.gz
+	@scripts/test-install dist/*.deb dist/*.rpm dist/*.tar.gz
 
 test-git-install:
 	@scripts/test-git-install
@@ -128,8 +136,11 @@ doctests: bootstrap-debug
 test-bench:
 	@python3 -B -m unittest discover --quiet --start-directory bench && python3 -B bench/report --check
 
-test-package: debug # Packs the debug build, then installs and uses the package and the tarball; needs root.
+test-package: debug # Packs the debug build, then installs and uses the packages and the tarball; needs root.
 	@$(ENV) out=$$CARGO_TARGET_DIR/debug/dist && rm -rf "$$out" && scripts/package $(DEBUG_DFS) "$$out" && scripts/test-install "$$out"/*
+
+test-arm64: debug # Cross-builds for arm64, and tests that under qemu-user; needs Debian 12 on x86-64.
+	@scripts/test-arm64
 
 test-csi: debug # csi-sanity and the other tests of the CSI driver; needs root and Go.
 	@tests/csi/run

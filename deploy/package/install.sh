@@ -5,7 +5,7 @@ cd "$(dirname "$0")"
 [ $# -eq 0 ] || { echo "install.sh takes no arguments" >&2; exit 2; }
 [ "$(id -u)" = 0 ] || { echo "install.sh needs root; without root, run bin/dfs where it is" >&2; exit 1; }
 if [ -e /usr/libexec/cairn/create-user ]; then
-  echo "the Debian package cairn is installed; upgrade that, or remove it first" >&2
+  echo "the package cairn is installed; upgrade that, or remove it first" >&2
   exit 1
 fi
 umask 022

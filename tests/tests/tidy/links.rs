@@ -44,6 +44,18 @@ fn resolves(page: &Path, link: &str) -> bool {
 }
 
 #[test]
+fn the_summary_lists_every_page() {
+    let docs = root().join("docs");
+    let summary = fs::read_to_string(docs.join("SUMMARY.md")).expect("the summary");
+    let mut missing = pages(&docs);
+    missing.retain(|page| {
+        let path = page.strip_prefix(&docs).expect("it is below").display();
+        !page.ends_with("SUMMARY.md") && !summary.contains(&format!("]({path})"))
+    });
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
 fn every_link_of_the_manual_resolves() {
     let (mut count, mut broken) = (0, Vec::new());
     for page in pages(&root()) {
