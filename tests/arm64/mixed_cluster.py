@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 
-from cairn_rig import REPOSITORY, await_cluster, eventually, run, start, stop
+from cairn_rig import REPOSITORY, await_cluster, eventually, free_port, run, start, stop
 
 X86, ARM = [os.environ["DFS"]], ["qemu-aarch64", os.environ["ARM64_DFS"]]
 ENV = os.environ | {"CAIRN_CLUSTER": "127.0.0.1:9740,127.0.0.1:9741,127.0.0.1:9742", "CAIRN_USER": "0"}
@@ -53,37 +53,19 @@ def main():
     names = [f"{role}-{index}" for role in ("namenode", "datanode") for index in (1, 2, 3)]
     nodes = {name: start_node(X86, name) for name in names}
     await_safe()
-    newcomer = ["--namenodes", "127.0.0.1:9740", "--http", ""]
-    start(
-        *ARM,
-        "namenode",
-        "--dir",
-        "new-namenode",
-        "--listen",
-        "127.0.0.1:9750",
-        "--http",
-        "",
-        log=Path("new.log"),
+    namenode, datanode = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    Path("cluster/config/namenode-4.toml").write_text(
+        f'directory = "new-namenode"\nlisten = "{namenode}"\nhttp = ""'
     )
-    Path("new.toml").write_text('host = "arm64"\nreserve = "64 MiB"')
-    start(
-        *ARM,
-        "datanode",
-        "--config",
-        "new.toml",
-        "--volume",
-        "new-volume",
-        "--listen",
-        "127.0.0.1:9751",
-        *newcomer,
-        log=Path("new.log"),
+    Path("cluster/config/datanode-4.toml").write_text(
+        f'volumes = ["new-volume"]\nlisten = "{datanode}"\nhttp = ""\nnamenodes = ["127.0.0.1:9740"]'
     )
-    eventually(
-        lambda: dfs(X86, "namenode add 127.0.0.1:9750", check=False).returncode == 0, "it has joined", 300
-    )
-    eventually(lambda: ":9751" in dfs(X86, "datanode list").stdout, "the datanode has registered")
+    for name in ("namenode-4", "datanode-4"):
+        start_node(ARM, name)
+    eventually(lambda: dfs(X86, f"namenode add {namenode}", check=False).returncode == 0, "it has joined")
+    eventually(lambda: datanode in dfs(X86, "datanode list").stdout, "the datanode has registered")
     members = json.loads(dfs(X86, "namenode list --json").stdout)
-    [arm] = [it["id"] for it in members if it["address"].endswith(":9750")]
+    [arm] = [it["id"] for it in members if it["address"] == namenode]
     dfs(X86, f"namenode transfer {arm}")
 
     # With rs-2-2 each of the four datanodes has a fragment, so half of the data is decoded below.
