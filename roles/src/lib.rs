@@ -171,8 +171,10 @@ mod tests {
         let datanode = lines("datanode.toml");
         let table = toml::Table::try_from(DatanodeConfig::default()).unwrap();
         for key in table.keys() {
+            // A key whose default depends on the machine is commented out.
+            let mut lines = datanode.lines().map(|line| line.trim_start_matches("# "));
             assert!(
-                datanode.lines().any(
+                lines.any(
                     |line| line.starts_with(&format!("{key} = ")) || line == format!("[{key}]")
                 ),
                 "{key}"
