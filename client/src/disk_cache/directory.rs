@@ -135,6 +135,7 @@ impl CacheDirectory {
     }
 
     /// Deletes this cluster's files.
+    #[cfg(feature = "internal")]
     pub(super) fn clear(&self) -> io::Result<()> {
         let (directory, prefix) = (self.create()?, format!("{:032x}-", self.cluster));
         scan(&directory, |name, _, _| {

@@ -98,6 +98,7 @@ impl DiskCache {
     }
 
     /// A barred cache misses every read, stores nothing, and has none of this cluster's files.
+    #[cfg(feature = "internal")]
     pub(crate) async fn set_barred(&self, is_barred: bool) {
         if self.is_barred.swap(is_barred, Ordering::Relaxed) || !is_barred {
             return;

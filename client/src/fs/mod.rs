@@ -27,6 +27,7 @@ mod compare;
 pub(crate) mod copy;
 mod data;
 mod defragment;
+#[cfg(feature = "internal")]
 mod encryption;
 mod find_path;
 pub(crate) mod founding;

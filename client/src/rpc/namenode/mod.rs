@@ -62,6 +62,7 @@ pub(crate) struct Namenode {
     /// The newest answer on encryption at rest in any such reply.
     encryption: Mutex<EncryptionExtension>,
     /// Held during a refresh for that answer, so that concurrent callers share it.
+    #[cfg(feature = "internal")]
     pub(crate) refreshing: tokio::sync::Mutex<()>,
     /// The cluster time in that reply, in ms, and when the reply arrived.
     reported_time: Mutex<Option<(u64, Instant)>>,
@@ -107,6 +108,7 @@ impl Namenode {
             members: Mutex::new(members),
             info: Mutex::new(None),
             encryption: Mutex::default(),
+            #[cfg(feature = "internal")]
             refreshing: tokio::sync::Mutex::default(),
             reported_time: Mutex::new(None),
             feed: FeedPosition::default(),
@@ -190,11 +192,13 @@ impl Namenode {
     }
 
     /// Whether the cluster requires encryption at rest, as last heard.
+    #[cfg(feature = "internal")]
     pub(crate) fn requires_encryption(&self) -> bool {
         lock(&self.encryption).is_required
     }
 
     /// Whether the last cluster information was requested within this time.
+    #[cfg(feature = "internal")]
     pub(crate) fn has_info_within(&self, age: Duration) -> bool {
         lock(&self.info)
             .as_ref()
