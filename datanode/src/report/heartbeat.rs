@@ -22,7 +22,7 @@ use cairn_protocol::messages::datanode::{
     ClusterDirections, HeartbeatReply, HeartbeatReplyExtension, HeartbeatRequest,
     HeartbeatRequestExtension, RegisterDatanodeReply, RegisterDatanodeRequest, VolumeReport,
 };
-use cairn_protocol::messages::encryption::{EncryptionExtension, RegisterDatanodeRequestExtension};
+use cairn_protocol::messages::encryption::{EncryptionExtension, EncryptionReportExtension};
 use cairn_protocol::messages::session::FailedReplica;
 use cairn_protocol::rpc::RpcError;
 use cairn_protocol::{ErrorCode, Failure, Method, level};
@@ -178,7 +178,7 @@ impl Reporter {
             highest_chunk: highest_chunk.0,
             former_clusters: Vec::from_iter(self.volumes.former_clusters()),
         };
-        let mut request = Extended::new(request, RegisterDatanodeRequestExtension::default());
+        let mut request = Extended::new(request, EncryptionReportExtension::default());
         request.extension.encryption = Some(self.volumes.encryption());
         let reply: Result<Extended<RegisterDatanodeReply, EncryptionExtension>, RpcError> =
             self.leader.call(Method::RegisterDatanode, &request).await;
@@ -371,6 +371,7 @@ impl Reporter {
         let mut request = Extended::new(request, HeartbeatRequestExtension::default());
         request.extension.is_refilling = self.readiness.is_refilling();
         let is_due = !self.is_encryption_recorded && self.level >= level::V0_5;
+        let mut request = Extended::new(request, EncryptionReportExtension::default());
         request.extension.encryption = is_due.then(|| self.volumes.encryption());
         let reply: Result<Extended<HeartbeatReply, HeartbeatReplyExtension>, RpcError> =
             self.leader.call(Method::Heartbeat, &request).await;

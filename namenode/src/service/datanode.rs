@@ -7,7 +7,7 @@ use cairn_protocol::messages::datanode::{
     HeartbeatRequestExtension, RegisterDatanodeReply, RegisterDatanodeRequest, ReplicaReportReply,
     ReplicaReportRequest,
 };
-use cairn_protocol::messages::encryption::{EncryptionExtension, RegisterDatanodeRequestExtension};
+use cairn_protocol::messages::encryption::{EncryptionExtension, EncryptionReportExtension};
 use cairn_protocol::net::{Certificate, Proof};
 use cairn_protocol::rpc::{Peer, Reply, Request, RpcError};
 use cairn_protocol::{ErrorCode, level};
@@ -31,7 +31,7 @@ impl NamenodeService {
         peer: &Peer,
         request: Request,
     ) -> Result<Reply, RpcError> {
-        let request: Extended<RegisterDatanodeRequest, RegisterDatanodeRequestExtension> =
+        let request: Extended<RegisterDatanodeRequest, EncryptionReportExtension> =
             request.decode()?;
         let (request, report) = (request.base, request.extension.encryption);
         self.monitor.callers().note(request.datanode);
@@ -109,6 +109,7 @@ impl NamenodeService {
     }
 
     pub(super) async fn heartbeat(&self, request: Request) -> Result<Reply, RpcError> {
+        let EncryptionReportExtension { encryption, .. } = request.decode()?;
         let request: Extended<HeartbeatRequest, HeartbeatRequestExtension> = request.decode()?;
         let (request, extension) = (request.base, request.extension);
         self.monitor.callers().note(request.datanode);
@@ -121,7 +122,7 @@ impl NamenodeService {
             return Err(RpcError::new(ErrorCode::TooLarge, message));
         }
         self.controllers.heartbeat(&request)?;
-        if let Some(report) = extension.encryption {
+        if let Some(report) = encryption {
             Box::pin(self.record_encryption(request.datanode.into(), report)).await?;
         }
         let directions = self.directions(term, DatanodeId(request.datanode))?;

@@ -485,15 +485,12 @@ pub struct InstructResult {
 }
 
 /// Extends [`HeartbeatRequest`].
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct HeartbeatRequestExtension {
     /// The last reply had a reason to be unready, which a new leader may not be able to see.
     #[prost(bool, tag = "400")]
     pub is_refilling: bool,
-    /// Sent once, if the feature level was too low to store it at the registration.
-    #[prost(message, optional, tag = "480")]
-    pub encryption: Option<super::encryption::EncryptionReport>,
 }
 
 /// Extends [`HeartbeatReply`].

@@ -82,10 +82,11 @@ impl EncryptionReport {
     }
 }
 
-/// Extends `RegisterDatanodeRequest`.
+/// Extends `RegisterDatanodeRequest`. If the feature level was too low to store the report then, it
+/// also follows one heartbeat and its extension.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
-pub struct RegisterDatanodeRequestExtension {
+pub struct EncryptionReportExtension {
     /// The datanode's volumes.
     #[prost(message, optional, tag = "480")]
     pub encryption: Option<EncryptionReport>,

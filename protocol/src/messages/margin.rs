@@ -164,11 +164,7 @@ mod tests {
         );
         assert_eq!(AdminReplyExtension { risks }.encode_to_vec(), text);
         assert_eq!(
-            HeartbeatRequestExtension {
-                is_refilling: true,
-                encryption: None
-            }
-            .encode_to_vec(),
+            HeartbeatRequestExtension { is_refilling: true }.encode_to_vec(),
             flag
         );
         let unready = Some("a".to_owned());
