@@ -11,7 +11,7 @@ from pathlib import Path
 
 import cairn_only
 import highlights
-from results import UNKNOWN, Origin, Results, Row
+from results import UNKNOWN, Origin, Results
 from settings import PUBLISHED, REPOSITORY
 from suites import GOALS
 from tables import NONE, comparison, cpu, figures, markdown, ratio, ratio_cell, speedup
@@ -70,22 +70,21 @@ def build(runs: dict[str, Results]) -> str:
 
 
 def summary(runs: dict[str, Results]) -> str:
-    def named(value: float, row: Row) -> str:
-        return f"{ratio_cell(value)}: {row.title} (`{row.section}`)"
-
     lines = []
     for title, name, pair in _SUMMARY:
         rows = runs[name].rows if name in runs else []
         rated = [(value, row) for row in rows if (value := speedup(row, *pair) if pair else ratio(row))]
         rated.sort(key=lambda it: it[0])
-        wins = [it for it in rated if it[0] > _MARGIN]
-        losses = [it for it in rated if it[0] < 1 / _MARGIN]
+        ratios = [value for value, _ in rated]
+        wins = sum(value > _MARGIN for value in ratios)
+        losses = sum(value < 1 / _MARGIN for value in ratios)
         if rated:
-            counts = f"{len(wins)}/{len(rated) - len(wins) - len(losses)}/{len(losses)}"
-            median = ratio_cell(statistics.median(value for value, _ in rated))
-            extremes = [named(*wins[-1]) if wins else NONE, named(*losses[0]) if losses else NONE]
-            lines.append([title, counts, median, *extremes])
-    header = ["Comparison", "Wins/ties/losses", "Median", "Largest win", "Largest loss"]
+            counts = f"{wins}/{len(rated) - wins - losses}/{losses}"
+            spread = f"{ratio_cell(ratios[0])} to {ratio_cell(ratios[-1])}"
+            worst = rated[0][1]
+            loss = f"{worst.title} (`{worst.section}`)" if losses else NONE
+            lines.append([title, counts, ratio_cell(statistics.median(ratios)), spread, loss])
+    header = ["Comparison", "Wins/ties/losses", "Median", "Range", "Largest loss"]
     return markdown(header, lines, text_columns=len(header))
 
 

@@ -1,6 +1,6 @@
 # `make bench-NAME ARGS=...` builds what the suite NAME of bench/run needs, and runs it.
 # Do not declare those targets phony: make would then ignore the pattern rule.
-.PHONY: bench bench-page build-bench
+.PHONY: bench bench-all bench-page build-bench
 
 bench: bench-core ## Measures the client library. bench-NAME runs another suite; `bench/run --help` lists them.
 
@@ -11,10 +11,13 @@ bench-%: build
 bench-%: export CARGO_INCREMENTAL = 0
 
 # A suite that fails or misses a goal does not stop the others.
-bench-page: build-bench wheel ## Measures all of the performance page. BASELINE is the dfs of release 0.3.0.
-	@test -x "$(BASELINE)" || { echo "set BASELINE to the dfs of release 0.3.0" >&2; exit 2; }
-	@failed=; for suite in peers {goals,tenants}" --baseline $(BASELINE)" core http erasure python sync trees hadoop-security \
-	  snapshots recovery movement scale "scale --coded --scenarios rack --size 1000,0,1M,2M"; do \
+bench-page: SUITE_LIST = peers "goals --sections hadoop synced sharing modes"
+bench-all: SUITE_LIST = peers {goals,tenants}" $(if $(BASELINE),--baseline $(BASELINE))" core http erasure python sync trees \
+	hadoop-security snapshots recovery movement scale "scale --coded --scenarios rack --size 1000,0,1M,2M"
+bench-all: build-bench wheel # Measures all of bench/results. BASELINE may name the dfs of release 0.3.0.
+bench-page: build ## Measures the performance page.
+bench-page bench-all:
+	@failed=; for suite in $(SUITE_LIST); do \
 	  SECONDS=0; bench/run $$suite || failed+=" $${suite%% *}"; echo "bench: $$suite took $$SECONDS s"; \
 	done; bench/report && { test -z "$$failed" || { echo "failed or missed a goal:$$failed" >&2; exit 1; }; }
 

@@ -95,7 +95,7 @@ class Page(unittest.TestCase):
     def test_the_summary_counts_wins_ties_and_losses_against_peers_only(self) -> None:
         rows = [row("s", cairn=2, a=peer, **{"cairn@baseline": 0.1}) for peer in (8, 4, 2.1, 1)]
         text = page.summary({"mount": Results(ORIGIN, {}, rows)})
-        self.assertRegex(text, r"2/1/1 .* 4.00: Write .* \*\*0.50\*\*: Write")
+        self.assertRegex(text, r"2/1/1 .* \*\*0.50\*\* to 4.00 \| Write")
 
     def test_a_workload_that_ran_twice_gets_its_median_and_range(self):
         def run(section, cairn):

@@ -125,7 +125,7 @@ def parser(suite: str, settings: Settings) -> argparse.ArgumentParser:
     if suite in ("compare", "goals"):
         names = GOALS if suite == "goals" else [name for it in workloads.SUITES.values() for name in it]
         add("--sections", nargs="+", choices=names, default=names, help="default: all")
-        add("--baseline", type=_program, required=True, help="an earlier dfs")
+        add("--baseline", type=_program, required=suite == "compare", help="an earlier dfs")
     if suite in ("disks", "durability"):
         kinds = (
             ("mount", "batch", "distant") if suite == "disks" else ("mount", "no-journal", "batch", "slow")

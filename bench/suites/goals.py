@@ -7,7 +7,7 @@ synced   synced writes and SQLite, against CephFS
 sharing  creates from eight mounts, and the delay until a second mount sees a change
 modes    a mount without a journal and with `wsync`, at a quarter of the full scale
 
-Each section is saved as soon as it ends.
+Each section is saved as soon as it ends. Without --baseline, the goals against release 0.3.0 are left out.
 """
 
 import re
@@ -52,6 +52,11 @@ class Section:
     def systems(self) -> list[str]:
         paired = (name for goal in self.goals for name in (goal.system, goal.reference))
         return list(dict.fromkeys([*self.also, *paired]))
+
+    def without_baseline(self) -> "Section":
+        goals = [it for it in self.goals if not it.reference.endswith("@baseline")]
+        systems = tuple(it for it in self.systems() if not it.endswith("@baseline"))
+        return replace(self, goals=goals, also=systems)
 
     def work(self, sizes: workloads.Sizes) -> workloads.Work:
         return {
@@ -123,6 +128,8 @@ def measure(run: Run) -> None:
     testbed = Testbed(run.settings, run.scratch, run.logs)
     for name in run.options.sections:
         began, section = time.monotonic(), SECTIONS[name]
+        if run.options.baseline is None:
+            section = section.without_baseline()
         scale = run.settings.scale * section.scale
         results = Results(replace(run.results.origin, command="make bench-goals", scale=scale))
         for system in section.systems():
