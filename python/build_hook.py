@@ -9,6 +9,7 @@ import platform
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -31,6 +32,9 @@ class NativeParts(BuildHookInterface):  # type: ignore[misc]
         module, dfs = (f"{self.staging.name}/{name}" for name in (MODULE, "dfs"))
         subprocess.run(["strip", "-o", module, built / MODULE], check=True)
         subprocess.run(["strip", "-o", dfs, built / "dfs"], check=True)
+        notices = Path(self.staging.name, "THIRD-PARTY-LICENSES")
+        notices.write_bytes(subprocess.check_output([sys.executable, "scripts/licenses"], cwd=self.root))
+        build_data["force_include"][str(notices)] = f"cairnfs/{notices.name}"
         build_data["force_include"][module] = "cairnfs/_native.abi3.so"
         build_data["shared_scripts"][dfs] = "dfs"
         build_data["pure_python"] = False

@@ -9,7 +9,7 @@ Name: cairn
 Version: %{cairn_version}
 Release: 1
 Summary: Distributed file system in the line of HDFS and GFS
-License: Apache-2.0
+License: Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause AND ISC AND MIT AND Unicode-3.0
 Requires(post): /usr/sbin/useradd, /usr/sbin/groupadd, /usr/bin/find, /usr/bin/install
 Recommends: fuse3
 Suggests: krb5-libs
@@ -33,6 +33,12 @@ if [ "$1" = 0 ]; then set -- remove; fi
 %include %{hooks}/prerm
 
 %postun
+# A removal renames edited settings. Without them, a later installation would start the nodes unsecured.
+for saved in /etc/cairn/*.toml.rpmsave; do
+  if [ "$1" = 0 ] && [ -f "$saved" ] && [ ! -e "${saved%%.rpmsave}" ]; then
+    mv "$saved" "${saved%%.rpmsave}" && echo "cairn: restored ${saved%%.rpmsave}"
+  fi
+done
 %include %{hooks}/postrm
 
 %files

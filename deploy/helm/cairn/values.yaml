@@ -53,6 +53,8 @@ namenode:
   storageClass: ""
   # Keys of namenode.toml (docs/reference/configuration.md). `cluster` is read only when the cluster is founded.
   settings:
+    # Fits the request for memory below. Raise both together.
+    subscription_memory: 256 MiB
     cluster:
       # Longer than the restart of a pod.
       datanode_dead_after: 5m
