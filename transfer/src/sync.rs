@@ -66,13 +66,15 @@ async fn open(source: &Endpoint, target: &Endpoint, options: &Options) -> Result
             .and_then(existing);
         file = Some((source.fail(entry)?, base_name(&target.path)));
     }
-    if target.is_directory().is_none() && !options.is_dry_run {
+    let is_target_new = target.is_directory().is_none();
+    if is_target_new && !options.is_dry_run {
         target.fail(target.make_directories(is_tree, options.umask).await)?;
     }
     let opened = target.fail(target.open_target(&top(&target.path)).await)?;
     Ok(Roots {
         source: directory,
         target: opened,
+        is_target_new,
         entry: file,
     })
 }

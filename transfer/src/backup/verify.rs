@@ -83,6 +83,7 @@ pub async fn verify(
     let roots = Roots {
         source: ClusterDirectory::new(fs, &superuser, original),
         target: Some(ClusterDirectory::new(fs, &superuser, restored)),
+        is_target_new: false,
         entry: None,
     };
     let mut excludes = Excludes::default();

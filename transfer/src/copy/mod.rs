@@ -151,6 +151,7 @@ impl Batch {
         let roots = Roots {
             source,
             target: Some(target),
+            is_target_new: false,
             entry: Some((entry, name)),
         };
         Ok(Run::with_policy(

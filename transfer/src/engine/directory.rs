@@ -119,7 +119,7 @@ impl Visit {
             false => !wanted.matches(own, &current),
         };
         if self.path.is_empty()
-            && !self.is_new
+            && !(self.is_new || run.roots.is_target_new)
             && run.sides.is_none()
             && let Some(change) = wanted.widening(own, &current)
         {

@@ -103,6 +103,8 @@ pub(crate) struct Roots {
     pub(crate) source: Arc<dyn Directory>,
     /// `None` in a dry run if it does not exist.
     pub(crate) target: Option<Arc<dyn Target>>,
+    /// The command has just created `target`, so it holds nothing that was private before.
+    pub(crate) is_target_new: bool,
     /// To copy one entry of `source`: that entry, and the name of its copy in `target`.
     pub(crate) entry: Option<(Entry, Vec<u8>)>,
 }

@@ -196,6 +196,7 @@ impl<'a> Transfer<'a> {
         let roots = Roots {
             source: ClusterDirectory::new(&source.fs, &superuser, self.snapshot.root.clone()),
             target: Some(ClusterDirectory::new(&target.fs, &superuser, top)),
+            is_target_new: false,
             entry: None,
         };
         (options.deletion, options.compares_checksums) = (Deletion::AtOnce, true);

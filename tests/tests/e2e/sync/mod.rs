@@ -84,6 +84,7 @@ macro_rules! cases {
 cases! {
     "sync_cases.Sync", Nothing:
     everything_is_kept_in_each_direction,
+    only_an_existing_private_target_is_said_to_be_opened,
     every_kind_of_change_is_found,
     times_before_1970_match_at_the_coarser_precision,
     hdfs_is_dialled_as_written,

@@ -45,6 +45,15 @@ class Sync(Case):
             self.assertEqual((changes(again), again["bytes"]), ({}, 0))
             dfs(*command, "--delete", "--dry-run", "--checksum", **options)
 
+    def test_only_an_existing_private_target_is_said_to_be_opened(self):
+        self.source.chmod(0o755)
+        for command in self.up, self.down:
+            self.assertNotIn("more users", attempt(*command, check=True).stderr)
+        self.a.dfs("chmod", "700", "/t")
+        self.back.chmod(0o700)
+        for command in self.up, self.down:
+            self.assertIn("mode (755 instead of 700)", attempt(*command, check=True).stderr)
+
     def test_everything_is_kept_in_each_direction(self):
         fill(self.source)
         self.round_trip()
