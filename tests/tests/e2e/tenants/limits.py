@@ -61,7 +61,8 @@ def setUpModule():
         )
     dfs("namenode", "found", ADDRESSES[0])
     start("datanode", f"127.0.0.1:{rig.free_port()}", 'volumes = [DIRECTORY]\nhttp = ""')
-    dfs("put", "-", "/ready", input="x")
+    put = DFS, "--user", 0, "put", "-", "/ready"
+    rig.eventually(lambda: rig.run(*put, env=ENV, input="x", check=False).returncode == 0, "a write succeeds")
     dfs("mkdir", "-m", "777", "/wide")
     request(
         "POST",
