@@ -100,9 +100,10 @@ fn store(mountpoint: &Path) -> anyhow::Result<(Unmounting, bool)> {
     stored.with_context(|| {
         format!(
             "some changes in {shown} could not be flushed, so it stays mounted. See the mount's \
-             log: its `log=` file, or else `journalctl -t cairn-mount`. A permanent loss is \
-             reported only once. If the error repeats, the changes still wait for the cluster \
-             or for space. `umount -l {shown}` unmounts regardless; `dfs mount --pending` then lists \
+             log: its `log=` file, or else `journalctl -t cairn-mount`. A permanent loss, or a \
+             conflict in the replay before this mount, is reported only once. If the error repeats, the \
+             changes still wait for the cluster or for space. \
+             `umount -l {shown}` unmounts regardless; `dfs mount --pending` then lists \
              what waits in the journal"
         )
     })?;

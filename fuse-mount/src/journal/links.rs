@@ -1,6 +1,7 @@
 //! Remembers until the next boot in which directories this user's mounts keep journals, so that a
 //! command finds a dead mount's journal without being told its options, and notices if it is gone.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
@@ -67,6 +68,15 @@ pub(super) fn note_removal(journal: &Journal) {
 /// The directory that was recorded for a mount point.
 pub fn find(mountpoint: &Path) -> Option<PathBuf> {
     fs::read_link(link_of(mountpoint)?).ok()
+}
+
+/// The directories that are recorded for any mount point.
+pub fn directories() -> BTreeSet<PathBuf> {
+    let entries = links().and_then(|it| fs::read_dir(it).ok());
+    let entries = entries.into_iter().flatten().flatten();
+    entries
+        .filter_map(|it| fs::read_link(it.path()).ok())
+        .collect()
 }
 
 /// Checks that the recorded `directory` still has the journal of a mount point.

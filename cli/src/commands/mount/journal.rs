@@ -197,7 +197,30 @@ pub(super) async fn list_or_replay(
         .filter(|_| global.is_some())
         .map_or(Ok(()), check_not_lost)?;
     let parent = directory_of(option, mountpoint.as_deref())?;
-    let (journals, reports) = match JournalStore::open(&parent) {
+    let mut ending = visit_directory(&parent, option, mountpoint.as_deref(), global).await?;
+    if mountpoint.is_none() && JournalSetting::or_variable(option)?.is_none() {
+        for other in journal_links::directories() {
+            if other != resolve(&parent)
+                && other.is_dir()
+                && matches!(
+                    visit_directory(&other, None, None, global).await?,
+                    Ending::Failed
+                )
+            {
+                ending = Ending::Failed;
+            }
+        }
+    }
+    Ok(ending)
+}
+
+async fn visit_directory(
+    parent: &Path,
+    option: Option<&JournalSetting>,
+    mountpoint: Option<&Path>,
+    global: Option<&Global>,
+) -> anyhow::Result<Ending> {
+    let (journals, reports) = match JournalStore::open(parent) {
         Ok(store) => (store.clone().probed().journals()?, store.reports()?),
         // A named directory without journals may be mistyped.
         Err(error)
@@ -207,10 +230,10 @@ pub(super) async fn list_or_replay(
             Default::default()
         }
         Err(error) => {
-            return Err(error).with_context(|| format!("open the journals in {}", shown(&parent)));
+            return Err(error).with_context(|| format!("open the journals in {}", shown(parent)));
         }
     };
-    if let Some(path) = &mountpoint {
+    if let Some(path) = mountpoint {
         let is_known = journals.iter().flatten().any(|it| it.mountpoint() == path);
         ensure!(
             is_known || is_mount(path) || path.exists(),
@@ -221,13 +244,7 @@ pub(super) async fn list_or_replay(
     let (mut client, mut ending, mut is_empty) = (None, Ending::Done, true);
     for journal in journals {
         let visited = match journal {
-            Ok(it)
-                if mountpoint
-                    .as_ref()
-                    .is_some_and(|wanted| wanted != it.mountpoint()) =>
-            {
-                continue;
-            }
+            Ok(it) if mountpoint.is_some_and(|wanted| wanted != it.mountpoint()) => continue,
             Ok(it) => visit(&it, global, &mut client)
                 .await
                 .with_context(|| format!("journal {}", shown(&it.path()))),
@@ -244,12 +261,12 @@ pub(super) async fn list_or_replay(
     }
     if is_empty {
         let of = mountpoint
-            .map(|it| format!(" of {}", shown(&it)))
+            .map(|it| format!(" of {}", shown(it)))
             .unwrap_or_default();
         writeln!(
             io::stdout(),
             "no changes{of} wait in this user's journals below {}",
-            shown(&parent)
+            shown(parent)
         )?;
     }
     if global.is_some() && !reports.is_empty() {

@@ -67,6 +67,8 @@ class Cases(NetworkRig):
         self.assertIn(str(self.journals), unmounted.stderr)
         for mistake in (self.work / "tpo", f"-ojournal={self.journals}"):
             self.assertEqual(self.attempt("mount", "--replay", mistake).returncode, 1)
+        # Other tests' mounts are listed too, and may go meanwhile.
+        self.assertRegex(self.attempt("mount", "--pending").stdout, f"{self.top}: .* waiting for a replay")
         self.dfs("mount", "--replay", self.top)
         self.assertEqual(self.dfs("cat", "/job/file"), "data\n")
 
