@@ -29,15 +29,21 @@ set -- configure
 
 %preun
 # The argument counts the versions that remain, so an upgrade stops nothing.
-if [ "$1" = 0 ]; then set -- remove; fi
+if [ "$1" = 0 ]; then
+  set -- remove
+  # A removal renames edited settings. Without them, a later installation would start the nodes unsecured.
+  for settings in /etc/cairn/*.toml; do
+    if [ -f "$settings" ]; then ln -f "$settings" "$settings.kept" || cp -p "$settings" "$settings.kept"; fi
+  done
+fi
 %include %{hooks}/prerm
 
 %postun
-# A removal renames edited settings. Without them, a later installation would start the nodes unsecured.
-for saved in /etc/cairn/*.toml.rpmsave; do
-  if [ "$1" = 0 ] && [ -f "$saved" ] && [ ! -e "${saved%%.rpmsave}" ]; then
-    mv "$saved" "${saved%%.rpmsave}" && echo "cairn: restored ${saved%%.rpmsave}"
-  fi
+for kept in /etc/cairn/*.toml.kept; do
+  settings=${kept%%.kept}
+  if [ "$1" != 0 ] || [ ! -f "$kept" ]; then continue; fi
+  if [ "$kept" -ef "$settings.rpmsave" ]; then rm "$settings.rpmsave" && echo "cairn: $settings stays in place"; fi
+  if [ -e "$settings" ]; then rm "$kept"; else mv "$kept" "$settings"; fi
 done
 %include %{hooks}/postrm
 
