@@ -1277,6 +1277,31 @@ async fn a_retry_gets_its_chunk_though_the_cluster_is_full_by_then() {
 }
 
 #[tokio::test]
+async fn a_cluster_is_not_full_while_a_datanode_may_still_register() {
+    let world = World::new(3).await;
+    let absent = RegisterDatanode {
+        uuid: vec![4; 16],
+        address: "127.0.0.1:1".to_owned(),
+        host: "h4".to_owned(),
+        rack: "/r".to_owned(),
+        ..RegisterDatanode::default()
+    };
+    world.command(CommandKind::RegisterDatanode(absent)).await;
+    let is_past_grace = |world: &World| {
+        let datanodes = &world.controllers.leader().unwrap().datanodes;
+        datanodes.with(|it| {
+            !it.topology().unregistered.is_empty()
+                && it.await_registrations(&BTreeSet::new(), true).is_ok()
+        })
+    };
+    world.until("the grace has ended", is_past_grace).await;
+    world.report_space(1 << 40, 0);
+    let refused = allocate(&world.service(), world.session, 1).await;
+    assert_eq!(refused.unwrap_err(), ErrorCode::Unavailable);
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn after_a_date_in_the_future_time_goes_on_and_a_status_tells_of_it() {
     let mut world = World::new(3).await;
     let service = world.service();

@@ -199,7 +199,7 @@ impl Writer<'_> {
         };
         choose(registry, count, self.host, &requirements, rng).or_else(|_| {
             // The datanodes that registered first may happen to be the full ones.
-            registry.await_registrations(&self.excluded, true)?;
+            registry.await_registrations(&self.excluded, false)?;
             let message = format!(
                 "the cluster is full, with space on {} of {available} datanode{} and {count} needed",
                 registry.targets().filter_map(|it| self.free_bytes(it)).count(),
