@@ -112,6 +112,10 @@ async fn work(config: ClusterConfig, mode: Mode, cues: Rc<Cues>) -> anyhow::Resu
         ensure!(mounted.leave().await, "the mount cannot leave");
         return Ok(());
     }
+    if cues.has_contact.get() {
+        // During an election, a write can outlast the time in which its data may join the journal.
+        in_time("the free space", mounted.fs.statfs()).await?;
+    }
     let writes = async {
         let written = write(mount, held, "stuck", &text).await;
         if mode == Mode::Journal {
