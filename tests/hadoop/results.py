@@ -35,8 +35,8 @@ def check(outcomes, failures, selected):
     for test, reason in failures.items():
         if "#" in test and test not in differences:
             yield f"unexpected failure: {test}\t{reason}"
-    for test in differences:
-        if selectors(test) & selected and test not in failures:
+    for test, reason in differences.items():
+        if selectors(test) & selected and test not in failures and not reason.startswith("Sometimes:"):
             yield f"listed in {DIFFERENCES.name}, but {outcomes.get(test, 'not run')}: {test}"
 
 
