@@ -113,8 +113,13 @@ async fn work(config: ClusterConfig, mode: Mode, cues: Rc<Cues>) -> anyhow::Resu
         return Ok(());
     }
     if cues.has_contact.get() {
-        // During an election, a write can outlast the time in which its data may join the journal.
+        // Until a new leader knows the space, a write can outlast the time in which its data may
+        // join the journal.
+        let began = Instant::now();
         in_time("the free space", mounted.fs.statfs()).await?;
+        if began.elapsed() > Duration::from_millis(200) {
+            sleep(Duration::from_secs(3)).await;
+        }
     }
     let writes = async {
         let written = write(mount, held, "stuck", &text).await;
