@@ -67,8 +67,12 @@ class Cases(NetworkRig):
         self.assertIn(str(self.journals), unmounted.stderr)
         for mistake in (self.work / "tpo", f"-ojournal={self.journals}"):
             self.assertEqual(self.attempt("mount", "--replay", mistake).returncode, 1)
-        # Other tests' mounts are listed too, and may go meanwhile.
-        self.assertRegex(self.attempt("mount", "--pending").stdout, f"{self.top}: .* waiting for a replay")
+        # The command must not touch the journals of other tests.
+        links = "/run/cairn-journals"
+        copy = f"find {links} -ignore_readdir_race -lname '{self.work}*' -exec cp -Pt links {{}} +"
+        pending = f"unshare --mount sh -ec 'mount --bind links {links}; {DFS} mount --pending'"
+        listed = self.shell(f"mkdir links; {copy}; {pending}").stdout
+        self.assertRegex(listed, f"{self.top}: .* waiting for a replay")
         self.dfs("mount", "--replay", self.top)
         self.assertEqual(self.dfs("cat", "/job/file"), "data\n")
 
