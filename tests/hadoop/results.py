@@ -36,7 +36,10 @@ def check(outcomes, failures, selected):
         if "#" in test and test not in differences:
             yield f"unexpected failure: {test}\t{reason}"
     for test, reason in differences.items():
-        if selectors(test) & selected and test not in failures and not reason.startswith("Sometimes:"):
+        expected = re.match(r'Sometimes: "(.*)"', reason)
+        if expected and test in failures and expected[1] not in failures[test]:
+            yield f"unexpected failure: {test}\t{failures[test]}"
+        if selectors(test) & selected and test not in failures and not expected:
             yield f"listed in {DIFFERENCES.name}, but {outcomes.get(test, 'not run')}: {test}"
 
 
