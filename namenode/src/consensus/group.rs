@@ -377,7 +377,7 @@ impl Group {
         Ok(call.await?.0)
     }
 
-    /// Whether [`PADDING`] gets to a member and back. The connection is new, so that a lost packet
+    /// Whether `PADDING` gets to a member and back. The connection is new, so that a lost packet
     /// holds up nothing else. Older software returns no padding, which is no failure.
     pub async fn exchanges_large_packets(&self, address: &str) -> bool {
         let request = GreetRequest {
