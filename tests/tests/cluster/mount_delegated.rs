@@ -617,8 +617,6 @@ async fn the_leader_may_die_meanwhile() {
 async fn a_directory_in_which_a_mount_works_becomes_its_own() {
     let mut cluster = MiniCluster::start(ClusterOptions::default()).await.unwrap();
     let fs = cluster.client().await.unwrap();
-    let a = Delegate::start(cluster.client().await.unwrap()).await;
-    a.directory("first").await;
     fs.mkdir("/theirs", 0o755).await.unwrap();
     for index in 0..20 {
         let path = format!("/theirs/{index:02}");
@@ -631,6 +629,10 @@ async fn a_directory_in_which_a_mount_works_becomes_its_own() {
         .unwrap();
     }
     let theirs = InodeId(fs.stat("/theirs").await.unwrap().inode);
+    // The mount subscribes after those writes. It would treat an event for one of them as a recall
+    // if the event arrived after the grant.
+    let a = Delegate::start(cluster.client().await.unwrap()).await;
+    a.directory("first").await;
     for index in 0..10 {
         let name = format!("{index:02}");
         a.mount.unlink(theirs, name.as_bytes()).await.unwrap();
